@@ -13,6 +13,7 @@ import { generate, type IPacket, parser } from 'mqtt-packet';
 import { ClusterNode } from './cluster-node.js';
 import { describeMachine, machineLine } from './machine.js';
 import { alignedTable, formatNumber } from './report.js';
+import { ROOT } from './targets.js';
 
 const CLIENTS_AT_ONCE = 64;
 const MESSAGES_EACH = 10;
@@ -117,8 +118,10 @@ export async function measureStored(args: readonly string[]): Promise<void> {
     .parse(args, { from: 'user' })
     .opts<{ count: number }>();
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-stored-'));
-  const [node] = (await ClusterNode.make(directory, 1)) as [ClusterNode];
+  const more = () => ['storage.groups=[gold]', 'admin.enabled=true'];
+  const [node] = (await ClusterNode.make(directory, 1, more)) as [ClusterNode];
   const rows: string[][] = [];
+  let moved = '';
   try {
     await node.start();
     let memory = await memoryBytes(node);
@@ -136,10 +139,19 @@ export async function measureStored(args: readonly string[]): Promise<void> {
     await step(`message of ${PAYLOAD.length} bytes that waits for a session`, queued, toDevices);
     const retained = publish(node.port, count, at => `site/${at}/state`, true);
     await step(`retained message of ${PAYLOAD.length} bytes`, count, retained);
+    const set = ['--set', `node.dataDir=${path.join(directory, '0')}`];
+    const beganMs = performance.now();
+    execFileSync(
+      process.execPath,
+      [path.join(ROOT, 'dist', 'cli.js'), 'traffic', 'place', 'default', 'gold', ...set],
+      { stdio: 'inherit' },
+    );
+    const tookSeconds = (performance.now() - beganMs) / 1000;
+    moved = `All of it was moved to the stores of a group of tenants within ${tookSeconds.toFixed(1)} s.\n`;
   } finally {
     await node.stop();
     rmSync(directory, { recursive: true, force: true });
   }
   const head = [`each of ${formatNumber(count)}`, 'bytes of memory', 'bytes of disk'];
-  process.stdout.write(`${machineLine(describeMachine())}\n\n${alignedTable(head, [0], rows)}\n`);
+  process.stdout.write(`${machineLine(describeMachine())}\n\n${alignedTable(head, [0], rows)}\n${moved}`);
 }

@@ -4,6 +4,7 @@ import type { Command } from 'commander';
 import { expect, it } from 'vitest';
 import { maintenanceRoutes } from '../src/admin/maintenance-routes.js';
 import { clusterRoutes } from '../src/admin/members-routes.js';
+import { placeRoutes } from '../src/admin/places-routes.js';
 import { kvRoutes } from '../src/admin/ranges-routes.js';
 import { serviceRoutes } from '../src/admin/services-routes.js';
 import { ByteReader } from '../src/base/bytes.js';
@@ -96,7 +97,7 @@ function metrics(): string {
 function routes(): string {
   const all = [
     ...[clusterRoutes(undefined, NOBODY), serviceRoutes(undefined), maintenanceRoutes(NOBODY)],
-    kvRoutes(NOBODY, NOBODY, NOBODY),
+    ...[kvRoutes(NOBODY, NOBODY, NOBODY), placeRoutes(NOBODY)],
   ];
   return ['GET /metrics', 'GET /healthz', 'GET /readyz', ...all.flatMap(one => [...one.keys()])].join('\n');
 }

@@ -6,6 +6,7 @@
  *   services*.ts, traffic.ts       the services of all nodes, and which servers get whose calls
  *   ranges*.ts, map-routes.ts      the replicated storage: its stores, ranges, balancers and rules; the cluster's map
  *   state-routes.ts                what the cluster keeps, on its way to a backup and from there
+ *   places*.ts, moving.ts          which group of stores keeps a tenant, and how it gets there
  *   finding.ts                     what the doctor says, whatever it is about
  *   node-service.ts                what nodes ask each other about themselves
  *   io/                            the administration port, its token and its client; asking all nodes, and trying their ports

@@ -104,6 +104,12 @@ export function kvRoutes(kv: KvSource, clock: Asked['clock'], patience: Patience
   ]);
 }
 
+/** The same of the stores of one group of tenants; '' is the default one. */
+export function within(group: string, routes: Routes): Routes {
+  if (group === '') return routes;
+  return new Map([...routes].map(([path, route]) => [path.replace(' ', ` /groups/${group}`), route]));
+}
+
 // -- Orders --------------------------------------------------------------------------------------------------
 
 /** An order as the words of an operator have it, and the store that is asked first. */

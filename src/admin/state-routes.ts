@@ -50,7 +50,8 @@ export interface StateAdopted {
 /** Bytes of a piece that a request can bring. */
 export const PIECE_BYTES_MAX = 88 * 1024;
 
-interface Source {
+/** Stores that have the same ranges, as node/stores/relay.ts knows them. */
+interface StateSource {
   readonly accounts: StoreAccounts;
   readonly ownStores: readonly number[];
   readonly access: MapAccess | undefined;
@@ -67,7 +68,7 @@ const ADOPT_WORDS =
   'the body has to be {"service": "sessions" or "retained", "source": NUMBER, "at": NUMBER, "piece": BASE64}';
 const MAP_MS = 5_000;
 
-export function stateRoutes(kv: Source): readonly (readonly [string, Route])[] {
+export function stateRoutes(kv: StateSource): readonly (readonly [string, Route])[] {
   return [
     ['POST /kv/state/read', body => read(kv, (body ?? {}) as Body)],
     ['POST /kv/state/adopt', body => adopt(kv, (body ?? {}) as Body)],
@@ -84,11 +85,11 @@ interface Body {
   readonly piece?: unknown;
 }
 
-async function read(kv: Source, { service, store, reader = 0, after = '' }: Body): Promise<Answer> {
+async function read(kv: StateSource, { service, store, reader = 0, after = '' }: Body): Promise<Answer> {
   if (service === 'map') return typeof after === 'string' ? readMap(kv, after) : refusal(400, READ_WORDS);
   const known = SERVICES[String(service)];
   if (known === undefined || !isNumber(reader) || !isStore(store)) return refusal(400, READ_WORDS);
-  const asked = await ask(kv, store, encodeStateAsk({ kind: STATE_ASK.READ, service: known, reader }));
+  const asked = await askStores(kv, store, encodeStateAsk({ kind: STATE_ASK.READ, service: known, reader }));
   if (asked.kind === 'refused') return asked.answer;
   const page = asked.kind === 'none' ? undefined : readStatePage(asked.reader);
   if (page?.state === STATE.LOST)
@@ -107,7 +108,7 @@ async function read(kv: Source, { service, store, reader = 0, after = '' }: Body
 }
 
 /** A page of the map; a node that is in no cluster has none. */
-async function readMap({ access }: Source, after: string): Promise<Answer> {
+async function readMap({ access }: StateSource, after: string): Promise<Answer> {
   const end = { state: 'page' as const, store: 0, reader: 0, after: '', piece: '', last: true };
   if (access === undefined) return told<StateRead>(end);
   const listing = new MapListing({ withValues: true, ...(after === '' ? {} : { after }) });
@@ -125,12 +126,12 @@ async function readMap({ access }: Source, after: string): Promise<Answer> {
   return told<StateRead>({ ...end, piece: piece.view().toString('base64'), last: listing.isDone });
 }
 
-async function adopt(kv: Source, { service, store, source, at = 0, piece = '' }: Body): Promise<Answer> {
+async function adopt(kv: StateSource, { service, store, source, at = 0, piece = '' }: Body): Promise<Answer> {
   const known = SERVICES[String(service)];
   const isWhole = known !== undefined && isNumber(source) && isNumber(at) && typeof piece === 'string';
   if (!isWhole || !isStore(store)) return refusal(400, ADOPT_WORDS);
   const given = { kind: STATE_ASK.ADOPT, service: known, source, at, piece: Buffer.from(piece, 'base64') };
-  const asked = await ask(kv, store, encodeStateAsk(given));
+  const asked = await askStores(kv, store, encodeStateAsk(given));
   if (asked.kind === 'refused') return asked.answer;
   const adopting = asked.kind === 'none' ? undefined : readAdopting(asked.reader);
   if (adopting?.state === STATE.LOST)
@@ -142,6 +143,8 @@ async function adopt(kv: Source, { service, store, source, at = 0, piece = '' }:
   return told<StateAdopted>({ state, store: asked.store, held, steps, taken });
 }
 
+export type Stores = Omit<StateSource, 'access'>;
+
 type Asked =
   | { readonly kind: 'answer'; readonly store: number; readonly reader: ByteReader }
   /** Nobody has all of it, or has time. */
@@ -149,7 +152,7 @@ type Asked =
   | { readonly kind: 'refused'; readonly answer: Answer };
 
 /** The store that was asked before, or the first that has all of the service, this node's own before others. */
-async function ask(kv: Source, store: number | undefined, bytes: Uint8Array): Promise<Asked> {
+export async function askStores(kv: Stores, store: number | undefined, bytes: Uint8Array): Promise<Asked> {
   const picture = kv.accounts.picture();
   const others = picture.stores.filter(({ alive }) => alive).map(account => account.store);
   const all = store === undefined ? new Set([...kv.ownStores, ...others]) : [store];

@@ -4,6 +4,7 @@ import type { Command } from 'commander';
 import type { AdminPort } from '../admin/io/client.js';
 import { findAdmin } from '../admin/io/client.js';
 import type { Config } from '../config/config.js';
+import { DEFAULT_GROUP } from '../config/services.js';
 
 /** What all commands have in common that ask a running node. */
 
@@ -12,6 +13,7 @@ export interface AskingOptions {
   set: string[];
   url?: string;
   tokenFile?: string;
+  group?: string;
 }
 
 /** How `cli.ts` reads the configuration. */
@@ -29,7 +31,22 @@ export function asking(command: Command, { withConfig }: ConfigReader): Command 
 
 /** The node that they name. */
 export function portOf(options: AskingOptions, { configOf }: ConfigReader): AdminPort {
-  return findAdmin(configOf(options), options);
+  const port = findAdmin(configOf(options), options);
+  return options.group === undefined ? port : ofGroup(port, options.group);
+}
+
+/** The same, asked of the stores of a group of tenants. */
+export function ofGroup(port: AdminPort, group: string): AdminPort {
+  if (group === '' || group === DEFAULT_GROUP) return port;
+  return { ...port, scope: `/groups/${encodeURIComponent(group)}` };
+}
+
+/** Gives a command that is about stores the option that names those of a group. */
+export function askingStores(command: Command, reader: ConfigReader): Command {
+  return asking(command, reader).option(
+    '--group <name>',
+    'about the stores of this group of tenants (storage.groups)',
+  );
 }
 
 export function print(text: string): void {

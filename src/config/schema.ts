@@ -26,6 +26,11 @@ const threadCount = (meaning: string) =>
 
 const UINT32_MAX = 0xffff_ffff;
 
+const groupNames = z
+  .array(z.string().regex(/^[a-z0-9_-]{1,32}$/))
+  .max(16)
+  .default([]);
+
 /** Keys whose values are shown by no message and no command. */
 export const SECRET_KEYS: ReadonlySet<string> = new Set(['cluster.key', 'cluster.previousKey']);
 const KIB = 1024;
@@ -145,11 +150,9 @@ const rpc = z.strictObject({
     .default('auto')
     .describe('address to bind; auto is cluster.host; anything but loopback needs rpc.tls with caFile'),
   port: port(4801),
-  groups: z
-    .array(z.string().regex(/^[a-z0-9_-]{1,32}$/))
-    .max(16)
-    .default([])
-    .describe('groups that the services of this node are in, for "shoalmq traffic"; none: untagged'),
+  groups: groupNames.describe(
+    'groups that the services of this node are in, for "shoalmq traffic"; none: untagged',
+  ),
   tls: z
     .strictObject({
       certFile: text
@@ -318,6 +321,12 @@ export const configSchema = z.strictObject({
         ['flush', 'async'],
         'flush',
         'acknowledge messages when they are on disk (flush) or in the page cache (async)',
+      ),
+      groups: groupNames.describe(
+        'groups of tenants that have stores of their own, each with a thread on every node; the same on all nodes, see "shoalmq traffic place"',
+      ),
+      keeps: groupNames.describe(
+        'groups whose data this node has on its disk, "default" for tenants that are in none; empty: all',
       ),
     })
     .prefault({}),

@@ -16,6 +16,7 @@ export function resolveServices(
   const { services, listeners, admin, cluster } = config;
   if (!services.mqtt.enabled) for (const kind of LISTENER_KINDS) listeners[kind].enabled = false;
   if (!services.api.enabled) admin.enabled = false;
+  checkGroups(config, sourceOf, faults);
   if (cluster.enabled === true) return;
   for (const name of NEEDED) {
     if (services[name].enabled) continue;
@@ -24,4 +25,25 @@ export function resolveServices(
       `${key} is false (from ${sourceOf(key) ?? 'the default'}), allowed in a cluster alone, whose other nodes have it: name one of them in cluster.seeds`,
     );
   }
+}
+
+/** How `storage.keeps` calls the stores of tenants that are in no group. */
+export const DEFAULT_GROUP = 'default';
+
+function checkGroups(
+  { storage: { groups, keeps } }: Config,
+  sourceOf: (key: string) => string | undefined,
+  faults: string[],
+): void {
+  const from = (key: string) => `(from ${sourceOf(key) ?? 'the default'})`;
+  if (groups.includes(DEFAULT_GROUP) || new Set(groups).size < groups.length)
+    faults.push(
+      `storage.groups is ${JSON.stringify(groups)} ${from('storage.groups')}, allowed are different names, and none is "${DEFAULT_GROUP}"`,
+    );
+  const known = [DEFAULT_GROUP, ...groups];
+  for (const name of keeps)
+    if (!known.includes(name))
+      faults.push(
+        `storage.keeps has "${name}" ${from('storage.keeps')}, allowed is what storage.groups has, and "${DEFAULT_GROUP}"`,
+      );
 }

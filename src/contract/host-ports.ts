@@ -1,12 +1,12 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { MODULE } from './hosts.js';
+import { MODULE, type StoreGroup } from './hosts.js';
 
 /**
  * What a node says of its worker threads to all others, as metadata of the agent `links`. Fields that a later release
  * adds stand at the end, where this one passes over them.
  *
  * Layout, little-endian: u8 level, text address, u16 match port, u16 n, n × u16 mqtt port, u16 store port, u8
- * modules.
+ * modules, u8 g, g × (text group, u16 store port, u8 modules).
  */
 export interface HostPorts {
   /** The highest version of frames that it reads and writes. */
@@ -20,6 +20,7 @@ export interface HostPorts {
   readonly storePort: number;
   /** Bits of MODULE. */
   readonly modules: number;
+  readonly groups: readonly StoreGroup[];
 }
 
 /** Nodes of releases that say nothing of it have all. */
@@ -36,7 +37,8 @@ export function isWithoutLinks(agents: readonly string[]): boolean {
 export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {
   writer.u8(ports.level).text(ports.address).u16(ports.matchPort).u16(ports.mqttPorts.length);
   for (const port of ports.mqttPorts) writer.u16(port);
-  writer.u16(ports.storePort).u8(ports.modules);
+  writer.u16(ports.storePort).u8(ports.modules).u8(ports.groups.length);
+  for (const { name, port, modules } of ports.groups) writer.text(name).u16(port).u8(modules);
 }
 
 export function readHostPorts(reader: ByteReader): HostPorts {
@@ -46,5 +48,8 @@ export function readHostPorts(reader: ByteReader): HostPorts {
   const mqttPorts = Array.from({ length: reader.u16() }, () => reader.u16());
   const storePort = reader.remaining > 0 ? reader.u16() : 0;
   const modules = reader.remaining > 0 ? reader.u8() : UNSAID;
-  return { level, address, matchPort, mqttPorts, storePort, modules };
+  const groups = Array.from({ length: reader.remaining > 0 ? reader.u8() : 0 }, () => {
+    return { name: reader.text(), port: reader.u16(), modules: reader.u8() };
+  });
+  return { level, address, matchPort, mqttPorts, storePort, modules, groups };
 }

@@ -20,8 +20,19 @@ export interface RemoteHost {
   readonly storePort: number;
   /** Bits of {@link MODULE}: what it is there for. */
   readonly modules: number;
+  /** Its store threads for groups of tenants (`storage.groups`). */
+  readonly groups: readonly StoreGroup[];
   /** The highest version of frames that it reads and writes; the lowest of those concerned is spoken. */
   readonly level: number;
+}
+
+/** A store thread that is for the tenants of one group alone. */
+export interface StoreGroup {
+  readonly name: string;
+  /** 0 while it has none. */
+  readonly port: number;
+  /** Bits of {@link MODULE}: what it keeps. */
+  readonly modules: number;
 }
 
 export interface HostList {
@@ -48,8 +59,21 @@ export const MODULE = {
   GUESTS: 16,
 } as const;
 
-/** Threads of which a node has one each, as their links are known by; mqtt threads are known by their numbers, from 0. */
+/**
+ * Threads of which a node has one each, as their links are known by; mqtt threads are known by their numbers, from 0. Main
+ * knows the store threads of groups by the numbers below STORE; each of them knows those of its own group alone, as STORE.
+ */
 export const SOLE_THREAD = { MATCH: -1, STORE: -2 } as const;
+
+/** The others as the store thread of that group has to know them. */
+export function forGroup(list: HostList, name: string): HostList {
+  const kept = MODULE.INBOX | MODULE.RETAIN;
+  const hosts = list.hosts.map(host => {
+    const { port = 0, modules = 0 } = host.groups.find(group => group.name === name) ?? {};
+    return { ...host, storePort: port, modules: (host.modules & ~kept) | modules };
+  });
+  return { ...list, hosts };
+}
 
 /** Which thread of a host takes the links of this one, `shard` as they are known by; 0 none. */
 export function portOf(remote: RemoteHost, shard: number): number {

@@ -1,4 +1,5 @@
 import { type ByteReader, ByteWriter } from '../base/bytes.js';
+import { type Residence, readResidence, writeResidence } from './residence.js';
 
 /**
  * What the cluster keeps, on its way to a backup and from there, or from the data directory of a node, into a cluster: a
@@ -73,12 +74,18 @@ function endOf(bytes: Uint8Array, at: number): number {
 /**
  * KV_STATE: what main asks a store, for itself or another node, and what is answered at once. Whoever has to wait asks again.
  *
- * READ   u8 kind, u8 service, u53 reader (0: a new one)
+ * READ   u8 kind, u8 service, u53 reader (0: a new one), [text tenant, u32 move: of it alone, while it is LEAVING]
  *        → u8 STATE, u53 reader, u8 isLast, the next piece
  * ADOPT  u8 kind, u8 service, u53 source, u53 at, a piece of the stream that begins at byte `at` of it
  *        → u8 STATE, u53 held, u53 steps, u53 taken
+ * RESIDE      u8 kind, u8 service, Residence: the range is to take this step
+ *             → as RESIDENCES, with that of the tenant as it is now
+ * RESIDENCES  u8 kind, u8 service, u53 since: some of those that have changed after that
+ *             → u8 STATE (OK: the range can take a step), u53 last change that is told, u32 n, n × Residence
+ * TENANTS     u8 kind, u8 service, u53 0, text after: the next ones of which something is stored
+ *             → u8 STATE, u32 n, n × text
  */
-export const STATE_ASK = { READ: 1, ADOPT: 2 } as const;
+export const STATE_ASK = { READ: 1, ADOPT: 2, RESIDE: 3, RESIDENCES: 4, TENANTS: 5 } as const;
 
 export const STATE = {
   OK: 0,
@@ -90,12 +97,15 @@ export const STATE = {
   LOST: 3,
   /** What was given is no such record. */
   GARBLED: 4,
+  /** The range's level is too low for it. */
+  OLD: 5,
 } as const;
 
 export interface ReadAsk {
   readonly kind: typeof STATE_ASK.READ;
   readonly service: number;
   readonly reader: number;
+  readonly leaving?: Pick<Residence, 'tenant' | 'move'> | undefined;
 }
 
 export interface AdoptAsk {
@@ -107,20 +117,47 @@ export interface AdoptAsk {
   readonly piece: Uint8Array;
 }
 
-export function encodeStateAsk(ask: ReadAsk | AdoptAsk): Uint8Array {
+export type TenantAsk = { readonly service: number } & (
+  | { readonly kind: typeof STATE_ASK.RESIDE; readonly residence: Residence }
+  | { readonly kind: typeof STATE_ASK.RESIDENCES; readonly since: number }
+  | { readonly kind: typeof STATE_ASK.TENANTS; readonly after: string }
+);
+
+export type StateAsk = ReadAsk | AdoptAsk | TenantAsk;
+
+export function encodeStateAsk(ask: StateAsk): Uint8Array {
   const writer = new ByteWriter(64).u8(ask.kind).u8(ask.service);
-  if (ask.kind === STATE_ASK.READ) return writer.u53(ask.reader).view();
-  return writer.u53(ask.source).u53(ask.at).raw(ask.piece).view();
+  switch (ask.kind) {
+    case STATE_ASK.READ:
+      writer.u53(ask.reader);
+      if (ask.leaving !== undefined) writer.text(ask.leaving.tenant).u32(ask.leaving.move);
+      return writer.view();
+    case STATE_ASK.ADOPT:
+      return writer.u53(ask.source).u53(ask.at).raw(ask.piece).view();
+    case STATE_ASK.RESIDE:
+      return writeResidence(writer, ask.residence).view();
+    case STATE_ASK.RESIDENCES:
+      return writer.u53(ask.since).view();
+    case STATE_ASK.TENANTS:
+      return writer.u53(0).text(ask.after).view();
+  }
 }
 
 /** The piece is a view. Undefined for what another release may ask. */
-export function readStateAsk(reader: ByteReader): ReadAsk | AdoptAsk | undefined {
+export function readStateAsk(reader: ByteReader): StateAsk | undefined {
   if (reader.remaining < ASK_BYTES_MIN) return undefined;
   const kind = reader.u8();
   const service = reader.u8();
-  if (kind === STATE_ASK.READ) return { kind, service, reader: reader.u53() };
-  if (kind !== STATE_ASK.ADOPT || reader.remaining < 2 * 8) return undefined;
-  return { kind, service, source: reader.u53(), at: reader.u53(), piece: reader.raw(reader.remaining) };
+  if (kind === STATE_ASK.RESIDE) return { kind, service, residence: readResidence(reader) };
+  const number = reader.u53();
+  if (kind === STATE_ASK.RESIDENCES) return { kind, service, since: number };
+  if (kind === STATE_ASK.TENANTS) return { kind, service, after: reader.text() };
+  if (kind === STATE_ASK.READ) {
+    const leaving = reader.remaining > 0 ? { tenant: reader.text(), move: reader.u32() } : undefined;
+    return { kind, service, reader: number, leaving };
+  }
+  if (kind !== STATE_ASK.ADOPT || reader.remaining < 8) return undefined;
+  return { kind, service, source: number, at: reader.u53(), piece: reader.raw(reader.remaining) };
 }
 
 const ASK_BYTES_MIN = 1 + 1 + 8;
@@ -163,4 +200,36 @@ export function writeAdopting(writer: ByteWriter, { state, held, steps, taken }:
 
 export function readAdopting(reader: ByteReader): Adopting {
   return { state: reader.u8(), held: reader.u53(), steps: reader.u53(), taken: reader.u53() };
+}
+
+export interface ResidencePage {
+  /** One of {@link STATE}. */
+  readonly state: number;
+  readonly change: number;
+  readonly residences: readonly Residence[];
+}
+
+export function writeResidences(
+  writer: ByteWriter,
+  { state, change, residences }: ResidencePage,
+): ByteWriter {
+  writer.u8(state).u53(change).u32(residences.length);
+  for (const residence of residences) writeResidence(writer, residence);
+  return writer;
+}
+
+export function readResidences(reader: ByteReader): ResidencePage {
+  const head = { state: reader.u8(), change: reader.u53() };
+  return { ...head, residences: Array.from({ length: reader.u32() }, () => readResidence(reader)) };
+}
+
+export function writeTenants(writer: ByteWriter, tenants: readonly string[]): ByteWriter {
+  writer.u8(STATE.OK).u32(tenants.length);
+  for (const tenant of tenants) writer.text(tenant);
+  return writer;
+}
+
+export function readTenants(reader: ByteReader): string[] {
+  reader.u8();
+  return Array.from({ length: reader.u32() }, () => reader.text());
 }

@@ -3,7 +3,7 @@ import { NO_BYTES } from '../base/bytes.js';
 import { skipTarget } from '../contract/inbox-messages.js';
 import { Message, readMessage } from '../contract/message.js';
 import { readSubscriptions, type Subscription, writeSubscriptions } from '../contract/subscription.js';
-import type { Adopted } from '../kv/adopted.js';
+import { type Adopted, peekSource } from '../kv/adopted.js';
 import type { KvWriter } from '../kv/engine.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { DATA } from './inbox-keys.js';
@@ -116,10 +116,11 @@ export class Adoption {
   }
 
   add(input: ByteReader, writer: KvWriter): void {
-    const source = readSource(input);
+    const source = peekSource(input);
     if (!this.adopted.begins(input, writer)) return;
     const former = readFormerSession(input);
     const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq } = former;
+    if (!this.sessions.residences.admits(tenant, source)) return;
     const known = this.sessions.load(tenant, clientId, writer);
     const session = known ?? this.sessions.create(tenant, clientId);
     if (known === undefined) {
@@ -159,10 +160,11 @@ export class Adoption {
   }
 
   addQueued(input: ByteReader, writer: KvWriter): void {
-    const source = readSource(input);
+    const source = peekSource(input);
     if (!this.adopted.begins(input, writer)) return;
     const session = this.sessions.load(input.text(), input.text(), writer);
-    if (session !== undefined) this.takeQueue(session, source, readEntries(input), writer);
+    if (session !== undefined && this.sessions.residences.admits(session.tenant, source))
+      this.takeQueue(session, source, readEntries(input), writer);
   }
 
   /** Messages keep their places, by which clients know those under way; but a client that is served already is past them. */
@@ -193,12 +195,4 @@ export class Adoption {
       return parsed.kind !== 'invalid' && matches(parsed.filter, name);
     });
   }
-}
-
-/** The store of a step, which is read again with that. */
-function readSource(input: ByteReader): number {
-  const at = input.position;
-  const source = input.u53();
-  input.position = at;
-  return source;
 }

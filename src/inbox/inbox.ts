@@ -55,7 +55,8 @@ import type { FilterSink } from './subscribers.js';
  * LIMITS: those of the node whose commands follow in the entry; DETACH_STORE u53 store, u53 lane, u53 nowMs, u8 isAlone;
  * EXPIRE, WILLS_DUE u53 nowMs, u32 n, n × (tenant, blob key); COLLECT u32 n, n × (tenant, blob key);
  * INSERT_SHARE text from, text to, body: for the clients from the one to before the other (spread.ts) [reply];
- * WILL_DONE tenant, client id, u53 instance; ADD, ADD_QUEUED: see adoption.ts.
+ * WILL_DONE tenant, client id, u53 instance; ADD, ADD_QUEUED: see adoption.ts;
+ * RESIDE Residence, u53 nowMs: a step of a tenant's move (kv/residences.ts).
  *
  * Limits: queueMessagesMax, queueBytesMax per session with queueDropPolicy; deletions of an ended session are done
  * `COLLECT_MAX` entries at a time. One message for many sessions is stored once per session: at the sizes that are
@@ -84,6 +85,7 @@ export const INBOX_COMMAND = {
   ADD: 15,
   ADD_QUEUED: 16,
   INSERT_SHARE: 17,
+  RESIDE: 18,
 } as const;
 
 /** What a node does when its replica applies something. */
@@ -153,6 +155,8 @@ export class InboxCoprocessor implements Coprocessor {
         return life.willDone(input, writer);
       case INBOX_COMMAND.COLLECT:
         return life.collectMore(input, writer);
+      case INBOX_COMMAND.RESIDE:
+        return life.reside(input, writer);
       case INBOX_COMMAND.ADD:
         return this.adoption.add(input, writer);
       case INBOX_COMMAND.ADD_QUEUED:

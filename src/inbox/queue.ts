@@ -56,6 +56,7 @@ export class Queue {
       const marked = this.mark(source, insert.packetId, writer);
       if (marked !== STATUS.OK) return outcome.end(marked === STATUS.GONE ? STATUS.GONE : STATUS.OK);
     }
+    if (this.sessions.residences.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
     const { qos, retain } = insert.message;
     if (insert.isForAll) {
       const subscribers = this.sessions.subscribersOf(tenant);

@@ -1,4 +1,4 @@
-import { type ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type CounterBlock, QUEUED, QUEUED_BYTES, SESSIONS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import {
@@ -10,11 +10,14 @@ import {
   writeDetach,
 } from '../contract/inbox.js';
 import { writeSeqs } from '../contract/inbox-messages.js';
+import { type Residence, writeResidence } from '../contract/residence.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { SnapshotEngine } from '../kv/engine.js';
 import { FrameBatch, type FrameSender } from '../kv/frame-batch.js';
 import type { Lane, LaneOwner } from '../kv/replicated/lane.js';
 import type { Reads } from '../kv/replicated/reads.js';
+import type { Residences } from '../kv/residences.js';
+import { MOVING_MS_MAX, Withheld } from '../kv/withheld.js';
 import { Attendant } from './attendant.js';
 import { Caretaker } from './caretaker.js';
 import { INBOX_COMMAND, type InboxCoprocessor, type InboxWitness } from './inbox.js';
@@ -85,6 +88,8 @@ export class InboxService implements LaneOwner, InboxWitness {
   private readonly out = new FrameBatch();
   private readonly prelude: Buffer;
   private parked: Parked[] = [];
+  /** INSERTs for tenants that are away. */
+  private readonly refused = new Withheld((peer, callId) => this.reply(peer, callId, STATUS.NO_QUORUM));
   private claims = 0;
   private hasBegun = false;
   /** Connections that may have no session any more, here or elsewhere. */
@@ -137,6 +142,17 @@ export class InboxService implements LaneOwner, InboxWitness {
   order(write: (command: ByteWriter) => void, canWait = false): void {
     write(this.lane.begin(SELF, 0));
     this.lane.end(canWait);
+  }
+
+  /** Undefined while there is no replica here. */
+  get residences(): Residences | undefined {
+    return this.sessions?.residences;
+  }
+
+  reside(residence: Residence): void {
+    this.order(command =>
+      writeResidence(command.u8(INBOX_COMMAND.RESIDE), residence).u53(this.options.nowMs()),
+    );
   }
 
   /** Sessions that the cluster has. */
@@ -200,6 +216,8 @@ export class InboxService implements LaneOwner, InboxWitness {
   private isUnknown(tenant: string, clientId: string): boolean {
     const { sessions } = this;
     if (sessions === undefined) return true;
+    // What it has may be elsewhere.
+    if (sessions.residences.isAway(tenant)) return false;
     const isThere = sessions.load(tenant, clientId, this.options.engine) !== undefined;
     return !isThere && !sessions.leftWills.has(nameOf(tenant, clientId));
   }
@@ -217,12 +235,27 @@ export class InboxService implements LaneOwner, InboxWitness {
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     const kind = command.u8();
     if (kind === INBOX_COMMAND.ATTACH) return this.attached(peer, callId, command, output);
-    if (kind === INBOX_COMMAND.INSERT_SHARE) return this.spread.applied(callId, output);
+    if (kind === INBOX_COMMAND.INSERT_SHARE) return this.shared(callId, command, output);
     if (kind === INBOX_COMMAND.DETACH) this.attendant.detach(command.u53());
     else if (kind === INBOX_COMMAND.WILL_DONE) this.willDone(command);
     if (peer === SELF || callId === 0) return;
-    if (output !== undefined) this.out.reply(peer, callId, output.bytes, output.position, output.end);
+    if (kind === INBOX_COMMAND.INSERT && this.isRefused(command, output))
+      this.refused.add(peer, callId, this.options.nowMs() + MOVING_MS_MAX);
+    else if (output !== undefined) this.out.reply(peer, callId, output.bytes, output.position, output.end);
     else this.out.reply(peer, callId, kind === INBOX_COMMAND.INSERT ? INSERTED : OK);
+  }
+
+  /** The tenant is on its way to other stores, or is there. */
+  private isRefused(command: ByteReader, output: ByteReader | undefined): boolean {
+    if (output !== undefined) return output.bytes[output.position] === STATUS.NO_QUORUM;
+    return this.sessions?.residences.isAway(command.text()) === true;
+  }
+
+  private shared(number: number, command: ByteReader, output: ByteReader | undefined): void {
+    command.text();
+    command.text();
+    const isRefused = this.isRefused(command, output);
+    this.spread.applied(number, isRefused ? new ByteReader(Uint8Array.of(STATUS.NO_QUORUM)) : output);
   }
 
   private willDone(command: ByteReader): void {
@@ -387,6 +420,7 @@ export class InboxService implements LaneOwner, InboxWitness {
     const { sessions, options } = this;
     const nowMs = options.nowMs();
     this.attendant.nowMs = nowMs;
+    this.refused.tick(nowMs);
     if (nowMs < this.formerUntilMs) this.leaveFormer(false);
     if (sessions === undefined || this.lane.range?.isLeader !== true || this.lane.isBehind) return;
     this.caretaker.tick(sessions, options.engine, nowMs, this.out);
@@ -402,6 +436,7 @@ export class InboxService implements LaneOwner, InboxWitness {
     this.caretaker.peerLost(peer, this.out);
     this.spread.peerLost(peer);
     this.parked = this.parked.filter(one => one.peer !== peer);
+    this.refused.forget(peer);
     for (const attachment of this.attendant.attachmentsOf(peer)) {
       this.attendant.detach(attachment);
       const session = this.sessions?.attached.get(attachment);

@@ -10,6 +10,7 @@ import {
   WILL,
   writeAttached,
 } from '../contract/inbox.js';
+import { PHASE, readResidence } from '../contract/residence.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
 import { copyOf, ordered53, prefixEnd, rawText, readOrdered53, utf8 } from '../kv/keys.js';
 import { DATA, KIND } from './inbox-keys.js';
@@ -18,6 +19,8 @@ import { nameOf, type Sessions } from './sessions.js';
 
 /** Entries of an ended session deleted in one command. */
 export const COLLECT_MAX = 64;
+/** Sessions of a tenant that one command clears away. */
+const CLEARED_MAX = 16;
 /** After a node or its store has died, clients have this long to come back before wills without delay are due. */
 export const REATTACH_GRACE_MS = 3000;
 /** After an orderly stop, and again after the start of a node that is alone, they have this long. */
@@ -50,6 +53,10 @@ export class SessionLife {
     const seen = input.u53();
     const request = readAttach(input);
     const { tenant, clientId, cleanStart, nowMs } = request;
+    if (this.sessions.residences.isAway(tenant)) {
+      writeAttached(output.u8(ATTACH.DONE).u8(STATUS.NO_QUORUM), NOT_ATTACHED);
+      return;
+    }
     let session = this.sessions.load(tenant, clientId, writer);
     if (session?.isAttached && isSame(session, owner)) {
       // Asked again, since the first answer was lost.
@@ -156,13 +163,23 @@ export class SessionLife {
     const lane = input.u53();
     const nowMs = input.u53();
     const isAlone = input.u8() === 1;
+    const isLeft = (session: Session) => session.store === store && session.lane !== lane;
+    this.leaveAll(isLeft, nowMs, REATTACH_GRACE_MS, writer);
+    if (isAlone) this.putOffAgain(nowMs, writer);
+  }
+
+  private leaveAll(
+    isLeft: (session: Session) => boolean,
+    nowMs: number,
+    graceMs: number,
+    writer: KvWriter,
+  ): void {
     for (const session of [...this.sessions.attached.values()]) {
-      if (session.store !== store || session.lane === lane) continue;
+      if (!isLeft(session)) continue;
       session.sentSeq = session.nextSeq - 1;
       this.taken(session.attachment);
-      this.leave(session, nowMs, REATTACH_GRACE_MS, writer);
+      this.leave(session, nowMs, graceMs, writer);
     }
-    if (isAlone) this.putOffAgain(nowMs, writer);
   }
 
   /** Nobody could come back while the only node was down. */
@@ -269,6 +286,7 @@ export class SessionLife {
     for (let left = input.u32(); left > 0; left--) {
       const tenant = input.text();
       const key = copyOf(input.blob());
+      if (this.sessions.residences.isAway(tenant)) continue;
       const clientId = writer.get(key);
       const session = clientId && this.sessions.load(tenant, utf8(clientId, 0), writer);
       const instance = readOrdered53(key, key.length - 7);
@@ -326,11 +344,43 @@ export class SessionLife {
       const tenant = input.text();
       const key = copyOf(input.blob());
       const clientId = writer.get(key);
-      if (clientId === undefined) continue;
+      if (clientId === undefined || this.sessions.residences.isAway(tenant)) continue;
       const session = this.sessions.load(tenant, utf8(clientId, 0), writer);
       const isSameLife = session?.instance === readOrdered53(key, key.length - 7);
       if (isSameLife && session.isExpired(nowMs)) this.end(session, writer);
     }
+  }
+
+  // -- Tenants that go to another group ------------------------------------------------------------------------
+
+  /** GONE has to be said until all sessions are deleted. */
+  reside(input: ByteReader, writer: KvWriter): void {
+    const residence = readResidence(input);
+    const nowMs = input.u53();
+    const { tenant, phase } = residence;
+    if (!this.sessions.residences.isNext(residence)) return;
+    if (phase === PHASE.LEAVING) this.sendAway(tenant, nowMs, writer);
+    if (phase !== PHASE.GONE || this.clear(tenant, writer)) this.sessions.reside(residence, writer);
+  }
+
+  /** Its clients cannot come back before all is copied, so their wills wait from their arrival on. */
+  private sendAway(tenant: string, nowMs: number, writer: KvWriter): void {
+    const isLeft = (session: Session) => session.tenant === tenant;
+    for (const session of this.sessions.attached.values())
+      if (isLeft(session)) session.isWillPutOff = session.hasWill;
+    this.leaveAll(isLeft, nowMs, STOP_GRACE_MS, writer);
+  }
+
+  /** Ends some sessions, without their wills; true when none is left. */
+  private clear(tenant: string, writer: KvWriter): boolean {
+    const some = this.sessions.someOf(tenant, CLEARED_MAX, writer);
+    for (const session of some) {
+      this.unscheduleWill(session, writer);
+      writer.remove(this.willKey(KIND.WILL, session));
+      session.hasWill = false;
+      this.end(session, writer);
+    }
+    return some.length < CLEARED_MAX;
   }
 }
 

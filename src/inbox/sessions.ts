@@ -1,5 +1,6 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
-import { Want } from '../contract/interest.js';
+import { WANTS, Want } from '../contract/interest.js';
+import { PHASE, RESIDENCE_FILTER, type Residence } from '../contract/residence.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Subscription } from '../contract/subscription.js';
 import { DueIndex } from '../kv/due-index.js';
@@ -16,6 +17,7 @@ import {
   utf8,
 } from '../kv/keys.js';
 import { type Boundary, wholeService } from '../kv/kv.js';
+import { Residences } from '../kv/residences.js';
 import type { HashKeys } from '../topic/hash.js';
 import { DATA, InboxKeys, KIND } from './inbox-keys.js';
 import { Session } from './session.js';
@@ -38,6 +40,7 @@ export class Sessions {
   readonly expiry = new DueIndex(SERVICE.SESSIONS, KIND.EXPIRY);
   readonly wills = new DueIndex(SERVICE.SESSIONS, KIND.WILL_DUE);
   readonly garbage = new DueIndex(SERVICE.SESSIONS, KIND.GARBAGE);
+  readonly residences: Residences;
   /** By client, then instance. */
   readonly leftWills = new Map<string, Map<number, LeftWill>>();
   /** With a connection, by attachment. */
@@ -65,6 +68,7 @@ export class Sessions {
 
   constructor(rangeId: number, hashKeys: HashKeys, onFilter: FilterSink, stored?: StoredClients) {
     this.rangeId = rangeId;
+    this.residences = new Residences(SERVICE.SESSIONS, rangeId);
     this.hashKeys = hashKeys;
     this.onFilter = onFilter;
     this.stored = stored;
@@ -163,6 +167,17 @@ export class Sessions {
   /** Says all filters as if they were new. */
   tellFilters(): void {
     for (const subscribers of this.subscribers.values()) subscribers.tellAll();
+    for (const residence of this.residences.since(0)) this.tellResidence(residence);
+  }
+
+  reside(residence: Residence, writer: KvWriter): void {
+    this.residences.set(residence, writer);
+    this.tellResidence(residence);
+  }
+
+  private tellResidence({ tenant, phase }: Residence): void {
+    const wants = phase === PHASE.HERE ? WANTS.STORED : 0;
+    this.onFilter(tenant, Object.assign(new Want(), { filter: RESIDENCE_FILTER, wants }));
   }
 
   // -- Wills that are being published --------------------------------------------------------------------------
@@ -222,6 +237,7 @@ export class Sessions {
   /** Builds memory from the entries: all sessions with their subscriptions, and the wills that are being published. */
   reset(boundary: Boundary, reader: KvReader): void {
     this.clear(boundary);
+    this.residences.reset(reader);
     const book = reader.get(this.bookKey());
     this.lastNumber = book === undefined ? 0 : this.reader.over(book).u53();
     for (let tenant = this.tenantBehind('', reader); tenant !== undefined; ) {
@@ -262,14 +278,21 @@ export class Sessions {
     for (const subscription of this.subscriptions(session, reader)) this.subscribed(session, subscription);
   }
 
-  private storedSessions(tenant: string, reader: KvReader): Session[] {
+  private storedSessions(tenant: string, reader: KvReader, countMax = Number.POSITIVE_INFINITY): Session[] {
     const sessions: Session[] = [];
     const prefix = tenantKey(new ByteWriter(64), SERVICE.SESSIONS, tenant, KIND.SESSION).copy();
     reader.scan(prefix, prefixEnd(prefix), (key, value) => {
       sessions.push(new Session(tenant, utf8(key, prefix.length)).read(this.reader.over(value)));
-      return true;
+      return sessions.length < countMax;
     });
     return sessions;
+  }
+
+  /** Of a tenant, as memory has them where it does. */
+  someOf(tenant: string, countMax: number, reader: KvReader): Session[] {
+    return this.storedSessions(tenant, reader, countMax).map(
+      ({ clientId }) => this.load(tenant, clientId, reader)!,
+    );
   }
 
   /** The first tenant at or behind `from`. */

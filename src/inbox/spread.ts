@@ -86,6 +86,7 @@ export class Spread {
     const { tenant, isForAll, packetId } = insert.over(this.reader.over(bytes));
     // Most need not be looked up twice.
     if (waiting.length === 0 && !sessions.subscribersOf(tenant)?.mayReach(this.shareSessions)) return false;
+    if (sessions.residences.isAway(tenant)) return false;
     const { topic } = insert;
     // That a QoS 2 message has come and whom it reached is one entry, so that it comes once.
     const isDivided = isForAll && packetId === 0;

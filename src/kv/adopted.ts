@@ -59,6 +59,14 @@ export class Adopted {
   }
 }
 
+/** The store of the step that `input` stands at, and stays at. */
+export function peekSource(input: ByteReader): number {
+  const at = input.position;
+  const source = input.u53();
+  input.position = at;
+  return source;
+}
+
 /** What a step begins with. */
 export function writeStep(writer: ByteWriter, store: number, step: number): ByteWriter {
   return writer.u53(store).u53(step);

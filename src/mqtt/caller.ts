@@ -133,10 +133,10 @@ export class Caller {
   }
 
   /** The same for some requests alone, which the peer had passed on; it lives. */
-  giveUp(peer: number, isLost: (op: number) => boolean): void {
+  giveUp(peer: number, isLost: (op: number, call: Call) => boolean): void {
     const lost: Call[] = [];
     for (const [id, waiting] of this.waiting) {
-      if (waiting.peer !== peer || !isLost(waiting.op)) continue;
+      if (waiting.peer !== peer || !isLost(waiting.op, waiting.call)) continue;
       this.waiting.delete(id);
       lost.push(waiting.call);
     }

@@ -294,13 +294,14 @@ export class Connect {
     const { connection, packet } = this;
     const { shard } = connection;
     if (this.over) return this.letGo();
+    const { store } = shard.router.tenant(identity.tenant);
     const { will, cleanStart } = packet!;
     const expiry = this.expirySeconds;
     if (expiry === 0 && shard.stored?.mayHave(this.clientId) === false)
-      return this.onAttached(identity, expiry, NOT_ATTACHED);
+      return this.onAttached(identity, store, NOT_ATTACHED);
     const call = callback(
       (status, body) => {
-        if (status === STATUS.OK) this.onAttached(identity, expiry, readAttached(body));
+        if (status === STATUS.OK) this.onAttached(identity, store, readAttached(body));
         else this.onStoreLost('the session cannot be stored now');
       },
       () => this.onStoreLost('the session store was restarted'),
@@ -314,7 +315,7 @@ export class Connect {
       hasWill,
     });
     if (hasWill) writeWill(writer, will.delaySeconds, willOf(will, nowMs).toMessage(new Message()));
-    shard.caller.send(shard.links.inbox);
+    shard.caller.send(store);
   }
 
   /** Nothing is attached, or nobody knows. */
@@ -324,7 +325,7 @@ export class Connect {
     this.refuse(REASON.serverUnavailable, why);
   }
 
-  private onAttached(identity: Identity, expiry: number, attached: Attached): void {
+  private onAttached(identity: Identity, store: number, attached: Attached): void {
     const { connection, packet } = this;
     const { shard } = connection;
     const { attachment, sessionPresent: present, subscriptions, received, sentSeq, owed } = attached;
@@ -335,12 +336,12 @@ export class Connect {
 
     const tenant = shard.router.tenant(identity.tenant);
     const session = new Session(shard, connection, tenant, identity, packet!.receiveMax);
-    session.expirySeconds = expiry;
+    session.expirySeconds = this.expirySeconds;
     session.will = packet!.will;
     session.authMethod = packet!.authenticationMethod;
     session.restoreReceived(received);
-    if (attachment !== 0) session.outlet = new Outlet(session, attachment, sentSeq, session.windowMax);
-    if (this.over) return this.detachAgain(attachment, present);
+    if (attachment !== 0) session.outlet = new Outlet(session, store, attachment, sentSeq, session.windowMax);
+    if (this.over) return this.detachAgain(store, attachment, present);
     this.waits = false;
     this.session = session;
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
@@ -373,7 +374,7 @@ export class Connect {
    * The client went while its inbox was attached. If it had a session, a will that it had left there is gone by that, so this
    * one stands for it.
    */
-  private detachAgain(attachment: number, wasPresent: boolean): void {
+  private detachAgain(store: number, attachment: number, wasPresent: boolean): void {
     if (attachment === 0) return this.letGo();
     const { shard } = this.connection;
     const expiry = this.expirySeconds;
@@ -382,7 +383,7 @@ export class Connect {
     const detached = { attachment, expirySeconds: expiry, nowMs: shard.wallMs() };
     const writer = shard.caller.begin(OP.INBOX_DETACH, call);
     writeDetach(writer, { ...detached, will: wasPresent ? WILL.KEEP : WILL.DISCARD, sentSeq: 0 });
-    shard.caller.send(shard.links.inbox);
+    shard.caller.send(store);
   }
 
   private letGo(): void {
@@ -421,6 +422,8 @@ export class Connect {
     connection.sendPacket(CONNACK, connack);
     session.outlet?.start(owed);
     connection.releaseConnecting();
+    // Its tenant was placed elsewhere while it connected.
+    if (session.outlet !== null && session.outlet.store !== session.tenant.store) session.onStoreLost();
     shard.endTurn();
   }
 

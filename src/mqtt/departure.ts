@@ -72,5 +72,5 @@ export function depart(session: Session, farewell: Farewell, done: () => void): 
     ...{ attachment, expirySeconds: session.expirySeconds, sentSeq },
     ...{ nowMs: shard.wallMs(), will: isDelayed && farewell !== 'drop-will' ? keep : WILL.DISCARD },
   });
-  router.caller.send(router.links.inbox);
+  router.caller.send(outlet.store);
 }

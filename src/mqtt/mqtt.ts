@@ -68,7 +68,7 @@ import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
 import type { HashKeys } from '../topic/hash.js';
 import type { Wire } from './caller.js';
 import type { Remote } from './remote.js';
-import type { Links } from './router.js';
+import type { Links } from './thread-peers.js';
 
 /** The settings that the data path obeys; the meaning and the bounds of each are in the configuration's schema. */
 export interface Limits {

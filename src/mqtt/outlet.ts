@@ -47,6 +47,8 @@ class Waiting {
 export class Outlet {
   /** Names this connection to the inbox. */
   readonly attachment: number;
+  /** The thread that has the session. */
+  readonly store: number;
   readonly window = new Window();
   /** Highest sequence number ever sent; what comes again up to here is a redelivery. */
   sentSeq: number;
@@ -62,8 +64,9 @@ export class Outlet {
   /** Finished messages that the inbox has not been told of yet; told at the end of the turn. */
   private finished: number[] = [];
 
-  constructor(session: Session, attachment: number, sentSeq: number, limit: number) {
+  constructor(session: Session, store: number, attachment: number, sentSeq: number, limit: number) {
     this.session = session;
+    this.store = store;
     this.attachment = attachment;
     this.sentSeq = sentSeq;
     this.redeliverTo = sentSeq;
@@ -95,7 +98,7 @@ export class Outlet {
     const grant = this.creditMax - this.credit;
     this.credit = this.creditMax;
     writePull(router.caller.begin(OP.INBOX_PULL, null), this.attachment, fromSeq, grant);
-    router.caller.send(router.links.inbox);
+    router.caller.send(this.store);
   }
 
   /** The messages of an INBOX_MESSAGES. */
@@ -175,7 +178,7 @@ export class Outlet {
       () => this.session.onStoreLost(),
     );
     writeSeq(router.caller.begin(OP.INBOX_RECEIVED, call), this.attachment, seq);
-    router.caller.send(router.links.inbox);
+    router.caller.send(this.store);
     return true;
   }
 
@@ -202,7 +205,7 @@ export class Outlet {
     const { router } = this.session.shard;
     const call = callback(done, () => done(STATUS.UNAVAILABLE));
     writeReleased(router.caller.begin(OP.INBOX_RELEASED, call), this.attachment, packetId);
-    router.caller.send(router.links.inbox);
+    router.caller.send(this.store);
   }
 
   private finish(seq: number): void {
@@ -216,7 +219,7 @@ export class Outlet {
     if (finished.length === 0) return;
     const { router } = this.session.shard;
     writeSeqs(router.caller.begin(OP.INBOX_ACKED, null), this.attachment, finished);
-    router.caller.send(router.links.inbox);
+    router.caller.send(this.store);
     finished.length = 0;
   }
 }

@@ -123,7 +123,7 @@ export class RetainedFeed implements Source {
     };
     const filters = current.map(({ filter }) => filter);
     writeLook(router.caller.begin(OP.RETAIN_LOOK, call), request, filters);
-    router.caller.send(router.links.retain);
+    router.caller.send(tenant.store);
   }
 
   /** The store's thread died: its successor has the same messages, so the page is asked for again. */

@@ -43,21 +43,9 @@ import type { Publisher, Source } from './publisher.js';
 import { TopicGroup } from './shared-group.js';
 import { SharedRouter } from './shared-router.js';
 import { Standstill } from './standstill.js';
-import { type DrawnGroup, InsertCall, RetainCall, UnwaitedRetain } from './store-calls.js';
+import { AckCall, type DrawnGroup, InsertCall, RetainCall, UnwaitedRetain } from './store-calls.js';
 import { HostTarget, type InboxTarget, merge, type Subscription, Tenant, Topic } from './tenant.js';
-
-/** Where the services are, as mesh peers, and who we are. */
-export interface Links {
-  readonly node: string;
-  /** This shard's number. */
-  readonly shard: number;
-  /** The mesh peer of each mqtt shard, by shard number. */
-  readonly shards: readonly number[];
-  readonly main: number;
-  readonly dist: number;
-  readonly inbox: number;
-  readonly retain: number;
-}
+import type { Links, StorePeers } from './thread-peers.js';
 
 /**
  * From a publication to its receivers: finds the topic's receivers (asking dist once and remembering), and hands
@@ -68,6 +56,7 @@ export class Router {
   readonly caller: Caller;
   readonly counters: CounterBlock;
   private readonly unwaited: UnwaitedRetain;
+  private places: StorePeers;
   readonly routes: LocalRoutes;
   readonly shared: SharedRouter;
   readonly standstill: Standstill;
@@ -101,6 +90,7 @@ export class Router {
     this.wallMs = wallMs;
     this.standstill = new Standstill(caller, links.dist);
     this.links = links;
+    this.places = links.places;
     this.caller = caller;
     this.counters = counters;
     this.unwaited = new UnwaitedRetain(counters);
@@ -115,9 +105,27 @@ export class Router {
     let tenant = this.tenants.get(name);
     if (tenant === undefined) {
       tenant = new Tenant(name, this.keys, this.cacheEntriesMax, this.remembered);
+      tenant.store = this.storeOf(name);
       this.tenants.set(name, tenant);
     }
     return tenant;
+  }
+
+  private storeOf(name: string): number {
+    return this.places.get(name) ?? this.links.store;
+  }
+
+  /** Some tenants are kept elsewhere now. Whoever waits for their former store has to send again what comes next. */
+  place(places: StorePeers): void {
+    this.places = places;
+    const stores = new Set<number>();
+    for (const tenant of this.tenants.values()) {
+      const store = this.storeOf(tenant.name);
+      if (store !== tenant.store) stores.add(tenant.store);
+      tenant.store = store;
+    }
+    for (const store of stores)
+      this.caller.giveUp(store, (_, call) => call instanceof AckCall && call.tenant.store !== store);
   }
 
   get allTenants(): Iterable<Tenant> {
@@ -432,7 +440,7 @@ export class Router {
     const { mark, source: attachment, isForAll, targets, drawn, sourceName } = call;
     const writer = this.caller.begin(OP.INBOX_INSERT, call);
     const packetId = mark === 0 ? 0 : publication.packetId;
-    const { name } = publication.topic!.tenant;
+    const { name, store } = publication.topic!.tenant;
     writeInsert(
       writer,
       name,
@@ -452,7 +460,7 @@ export class Router {
     const drawnAt = beginCount(writer);
     for (const { key, source } of drawn) writeGroupTarget(writer, key, source);
     endCount(writer, drawnAt, drawn.length);
-    this.caller.send(this.links.inbox);
+    this.caller.send(store);
   }
 
   private setRetained(publication: Publication, publisher: Source): void {
@@ -462,9 +470,9 @@ export class Router {
   }
 
   sendRetained(publication: Publication, call: Call): void {
-    const { name } = publication.topic!.tenant;
+    const { name, store } = publication.topic!.tenant;
     writeRetain(this.caller.begin(OP.RETAIN_SET, call), name, publication.toMessage(this.message));
-    this.caller.send(this.links.retain);
+    this.caller.send(store);
   }
 }
 

@@ -36,12 +36,14 @@ import { Leavers } from './leavers.js';
 import type { Features, Limits, ShardOptions } from './mqtt.js';
 import { Outbox } from './outbox.js';
 import type { Outlet } from './outlet.js';
+import { Outlets } from './outlets.js';
 import { Publication } from './publication.js';
 import { JoinedWire } from './remote.js';
 import { type Rights, recheck, rightsNow } from './rights.js';
-import { type Links, Router } from './router.js';
+import { Router } from './router.js';
 import { Sender } from './sender.js';
 import type { Session } from './session.js';
+import type { Links, StorePeers } from './thread-peers.js';
 import type { Gatherer, Peer, PeerHandler } from './transport.js';
 
 /** Each connection is looked at once in this many ticks. */
@@ -88,7 +90,7 @@ export class Shard {
   private readonly connections: Connection[] = [];
   private readonly byId = new Map<number, Connection>();
   readonly leavers = new Leavers();
-  private readonly outlets = new Map<number, Outlet>();
+  private readonly outlets = new Outlets();
   private readonly held = new HeldReaders();
   /** Messages to and from other nodes; null where there are none. */
   private readonly egress: Egress | null = null;
@@ -174,20 +176,18 @@ export class Shard {
 
   sessionOpened(session: Session): void {
     const { outlet } = session;
-    if (outlet !== null) this.outlets.set(outlet.attachment, outlet);
     session.opened = true;
     this.counters.values[SESSIONS + (outlet === null ? 0 : 1)]! += 1;
+    if (outlet !== null) this.outlets.add(outlet);
   }
 
   /** The session's connection ended: its client id is let go when nothing of it is left here. */
   depart(session: Session, farewell: Farewell): void {
     const { outlet, tenant, clientId, connection } = session;
-    if (outlet !== null && this.outlets.get(outlet.attachment) === outlet)
-      this.outlets.delete(outlet.attachment);
+    if (outlet !== null) this.outlets.remove(outlet);
     if (session.opened) this.counters.values[SESSIONS + (outlet === null ? 0 : 1)]! -= 1;
     this.leavers.begin(connection.id);
-    const ownership = { tenant: tenant.name, clientId, connection: connection.id };
-    depart(session, farewell, () => this.letGo(ownership));
+    depart(session, farewell, () => this.letGo({ tenant: tenant.name, clientId, connection: connection.id }));
   }
 
   /** Nothing of a connection's session is left here. */
@@ -353,7 +353,7 @@ export class Shard {
         if (this.ingress?.onPublish(peer, callId, bytes, start, end) === true) return this.endTurn();
         break;
       case OP.INBOX_MESSAGES:
-        return this.onMessages(reader);
+        return this.onMessages(peer, reader);
       case OP.DIST_INVALIDATE:
         return this.onInvalidate(peer, callId, reader);
       case OP.SHARD_SHARED:
@@ -381,9 +381,9 @@ export class Shard {
     this.router.deliverLocals(publication, publication.topic, null);
   }
 
-  private onMessages(reader: ByteReader): void {
+  private onMessages(store: number, reader: ByteReader): void {
     const { push } = this;
-    const outlet = this.outlets.get(push.over(reader).attachment);
+    const outlet = this.outlets.find(store, push.over(reader).attachment);
     if (push.count === 0) outlet?.session.onStoreLost();
     else outlet?.onMessages(push, reader);
   }
@@ -426,14 +426,17 @@ export class Shard {
   peerLost(peer: number): void {
     if (peer === this.links.dist) this.router.distReplaced();
     this.caller.peerLost(peer);
-    if (peer === this.links.inbox) this.sessionsLost();
+    this.outlets.lose(({ store }) => store === peer);
     if (peer === this.links.main) for (const connection of [...this.connections]) connection.close();
     this.onDrained();
     this.endTurn();
   }
 
-  private sessionsLost(): void {
-    for (const outlet of [...this.outlets.values()]) outlet.session.onStoreLost();
+  /** Some tenants are kept elsewhere now. */
+  place(places: StorePeers): void {
+    this.router.place(places);
+    this.outlets.lose(({ store, session }) => store !== session.tenant.store);
+    this.endTurn();
   }
 
   /** Another node kept for this one what a module keeps, and does so no more. What is asked from the reply on goes to the next. */
@@ -441,7 +444,7 @@ export class Shard {
     this.caller.beginReply(callId, STATUS.OK);
     this.caller.send(peer);
     this.caller.giveUp(peer, op => isOf(module, op));
-    if (module === MODULE.INBOX) this.sessionsLost();
+    if (module === MODULE.INBOX) this.outlets.lose(({ store }) => store === peer);
     this.endTurn();
   }
 

@@ -8,7 +8,7 @@ import { REASON } from './codec/packet.js';
 import type { Publication } from './publication.js';
 import type { Source } from './publisher.js';
 import type { Router } from './router.js';
-import type { InboxTarget } from './tenant.js';
+import type { InboxTarget, Tenant } from './tenant.js';
 
 /** How a publication ended, for whoever handed it to this thread. */
 export function statusOf({ failure }: Publication): number {
@@ -23,7 +23,7 @@ export function failureOf(status: number): number {
 }
 
 /** A store's answer that a publication waits for. */
-abstract class AckCall implements Call {
+export abstract class AckCall implements Call {
   protected readonly router: Router;
   protected readonly publication: Publication;
   protected readonly publisher: Source;
@@ -32,6 +32,10 @@ abstract class AckCall implements Call {
     this.router = router;
     this.publication = publication;
     this.publisher = publisher;
+  }
+
+  get tenant(): Tenant {
+    return this.publication.topic!.tenant;
   }
 
   /** Between stored sessions: its packet id has to be remembered until it is known to be kept. */

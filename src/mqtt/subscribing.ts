@@ -274,7 +274,7 @@ function makeEffective(
     });
     const writer = router.caller.begin(OP.INBOX_SUBSCRIBE, storeCall(session, isDone));
     writeSubscriptions(writeAttachment(writer, outlet.attachment), subscriptions);
-    router.caller.send(router.links.inbox);
+    router.caller.send(outlet.store);
   }
   live.commit();
 }
@@ -290,10 +290,10 @@ function storeCall(session: Session, done: () => void): Call {
 
 /** Takes subscriptions out of the inbox; `done` when they are not in effect any more. */
 function forget(session: Session, outlet: Outlet, texts: readonly string[], done: () => void): void {
-  const { caller, links } = session.router;
+  const { caller } = session.router;
   const writer = caller.begin(OP.INBOX_UNSUBSCRIBE, storeCall(session, done));
   writeFilters(writeAttachment(writer, outlet.attachment), texts);
-  caller.send(links.inbox);
+  caller.send(outlet.store);
 }
 
 /** This shard's route for a subscription; one that is not new waits until it is in effect. */

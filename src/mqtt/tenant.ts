@@ -131,6 +131,8 @@ export class Topic extends TopicEntry {
 export class Tenant {
   readonly name: string;
   readonly nameBytes: Buffer;
+  /** The thread that keeps what it stores. */
+  store = 0;
   readonly topics: TopicTable<Topic>;
   readonly memory: TopicMemory;
   /** Ordinary subscriptions of this shard's sessions, by filter. */

@@ -3,8 +3,10 @@ import { openAdminServer } from '../admin/io/server.js';
 import { announceUrl, renewToken } from '../admin/io/token.js';
 import { maintenanceRoutes } from '../admin/maintenance-routes.js';
 import { clusterRoutes } from '../admin/members-routes.js';
+import { findingOfGroup, placeFindings } from '../admin/places-doctor.js';
+import { placeRoutes } from '../admin/places-routes.js';
 import { examineKv } from '../admin/ranges-probe.js';
-import { kvRoutes } from '../admin/ranges-routes.js';
+import { kvRoutes, within } from '../admin/ranges-routes.js';
 import { serviceRoutes } from '../admin/services-routes.js';
 import type { Env } from '../base/env.js';
 import type { Scope } from '../base/scope.js';
@@ -19,14 +21,21 @@ export async function openAdmin(
   { admin: { host, port }, node: { dataDir } }: Config,
   { clock, log }: Env,
   scope: Scope,
-  { relay, cluster, maintenance }: ControlPlane,
+  { groups, cluster, maintenance, placement: { places, hindrance } }: ControlPlane,
 ): Promise<void> {
   const token = renewToken(dataDir);
-  const kv = kvRoutes(relay, clock, PATIENCE);
-  const examine = () => examineKv(relay, clock);
+  const all = [...groups.byName];
+  const kv = all.flatMap(([group, relay]) => [...within(group, kvRoutes(relay, clock, PATIENCE))]);
+  const examine = async () => {
+    const ofStores = all.map(async ([group, relay]) =>
+      (await examineKv(relay, clock)).map(finding => findingOfGroup(group, finding)),
+    );
+    const ofPlaces = places.report().then(report => placeFindings(report, hindrance));
+    return (await Promise.all([...ofStores, ofPlaces])).flat();
+  };
   const routes = new Map([
     ...[...clusterRoutes(cluster, examine), ...serviceRoutes(cluster)],
-    ...[...maintenanceRoutes(maintenance), ...kv],
+    ...[...maintenanceRoutes(maintenance), ...placeRoutes(places), ...kv],
   ]);
   const server = scope.own(await openAdminServer({ host, port, token, routes }));
   if (!isLoopback(host)) log.warn({ host }, 'the token of the administration port travels in the clear');

@@ -43,7 +43,7 @@ import { clusterMetrics } from './metrics/cluster.js';
 import type { CollectedMetric } from './metrics/prometheus.js';
 import { overlayMetrics, rpcMetrics } from './metrics/rpc.js';
 import { RpcHost } from './rpc-host.js';
-import type { KvRelay } from './stores/relay.js';
+import type { ClusterStores } from './stores/groups.js';
 import { KvStandings } from './stores/standing.js';
 import { packageVersion } from './version.js';
 
@@ -79,7 +79,7 @@ export interface ClusterOptions {
   /** Of this process; no other ever has it. */
   readonly id: HostId;
   readonly load: () => NodeLoad;
-  readonly relay: KvRelay;
+  readonly stores: ClusterStores;
   readonly links: () => Reaching;
   readonly modules: () => Modules;
   readonly parts: readonly ClusterPart[];
@@ -105,7 +105,7 @@ export class Cluster implements Closable {
   private readonly config: Config;
   private readonly env: Env;
   private readonly load: () => NodeLoad;
-  private readonly relay: KvRelay;
+  private readonly stores: ClusterStores;
   private readonly parts: readonly ClusterPart[];
   private readonly links: () => Reaching;
   private readonly modules: () => Modules;
@@ -127,7 +127,7 @@ export class Cluster implements Closable {
   constructor(
     config: Config,
     env: Env,
-    { id, keys, address, load, relay, links, modules, parts, evicted }: Prepared,
+    { id, keys, address, load, stores, links, modules, parts, evicted }: Prepared,
   ) {
     const { cluster, node } = config;
     const tls = readTls(config, 'cluster');
@@ -135,7 +135,7 @@ export class Cluster implements Closable {
     this.config = config;
     this.env = env;
     this.load = load;
-    this.relay = relay;
+    this.stores = stores;
     this.parts = parts;
     this.links = links;
     this.modules = modules;
@@ -159,7 +159,7 @@ export class Cluster implements Closable {
       // All agents here are those of services and of stores.
       listener: output => {
         this.services?.onAgentOutput(output);
-        relay.onAgentOutput(output);
+        stores.onAgentOutput(output);
         for (const part of parts) part.onAgentOutput(output);
       },
     });
@@ -181,7 +181,7 @@ export class Cluster implements Closable {
       machine,
       () => driver.seeds(),
       env.clock,
-      standing => relay.standingIs(standing),
+      standing => stores.standingIs(standing),
     );
     this.metrics = [
       ...clusterMetrics({ machine, driver, events: counts, links, standing: () => this.standing }),
@@ -241,7 +241,7 @@ export class Cluster implements Closable {
       own: server => services.own(server),
     };
     for (const part of this.parts) part.join(ground);
-    this.relay.join(ground);
+    this.stores.join(ground);
     return services;
   }
 
@@ -428,7 +428,7 @@ export class Cluster implements Closable {
 
   /** Has others lead what the stores of this node lead, before its clients go and when it leaves. */
   handOver(timeoutMs = HAND_OVER_MS_MAX): Promise<void> {
-    this.handingOver ??= this.relay.drain(Math.min(HAND_OVER_MS_MAX, timeoutMs));
+    this.handingOver ??= this.stores.drain(Math.min(HAND_OVER_MS_MAX, timeoutMs));
     return this.handingOver;
   }
 
@@ -458,7 +458,7 @@ export class Cluster implements Closable {
     const { id } = this.machine.self;
     this.standings.close();
     for (const part of this.parts) part.part();
-    this.relay.part({ isSettled: false, self: id, hosts: new Set([id]) });
+    this.stores.part({ isSettled: false, self: id, hosts: new Set([id]) });
   }
 
   async close(): Promise<void> {

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { mkdirSync } from 'node:fs';
 import type { Env } from '../base/env.js';
 import { type Closable, Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
@@ -12,10 +13,12 @@ import type { HostId } from '../underlay/message.js';
 import { ClientIds } from './client-ids.js';
 import type { Cluster, NodeLoad } from './cluster.js';
 import { NodeMaintenance } from './maintenance.js';
-import { modulesOf } from './modules.js';
+import { groupsOf, modulesOf } from './modules.js';
 import { RemoteHosts } from './remote-hosts.js';
 import { KvBegun } from './stores/begun.js';
-import { KvRelay, LONE_STANDING } from './stores/relay.js';
+import { StoreGroups } from './stores/groups.js';
+import { Placement } from './stores/placement.js';
+import { type KvRelay, LONE_STANDING } from './stores/relay.js';
 import { RulesKeeper } from './stores/rules-keeper.js';
 import type { LinksControl } from './thread-links.js';
 import type { Thread } from './threads.js';
@@ -26,6 +29,10 @@ export interface ControlPlaneOptions {
   /** Main's part of the mesh; peers up to `mqttThreads` are mqtt threads, the others stores. */
   readonly part: MeshPart;
   readonly mqttThreads: number;
+  /** The mesh peer of the first store thread; those of the other groups follow. */
+  readonly storePeer: number;
+  /** What the store thread of each group is told (modules.ts). */
+  readonly stores: readonly Config[];
   readonly mqtt: () => readonly Thread[];
   /** To the worker threads that speak with those of other nodes. */
   readonly tellLinked: (control: LinksControl) => void;
@@ -39,11 +46,13 @@ export interface ControlPlaneOptions {
  */
 export class ControlPlane implements Closable {
   readonly mesh: Mesh;
-  readonly relay: KvRelay;
+  readonly groups: StoreGroups;
+  readonly placement: Placement;
   readonly remote: RemoteHosts;
   /** Undefined in a node that is in none. */
   cluster: Cluster | undefined;
   private readonly config: Config;
+  private readonly stores: readonly Config[];
   private readonly env: Env;
   private readonly scope = new Scope();
   private readonly loop: TurnLoop;
@@ -52,36 +61,51 @@ export class ControlPlane implements Closable {
   readonly maintenance: NodeMaintenance;
   private readonly evicted: () => void;
 
-  constructor({ config, env, part, mqttThreads, mqtt, tellLinked, evicted }: ControlPlaneOptions) {
+  constructor(options: ControlPlaneOptions) {
+    const { config, env, part, mqttThreads, stores, mqtt, tellLinked, evicted } = options;
     const { scope } = this;
     this.config = config;
+    this.stores = stores;
     this.env = env;
     this.evicted = evicted;
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);
-      else this.relay.onFrame(peer, bytes, start, end);
+      else this.groups.ofPeer(peer)?.onFrame(peer, bytes, start, end);
     });
     this.dict = new SessionDict((to, bytes, start, end) => void this.mesh.send(to, bytes, start, end));
     this.loop = new TurnLoop(this.mesh, () => this.dict.turn());
     scope.own({ close: () => this.mesh.close() });
     scope.own({ close: () => this.loop.close() });
-    this.relay = scope.own(this.makeRelay());
+    this.groups = scope.own(this.makeGroups(options));
     const publishers = Array.from({ length: mqttThreads }, (_, at) => at + 1);
     this.clientIds = scope.own(new ClientIds(this.dict, env, publishers, this.loop.schedule));
-    this.maintenance = scope.own(new NodeMaintenance(env, this.relay, mqtt));
+    this.maintenance = scope.own(new NodeMaintenance(env, this.groups.all, mqtt));
     const self = { id: newHostId(), name: config.node.name };
-    this.remote = new RemoteHosts(self, modulesOf(config), env.log, tellLinked);
+    const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
+    this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, tellLinked);
+    this.placement = scope.own(this.makePlacement(mqtt));
   }
 
-  private makeRelay(): KvRelay {
+  private makePlacement(mqtt: () => readonly Thread[]): Placement {
+    const { env, groups, remote } = this;
+    return new Placement({
+      ...{ env, groups, hosts: () => remote.list },
+      tell: places => {
+        for (const thread of mqtt()) thread.send({ kind: 'places', places });
+      },
+    });
+  }
+
+  private makeGroups({ config, storePeer }: ControlPlaneOptions): StoreGroups {
     const { mesh } = this;
     const wire = {
       send: this.send,
       congested: (peer: number) => mesh.port(peer)?.congested ?? false,
       depthBytes: (peer: number) => mesh.port(peer)?.depthBytes ?? 0,
     };
-    mesh.onDrained = peer => this.relay.drained(peer);
-    return new KvRelay(this.env, wire, isClustered(this.config) ? undefined : LONE_STANDING);
+    mesh.onDrained = peer => this.groups.ofPeer(peer)?.drained(peer);
+    const standing = isClustered(config) ? undefined : LONE_STANDING;
+    return new StoreGroups(this.env, wire, standing, groupsOf(config), storePeer);
   }
 
   /** A frame to a worker thread. */
@@ -92,28 +116,34 @@ export class ControlPlane implements Closable {
 
   /** Takes up what the data directory remembers, and gets ready for a cluster; no port is open yet. */
   async open(load: () => NodeLoad): Promise<void> {
-    const { config, env, scope, relay, remote, clientIds, maintenance } = this;
-    const { dataDir } = config.node;
-    const isLone = !isClustered(config);
-    // A node of a cluster that keeps nothing may have no directory.
-    const isKept = isLone || config.storage.kind === 'disk';
-    if (!isLone && isKept) relay.remember(new KvBegun(dataDir, env.log));
-    const isTold = () => isLone || relay.access !== undefined;
-    if (isKept) scope.own(new RulesKeeper(dataDir, relay, env.log, isTold));
-    if (isLone) return;
+    const { config, env, scope, groups, remote, clientIds, maintenance, placement } = this;
+    for (const [at, relay] of groups.all.entries()) this.remember(relay, this.stores[at]!);
+    if (!isClustered(config)) return;
     const { makeCluster } = await import('./cluster.js');
     const { id } = remote.list.self;
     this.cluster = scope.own(
       await makeCluster(config, env, {
         id,
         load,
-        relay,
+        stores: groups,
         links: () => ({ links: remote.broken(), laggards: remote.laggards }),
         modules: () => remote.modulesByHost(),
-        parts: [clientIds, remote, maintenance],
+        parts: [clientIds, remote, maintenance, placement],
         evicted: this.evicted,
       }),
     );
+  }
+
+  /** What the folder of a group's store tells of it, and is told. */
+  private remember(relay: KvRelay, { node: { dataDir }, storage }: Config): void {
+    const isLone = !isClustered(this.config);
+    const { log } = this.env;
+    // A node of a cluster that keeps nothing may have no directory.
+    if (!isLone && storage.kind !== 'disk') return;
+    if (storage.kind === 'disk') mkdirSync(dataDir, { recursive: true });
+    if (!isLone) relay.remember(new KvBegun(dataDir, log));
+    const isTold = () => isLone || relay.access !== undefined;
+    this.scope.own(new RulesKeeper(dataDir, relay, log, isTold));
   }
 
   /** A worker thread died; `link` leads to its successor. */

@@ -5,7 +5,7 @@ import { serverIdOf } from '../admin/node-service.js';
 import type { Env } from '../base/env.js';
 import { SESSIONS, total } from '../base/metrics.js';
 import type { Closable } from '../base/scope.js';
-import { type Departure, departure } from '../kv/balance/departure.js';
+import { type Departure, departure, joined } from '../kv/balance/departure.js';
 import { decodeAnswer, type Emptiness, encodeOrder } from '../kv/balance/order-codec.js';
 import { type RpcResult, rpcFailure } from '../rpc/failure.js';
 import type { Reply } from '../rpc/handler.js';
@@ -30,7 +30,8 @@ const STORES_EACH_MS = 1_000;
 export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable {
   private readonly machine = new Maintenance();
   private readonly env: Env;
-  private readonly relay: KvRelay;
+  /** Of each group of stores. */
+  private readonly relays: readonly KvRelay[];
   /** Those that have clients. */
   private readonly threads: () => readonly Thread[];
   private ground: ClusterGround | undefined;
@@ -41,9 +42,9 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   private isTelling = false;
   private isClosed = false;
 
-  constructor(env: Env, relay: KvRelay, threads: () => readonly Thread[]) {
+  constructor(env: Env, relays: readonly KvRelay[], threads: () => readonly Thread[]) {
     this.env = env;
-    this.relay = relay;
+    this.relays = relays;
     this.threads = threads;
   }
 
@@ -81,8 +82,10 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   }
 
   departure(stores: readonly number[], isForGood: boolean): Departure {
-    const { accounts } = this.relay;
-    return departure(accounts.picture(), accounts.steering.stopped, stores, isForGood);
+    const all = this.relays.map(({ accounts }) =>
+      departure(accounts.picture(), accounts.steering.stopped, stores, isForGood),
+    );
+    return joined(all);
   }
 
   async ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
@@ -95,7 +98,7 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   // -- This node -----------------------------------------------------------------------------------------------
 
   private obey(order: MaintenanceOrder): MaintenanceReport {
-    const { machine, env, relay } = this;
+    const { machine, env } = this;
     if (order.kind !== 'look') {
       machine.obey(order, env.clock.monotonicMs());
       env.log.info({ ...order }, `an operator's order: ${WORDS[order.kind]}`);
@@ -103,7 +106,7 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     }
     const { phase, isForGood, isShedding } = machine;
     const { clients } = this;
-    const figures = { takesClients: clients.length > 0, clients: sum(clients), stores: relay.ownStores };
+    const figures = { takesClients: clients.length > 0, clients: sum(clients), stores: this.ownStores };
     return { phase, isForGood, isShedding, ...figures };
   }
 
@@ -130,9 +133,13 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     return this.threads().map(({ block }) => total([block], SESSIONS, SESSION_KINDS));
   }
 
+  private get ownStores(): readonly number[] {
+    return this.relays.flatMap(({ ownStores }) => ownStores);
+  }
+
   private get isEmpty(): boolean {
     const { isForGood } = this.machine;
-    const { leads, votes, held } = this.departure(this.relay.ownStores, isForGood);
+    const { leads, votes, held } = this.departure(this.ownStores, isForGood);
     return leads + votes + (isForGood ? held : 0) === 0;
   }
 
@@ -141,7 +148,9 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     this.isTelling = true;
     this.toldMs = nowMs;
     const order = encodeOrder({ kind: 'empty', wanted });
-    const answers = await Promise.all(this.relay.ownStores.map(store => this.relay.steer(store, order)));
+    const answers = await Promise.all(
+      this.relays.flatMap(relay => relay.ownStores.map(store => relay.steer(store, order))),
+    );
     this.isTelling = false;
     const isHeard = answers.every(answer => {
       const said = answer.kind === 'ok' ? decodeAnswer(answer.value) : undefined;

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Config } from '../config/config.js';
+import { DEFAULT_GROUP } from '../config/services.js';
 import { MODULE } from '../contract/hosts.js';
 import { SERVICE } from '../kv/keys.js';
 
@@ -15,6 +16,27 @@ export function modulesOf({ services, admin }: Config): number {
   );
 }
 
+/** Groups of tenants with stores of their own, that of all others first: ''. */
+export function groupsOf({ storage }: Config): readonly string[] {
+  return ['', ...storage.groups];
+}
+
+/** What the store thread for a group is told: a folder of its own, and the modules that this node has for it. */
+export function configOf(config: Config, group: string): Config {
+  const { node, services, storage } = config;
+  const isKept = storage.keeps.length === 0 || storage.keeps.includes(group === '' ? DEFAULT_GROUP : group);
+  const kept = ({ enabled }: { readonly enabled: boolean }) => ({ enabled: enabled && isKept });
+  const dataDir = group === '' ? node.dataDir : join(node.dataDir, GROUPS, group);
+  return withDiskIfNeeded({
+    ...config,
+    node: { ...node, dataDir },
+    services: { ...services, inbox: kept(services.inbox), retain: kept(services.retain) },
+  });
+}
+
+/** Of the data directory. */
+export const GROUPS = 'groups';
+
 /** Of which the store of a node with these modules takes ranges, besides the map's. */
 export function servicesOf(modules: number): ReadonlySet<number> {
   const services = new Set<number>();
@@ -27,7 +49,7 @@ export function servicesOf(modules: number): ReadonlySet<number> {
  * A node that keeps nothing for its cluster needs no disk. One that did so before has to hand over what is in its directory
  * first: then it is a store like others, that takes nothing new.
  */
-export function withDiskIfNeeded(config: Config): Config {
+function withDiskIfNeeded(config: Config): Config {
   if (servicesOf(modulesOf(config)).size > 0) return config;
   const isLeft = STORES.some(name => existsSync(join(config.node.dataDir, name)));
   return isLeft ? config : { ...config, storage: { ...config.storage, kind: 'memory' } };

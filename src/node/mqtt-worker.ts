@@ -13,8 +13,8 @@ import type { LinkPort } from '../deliverer/io/link-port.js';
 import { Admission } from '../mqtt/admission.js';
 import { REASON } from '../mqtt/codec/packet.js';
 import type { Farewell } from '../mqtt/departure.js';
-import type { Links } from '../mqtt/router.js';
 import { Shard } from '../mqtt/shard.js';
+import type { Links, StorePeers } from '../mqtt/thread-peers.js';
 import type { Listener } from '../mqtt/transport.js';
 import { type Auth, openAuth } from '../plugin/io/auth.js';
 import { AsyncBell } from '../shard/io/async-bell.js';
@@ -79,6 +79,8 @@ export type MqttControl =
   | { readonly kind: 'listen'; readonly opened: readonly Opened[] }
   | { readonly kind: 'peer-replaced'; readonly peer: number; readonly link: LinkMemory }
   | { readonly kind: 'peer-removed'; readonly peer: number }
+  /** Which tenants other store threads have than the first. */
+  | { readonly kind: 'places'; readonly places: StorePeers }
   /** For the other nodes this one is dead: have the clients notice. */
   | { readonly kind: 'evicted' }
   /** Have so many clients go to other nodes, and newcomers too while `isClosed`; `isForGood`: they need not try here again. */
@@ -272,6 +274,9 @@ class MqttWorker {
         return;
       case 'peer-removed':
         this.mesh.remove(control.peer);
+        return;
+      case 'places':
+        this.shard.place(control.places);
         return;
       case 'evicted':
         this.shard.sendAway(REASON.serverShuttingDown, 'this node was evicted from its cluster', 'keep-will');

@@ -62,7 +62,6 @@ import { LISTENER_KINDS, type ListenerKind } from '../config/security.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
 import { admissionMemory, vacate } from '../mqtt/admission.js';
 import { openSharedPort, type SharedPort } from '../mqtt/io/shared-port.js';
-import type { Links } from '../mqtt/router.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
 import type { NodeLoad } from './cluster.js';
@@ -78,9 +77,9 @@ import { sampleRings } from './metrics/rings.js';
 import type { NodeStatus } from './metrics/server.js';
 import { announceSys } from './metrics/sys-topics.js';
 import { startVitals, type Vitals } from './metrics/vitals.js';
-import { modulesOf, withDiskIfNeeded } from './modules.js';
+import { configOf, groupsOf, modulesOf } from './modules.js';
 import type { AdmissionInput, Opened } from './mqtt-worker.js';
-import { type LinksControl, type LinksInput, NODE_LINK_BYTES_MAX } from './thread-links.js';
+import { ThreadInputs } from './thread-inputs.js';
 import { planThreads, type ThreadPlan } from './thread-plan.js';
 import { ThreadWatch } from './thread-watch.js';
 import { errorOf, type OpenPool, type Role, sendClientsAway, type TaskPool, Thread } from './threads.js';
@@ -120,7 +119,7 @@ const RESTART_DELAY_MS = 1000;
  * @param openPool what runs its threads' tasks; worker threads unless told otherwise.
  */
 export async function startNode(config: Config, log: Log, openPool?: OpenPool): Promise<RunningNode> {
-  const node = new Node(withDiskIfNeeded(config), log, openPool ?? (await import('./pool.js')).openPool);
+  const node = new Node(config, log, openPool ?? (await import('./pool.js')).openPool);
   try {
     return await node.start();
   } catch (error) {
@@ -134,6 +133,7 @@ class Node {
   private readonly log: Log;
   private readonly scope = new Scope();
   private readonly plan: ThreadPlan;
+  private readonly inputs: ThreadInputs;
   private readonly memory: MeshMemory;
   private admission: AdmissionInput;
   /** Undefined in a cluster: what is stored there is to be asked of it. */
@@ -143,7 +143,6 @@ class Node {
   private readonly pools: TaskPool[] = [];
   private readonly openPool: OpenPool;
   private readonly block = new CounterBlock();
-  private readonly hashSeed = randomBytes(4).readInt32LE(0);
   private readonly deaths = new Map<Thread, number[]>();
   private readonly down = new Set<string>();
   private readonly watch = new ThreadWatch(
@@ -154,7 +153,8 @@ class Node {
   private readonly shared = new Map<ListenerKind, SharedPort>();
   private ready = false;
   private disk: DiskWatch | undefined;
-  private readonly majority: Majority;
+  /** Of each store thread that has work. */
+  private readonly majorities: readonly Majority[];
   private stopping: Promise<void> | undefined;
   private cause: unknown;
   private readonly env: Env;
@@ -162,21 +162,31 @@ class Node {
 
   constructor(config: Config, log: Log, openPool: OpenPool) {
     this.openPool = openPool;
-    this.config = config;
+    const stores = groupsOf(config).map(group => configOf(config, group));
+    const isKept = stores.some(({ storage }) => storage.kind === 'disk');
+    this.config = { ...stores[0]!, storage: { ...config.storage, kind: isKept ? 'disk' : 'memory' } };
     this.log = log;
-    this.plan = planThreads(config.threads, cpuShare(), modulesOf(config));
+    const modules = stores.reduce((all, store) => all | modulesOf(store), 0);
+    this.plan = planThreads(config.threads, cpuShare(), modules, stores.length);
     const { mqtt, match, apply } = this.plan;
     const { connectionsMax } = config.limits;
     this.admission = { memory: admissionMemory(mqtt), connectionsMax, descriptorsAreFewer: false };
-    this.stored = isClustered(config) ? undefined : storedClientsMemory();
+    // Several stores cannot say together of whom nothing is stored.
+    const stored = isClustered(config) || stores.length > 1 ? undefined : storedClientsMemory();
+    this.stored = stored;
     this.memory = createMesh(1 + mqtt + match + apply);
+    this.inputs = new ThreadInputs({
+      ...{ config: this.config, stores, plan: this.plan, memory: this.memory, stored, threads: this.threads },
+      hashSeed: randomBytes(4).readInt32LE(0),
+    });
     this.env = { clock: CLOCK, log, random: RANDOM };
-    this.majority = this.scope.own(new Majority(log));
+    this.majorities = stores.map(() => this.scope.own(new Majority(log)));
     this.control = this.scope.own(
       new ControlPlane({
-        ...{ config, env: this.env, part: this.memory.part(MAIN), mqttThreads: mqtt },
+        ...{ config: this.config, env: this.env, part: this.memory.part(MAIN), mqttThreads: mqtt, stores },
+        storePeer: 1 + mqtt + match,
         mqtt: () => this.with('mqtt'),
-        tellLinked: control => this.tellLinked(control),
+        tellLinked: control => this.inputs.tell(control),
         evicted: () => {
           for (const thread of this.with('mqtt')) thread.send({ kind: 'evicted' });
         },
@@ -200,8 +210,8 @@ class Node {
     this.open('mqtt', this.plan.mqtt, 1);
     this.open('match', this.plan.match, 1 + this.plan.mqtt);
     this.open('apply', this.plan.apply, 1 + this.plan.mqtt + this.plan.match);
-    const [store] = this.with('apply');
-    const stored = store && this.majority.untilStored(store);
+    const working = this.with('apply').filter(({ hasWork }) => hasWork);
+    const stored = Promise.all(working.map((store, at) => this.majorities[at]!.untilStored(store)));
     await Promise.all(this.with('match', 'apply').map(thread => this.launch(thread)));
     await cluster?.start();
     if (config.admin.enabled === true) {
@@ -213,7 +223,8 @@ class Node {
     const known = cluster && this.with('match')[0]?.next('open');
     await Promise.all(this.with('mqtt').map(thread => this.launch(thread)));
     if (known !== undefined) await this.unlessDead(known);
-    if (stored !== undefined) await this.unlessDead(stored);
+    await this.unlessDead(stored);
+    await this.unlessDead(control.placement.start());
     await this.openShared();
     for (const thread of this.with('mqtt')) this.opened = await this.listen(thread);
     if (this.plan.mqtt > 0) scope.own(this.startSys());
@@ -265,7 +276,8 @@ class Node {
     const pool = this.openPool(role, count);
     this.pools.push(pool);
     for (let i = 0; i < count; i++) {
-      const thread = new Thread(role, i, firstPeer + i, pool, this.log);
+      const working = role === 'match' ? 1 : role === 'apply' ? groupsOf(this.config).length : count;
+      const thread = new Thread(role, i, firstPeer + i, pool, this.log, i < working);
       this.threads.push(thread);
       const { linkedAs } = thread;
       if (linkedAs === undefined) continue;
@@ -282,35 +294,15 @@ class Node {
   }
 
   private async launch(thread: Thread): Promise<void> {
-    await thread.start(this.inputOf(thread));
+    const { admission, origin, control } = this;
+    const { list } = control.remote;
+    await thread.start(
+      this.inputs.of(thread, { admission, origin, hosts: list, places: control.placement.peers }),
+    );
     thread.ended.then(
       end => this.onEnd(thread, end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'),
       error => this.onEnd(thread, error),
     );
-  }
-
-  /** To the threads that speak with those of other nodes. */
-  private tellLinked(control: LinksControl): void {
-    for (const thread of this.threads) if (thread.linkedAs !== undefined) thread.send(control);
-  }
-
-  private inputOf(thread: Thread): object {
-    const { config, hashSeed, origin } = this;
-    const remote = isClustered(config) && thread.linkedAs !== undefined ? this.remoteOf() : undefined;
-    const part = this.memory.part(thread.peer);
-    const cpu = this.plan.cpuOf(thread.peer);
-    const common = { config, hashSeed, origin, part, cpu, remote, stored: this.stored };
-    if (thread.role === 'mqtt')
-      return { ...common, admission: this.admission, links: this.linksOf(thread.index) };
-    const mqttPeers = this.with('mqtt').map(({ peer }) => peer);
-    const matchPeer = this.with('match')[0]?.peer ?? 0;
-    const storePeer = this.with('apply')[0]!.peer;
-    return { ...common, role: thread.role, index: thread.index, mqttPeers, matchPeer, storePeer };
-  }
-
-  private remoteOf(): LinksInput {
-    const linked = this.threads.filter(({ linkedAs }) => linkedAs !== undefined).length;
-    return { hosts: this.control.remote.list, bytesMax: Math.floor(NODE_LINK_BYTES_MAX / linked) };
   }
 
   /** Waits for something that never comes when a thread dies. */
@@ -319,20 +311,6 @@ class Node {
       throw errorOf(await ended, name);
     });
     await Promise.race([settled, ...deaths]);
-  }
-
-  private linksOf(shard: number): Links {
-    const [match] = this.with('match');
-    const [apply] = this.with('apply');
-    return {
-      node: this.config.node.name,
-      shard,
-      shards: this.with('mqtt').map(({ peer }) => peer),
-      main: MAIN,
-      dist: match!.peer,
-      inbox: apply!.peer,
-      retain: apply!.peer,
-    };
   }
 
   /** Binds ports here, so that they outlive any shard; uWebSockets.js has its own way to share one. */
@@ -385,7 +363,7 @@ class Node {
   private async restart(thread: Thread): Promise<void> {
     this.watch.buried(thread);
     thread.bury();
-    this.control.relay.peerLost(thread.peer);
+    this.control.groups.ofPeer(thread.peer)?.peerLost(thread.peer);
     if (thread.role === 'apply' && this.stored !== undefined) forgetStoredClients(this.stored);
     if (thread.linkedAs !== undefined) this.control.remote.listens(thread.linkedAs, 0);
     if (thread.role === 'mqtt') vacate(this.admission.memory, thread.index);
@@ -419,8 +397,8 @@ class Node {
       { thread: 'main', block: this.block },
       ...this.threads.map(({ name, block }) => ({ thread: name, block })),
     ];
-    const { cluster, relay } = this.control;
-    const more = cluster === undefined ? [] : [...cluster.metrics, ...kvMetrics(relay)];
+    const { cluster, groups } = this.control;
+    const more = cluster === undefined ? [] : [...cluster.metrics, ...kvMetrics(...groups.all)];
     return openMetricsServer({ host, port, threads, status: () => this.status(), more });
   }
 
@@ -441,9 +419,12 @@ class Node {
     for (const fault of [this.disk?.fault(), this.control.maintenance.reason])
       if (fault !== undefined) reasons.push(fault);
     const ready = reasons.length === 0;
-    const { reason } = this.majority;
-    if (reason !== undefined) reasons.push(reason);
+    if (this.withoutMajority !== undefined) reasons.push(this.withoutMajority);
     return { healthy, ready, reasons };
+  }
+
+  private get withoutMajority(): string | undefined {
+    return this.majorities.find(({ reason }) => reason !== undefined)?.reason;
   }
 
   private startSys(): Closable {
@@ -458,13 +439,14 @@ class Node {
 
   private async stop(): Promise<void> {
     this.control.maintenance.close();
+    this.control.placement.close();
     const endMs = performance.now() + this.config.shutdown.timeoutMs;
     /** Whoever answers us may stop as well: each step has a share of what is left, and the next ones have the rest. */
     const share = (part: number) => Math.max(0, endMs - performance.now()) * part;
     // Clients that go to other nodes find leaders there, and those that are still here do not notice.
     await this.control.cluster?.handOver(share(1 / 4));
     // What waits for a majority that is gone may wait for ever.
-    const isLed = this.majority.reason === undefined;
+    const isLed = this.withoutMajority === undefined;
     await sendClientsAway(this.with('mqtt'), share(isLed ? 1 / 2 : 1 / 4));
     await this.control.cluster?.leave(share(2 / 3));
     await this.abort();
@@ -476,7 +458,7 @@ class Node {
     this.stopping ??= Promise.resolve();
     const { timeoutMs } = this.config.shutdown;
     await Promise.all(this.with('mqtt').map(thread => thread.stop(timeoutMs)));
-    this.control.relay.close();
+    this.control.groups.close();
     await Promise.all(this.with('match', 'apply').map(thread => thread.stop(timeoutMs)));
     await Promise.all(this.pools.map(pool => pool.destroy()));
     await this.scope.close();

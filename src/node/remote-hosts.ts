@@ -8,7 +8,13 @@ import {
   readHostPorts,
   writeHostPorts,
 } from '../contract/host-ports.js';
-import { FRAME_LEVEL, type HostList, type RemoteHost, SOLE_THREAD } from '../contract/hosts.js';
+import {
+  FRAME_LEVEL,
+  type HostList,
+  type RemoteHost,
+  SOLE_THREAD,
+  type StoreGroup,
+} from '../contract/hosts.js';
 import type { LinkState } from '../deliverer/deliverer.js';
 import type { Agent, AgentOutput } from '../overlay/agent.js';
 import type { Laggard } from '../routes/host-stream.js';
@@ -20,10 +26,10 @@ import type { LinksControl } from './thread-links.js';
 const AGENT = NODE_AGENT.LINKS;
 const MEMBER = 'ports';
 
-const NAMES: ReadonlyMap<number, string> = new Map([
-  [SOLE_THREAD.MATCH, 'match-0'],
-  [SOLE_THREAD.STORE, 'apply-0'],
-]);
+function threadName(shard: number): string {
+  if (shard >= 0) return `mqtt-${shard}`;
+  return shard === SOLE_THREAD.MATCH ? 'match-0' : `apply-${SOLE_THREAD.STORE - shard}`;
+}
 
 const LOOK_MS = 50;
 /** Seeds that answer do so at once, and what their hosts announce follows within some tenths of a second. */
@@ -40,6 +46,7 @@ export class RemoteHosts implements ClusterPart {
   private readonly tell: (control: LinksControl) => void;
   private readonly log: Log;
   private readonly modules: number;
+  private readonly groups: readonly Omit<StoreGroup, 'port'>[];
   private ground: ClusterGround | undefined;
   private agent: Agent | undefined;
   private readonly numbers = new Map<HostId, number>();
@@ -57,16 +64,18 @@ export class RemoteHosts implements ClusterPart {
   list: HostList;
 
   /**
-   * `modules`: what this node has, bits of MODULE. `tell`: the list is another than before; for the first time when this node
+   * `modules`: what this node has, bits of MODULE. `groups`: the same of its stores for groups of tenants. `tell`: the list is another than before; for the first time when this node
    * has met the others, or nobody is there.
    */
   constructor(
     self: Pick<HostRecord, 'id' | 'name'>,
     modules: number,
+    groups: readonly Omit<StoreGroup, 'port'>[],
     log: Log,
     tell: (control: LinksControl) => void,
   ) {
     this.modules = modules;
+    this.groups = groups;
     this.log = log;
     this.list = { kind: 'hosts', self: { id: self.id, name: self.name }, newest: 0, hosts: [] };
     this.tell = tell;
@@ -109,7 +118,7 @@ export class RemoteHosts implements ClusterPart {
   /** How that thread of this node stands with those of the others. */
   reaches(shard: number, states: readonly LinkState[]): void {
     const nowMs = Date.now();
-    const from = NAMES.get(shard) ?? `mqtt-${shard}`;
+    const from = threadName(shard);
     const broken = states.filter(({ isUp }) => !isUp);
     this.unreached.set(
       shard,
@@ -154,6 +163,7 @@ export class RemoteHosts implements ClusterPart {
       mqttPorts: shards.map(shard => own.get(shard)!),
       storePort: own.get(SOLE_THREAD.STORE) ?? 0,
       modules: this.modules,
+      groups: this.groups.map((group, at) => ({ ...group, port: own.get(SOLE_THREAD.STORE - 1 - at) ?? 0 })),
     });
     agent.register(MEMBER, writer.copy());
     ground.overlayUsed();

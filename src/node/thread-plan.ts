@@ -30,12 +30,14 @@ const PINNING_CPUS_MIN = 4;
  * single message, stays free to go where there is room.
  *
  * `modules`: bits of MODULE. Who serves no clients needs nobody to know who receives a topic, either. Who does has a store
- * thread though it keeps nothing: that speaks with the stores of other nodes (stores/lodging.ts).
+ * thread though it keeps nothing: that speaks with the stores of other nodes (stores/lodging.ts). `stores`: groups of tenants
+ * that have one each.
  */
 export function planThreads(
   threads: Config['threads'],
   { numbers, quota }: CpuShare,
   modules: number = MODULE.MQTT,
+  stores = 1,
 ): ThreadPlan {
   const whole = Math.max(1, Math.floor(quota));
   const serves = (modules & MODULE.MQTT) !== 0;
@@ -43,7 +45,7 @@ export function planThreads(
   const count = (setting: number | 'auto', itself: number) => (setting === 'auto' ? itself : setting);
   const mqtt = serves ? count(threads.mqtt, Math.max(1, whole - CPUS_KEPT)) : 0;
   const match = serves ? count(threads.match, 1) : 0;
-  const apply = isBusy ? count(threads.apply, 1) : 0;
+  const apply = isBusy ? Math.max(count(threads.apply, 1), stores) : 0;
   const { pin } = threads;
   const enough = quota >= numbers.length && whole >= Math.max(PINNING_CPUS_MIN, mqtt + match + apply);
   const used = pin === 'off' || (pin === 'auto' && !enough) ? [] : pin === 'auto' ? numbers : pin;

@@ -45,7 +45,11 @@ export class Thread {
   /** Takes the reports that nobody waits for. */
   onReport: (report: Report) => void = () => undefined;
 
-  constructor(role: Role, index: number, peer: number, pool: TaskPool, log: Log) {
+  /** Whether there is anything for it to do: there may be more threads than a role has work for. */
+  readonly hasWork: boolean;
+
+  constructor(role: Role, index: number, peer: number, pool: TaskPool, log: Log, hasWork = true) {
+    this.hasWork = hasWork;
     this.role = role;
     this.index = index;
     this.peer = peer;
@@ -57,8 +61,8 @@ export class Thread {
   /** How links to threads of other nodes know it; undefined for one that has none. */
   get linkedAs(): number | undefined {
     if (this.role === 'mqtt') return this.index;
-    if (this.index > 0) return undefined;
-    return this.role === 'match' ? SOLE_THREAD.MATCH : SOLE_THREAD.STORE;
+    if (!this.hasWork) return undefined;
+    return this.role === 'match' ? SOLE_THREAD.MATCH : SOLE_THREAD.STORE - this.index;
   }
 
   /**

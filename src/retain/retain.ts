@@ -4,12 +4,14 @@ import { NO_BYTES, ByteReader as Reader, ByteWriter as Writer } from '../base/by
 import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage, remainingSeconds } from '../contract/message.js';
+import { PHASE, type Residence, readResidence } from '../contract/residence.js';
 import { beginPage, endPage, readLook } from '../contract/retain.js';
-import { Adopted } from '../kv/adopted.js';
+import { Adopted, peekSource } from '../kv/adopted.js';
 import { DueIndex } from '../kv/due-index.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
 import { copyOf, localKey, prefixEnd, SERVICE, tenantKey } from '../kv/keys.js';
 import { type Boundary, type Coprocessor, NO_HINTS, type RangeHints } from '../kv/kv.js';
+import { Residences } from '../kv/residences.js';
 import { FilterWalk, topicKey } from './topic-key.js';
 
 /**
@@ -25,6 +27,7 @@ import { FilterWalk, topicKey } from './topic-key.js';
  *   SET     u53 messagesMax, u53 bytesMax, tenant, Message   [u8 STATUS]: takes the place of what was there
  *   ADD     step (kv/adopted.ts), tenant, Message            [u8 STATUS]: stays out where there is a newer one; there is room for it
  *   EXPIRE  u32 n, n × (text tenant, blob key of the `x` entry)   [nothing]
+ *   RESIDE  Residence                                        [nothing]: a step of a tenant's move (kv/residences.ts)
  * Query
  *   LOOK    as RETAIN_LOOK                                   [its reply]
  *
@@ -47,7 +50,7 @@ import { FilterWalk, topicKey } from './topic-key.js';
  *
  * Difference from BifroMQ: it asks an index of filters per tenant; here the store's own order is the index.
  */
-export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3 } as const;
+export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, RESIDE: 4 } as const;
 
 export interface RetainLimits {
   readonly messagesMax: number;
@@ -70,6 +73,9 @@ const TAKE_VISITS = 1;
 /** Entries stepped over before a seek is cheaper. */
 const STEPS_MAX = 6;
 
+/** Messages of a tenant that one command clears away. */
+const CLEARED_MAX = 128;
+
 const NO_LIMITS: RetainLimits = { messagesMax: Number.POSITIVE_INFINITY, bytesMax: Number.POSITIVE_INFINITY };
 
 export class RetainCoprocessor implements Coprocessor {
@@ -77,6 +83,7 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   readonly dueIndex = new DueIndex(SERVICE.RETAINED, KIND_DUE);
   readonly adopted: Adopted;
+  readonly residences: Residences;
   messages = 0;
   bytes = 0;
   private countsDirty = false;
@@ -90,6 +97,7 @@ export class RetainCoprocessor implements Coprocessor {
   constructor(rangeId: number, clock: Pick<Clock, 'monotonicMs'>) {
     this.rangeId = rangeId;
     this.adopted = new Adopted(SERVICE.RETAINED, rangeId);
+    this.residences = new Residences(SERVICE.RETAINED, rangeId);
     this.clock = clock;
   }
 
@@ -97,16 +105,23 @@ export class RetainCoprocessor implements Coprocessor {
     const command = input.u8();
     if (command === RETAIN_COMMAND.SET) {
       const limits = { messagesMax: input.u53(), bytesMax: input.u53() };
-      output.u8(this.set(limits, input, writer));
-    } else if (command === RETAIN_COMMAND.ADD)
-      output.u8(this.adopted.begins(input, writer) ? this.set(undefined, input, writer) : STATUS.OK);
+      const tenant = input.text();
+      output.u8(this.residences.isAway(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, input, writer));
+    } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
+    else if (command === RETAIN_COMMAND.RESIDE) this.reside(readResidence(input), writer);
     else for (let left = input.u32(); left > 0; left--) this.expire(input.text(), input.blob(), writer);
   }
 
-  /** Without limits it stays out where there is a newer one. */
-  private set(limits: RetainLimits | undefined, input: ByteReader, writer: KvWriter): number {
-    const { message } = this;
+  private add(input: ByteReader, writer: KvWriter): number {
+    const source = peekSource(input);
+    if (!this.adopted.begins(input, writer)) return STATUS.OK;
     const tenant = input.text();
+    return this.residences.admits(tenant, source) ? this.set(undefined, tenant, input, writer) : STATUS.OK;
+  }
+
+  /** Without limits it stays out where there is a newer one. */
+  private set(limits: RetainLimits | undefined, tenant: string, input: ByteReader, writer: KvWriter): number {
+    const { message } = this;
     const messageAt = input.position;
     readMessage(input, message);
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
@@ -143,6 +158,7 @@ export class RetainCoprocessor implements Coprocessor {
 
   /** Removes a message that is due; the entry is stale if the topic has been set since. */
   private expire(tenant: string, dueKey: Uint8Array, writer: KvWriter): void {
+    if (this.residences.isAway(tenant)) return;
     const kept = copyOf(dueKey);
     writer.remove(kept);
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_DUE).length;
@@ -158,6 +174,30 @@ export class RetainCoprocessor implements Coprocessor {
     const gone = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).raw(topic).view();
     writer.remove(gone);
     this.count(-1, -bytes);
+  }
+
+  /** GONE has to be said until all messages are deleted. */
+  private reside(residence: Residence, writer: KvWriter): void {
+    if (!this.residences.isNext(residence)) return;
+    if (residence.phase !== PHASE.GONE || this.clear(residence.tenant, writer))
+      this.residences.set(residence, writer);
+  }
+
+  /** Deletes some messages; true when none is left. */
+  private clear(tenant: string, writer: KvWriter): boolean {
+    const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).copy();
+    const keys: Uint8Array[] = [];
+    let left = CLEARED_MAX;
+    writer.scan(prefix, prefixEnd(prefix), (key, value) => {
+      const message = this.read(value);
+      const due = dueOf(message);
+      keys.push(copyOf(key));
+      if (due >= 0) keys.push(copyOf(this.dueKey(tenant, due, message.topic)));
+      this.count(-1, -(key.length + value.length));
+      return --left > 0;
+    });
+    for (const key of keys) writer.remove(key);
+    return left > 0;
   }
 
   private read(value: Uint8Array): Message {
@@ -198,6 +238,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.bytes = bytes;
     this.dueIndex.reset(boundary);
     this.adopted.reset();
+    this.residences.reset(reader);
   }
 
   hints(): RangeHints {
@@ -220,6 +261,7 @@ export class RetainCoprocessor implements Coprocessor {
   /** As many scans as the share of one allows. */
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void {
     const { tenant, filters, nowMs, messagesMax, bytesMax, cursor } = readLook(input);
+    if (this.residences.isAway(tenant)) return void output.u8(STATUS.NO_QUORUM);
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).copy();
     const scan = new Scan(prefix, nowMs, messagesMax, bytesMax, output, this.clock);
     const doneAt = beginPage(output, STATUS.OK);

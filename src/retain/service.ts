@@ -3,6 +3,7 @@ import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
+import { type Residence, writeResidence } from '../contract/residence.js';
 import { readLook } from '../contract/retain.js';
 import { writeStep } from '../kv/adopted.js';
 import type { DueEntry } from '../kv/due-index.js';
@@ -13,6 +14,8 @@ import { wholeService } from '../kv/kv.js';
 import { MemoryEngine } from '../kv/memory-engine.js';
 import type { Fence } from '../kv/replicated/fence.js';
 import type { Lane, LaneOwner } from '../kv/replicated/lane.js';
+import type { Residences } from '../kv/residences.js';
+import { MOVING_MS_MAX, Withheld } from '../kv/withheld.js';
 import { KIND_TOPIC, RETAIN_COMMAND, RetainCoprocessor, type RetainLimits } from './retain.js';
 import { topicKey } from './topic-key.js';
 
@@ -44,6 +47,8 @@ const EXPIRED_PER_COMMAND = 50;
 const LOOK_MS_MAX = 5;
 /** Whoever looks while there is no range is told so when there is one, or after so long, and asks again. */
 const NO_RANGE_MS = 3_000;
+/** Whoever looks for messages of a tenant that is on its way asks again, wherever that is then. */
+const LOOK_AGAIN_MS = 200;
 
 /**
  * Answers what the mqtt threads of this node ask about retained messages: what is set goes into the cluster's range, and is
@@ -58,6 +63,8 @@ export class RetainService implements LaneOwner {
   private readonly own = new MemoryEngine();
   private readonly ofNode: RetainCoprocessor;
   private readonly looks = new Fifo<Look>();
+  /** For tenants that are away. */
+  private readonly refused = new Withheld((peer, callId) => this.reply(peer, callId, STATUS.NO_QUORUM));
   private readonly frame = new ByteWriter(64 * 1024);
   private readonly reader = new ByteReader();
   private readonly message = new Message();
@@ -74,6 +81,26 @@ export class RetainService implements LaneOwner {
 
   get messages(): number {
     return this.ofNode.messages + (this.range?.messages ?? 0);
+  }
+
+  /** Undefined while there is no replica here. */
+  get residences(): Residences | undefined {
+    return this.range?.residences;
+  }
+
+  reside(residence: Residence): void {
+    this.order(command => writeResidence(command.u8(RETAIN_COMMAND.RESIDE), residence));
+  }
+
+  /** An mqtt thread died. */
+  peerLost(peer: number): void {
+    this.refused.forget(peer);
+  }
+
+  /** Gives the range a command that nobody waits for. */
+  private order(write: (command: ByteWriter) => void): void {
+    write(this.lane.begin(SELF, 0));
+    this.lane.end();
   }
 
   /** What the cluster has. */
@@ -151,14 +178,28 @@ export class RetainService implements LaneOwner {
     this.reply(peer, callId, output.bytes[0]!);
   }
 
-  applied(peer: number, callId: number, _command: ByteReader, output: ByteReader | undefined): void {
-    if (peer !== SELF) this.reply(peer, callId, output === undefined ? STATUS.OK : output.u8());
+  applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
+    if (peer === SELF) return;
+    const status = output === undefined ? this.likelyStatus(command) : output.u8();
+    if (status === STATUS.NO_QUORUM) this.refuseLater(peer, callId, MOVING_MS_MAX);
+    else this.reply(peer, callId, status);
+  }
+
+  /** Of a SET that is done, but what it said is lost. */
+  private likelyStatus(command: ByteReader): number {
+    command.position += SET_HEAD_BYTES;
+    return this.residences?.isAway(command.text()) ? STATUS.NO_QUORUM : STATUS.OK;
   }
 
   /** What this node had for itself is given once only, so it has to be done. */
   late(peer: number, callId: number, command: ByteReader): boolean {
     if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
     return command.u8() === RETAIN_COMMAND.ADD;
+  }
+
+  /** The tenant is on its way to other stores, or is there. */
+  private refuseLater(peer: number, callId: number, waitMs: number): void {
+    this.refused.add(peer, callId, this.options.clock.monotonicMs() + waitMs);
   }
 
   private reply(peer: number, callId: number, status: number): void {
@@ -169,8 +210,7 @@ export class RetainService implements LaneOwner {
 
   /** What was kept elsewhere: it stays out where there is a message already. */
   adopt(store: number, step: number, tenant: string, message: Uint8Array): void {
-    writeStep(this.lane.begin(SELF, 0).u8(RETAIN_COMMAND.ADD), store, step).text(tenant).raw(message);
-    this.lane.end();
+    this.order(command => writeStep(command.u8(RETAIN_COMMAND.ADD), store, step).text(tenant).raw(message));
   }
 
   /** How much of that is done. */
@@ -195,7 +235,8 @@ export class RetainService implements LaneOwner {
   private answer({ peer, callId, body }: Look, from: RetainCoprocessor, engine: SnapshotEngine): void {
     const frame = this.frame.reset().u8(OP.REPLY).u32(callId);
     from.query(this.reader.over(body), engine, frame);
-    this.options.send(peer, frame.bytes, 0, frame.length);
+    if (frame.bytes[STATUS_AT] === STATUS.NO_QUORUM) this.refuseLater(peer, callId, LOOK_AGAIN_MS);
+    else this.options.send(peer, frame.bytes, 0, frame.length);
   }
 
   private refuseLooks(): void {
@@ -212,6 +253,7 @@ export class RetainService implements LaneOwner {
   /** About once a second: at the leader, what has expired goes. */
   tick(nowMs: number): void {
     const { lane, range, options } = this;
+    this.refused.tick(options.clock.monotonicMs());
     if (range === undefined) return this.refuseLooks();
     if (lane.range?.isLeader !== true || lane.isBehind) return;
     const due: DueEntry[] = [];
@@ -224,6 +266,11 @@ export class RetainService implements LaneOwner {
     }
   }
 }
+
+/** Of a reply: behind op and call id. */
+const STATUS_AT = 5;
+/** Before the tenant: the command and its limits. */
+const SET_HEAD_BYTES = 1 + 8 + 8;
 
 const SYS = Buffer.from('$SYS/');
 

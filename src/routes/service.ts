@@ -14,6 +14,8 @@ export interface DistOptions {
   readonly groupMembersMax: number;
   /** Mesh index of each mqtt shard, by shard number. */
   readonly shardPeers: readonly number[];
+  /** Threads that tell what stored sessions subscribe to. */
+  readonly storePeers: readonly number[];
   readonly send: FrameSender;
   /** A random unsigned 32-bit number, so that no answer to a former life of this thread names a round. */
   readonly callIdSeed: number;
@@ -60,10 +62,10 @@ export class DistService implements InterestCaches {
   private readonly out = new FrameBatch();
 
   constructor(options: DistOptions) {
-    const { keys, groupMembersMax, shardPeers, send, callIdSeed, cluster } = options;
+    const { keys, groupMembersMax, shardPeers, storePeers, send, callIdSeed, cluster } = options;
     this.options = options;
     this.routes = new Routes(keys, groupMembersMax, cluster?.origin ?? null);
-    this.stored = new StoredSubscriptions(keys);
+    this.stored = new StoredSubscriptions(keys, storePeers);
     this.caches = new CacheRounds(shardPeers, send, callIdSeed);
     this.interest = cluster === undefined ? null : new Interest({ ...cluster, keys, caches: this });
   }
@@ -91,9 +93,9 @@ export class DistService implements InterestCaches {
       case OP.DIST_TOLD:
         return this.hasTold(peer);
       case OP.DIST_STORED:
-        return this.onStored(body);
+        return this.onStored(peer, body);
       case OP.HOME_LOST:
-        return this.storeLost();
+        return this.storeLost(peer);
     }
   }
 
@@ -157,8 +159,8 @@ export class DistService implements InterestCaches {
   }
 
   /** What stored sessions subscribe to: whoever waits for it waits for the routes of their own thread. */
-  private onStored(body: ByteReader): void {
-    const changed = this.stored.take(body);
+  private onStored(store: number, body: ByteReader): void {
+    const changed = this.stored.take(store, body);
     if (changed === undefined) this.caches.tellAll();
     else for (const [tenant, filters] of changed) this.noteChanges(tenant, filters);
   }
@@ -212,15 +214,14 @@ export class DistService implements InterestCaches {
   }
 
   /** What stored sessions subscribe to is not told any more: it will be, all of it, by another store. */
-  private storeLost(): void {
-    this.stored.lost();
-    this.caches.tellAll();
+  private storeLost(store: number): void {
+    if (this.stored.lost(store)) this.caches.tellAll();
   }
 
   /** An mqtt thread died: its routes go, before what its successor tells. */
   peerLost(peer: number): void {
     const shard = this.options.shardPeers.indexOf(peer);
-    if (shard < 0) return this.storeLost();
+    if (shard < 0) return this.storeLost(peer);
     this.caches.peerLost(peer);
     this.parked = this.parked.filter(question => question.peer !== peer);
     for (const [tenant, filters] of this.routes.purge(shard)) this.noteChanges(tenant, filters);

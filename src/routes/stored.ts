@@ -1,53 +1,89 @@
 import type { ByteReader } from '../base/bytes.js';
 import { type HostRoute, STORE_HOST, STORED_PART } from '../contract/dist.js';
 import { readChanges, WANTS } from '../contract/interest.js';
+import { RESIDENCE_FILTER } from '../contract/residence.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isReserved } from '../topic/topic.js';
 import { HostFilters } from './host-filters.js';
 
 const STORE = { number: STORE_HOST, name: '' };
 
-/** What the stored sessions of the cluster subscribe to, as the store of this node tells it. */
+/** What one store thread has told. */
+interface Told {
+  filters: HostFilters;
+  /** Nothing is missing. */
+  isComplete: boolean;
+  /** Of tenants that have been moved: whether it serves them. */
+  readonly serves: Map<string, boolean>;
+}
+
+/** What the stored sessions of the cluster subscribe to, as the store threads of this node tell it. */
 export class StoredSubscriptions {
   private readonly keys: HashKeys;
-  private filters: HostFilters;
-  /** Nothing is missing. */
-  private isComplete = false;
+  private readonly byStore: ReadonlyMap<number, Told>;
 
-  constructor(keys: HashKeys) {
+  /** `stores`: peers of the threads. */
+  constructor(keys: HashKeys, stores: readonly number[]) {
     this.keys = keys;
-    this.filters = new HostFilters(keys);
+    this.byStore = new Map(
+      stores.map(peer => [peer, { filters: new HostFilters(keys), isComplete: false, serves: new Map() }]),
+    );
   }
 
   /** DIST_STORED. Gives the filters whose topics have other receivers now, by tenant; undefined: all topics. */
-  take(body: ByteReader): Map<string, string[]> | undefined {
+  take(store: number, body: ByteReader): Map<string, string[]> | undefined {
+    const told = this.byStore.get(store)!;
     const part = body.u8();
     const isFirst = (part & STORED_PART.FIRST) !== 0;
     if (isFirst) {
-      this.filters = new HostFilters(this.keys);
-      this.isComplete = false;
+      told.filters = new HostFilters(this.keys);
+      told.isComplete = false;
+      told.serves.clear();
     }
     const changed = new Map<string, string[]>();
+    let isMoved = false;
     readChanges(body, (tenant, want) => {
-      if (!this.filters.put(tenant, want)) return;
+      if (want.filter === RESIDENCE_FILTER) {
+        told.serves.set(tenant, want.wants !== 0);
+        isMoved = true;
+        return;
+      }
+      if (!told.filters.put(tenant, want)) return;
       const filters = changed.get(tenant);
       if (filters === undefined) changed.set(tenant, [want.filter]);
       else filters.push(want.filter);
     });
-    const completes = (part & STORED_PART.COMPLETE) !== 0 && !this.isComplete;
-    if (completes) this.isComplete = true;
-    return isFirst || completes ? undefined : changed;
+    const completes = (part & STORED_PART.COMPLETE) !== 0 && !told.isComplete;
+    if (completes) told.isComplete = true;
+    return isFirst || completes || isMoved ? undefined : changed;
   }
 
-  /** The store died: its successor tells all again. */
-  lost(): void {
-    this.isComplete = false;
+  /** The store died: its successor tells all again. False if it is none. */
+  lost(store: number): boolean {
+    const told = this.byStore.get(store);
+    if (told !== undefined) told.isComplete = false;
+    return told !== undefined;
+  }
+
+  /** It has left one store, and the replica here of the next has not all of it yet: nobody can tell its subscriptions. */
+  private isUnderWay(tenant: string): boolean {
+    let hasLeft = false;
+    for (const { serves } of this.byStore.values()) {
+      const isServed = serves.get(tenant);
+      if (isServed === true) return false;
+      if (isServed === false) hasLeft = true;
+    }
+    return hasLeft;
   }
 
   match(tenant: string, topic: string, out: HostRoute[]): void {
     if (isReserved(topic)) return;
-    this.filters.match(tenant, topic, STORE, out);
-    if (this.isComplete || out.some(({ host, group }) => host === STORE_HOST && group === '')) return;
+    let isComplete = !this.isUnderWay(tenant);
+    for (const told of this.byStore.values()) {
+      told.filters.match(tenant, topic, STORE, out);
+      if (!told.isComplete) isComplete = false;
+    }
+    if (isComplete || out.some(({ host, group }) => host === STORE_HOST && group === '')) return;
     const { STORED: wants } = WANTS;
     out.push({ host: STORE_HOST, wants, group: '', filter: '', ordered: false, weight: 0, name: '' });
   }

@@ -99,6 +99,10 @@ export class ServiceView implements Task {
     return this.directives.all();
   }
 
+  directiveFor(tenant: string): Directive | undefined {
+    return this.directives.find(tenant);
+  }
+
   /**
    * Takes effect here at once, and elsewhere as soon as the map has travelled. False: there are too many, nothing
    * has changed. The caller has checked `weights` (`isWeights`) and the prefix (`isTenantPrefix`).

@@ -37,7 +37,7 @@ beforeAll(async () => {
   cluster = await makeCluster(loadConfig({ set, env: {} }), env, {
     id: 7,
     load,
-    relay: new KvRelay(env, NO_THREADS),
+    stores: new KvRelay(env, NO_THREADS),
     links: () => ({ links: [], laggards: [] }),
     modules: () => new Map(),
     parts: [noClients(env)],

@@ -1,6 +1,6 @@
 /** A backup of a running cluster, or of a lone node, what becomes of it when it is restored, and directories that are imported. */
 import { createHash } from 'node:crypto';
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
@@ -12,7 +12,7 @@ import { loadConfig } from '../../src/config/config.js';
 import { RECORD, type StateRecord } from '../../src/contract/state.js';
 import { Broker, runCli, type Settings, useBrokers } from './broker.js';
 import { connect } from './client/client.js';
-import { ClusterHost, expectWhole } from './cluster-host.js';
+import { ClusterHost, eventually, expectWhole } from './cluster-host.js';
 import { settings, unpack } from './stored/data.js';
 import { COPIES, EVERYWHERE, expectEntries, expectStored } from './stored/holdings.js';
 import { addMany } from './stored/many.js';
@@ -35,8 +35,11 @@ afterEach(() => {
 });
 
 /** A lone node, maybe with what a released build has stored. */
-async function openAlone(prepare?: string | ((dataDir: string) => void)): Promise<Broker> {
-  const broker = new Broker({ set: SET });
+async function openAlone(
+  prepare?: string | ((dataDir: string) => void),
+  more: Settings = {},
+): Promise<Broker> {
+  const broker = new Broker({ set: { ...SET, ...more } });
   if (typeof prepare === 'string') broker.prepare = dataDir => unpack(prepare, dataDir);
   else if (prepare !== undefined) broker.prepare = prepare;
   brokers.push(broker);
@@ -98,6 +101,38 @@ async function timed(broker: Broker, what: string, work: () => Promise<string>):
   if (SESSIONS > 10_000)
     console.info(`${what}: ${seconds} s, memory of the node up to ${memory}; ${said.trim()}`);
 }
+
+describe('a tenant with stores of its own', () => {
+  it('is in a backup and in its directory, and is brought to where the next cluster has it', {
+    timeout: 120_000,
+  }, async () => {
+    const file = join(folder, 'all');
+    const first = await openAlone('2', { 'storage.groups': 'gold' });
+    await order(first, 'traffic', 'place', 'default', 'gold');
+    await order(first, 'backup', file);
+    const second = await openAlone(undefined, { 'storage.groups': 'silver' });
+    await order(second, 'traffic', 'place', 'default', 'silver');
+    await order(second, 'restore', file);
+    await expectStored(second, '2', 0);
+    await first.stop();
+    const third = await openAlone();
+    await order(third, 'import', dataOf(first));
+    await expectStored(third, '2', 0);
+  });
+
+  it('is refused by a node that lacks its group, which makes no backup without it', {
+    timeout: 60_000,
+  }, async () => {
+    const first = await openAlone(undefined, { 'storage.groups': 'gold' });
+    await order(first, 'traffic', 'place', 'default', 'gold');
+    await eventually(NEWS_MS, async () => expect(first.log()).toContain('a tenant has been moved'));
+    await first.stop();
+    const second = await openAlone(dataDir => cpSync(dataOf(first), dataDir, { recursive: true }));
+    await expect(connect(second, { version: 5, expiry: 60 })).rejects.toThrow();
+    expect(await refused(second, 'backup', join(folder, 'all'))).toContain('no such group');
+    expect(second.log()).toContain('add them to storage.groups');
+  });
+});
 
 describe('a backup', () => {
   it('of a lone node is served whole by another', { timeout: 60_000 }, async () => {

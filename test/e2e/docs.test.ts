@@ -104,6 +104,11 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).toMatch(/^on$/m);
   });
 
+  it('tenants: one is moved to a group of stores with what it has', { timeout: PAGE_MS }, async () => {
+    const output = await paste(blocks('docs/tenants.md')[0]!.replace('sleep 5', 'up'));
+    expect(output).toMatch(/^default +gold +kept there\non$/m);
+  });
+
   it('security: who has a password does what the rules say', { timeout: PAGE_MS }, async () => {
     writeFileSync(join(directory, 'acl'), blocks('docs/security.md', '')[0]!);
     const output = await paste(`(${blocks('docs/security.md')[0]}) >broker.log 2>&1 &

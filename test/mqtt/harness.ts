@@ -211,8 +211,8 @@ export class Broker {
         shards: Array.from({ length: this.count }, (_, index) => index + 1),
         main: MAIN,
         dist: this.matchPeer,
-        inbox: this.storePeer,
-        retain: this.storePeer,
+        store: this.storePeer,
+        places: new Map(),
       },
       wire: {
         send: (to, bytes, start, end) => mesh.send(to, bytes, start, end),
@@ -249,6 +249,7 @@ export class Broker {
       keys: hashKeys(SEED),
       groupMembersMax: this.limits.sharedGroupMembersMax,
       shardPeers: this.mqttPeers,
+      storePeers: [this.storePeer],
       send: this.sendOf(this.matchPeer),
       callIdSeed: ++this.lives,
     });

@@ -35,11 +35,11 @@ export async function startCluster(
   const set = [`cluster.port=${port}`, `cluster.seeds=127.0.0.1:${seed}`, `node.name=n${port}`, 'rpc.port=0'];
   const load = () => ({ connections: 0, loopDelayMs: 0, utilization: 0 });
   const env = envAhead(aheadMs);
-  const relay = new KvRelay(env, NO_THREADS);
+  const stores = new KvRelay(env, NO_THREADS);
   const cluster = await makeCluster(loadConfig({ set: [...set, ...more], env: {} }), env, {
     id: 1 + Math.floor(Math.random() * 2 ** 52),
     load,
-    relay,
+    stores,
     links: () => ({ links: [], laggards: [] }),
     modules: () => new Map(),
     parts: [noClients(env)],

@@ -20,7 +20,7 @@ function join(name: string): Seen {
   const lists: HostList[] = [];
   let remote: RemoteHosts | undefined;
   const host = cluster.start(name, output => remote?.onAgentOutput(output));
-  remote = new RemoteHosts(host.overlay.self, MODULE.MQTT, QUIET_LOG, list => lists.push(list));
+  remote = new RemoteHosts(host.overlay.self, MODULE.MQTT, [], QUIET_LOG, list => lists.push(list));
   remote.join({
     self: host.overlay.self,
     address: `${name}.example`,
@@ -68,6 +68,7 @@ describe('threads are told of the other nodes', () => {
       mqttPorts: [5001, 5002],
       modules: MODULE.MQTT,
       storePort: 4903,
+      groups: [],
     });
   });
 

@@ -50,7 +50,14 @@ export class MatchThread {
       this.sent.push({ peer, op, callId, body: Buffer.from(reader.raw(reader.remaining)) });
       return !this.absentPeers.has(peer);
     };
-    this.service = new DistService({ keys: KEYS, groupMembersMax, shardPeers, send, callIdSeed: 0 });
+    this.service = new DistService({
+      keys: KEYS,
+      groupMembersMax,
+      shardPeers,
+      storePeers: [STORE_PEER],
+      send,
+      callIdSeed: 0,
+    });
   }
 
   private hand(peer: number, op: number, callId: number, fill: (writer: ByteWriter) => void): void {

@@ -6,6 +6,8 @@ import { announcedUrl, readToken, tokenFile } from './token.js';
 export interface AdminPort {
   readonly url: string;
   readonly token: string;
+  /** Before all paths. */
+  readonly scope?: string;
 }
 
 export interface AdminOptions {
@@ -33,7 +35,7 @@ export function findAdmin({ node }: Config, options: AdminOptions): AdminPort {
  * @throws ShoalError SHOAL_ADMIN_UNREACHABLE, or SHOAL_ADMIN_REFUSED with the node's own words.
  */
 export async function askAdmin<T>(
-  { url, token }: AdminPort,
+  { url, token, scope = '' }: AdminPort,
   method: 'GET' | 'POST',
   path: string,
   body?: object,
@@ -41,7 +43,7 @@ export async function askAdmin<T>(
   let status: number;
   let text: string;
   try {
-    const response = await fetch(new URL(path, url), {
+    const response = await fetch(new URL(scope + path, url), {
       method,
       headers: { Authorization: `Bearer ${token}` },
       signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS),

@@ -53,6 +53,9 @@ async function answer(
 
 function notFound(response: ServerResponse, path: string, routes: Routes): Answer {
   const others = [...routes.keys()].filter(key => key.endsWith(` ${path}`)).map(key => key.split(' ')[0]!);
+  const [scope] = /^\/groups\/[^/]*\//.exec(path) ?? [];
+  if (scope !== undefined && ![...routes.keys()].some(key => key.includes(scope)))
+    return refusal(404, 'storage.groups of the asked node has no such group');
   if (others.length === 0) return refusal(404, `there are ${[...routes.keys()].join(', ')}`);
   response.setHeader('Allow', others.join(', '));
   return refusal(405, `${path} takes ${others.join(', ')}`);

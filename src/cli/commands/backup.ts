@@ -1,8 +1,9 @@
 import type { Command } from 'commander';
 import type { AdminPort } from '../../admin/io/client.js';
+import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { RecordReader } from '../../contract/state.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { RecordReader, writeRecord } from '../../contract/state.js';
+import { type AskingOptions, asking, type ConfigReader, ofGroup, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import {
   type Backup,
@@ -13,6 +14,7 @@ import {
   readBackup,
 } from '../state/backup-file.js';
 import { bring, count, readRules, readState, standing } from '../state/cluster-state.js';
+import { Whereabouts } from '../state/whereabouts.js';
 
 const HELP = `
   $ shoalmq backup shoalmq.backup                   # on any node of the cluster, or of a lone node
@@ -48,13 +50,23 @@ async function backup(file: string, port: AdminPort): Promise<void> {
   const writer = await BackupWriter.create(file);
   const progress = tellProgress(counts);
   try {
-    for (const service of ['retained', 'sessions', 'map'] as const) {
-      const records = new RecordReader();
-      for await (const piece of readState(port, service)) {
-        for (const { kind } of records.take(piece)) count(counts, kind);
-        await writer.write(piece);
+    const whereabouts = await Whereabouts.ask(port);
+    const kept = new ByteWriter();
+    for (const service of ['retained', 'sessions', 'map'] as const)
+      for (const group of service === 'map' ? [''] : whereabouts.groups) {
+        const records = new RecordReader();
+        for await (const piece of readState(ofGroup(port, group), service)) {
+          kept.reset();
+          for (const record of records.take(piece)) {
+            // What a tenant has left behind may not be deleted yet.
+            if (service !== 'map' && whereabouts.groupOf(record) !== group) continue;
+            count(counts, record.kind);
+            writeRecord(kept, record);
+          }
+          await writer.write(kept.copy());
+        }
       }
-    }
+    await whereabouts.confirm();
     await writer.json(FILE_RECORD.RULES, await readRules(port));
     await writer.finish(counts);
   } finally {
@@ -79,10 +91,16 @@ async function restore(file: string, port: AdminPort): Promise<void> {
 
 /** Whoever was interrupted finds what he has brought. */
 async function refuseFilled({ file, head }: Backup, port: AdminPort): Promise<void> {
-  const sessions = await standing(port, 'sessions', head.source);
-  const retained = await standing(port, 'retained', head.source);
-  if (sessions.steps + retained.steps > 0 || sessions.held + retained.held === 0) return;
-  const held = wordsOf({ sessions: sessions.held, retained: retained.held, entries: 0 });
+  const whereabouts = await Whereabouts.ask(port);
+  const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
+  for (const group of whereabouts.groups)
+    for (const service of ['sessions', 'retained'] as const) {
+      const { steps, held } = await standing(ofGroup(port, group), service, whereabouts.shareOf(head.source));
+      if (steps > 0) return;
+      counts[service] += held;
+    }
+  if (counts.sessions + counts.retained === 0) return;
+  const held = wordsOf(counts);
   throw new ShoalError('SHOAL_ADMIN_REFUSED', `${file} is not restored: the cluster has ${held} already`, {
     remedy: 'Restore it to nodes with new data directories (node.dataDir).',
   });

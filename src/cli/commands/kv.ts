@@ -4,7 +4,7 @@ import { type AdminPort, askAdmin } from '../../admin/io/client.js';
 import type { RangesReport, StoresReport } from '../../admin/ranges.js';
 import type { BalancersReport, OrderReport, RulesReport } from '../../admin/ranges-routes.js';
 import { ShoalError } from '../../base/errors.js';
-import { type AskingOptions, agrees, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, agrees, askingStores, type ConfigReader, portOf, print } from '../asking.js';
 import { balancersText, rangesText, rulesText, storesText } from '../tables/kv.js';
 import { addRule } from '../words.js';
 import { addMapCommands } from './map.js';
@@ -71,7 +71,7 @@ export function addKvCommands(program: Command, reader: ConfigReader): void {
     .enablePositionalOptions()
     .description('show and control the replicated storage; store small values in it')
     .addHelpText('after', KV_HELP);
-  const ask = (command: Command, help = KV_HELP) => asking(command, reader).addHelpText('after', help);
+  const ask = (command: Command, help = KV_HELP) => askingStores(command, reader).addHelpText('after', help);
   const show = <T extends object>(
     command: Command,
     path: string,
@@ -136,7 +136,7 @@ function addRules(set: Command, unset: Command, reader: ConfigReader): void {
 
 function addSteering(kv: Command, reader: ConfigReader): void {
   const steer = (usage: string, description: string) =>
-    asking(kv.command(usage).description(description), reader).addHelpText('after', STEER_HELP);
+    askingStores(kv.command(usage).description(description), reader).addHelpText('after', STEER_HELP);
   const give = async (path: string, body: object, options: Options, done: string) => {
     const { state } = await askAdmin<OrderReport>(portOf(options, reader), 'POST', path, body);
     print(state === 'done' ? done : `started, not finished yet; "shoalmq kv ranges" shows the progress`);
@@ -159,7 +159,7 @@ function addSteering(kv: Command, reader: ConfigReader): void {
 }
 
 function addDangerous(kv: Command, reader: ConfigReader): void {
-  asking(kv.command('recover <range> <store>'), reader)
+  askingStores(kv.command('recover <range> <store>'), reader)
     .description('LOSES DATA: let one store continue a range that has lost its majority for good')
     .addHelpText('after', RECOVER_HELP)
     .option('-y, --yes', 'do not ask for confirmation')
@@ -167,7 +167,7 @@ function addDangerous(kv: Command, reader: ConfigReader): void {
     .action((range: string, store: string, options: Options) =>
       recover(portOf(options, reader), range, store, options),
     );
-  asking(kv.command('forget <store>'), reader)
+  askingStores(kv.command('forget <store>'), reader)
     .description('remove a lost store from the lists, because it is gone for good')
     .addHelpText('after', FORGET_HELP)
     .option('-y, --yes', 'do not ask for confirmation')

@@ -6,6 +6,7 @@ import type { TrafficReport } from '../../admin/traffic.js';
 import type { Directive } from '../../rpc/traffic.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { addWeight, servicesText, trafficText } from '../tables/services.js';
+import { addPlaceCommands } from './places.js';
 
 /** The commands `shoalmq services` and `shoalmq traffic …`. */
 
@@ -17,6 +18,9 @@ const TRAFFIC_HELP = `
 A directive says which servers get the calls for tenants whose ids begin with a prefix: a weight from 0 to 10 for each
 group (rpc.groups of a node), =WEIGHT for servers of no group. The longest prefix that fits applies. Without a directive, calls go
 to servers of no group. A change is in effect on all nodes within two seconds.
+
+A directive whose groups are all groups of stores (storage.groups; =WEIGHT for the default one) also decides where the sessions and
+retained messages of those tenants are kept: each tenant is moved to one of the groups, drawn by weight.
 
   $ shoalmq traffic set acme canary=1 =9     # a tenth of the calls for tenants acme... goes to canary
   $ shoalmq traffic set '' eu=10             # for all tenants without a directive of their own
@@ -36,13 +40,16 @@ export function addServiceCommands(program: Command, reader: ConfigReader): void
     });
   const traffic = program
     .command('traffic')
-    .description('show and change which servers get the calls of which tenants')
+    .description(
+      'show and change which servers get the calls of which tenants, and which stores keep what they store',
+    )
     .addHelpText('after', TRAFFIC_HELP);
   const one = (command: Command) =>
     ask(command, TRAFFIC_HELP).option(
       '--service <name>',
       'only for this service; default: all that the node knows',
     );
+  addPlaceCommands(traffic, reader);
   one(traffic.command('set').description('make or replace a directive'))
     .argument('<prefix>', 'how the tenant ids begin')
     .addArgument(new Argument('<group=weight...>', 'weight of each group').argParser(addWeight))

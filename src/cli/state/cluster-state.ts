@@ -6,7 +6,9 @@ import { PIECE_BYTES_MAX, type StateAdopted, type StateRead } from '../../admin/
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord, writeRecord } from '../../contract/state.js';
+import { ofGroup } from '../asking.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
+import { Whereabouts } from './whereabouts.js';
 
 /** What the cluster keeps, as the commands read it from any node and bring it to one. */
 
@@ -138,7 +140,9 @@ export async function bring(
   counts: Counts,
   remark: Remark,
 ): Promise<void> {
-  let feed: Feed | undefined;
+  const whereabouts = await Whereabouts.ask(port);
+  /** By group. */
+  const feeds = new Map<string, Feed>();
   const entries = new Entries(port, remark);
   for await (const record of records) {
     const { kind, body } = record;
@@ -148,16 +152,20 @@ export async function bring(
     } else if (kind === FILE_RECORD.RULES) await setRules(port, readJson(body), remark);
     else if (kind < FILE_RECORD.HEAD) {
       const service = kind === RECORD.RETAINED ? 'retained' : 'sessions';
+      const group = whereabouts.groupOf(record);
+      let feed = feeds.get(group);
       if (feed?.service !== service) {
         await feed?.finish();
-        feed = new Feed(port, service, source);
+        feed = new Feed(ofGroup(port, group), service, whereabouts.shareOf(source));
+        feeds.set(group, feed);
       }
       count(counts, kind);
       await feed.give(record);
     }
   }
-  await feed?.finish();
+  for (const feed of feeds.values()) await feed.finish();
   await entries.finish();
+  await whereabouts.confirm();
 }
 
 export function count(counts: Counts, kind: number): void {

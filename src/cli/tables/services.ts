@@ -1,5 +1,6 @@
 import { InvalidArgumentError } from 'commander';
 import { clean } from '../../admin/finding.js';
+import { groupWords, type PlacesReport } from '../../admin/places.js';
 import type { ServiceRow, ServiceServer, ServicesReport } from '../../admin/services.js';
 import type { TrafficReport } from '../../admin/traffic.js';
 import { type Directive, GROUP_WEIGHT_MAX, UNTAGGED } from '../../rpc/traffic.js';
@@ -76,6 +77,21 @@ export function trafficText({ services }: TrafficReport, prefix: string): string
       ? 'No traffic directives: all tenants go to untagged servers.'
       : `No traffic directives for prefixes that begin with ${clean(prefix)}.`;
   return alignedTable([['SERVICE', 'TENANTS', 'GROUPS'], ...rows], new Set());
+}
+
+export function placesText({ groups, places }: PlacesReport): string {
+  if (places.length === 0)
+    return groups.length === 0
+      ? 'No tenant is placed: there are no groups (storage.groups).'
+      : `No tenant is placed; groups: ${groups.join(', ')}.`;
+  const rows = places.map(({ tenant, group, to, copied = 0 }) => {
+    const state =
+      to === undefined
+        ? 'kept there'
+        : `moving to ${groupWords(to)}, ${copied.toLocaleString('en')} records so far`;
+    return [tenant, groupWords(group), state].map(clean);
+  });
+  return alignedTable([['TENANT', 'GROUP', 'STATE'], ...rows], new Set());
 }
 
 function weightsText(weights: Directive['weights']): string {

@@ -65,6 +65,18 @@ export function departure(
   return { ...sum, stranded };
 }
 
+/** What becomes of all together. */
+export function joined(all: readonly Departure[]): Departure {
+  const sum = (figure: (one: Departure) => number) => all.reduce((total, one) => total + figure(one), 0);
+  return {
+    leads: sum(({ leads }) => leads),
+    votes: sum(({ votes }) => votes),
+    held: sum(({ held }) => held),
+    kept: sum(({ kept }) => kept),
+    stranded: new Set(all.flatMap(({ stranded }) => [...stranded])),
+  };
+}
+
 /** Of each range that one of `stores` has, the leader's account, or its own where there is no leader. */
 function rangesOf(picture: ClusterPicture, stores: readonly number[]): Iterable<ReplicaAccount> {
   const found = new Map<number, ReplicaAccount>();

@@ -39,6 +39,9 @@ export const BOOKS_VERSION = 2;
  *
  *   2  all that there was when releases began to be mixed
  *   3  a message for very many sessions comes in shares (inbox/spread.ts)
+ *   4  tenants come and leave (kv/residences.ts)
  */
-export const RANGE_LEVEL = 3;
+export const RANGE_LEVEL = 4;
+/** From here on tenants can be placed with the stores of another group. */
+export const RESIDENCE_LEVEL = 4;
 export const RANGE_LEVEL_FIRST = 2;

@@ -14,14 +14,16 @@ export interface KvMetricsSource extends KvSource {
 /** Until the stores of this node have said what their balancers did. */
 const ASKED_MS_MAX = 1_000;
 
-/** The families of the replicated storage, `shoalmq_kv_*`, as this node sees it and as its own stores have it. */
-export function kvMetrics(kv: KvMetricsSource): CollectedMetric[] {
+/** The families of the replicated storage, `shoalmq_kv_*`, as this node sees it and as its own stores have it; all groups together. */
+export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetric[] {
   const gauge = (short: string, help: string, read: Parameters<typeof collected>[3]) =>
     collected('gauge', `shoalmq_kv_${short}`, help, read);
-  const ranges = () => rangesReport(kv.accounts.picture()).ranges;
+  const ranges = () => groups.map(kv => rangesReport(kv.accounts.picture()).ranges);
+  const dropped = (direction: 'in' | 'out') =>
+    [{ direction }, groups.reduce((sum, kv) => sum + kv.dropped[direction], 0)] as const;
   return [
     gauge('stores', 'Stores of the cluster as this node sees them.', () => {
-      const { stores } = storesReport(kv.accounts.picture(), kv.ownStores, 0);
+      const stores = groups.flatMap(kv => storesReport(kv.accounts.picture(), kv.ownStores, 0).stores);
       return STORE_STATES.map(
         state => [{ state }, stores.filter(store => store.state === state).length] as const,
       );
@@ -30,7 +32,7 @@ export function kvMetrics(kv: KvMetricsSource): CollectedMetric[] {
       'ranges',
       'Ranges that stores share, as this node sees them; alert on no_quorum and no_leader.',
       () => {
-        const rows = ranges();
+        const rows = ranges().flat();
         return servicesOf(rows).flatMap(service =>
           RANGE_STATES.map(state => {
             const count = rows.filter(row => row.service === service && row.state === state).length;
@@ -40,24 +42,35 @@ export function kvMetrics(kv: KvMetricsSource): CollectedMetric[] {
       },
     ),
     gauge('key_spaces', 'Beginnings of a service that hold data; more than 1 want an operator.', () => {
-      const rows = ranges();
-      return servicesOf(rows).map(service => {
-        const held = rows.filter(row => row.service === service && !row.pristine);
-        return [{ service }, new Set(held.map(({ genesis }) => genesis)).size] as const;
-      });
+      const all = ranges();
+      return servicesOf(all.flat()).map(
+        service => [{ service }, Math.max(...all.map(rows => keySpaces(rows, service)))] as const,
+      );
     }),
     collected(
       'counter',
       'shoalmq_kv_relay_dropped_total',
       'Frames between stores that the main thread found no room for; they are sent again.',
-      () => [
-        [{ direction: 'out' }, kv.dropped.out],
-        [{ direction: 'in' }, kv.dropped.in],
-      ],
+      () => [dropped('out'), dropped('in')],
     ),
-    balancerMetric(kv, 'commands', 'Commands that balancers of this node gave.', ({ commands }) => commands),
-    balancerMetric(kv, 'command_failures', 'Those that were refused or failed.', ({ failures }) => failures),
+    balancerMetric(
+      groups,
+      'commands',
+      'Commands that balancers of this node gave.',
+      ({ commands }) => commands,
+    ),
+    balancerMetric(
+      groups,
+      'command_failures',
+      'Those that were refused or failed.',
+      ({ failures }) => failures,
+    ),
   ];
+}
+
+function keySpaces(rows: readonly RangeRow[], service: string): number {
+  const held = rows.filter(row => row.service === service && !row.pristine);
+  return new Set(held.map(({ genesis }) => genesis)).size;
 }
 
 function servicesOf(rows: readonly RangeRow[]): readonly string[] {
@@ -66,14 +79,15 @@ function servicesOf(rows: readonly RangeRow[]): readonly string[] {
 
 /** Store threads have these, so they are asked when somebody scrapes. */
 function balancerMetric(
-  kv: KvMetricsSource,
+  groups: readonly KvMetricsSource[],
   short: string,
   help: string,
   figure: (report: BalancerReport) => number,
 ): CollectedMetric {
   const name = `shoalmq_kv_balancer_${short}_total`;
   const get = async () => {
-    const reports = (await Promise.all(kv.ownStores.map(store => reportsOf(kv, store)))).flat();
+    const asked = groups.flatMap(kv => kv.ownStores.map(store => reportsOf(kv, store)));
+    const reports = (await Promise.all(asked)).flat();
     const values: Sample[] = BALANCERS.map(({ name: balancer }) => {
       const value = reports.filter(row => row.name === balancer).reduce((sum, row) => sum + figure(row), 0);
       return { labels: { balancer }, value };

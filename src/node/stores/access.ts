@@ -11,7 +11,6 @@ import { Route } from '../../kv/route/route.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import type { AgentHost, Rpc } from '../../rpc/rpc.js';
 
-const AGENT = NODE_AGENT.STORES;
 const MAP = 'stores';
 /** Changes of the shared map that come within this are looked at once. */
 const GATHER_MS = 20;
@@ -21,22 +20,30 @@ const SLEEP_MAX_MS = 60_000;
 /** What the stores tell each other: one shared map of the agent `kv`, read into the accounts of all stores. */
 export class KvMap implements Closable {
   private readonly overlay: AgentHost;
+  private readonly name: string;
   private readonly agent: Agent;
   private readonly accounts: StoreAccounts;
   private readonly onChanged: (keys: readonly string[]) => void;
   /** Entries that found no room; they are written again when their account changes. */
   refused = 0;
 
-  constructor(overlay: AgentHost, accounts: StoreAccounts, onChanged: (keys: readonly string[]) => void) {
+  /** `group`: of which the stores are; '' for those of tenants that are in none. */
+  constructor(
+    overlay: AgentHost,
+    accounts: StoreAccounts,
+    onChanged: (keys: readonly string[]) => void,
+    group = '',
+  ) {
+    this.name = group === '' ? NODE_AGENT.STORES : `${NODE_AGENT.STORES}.${group}`;
     this.overlay = overlay;
     this.accounts = accounts;
     this.onChanged = onChanged;
-    this.agent = overlay.host(AGENT);
+    this.agent = overlay.host(this.name);
     this.read(this.keys());
   }
 
   onAgentOutput(output: AgentOutput): void {
-    if (output.agent !== AGENT || output.kind !== 'map-changed' || output.map !== MAP) return;
+    if (output.agent !== this.name || output.kind !== 'map-changed' || output.map !== MAP) return;
     this.read(output.keys);
     this.onChanged(output.keys);
   }
@@ -64,7 +71,7 @@ export class KvMap implements Closable {
   }
 
   close(): void {
-    this.overlay.unhost(AGENT);
+    this.overlay.unhost(this.name);
   }
 }
 

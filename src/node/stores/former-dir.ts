@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { createReadStream, existsSync } from 'node:fs';
+import { createReadStream, existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
@@ -8,6 +8,7 @@ import { RECORD, type StateRecord } from '../../contract/state.js';
 import { refuseUsed, versionOf } from '../../kv/io/data-dir.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { SERVICE } from '../../kv/keys.js';
+import { GROUPS } from '../modules.js';
 import { FORMER, FORMER_LAYOUT, FormerStore } from './former-store.js';
 import { RANGES } from './open-engine.js';
 import { recordsOf } from './state-reading.js';
@@ -20,21 +21,23 @@ import { PRESENT, StoredState } from './stored-state.js';
 export class FormerDir implements Closable {
   /** Names what it holds to the cluster: another number as soon as that has changed. */
   readonly source: number;
-  private readonly engine: LmdbEngine;
-  private readonly state: StoredState;
+  /** Of each group of stores that the node kept. */
+  private readonly engines: readonly LmdbEngine[];
+  private readonly states: readonly StoredState[];
 
-  private constructor(path: string, isPresent: boolean, source: number) {
+  private constructor(paths: readonly string[], isPresent: boolean, source: number) {
     this.source = source;
-    this.engine = new LmdbEngine({ path, durability: 'flush', isFormer: true });
-    this.state = new StoredState(this.engine, isPresent ? PRESENT : FORMER_LAYOUT);
+    this.engines = paths.map(path => new LmdbEngine({ path, durability: 'flush', isFormer: true }));
+    this.states = this.engines.map(engine => new StoredState(engine, isPresent ? PRESENT : FORMER_LAYOUT));
   }
 
   /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE, and what LmdbEngine throws. */
   static async open(dataDir: string): Promise<FormerDir> {
     refuseUsed(dataDir);
     const isKnown = versionOf(dataDir) !== undefined;
-    const name = [RANGES, FORMER].find(one => isKnown && existsSync(join(dataDir, one, 'data.mdb')));
-    if (name === undefined)
+    const present = databasesIn([dataDir, ...groupFolders(dataDir)], RANGES);
+    const paths = present.length > 0 ? present : databasesIn([dataDir], FORMER);
+    if (!isKnown || paths.length === 0)
       throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `${dataDir} is no data directory of a ShoalMQ`, {
         remedy: 'Name the folder that was node.dataDir: a file "version" is in it.',
       });
@@ -46,26 +49,56 @@ export class FormerDir implements Closable {
           remedy: 'Start this node once more, and stop it when its log says that all is taken over.',
         },
       );
-    const path = join(dataDir, name);
-    return new FormerDir(path, name === RANGES, await numberOf(join(path, 'data.mdb')));
+    const opened = new FormerDir(paths, present.length > 0, await numberOf(paths));
+    if (!opened.hasTenantTwice()) return opened;
+    await opened.close();
+    throw new ShoalError(
+      'SHOAL_DATA_DIR_UNUSABLE',
+      `the node of ${dataDir} was stopped while a tenant was moved`,
+      {
+        remedy: 'Start this node once more, and stop it when the move is finished.',
+      },
+    );
+  }
+
+  private hasTenantTwice(): boolean {
+    return SERVICES.some(service => {
+      const tenants = this.states.flatMap(state =>
+        [...state.tenants(service)].filter(tenant => state.has(service, tenant)),
+      );
+      return new Set(tenants).size < tenants.length;
+    });
   }
 
   /** Retained messages, sessions, and the entries of the map that the node had. Bodies are valid until the next. */
   *records(): Generator<StateRecord> {
-    for (const service of [SERVICE.RETAINED, SERVICE.SESSIONS]) yield* recordsOf(this.state, service);
+    for (const service of SERVICES) for (const state of this.states) yield* recordsOf(state, service);
     const writer = new ByteWriter(1024);
-    for (const { key, value } of this.state.entriesOfMap())
+    for (const { key, value } of this.states[0]!.entriesOfMap())
       yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(value).view() };
   }
 
-  close(): Promise<void> {
-    return this.engine.close();
+  async close(): Promise<void> {
+    await Promise.all(this.engines.map(engine => engine.close()));
   }
 }
 
-/** Made from all bytes of a file; never 0. */
-async function numberOf(file: string): Promise<number> {
+const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
+const FILE = 'data.mdb';
+
+function groupFolders(dataDir: string): string[] {
+  const groups = join(dataDir, GROUPS);
+  const names = existsSync(groups) ? readdirSync(groups).sort() : [];
+  return names.map(name => join(groups, name));
+}
+
+function databasesIn(folders: readonly string[], name: string): string[] {
+  return folders.map(folder => join(folder, name)).filter(path => existsSync(join(path, FILE)));
+}
+
+/** Made from all bytes of the databases; never 0. */
+async function numberOf(paths: readonly string[]): Promise<number> {
   const hash = createHash('sha256');
-  for await (const piece of createReadStream(file)) hash.update(piece);
+  for (const path of paths) for await (const piece of createReadStream(join(path, FILE))) hash.update(piece);
   return Number(hash.digest().readBigUInt64BE() >> 11n) || 1;
 }

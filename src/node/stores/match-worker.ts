@@ -39,7 +39,7 @@ const ALL = 0x7fff_ffff;
  */
 export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
   await pinned(input);
-  if (input.index > 0) return idle(input);
+  if (!input.hasWork) return idle(input);
   const scope = new Scope();
   try {
     const linkPort = input.remote && scope.own(await listenForLinks(input.config));
@@ -54,7 +54,7 @@ class MatchWorker {
   private readonly port: MessagePort;
   private readonly counters: CounterBlock;
   private readonly mesh: Mesh;
-  private readonly storePeer: number;
+  private readonly storePeers: readonly number[];
   private readonly dist: DistService;
   private readonly links: ThreadLinks | undefined;
   private readonly loop: TurnLoop;
@@ -79,13 +79,18 @@ class MatchWorker {
       pollFramesMax: POLL_FRAMES_MAX,
     });
     this.mesh = scope.own(mesh);
-    this.storePeer = input.storePeer;
+    this.storePeers = input.storePeers;
     mesh.onDrained = () => this.loop.schedule();
     const env = envOf(this.port, new SteadyClock(input.origin));
     const origin = input.remote && new Origin(input.remote.hosts.self.id);
     if (linkPort !== undefined) this.links = scope.own(this.openLinks(input, linkPort, env));
     this.dist = new DistService({
-      ...{ keys: hashKeys(input.hashSeed), shardPeers: mqttPeers, callIdSeed: randomU32() },
+      ...{
+        keys: hashKeys(input.hashSeed),
+        shardPeers: mqttPeers,
+        storePeers: input.storePeers,
+        callIdSeed: randomU32(),
+      },
       groupMembersMax: config.limits.sharedGroupMembersMax,
       send: (peer, bytes, start, end) => mesh.send(peer, bytes, start, end),
       cluster: origin && { env, counters: this.counters, origin, wire: this.links!.deliverer },
@@ -133,7 +138,8 @@ class MatchWorker {
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
     try {
       // A client that has just gone may have stored a subscription: that has to be known before its route goes.
-      if (bytes[start] === OP.DIST_REMOVE) this.mesh.port(this.storePeer)?.drain(ALL, ALL);
+      if (bytes[start] === OP.DIST_REMOVE)
+        for (const store of this.storePeers) this.mesh.port(store)?.drain(ALL, ALL);
       if (bytes[start] !== OP.DIST_MATCH) return this.dist.handleFrame(peer, bytes, start, end);
       const startedMs = performance.now();
       this.dist.handleFrame(peer, bytes, start, end);

@@ -82,8 +82,14 @@ export class KvRelay implements Closable {
   private readonly known = new Set<number>();
   private uplink: Uplink | undefined;
 
-  /** `standing`: as at {@link standingIs}; undefined while it is not known yet, and stores wait for it. */
-  constructor(env: Env, wire: RelayWire, standing?: KvStanding) {
+  private readonly group: string;
+
+  /**
+   * `standing`: as at {@link standingIs}; undefined while it is not known yet, and stores wait for it. `group`: of tenants,
+   * whose stores these are; '' for all that are in none.
+   */
+  constructor(env: Env, wire: RelayWire, standing?: KvStanding, group = '') {
+    this.group = group;
     this.env = env;
     this.wire = wire;
     this.accounts = new StoreAccounts(env.clock);
@@ -115,7 +121,7 @@ export class KvRelay implements Closable {
     const { env, accounts } = this;
     // What a broken stream says the stores find out themselves.
     const links = new StoreLinks(rpc.client(kvService), () => undefined);
-    const map = new KvMap(overlay, accounts, keys => this.changed(keys));
+    const map = new KvMap(overlay, accounts, keys => this.changed(keys), this.group);
     const access = new KvAccess({ env, rpc, accounts });
     this.uplink = { ...cluster, links, map, access };
     this.noteBegun(map.keys());

@@ -13,6 +13,7 @@ import {
 import { StateIntake, standingOf } from './state-intake.js';
 import { StateReading, wholeIn } from './state-reading.js';
 import type { StoreRanges } from './store-ranges.js';
+import { answerTenantAsk } from './tenant-desk.js';
 
 /** Of one store: each keeps a snapshot of its engine. */
 const READINGS_MAX = 4;
@@ -26,7 +27,7 @@ export class StateDesk implements Closable {
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   private readonly nowMs: () => number;
   private readonly readings = new Map<number, StateReading>();
-  private lastReading = 0;
+  private lastReading: number;
   /** The last ones. */
   private intakes: StateIntake[] = [];
   private readonly answer = new ByteWriter(256 * 1024);
@@ -36,30 +37,35 @@ export class StateDesk implements Closable {
     this.ranges = ranges;
     this.clock = clock;
     this.nowMs = nowMs;
+    // Whoever read from a former life of this thread must not go on in somebody else's reading.
+    this.lastReading = Math.floor(ranges.inbox.lane.session / 2);
   }
 
   /** The answer is valid until the next one; empty for what this release does not know. The ask is kept. */
   ask(bytes: Uint8Array): Uint8Array {
     const ask = readStateAsk(new ByteReader(bytes));
     if (ask === undefined) return NO_BYTES;
-    return (ask.kind === STATE_ASK.READ ? this.read(ask) : this.adopt(ask)).view();
+    if (ask.kind === STATE_ASK.READ) return this.read(ask).view();
+    if (ask.kind === STATE_ASK.ADOPT) return this.adopt(ask).view();
+    return answerTenantAsk(this.ranges, ask, this.answer.reset()).view();
   }
 
-  private read({ service, reader }: ReadAsk): ByteWriter {
+  private read(ask: ReadAsk): ByteWriter {
+    const { service, reader } = ask;
     const refused = (state: number) =>
       writeStatePage(this.answer.reset(), { state, reader, isLast: false, piece: NO_BYTES });
     if (wholeIn(this.ranges, service) === undefined) return refused(STATE.ELSEWHERE);
     if (reader === 0 && this.readings.size >= READINGS_MAX) return refused(STATE.LATER);
-    const reading = reader === 0 ? this.begin(service) : this.readings.get(reader);
+    const reading = reader === 0 ? this.begin(ask) : this.readings.get(reader);
     if (reading === undefined) return refused(STATE.LOST);
     reading.askedMs = this.clock.monotonicMs();
     const page = reading.next();
-    if (page.isLast) this.end(reading);
+    if (page.isLast || page.state === STATE.LOST) this.end(reading);
     return writeStatePage(this.answer.reset(), page);
   }
 
-  private begin(service: number): StateReading {
-    const reading = new StateReading(++this.lastReading, service, this.ranges, this.clock);
+  private begin(ask: ReadAsk): StateReading {
+    const reading = new StateReading(++this.lastReading, ask, this.ranges, this.clock);
     this.readings.set(reading.id, reading);
     return reading;
   }

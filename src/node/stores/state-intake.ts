@@ -106,8 +106,9 @@ export class StateIntake {
     assert(input.remaining === 0, 'nothing is behind a message');
     assert(isTopic(message.topic) && isName(tenant) && message.payload.length > 0, 'it can be retained');
     if (step <= this.done) return;
-    const isWanted =
-      remainingSeconds(message, this.nowMs()) !== 0 && !ranges.retain.has(tenant, message.topic);
+    // What a replica still has of a tenant that has left does not count.
+    const isThere = !ranges.retain.residences?.isAway(tenant) && ranges.retain.has(tenant, message.topic);
+    const isWanted = remainingSeconds(message, this.nowMs()) !== 0 && !isThere;
     ranges.retain.adopt(source, step, tenant, isWanted ? input.bytes.subarray(at, input.position) : NOTHING);
   }
 
@@ -158,8 +159,8 @@ export class StateIntake {
 }
 
 /** How much the cluster has of a service, and of what was brought under that number. */
-export function standingOf({ inbox, retain }: StoreRanges, service: number, source: number) {
-  const owner = service === SERVICE.SESSIONS ? inbox : retain;
+export function standingOf(ranges: StoreRanges, service: number, source: number) {
+  const owner = ranges.keeperOf(service);
   return { held: owner.held, steps: owner.adopted(source) };
 }
 

@@ -1,7 +1,15 @@
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import { RECORD, STATE, type StatePage, type StateRecord, writeRecord } from '../../contract/state.js';
+import { compareResidence, PHASE } from '../../contract/residence.js';
+import {
+  RECORD,
+  type ReadAsk,
+  STATE,
+  type StatePage,
+  type StateRecord,
+  writeRecord,
+} from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
 import { writeFormerQueue, writeFormerSession } from '../../inbox/adoption.js';
 import type { EngineSnapshot } from '../../kv/engine.js';
@@ -59,7 +67,7 @@ export class StateReading implements Closable {
   /** When it was last asked. */
   askedMs = 0;
   private readonly ranges: StoreRanges;
-  private readonly service: number;
+  private readonly wanted: ReadAsk;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   private marks: Marks | undefined;
   private snapshot: EngineSnapshot | undefined;
@@ -68,10 +76,12 @@ export class StateReading implements Closable {
   private readonly bytes = new ByteWriter(2 * PIECE_BYTES);
   private given = 0;
   private isRead = false;
+  /** The move is over for which a tenant was to be read. */
+  private isPast = false;
 
-  constructor(id: number, service: number, ranges: StoreRanges, clock: Pick<Clock, 'monotonicMs'>) {
+  constructor(id: number, wanted: ReadAsk, ranges: StoreRanges, clock: Pick<Clock, 'monotonicMs'>) {
     this.id = id;
-    this.service = service;
+    this.wanted = wanted;
     this.ranges = ranges;
     this.clock = clock;
     ranges.fence.after(() => {
@@ -82,7 +92,12 @@ export class StateReading implements Closable {
   next(): StatePage {
     this.records ??= this.open();
     if (this.records === undefined)
-      return { state: STATE.LATER, reader: this.id, isLast: false, piece: NO_BYTES };
+      return {
+        state: this.isPast ? STATE.LOST : STATE.LATER,
+        reader: this.id,
+        isLast: false,
+        piece: NO_BYTES,
+      };
     const { bytes } = this;
     if (this.given === bytes.length) this.fill(this.records);
     const end = Math.min(this.given + PIECE_BYTES, bytes.length);
@@ -93,19 +108,29 @@ export class StateReading implements Closable {
 
   /** Undefined while not all is on disk that was done when it was asked for, which takes two ticks of the store. */
   private open(): Iterator<StateRecord> | undefined {
-    const { marks, ranges, service } = this;
-    const own = wholeIn(ranges, service);
+    const { marks, ranges, wanted } = this;
+    const own = wholeIn(ranges, wanted.service);
     if (marks === undefined || own === undefined) return undefined;
     const snapshot = ranges.raft.engine.snapshot();
     const isBehind = own.some(
       range => (RangeLog.open(range, snapshot)?.applied ?? 0) < (marks.get(range) ?? 0),
     );
-    if (isBehind) {
+    const ahead = this.aheadOfMove(snapshot);
+    this.isPast = ahead > 0;
+    if (isBehind || ahead !== 0) {
       snapshot.close();
       return undefined;
     }
     this.snapshot = snapshot;
-    return recordsOf(new StoredState(snapshot, PRESENT), service);
+    return recordsOf(new StoredState(snapshot, PRESENT, wanted.leaving?.tenant), wanted.service);
+  }
+
+  /** A tenant is read while it stands still, and only then: each reading for a move has to give the same records. */
+  private aheadOfMove(snapshot: EngineSnapshot): number {
+    const { service, leaving } = this.wanted;
+    if (leaving === undefined) return 0;
+    const found = this.ranges.keeperOf(service).residences?.storedIn(snapshot, leaving.tenant);
+    return compareResidence(found, { move: leaving.move, phase: PHASE.LEAVING });
   }
 
   private fill(records: Iterator<StateRecord>): void {

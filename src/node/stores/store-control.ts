@@ -12,8 +12,9 @@ export interface StoreWorkerInput {
   readonly config: Config;
   /** match: who receives what. apply: what is stored. */
   readonly role: 'match' | 'apply';
-  /** Which of the threads with that role; only 0 has work. */
+  /** Which of the threads with that role. */
   readonly index: number;
+  readonly hasWork: boolean;
   readonly part: MeshPart;
   /** Mesh index of each mqtt shard, by shard number. */
   readonly mqttPeers: readonly number[];
@@ -26,8 +27,8 @@ export interface StoreWorkerInput {
   readonly cpu: number;
   /** Mesh index of the match thread; 0 where there is none. */
   readonly matchPeer: number;
-  /** Of the store thread. */
-  readonly storePeer: number;
+  /** Of the store threads that have work. */
+  readonly storePeers: readonly number[];
   /** Of `storedClientsMemory`; left out in a cluster. */
   readonly stored?: SharedArrayBuffer | undefined;
   /** How it speaks with those of other nodes. */
@@ -97,10 +98,11 @@ export async function pinned({ port, cpu }: StoreWorkerInput): Promise<void> {
 }
 
 /** One that has no work: resolves when it is told to stop. */
-export async function idle({ port, role, index, config }: StoreWorkerInput): Promise<void> {
+export async function idle({ port, role, index, config, storePeers }: StoreWorkerInput): Promise<void> {
+  const working = role === 'match' ? 1 : storePeers.length;
   const fields = { [`threads.${role}`]: config.threads[role] };
-  if (index === 1)
-    report(port, 'warn', fields, `only the first ${role} thread has work; the others stay idle`);
+  const words = working === 1 ? `${role} thread has` : `${working} ${role} threads have`;
+  if (index === working) report(port, 'warn', fields, `only the first ${words} work; the others stay idle`);
   await new Promise<void>(resolve => {
     port.on('message', (control: StoreControl) => control.kind === 'stop' && resolve());
     post(port, { kind: 'ready' });

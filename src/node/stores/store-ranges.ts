@@ -178,6 +178,10 @@ export class StoreRanges {
     },
   };
 
+  keeperOf(service: number): InboxService | RetainService {
+    return service === SERVICE.SESSIONS ? this.inbox : this.retain;
+  }
+
   /** The ranges are here with all that was done before this node came. */
   get isStored(): boolean {
     const { inbox, taken, lanes } = this;
@@ -283,6 +287,7 @@ export class StoreRanges {
     // The successor of a match thread knows nothing of what is stored.
     if (inbox.filters.has(peer)) inbox.filters.join(peer);
     else inbox.peerLost(peer);
+    this.retain.peerLost(peer);
     for (const lane of this.lanes) lane.forget(peer);
   }
 

@@ -49,7 +49,7 @@ import type { Takeover } from './takeover.js';
  */
 export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
   await pinned(input);
-  if (input.index > 0) return idle(input);
+  if (!input.hasWork) return idle(input);
   // Its successor may run in the same thread, so whatever was opened is closed, also when not all of it could be.
   const scope = new Scope();
   try {
@@ -252,7 +252,9 @@ class StoreWorker {
   private openHost({ config, role, index }: StoreWorkerInput): KvHost {
     const { kv, env, ranges } = this;
     const kept = servicesOf(this.modules);
-    const services = isClustered(config) ? [SERVICE.MAP, ...kept] : [];
+    // The map is the cluster's, not a group's.
+    const map = index === 0 ? [SERVICE.MAP] : [];
+    const services = isClustered(config) ? [...map, ...kept] : [];
     const host = new KvHost({
       ...{ store: ranges.raft, attempts: ranges.attempts, env, publish: kv.publish },
       ...{ name: `${role}-${index}@${config.node.name}`, cores: 1, services: services.map(wholeService) },

@@ -67,15 +67,20 @@ export class StoredState {
   private readonly reader = new ByteReader();
   private readonly start = new ByteWriter(256);
   private readonly end = new ByteWriter(256);
+  private readonly tenant: string | undefined;
 
-  constructor(engine: KvReader, layout: StateLayout) {
+  /** `tenant`: nothing of others. */
+  constructor(engine: KvReader, layout: StateLayout, tenant?: string) {
     this.engine = engine;
     this.layout = layout;
+    this.tenant = tenant;
   }
 
-  private *tenants(service: number): Generator<string> {
+  /** Of which something is stored, in the order of their bytes. */
+  *tenants(service: number, after = ''): Generator<string> {
+    if (this.tenant !== undefined) return yield this.tenant;
     const { start, end } = wholeService(service);
-    for (let from: Uint8Array | undefined = start; from !== undefined; ) {
+    for (let from = after === '' ? start : behind(start, after); ; ) {
       let tenant: string | undefined;
       this.engine.scan(from, end, key => {
         if (kindAt(key) > 0) tenant = tenantOf(key);
@@ -83,10 +88,14 @@ export class StoredState {
       });
       if (tenant === undefined) return;
       yield tenant;
-      const behind = new ByteWriter(64).raw(start);
-      behind.raw(Buffer.from(tenant)).u8(1);
-      from = behind.view();
+      from = behind(start, tenant);
     }
+  }
+
+  /** Whether a session or a retained message of the tenant is there, and not only what waits to be deleted. */
+  has(service: number, tenant: string): boolean {
+    const kind = service === this.layout.sessions ? KIND.SESSION : KIND_TOPIC;
+    return this.entriesOf(service, tenant, kind).next().done !== true;
   }
 
   private entriesOf(service: number, tenant: string, kind: number): Generator<Entry> {
@@ -214,6 +223,11 @@ export class StoredState {
     }
     if (part.length > 0) yield part;
   }
+}
+
+/** Behind all keys of the tenant. */
+function behind(serviceStart: Uint8Array, tenant: string): Uint8Array {
+  return Buffer.concat([serviceStart, Buffer.from(`${tenant}\u0001`)]);
 }
 
 /** Behind all messages of the queue that `key` is of. */

@@ -26,6 +26,7 @@ export class Takeover implements Closable {
   private readonly nowMs: () => number;
   private readonly monotonicMs: () => number;
   private steps: Iterator<void> | undefined;
+  private readonly tenants = new Set<string>();
   private messages = 0;
   private sessions = 0;
   /** Sessions, and further parts of their queues. */
@@ -66,11 +67,13 @@ export class Takeover implements Closable {
     const partsDone = ranges.inbox.adopted(source);
     this.messages = this.sessions = this.parts = 0;
     for (const { tenant, message } of former.state.retained()) {
+      this.tenants.add(tenant);
       if (++this.messages <= messagesDone) continue;
       ranges.retain.adopt(source, this.messages, tenant, message);
       yield;
     }
     for (const { session, more } of former.state.sessions(this.nowMs())) {
+      this.tenants.add(session.tenant);
       this.sessions++;
       if (++this.parts > partsDone) {
         ranges.inbox.order(command =>
@@ -121,10 +124,18 @@ export class Takeover implements Closable {
     }
     former.done();
     this.isDone = true;
-    this.log.info(
-      { retained, sessions },
-      'all is taken over; the folders apply-0 and match-0 of the data directory can be removed',
-    );
+    const { residences } = this.ranges.inbox;
+    const tenants = [...this.tenants].filter(tenant => residences?.isAway(tenant));
+    if (tenants.length > 0)
+      this.log.warn(
+        { tenants },
+        'all is taken over but tenants of other groups: "shoalmq import" of a copy of the old directory brings them there',
+      );
+    else
+      this.log.info(
+        { retained, sessions },
+        'all is taken over; the folders apply-0 and match-0 of the data directory can be removed',
+      );
     void former.close();
   }
 

@@ -35,7 +35,7 @@ function start() {
   const { port1, port2 } = new MessageChannel();
   const run = runMatchWorker({
     ...{ config: defaultConfig(), role: 'match', index: 0, mqttPeers: [MQTT], hashSeed: 1, cpu: -1 },
-    ...{ matchPeer: MATCH, storePeer: STORE, metrics: new CounterBlock().memory },
+    ...{ matchPeer: MATCH, storePeers: [STORE], hasWork: true, metrics: new CounterBlock().memory },
     ...{ origin: originOf(Date.now()), port: port2, part: memory.part(MATCH) },
   });
   let callId = 0;

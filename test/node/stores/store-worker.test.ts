@@ -50,7 +50,17 @@ function inputOf(
   config.node.dataDir = dataDir;
   config.node.name = 'node-a';
   return {
-    ...{ config, role, index: 0, mqttPeers: [0], matchPeer: MATCH, storePeer: APPLY, hashSeed: 1, cpu: -1 },
+    ...{
+      config,
+      role,
+      index: 0,
+      mqttPeers: [0],
+      matchPeer: MATCH,
+      storePeers: [APPLY],
+      hasWork: true,
+      hashSeed: 1,
+      cpu: -1,
+    },
     ...{ metrics: new CounterBlock().memory, origin: originOf(Date.now()) },
     ...more,
   };
@@ -271,7 +281,7 @@ describe('store workers', () => {
     const reports: StoreReport[] = [];
     port1.on('message', (report: StoreReport) => reports.push(report));
     const part = createMesh(3).part(MATCH);
-    const run = runMatchWorker(inputOf('match', root, { index: 1, port: port2, part }));
+    const run = runMatchWorker(inputOf('match', root, { index: 1, hasWork: false, port: port2, part }));
     port1.postMessage({ kind: 'stop' });
     await run;
     expect(reports).toContainEqual({

@@ -48,7 +48,7 @@ export class SimMatch {
     };
     const origin = new Origin(node.id);
     this.service = new DistService({
-      ...{ keys: KEYS, groupMembersMax: 1000, shardPeers: node.shardPeers },
+      ...{ keys: KEYS, groupMembersMax: 1000, shardPeers: node.shardPeers, storePeers: [STORE_PEER] },
       ...{ send: this.send, callIdSeed: node.random.u32() },
       cluster: { env, counters: COUNTERS, origin, wire },
     });

@@ -7,8 +7,9 @@ import { WANTS } from '../../../src/contract/interest.js';
 import { Caller } from '../../../src/mqtt/caller.js';
 import { Publication } from '../../../src/mqtt/publication.js';
 import { Publisher, type Source } from '../../../src/mqtt/publisher.js';
-import { type Links, Router } from '../../../src/mqtt/router.js';
+import { Router } from '../../../src/mqtt/router.js';
 import type { Tenant } from '../../../src/mqtt/tenant.js';
+import type { Links } from '../../../src/mqtt/thread-peers.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import type { SimMatch } from './match-thread.js';
 import type { SimNode } from './node.js';
@@ -82,7 +83,7 @@ export class SimMqtt {
     this.caller = new Caller(wire, node.random.u32() >>> 1);
     const links: Links = {
       ...{ node: `${node.id}`, shard: peer - 1, shards: node.shardPeers },
-      ...{ main: -1, dist: DIST, inbox: -1, retain: -1 },
+      ...{ main: -1, dist: DIST, store: -1, places: new Map() },
     };
     this.router = new SimRouter(links, this.caller, COUNTERS, KEYS, thread.nowMs, LIMITS);
     this.router.dispatched = (publication, publisher) => this.dispatched(publication, publisher);

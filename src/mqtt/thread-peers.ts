@@ -1,0 +1,16 @@
+/** By tenant: the mesh peer of the store thread that keeps what it stores. */
+export type StorePeers = ReadonlyMap<string, number>;
+
+/** The threads of this node, as mesh peers. */
+export interface Links {
+  readonly node: string;
+  /** This shard's number. */
+  readonly shard: number;
+  /** The mesh peer of each mqtt shard, by shard number. */
+  readonly shards: readonly number[];
+  readonly main: number;
+  readonly dist: number;
+  /** Keeps sessions and retained messages of all tenants that are not placed elsewhere. */
+  readonly store: number;
+  readonly places: StorePeers;
+}

@@ -1,6 +1,7 @@
 import type { Clock } from '../base/env.js';
+import { readUtf8 } from '../base/short-text.js';
 import { rulesOf } from '../kv/balance/rules-entry.js';
-import { SERVICE, utf8 } from '../kv/keys.js';
+import { SERVICE } from '../kv/keys.js';
 import { encodeDelete, encodeGet, mapKey, mapKeyFault } from '../kv/map/map-codec.js';
 import { ASK } from '../kv/route/client.js';
 import type { Finding } from './finding.js';
@@ -46,7 +47,7 @@ async function probe(
   { id, start, pristine }: RangeRow,
   clock: Pick<Clock, 'monotonicMs' | 'wallMs'>,
 ): Promise<Probe> {
-  const key = `${utf8(Buffer.from(start, 'hex'), 1)}\u0001`;
+  const key = `${readUtf8(Buffer.from(start, 'hex'), 1)}\u0001`;
   const beganMs = clock.monotonicMs();
   if (mapKeyFault(key) !== undefined) return { range: id, why: undefined, tookMs: 0 };
   const end = pristine

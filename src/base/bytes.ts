@@ -1,4 +1,5 @@
 import { assert } from './assert.js';
+import { readUtf8, writeUtf8 } from './short-text.js';
 import { viewOf, WordCopy } from './word-copy.js';
 
 /** Stands for nothing, wherever bytes are wanted. */
@@ -12,6 +13,8 @@ export class ByteWriter {
   bytes: Buffer;
   length = 0;
   private words: DataView;
+  /** The last view: keys and records of one length follow each other, and a view costs more than writing them. */
+  private viewed = NO_BYTES;
   private readonly copier = new WordCopy();
 
   constructor(capacityBytes = 1024) {
@@ -26,11 +29,14 @@ export class ByteWriter {
 
   /** Makes room for `count` more bytes; doubles, so appending stays linear. */
   reserve(count: number): void {
-    const need = this.length + count;
-    if (need <= this.bytes.length) return;
+    if (this.length + count > this.bytes.length) this.grow(this.length + count);
+  }
+
+  private grow(need: number): void {
     const grown = Buffer.allocUnsafeSlow(Math.max(need, this.bytes.length * 2));
     this.bytes.copy(grown, 0, 0, this.length);
     this.bytes = grown;
+    this.viewed = NO_BYTES;
     this.words = viewOf(grown);
   }
 
@@ -61,7 +67,7 @@ export class ByteWriter {
   /** A safe integer of at most 2^53 - 1 (milliseconds, sequence numbers), as eight bytes. */
   u53(value: number): this {
     assert(value >= 0 && Number.isSafeInteger(value), 'u53 takes a safe non-negative integer');
-    return this.u32(value % 0x1_0000_0000).u32(Math.floor(value / 0x1_0000_0000));
+    return this.u32(value >>> 0).u32(Math.floor(value / 0x1_0000_0000));
   }
 
   f64(value: number): this {
@@ -88,7 +94,7 @@ export class ByteWriter {
   /** UTF-8 text with a u32 length before it. */
   text(value: string): this {
     this.reserve(4 + value.length * 3);
-    const count = this.bytes.write(value, this.length + 4, 'utf8');
+    const count = writeUtf8(value, this.bytes, this.length + 4) - this.length - 4;
     this.u32(count);
     this.length += count;
     return this;
@@ -96,7 +102,8 @@ export class ByteWriter {
 
   /** A view, valid until the next write. */
   view(): Buffer {
-    return this.bytes.subarray(0, this.length);
+    if (this.viewed.length !== this.length) this.viewed = this.bytes.subarray(0, this.length);
+    return this.viewed;
   }
 
   /** A copy to keep. */
@@ -129,7 +136,8 @@ export class ByteReader {
     return this.end - this.position;
   }
 
-  private take(count: number): number {
+  /** Passes over `count` bytes; returns where they begin. */
+  skip(count: number): number {
     const at = this.position;
     assert(at + count <= this.end, 'frame or record is truncated');
     this.position = at + count;
@@ -137,16 +145,16 @@ export class ByteReader {
   }
 
   u8(): number {
-    return this.bytes[this.take(1)]!;
+    return this.bytes[this.skip(1)]!;
   }
 
   u16(): number {
-    const at = this.take(2);
+    const at = this.skip(2);
     return this.bytes[at]! | (this.bytes[at + 1]! << 8);
   }
 
   u32(): number {
-    const at = this.take(4);
+    const at = this.skip(4);
     const { bytes } = this;
     return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
   }
@@ -157,14 +165,14 @@ export class ByteReader {
   }
 
   f64(): number {
-    const at = this.take(8);
+    const at = this.skip(8);
     return Buffer.from(this.bytes.buffer, this.bytes.byteOffset + at, 8).readDoubleLE(0);
   }
 
   /** A view of the next `count` bytes, valid as long as the underlying bytes are. */
   raw(count: number): Uint8Array {
-    const at = this.take(count);
-    return this.bytes.subarray(at, at + count);
+    const at = this.skip(count);
+    return count === 0 ? NO_BYTES : this.bytes.subarray(at, at + count);
   }
 
   blob(): Uint8Array {
@@ -173,7 +181,7 @@ export class ByteReader {
 
   text(): string {
     const count = this.u32();
-    const at = this.take(count);
-    return Buffer.from(this.bytes.buffer, this.bytes.byteOffset + at, count).toString('utf8');
+    const at = this.skip(count);
+    return readUtf8(this.bytes, at, at + count);
   }
 }

@@ -1,5 +1,5 @@
 /** Fewer bytes are copied one by one, more by the engine. */
-const WORDS_MIN = 8;
+const WORDS_MIN = 24;
 const WORDS_MAX = 512;
 
 /**
@@ -10,7 +10,7 @@ const WORDS_MAX = 512;
  */
 export class WordCopy {
   private source: Uint8Array = NOTHING;
-  private words = viewOf(NOTHING);
+  private words = NO_WORDS;
 
   copy(
     source: Uint8Array,
@@ -25,8 +25,9 @@ export class WordCopy {
       for (let i = 0; i < length; i++) target[at + i] = source[start + i]!;
       return;
     }
-    if (length > WORDS_MAX) {
-      target.set(start === 0 && end === source.length ? source : source.subarray(start, end), at);
+    const isWhole = length === source.length;
+    if (isWhole || length > WORDS_MAX) {
+      target.set(isWhole ? source : source.subarray(start, end), at);
       return;
     }
     if (this.source !== source) {
@@ -42,6 +43,7 @@ export class WordCopy {
 }
 
 const NOTHING = new Uint8Array(0);
+const NO_WORDS = viewOf(NOTHING);
 
 /** All of a buffer, for reading and writing words at any place. */
 export function viewOf(bytes: Uint8Array): DataView {

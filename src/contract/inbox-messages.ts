@@ -1,6 +1,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { readUtf8 } from '../base/short-text.js';
 import { INSERT_RESULT } from './inbox.js';
-import { Message, readMessage, writeMessage } from './message.js';
+import { Message, MessageHead, readMessage, writeMessage } from './message.js';
 
 /**
  * The frames of `inbox.ts` that carry messages and what becomes of them: INBOX_INSERT, INBOX_PULL, INBOX_MESSAGES,
@@ -77,7 +78,7 @@ export class InsertReader {
   source = 0;
   packetId = 0;
   isForAll = false;
-  readonly message = new Message();
+  readonly message = new MessageHead();
   /** Where the Message begins and ends. */
   messageAt = 0;
   messageEnd = 0;
@@ -101,7 +102,7 @@ export class InsertReader {
     skipText(reader);
     this.isForAll = reader.u8() === 1;
     this.messageAt = reader.position;
-    readMessage(reader, this.message);
+    this.message.read(reader);
     this.messageEnd = reader.position;
     return this;
   }
@@ -119,8 +120,7 @@ export class InsertReader {
   }
 
   get topic(): string {
-    const { buffer, byteOffset, length } = this.message.topic;
-    return Buffer.from(buffer, byteOffset, length).toString('utf8');
+    return readUtf8(this.bytes, this.message.topicStart, this.message.topicEnd);
   }
 
   /** Of the targets, and behind them of the groups. */

@@ -49,6 +49,26 @@ export function readMessage(reader: ByteReader, into: Message): Message {
   return into;
 }
 
+/** What routing needs of a Message, read in place: no view is made of its parts. */
+export class MessageHead {
+  qos = 0;
+  retain = false;
+  topicStart = 0;
+  topicEnd = 0;
+
+  /** The reader stands behind the whole Message then. */
+  read(reader: ByteReader): void {
+    const flags = reader.u8();
+    this.qos = flags & 3;
+    this.retain = (flags & FLAG_RETAIN) !== 0;
+    reader.skip(flags & FLAG_EXPIRY ? 8 + 4 : 8);
+    this.topicStart = reader.skip(reader.u16());
+    this.topicEnd = reader.position;
+    reader.skip(reader.u32());
+    reader.skip(reader.u32());
+  }
+}
+
 /** Seconds of life left at `nowMs`; -1 when the message never expires, 0 when it has expired. */
 export function remainingSeconds(message: Message, nowMs: number): number {
   if (message.expirySeconds < 0) return -1;

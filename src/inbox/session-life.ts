@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
+import { readUtf8 } from '../base/short-text.js';
 import { STATUS } from '../contract/contract.js';
 import {
   type AttachRequest,
@@ -12,7 +13,7 @@ import {
 } from '../contract/inbox.js';
 import { PHASE, readResidence } from '../contract/residence.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
-import { copyOf, ordered53, prefixEnd, rawText, readOrdered53, utf8 } from '../kv/keys.js';
+import { copyOf, ordered53, prefixEnd, rawText, readOrdered53 } from '../kv/keys.js';
 import { DATA, KIND } from './inbox-keys.js';
 import { NEVER_EXPIRES, type Session } from './session.js';
 import { nameOf, type Sessions } from './sessions.js';
@@ -288,7 +289,7 @@ export class SessionLife {
       const key = copyOf(input.blob());
       if (this.sessions.residences.isAway(tenant)) continue;
       const clientId = writer.get(key);
-      const session = clientId && this.sessions.load(tenant, utf8(clientId, 0), writer);
+      const session = clientId && this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const instance = readOrdered53(key, key.length - 7);
       const isDue = session && session.instance === instance && session.willDueMs > 0;
       if (isDue && session.willDueMs <= nowMs) this.letGoWill(session, writer);
@@ -345,7 +346,7 @@ export class SessionLife {
       const key = copyOf(input.blob());
       const clientId = writer.get(key);
       if (clientId === undefined || this.sessions.residences.isAway(tenant)) continue;
-      const session = this.sessions.load(tenant, utf8(clientId, 0), writer);
+      const session = this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const isSameLife = session?.instance === readOrdered53(key, key.length - 7);
       if (isSameLife && session.isExpired(nowMs)) this.end(session, writer);
     }

@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { readUtf8 } from '../base/short-text.js';
 import { WANTS, Want } from '../contract/interest.js';
 import { PHASE, RESIDENCE_FILTER, type Residence } from '../contract/residence.js';
 import type { StoredClients } from '../contract/stored-clients.js';
@@ -14,7 +15,6 @@ import {
   SERVICE,
   tenantKey,
   tenantOf,
-  utf8,
 } from '../kv/keys.js';
 import { type Boundary, wholeService } from '../kv/kv.js';
 import { Residences } from '../kv/residences.js';
@@ -139,7 +139,7 @@ export class Sessions {
     const out: Subscription[] = [];
     reader.scan(prefix, prefixEnd(prefix), (key, value) => {
       const view = this.reader.over(value);
-      out.push({ filter: utf8(key, prefix.length), options: view.u8(), subscriptionId: view.u32() });
+      out.push({ filter: readUtf8(key, prefix.length), options: view.u8(), subscriptionId: view.u32() });
       return true;
     });
     return out;
@@ -282,7 +282,7 @@ export class Sessions {
     const sessions: Session[] = [];
     const prefix = tenantKey(new ByteWriter(64), SERVICE.SESSIONS, tenant, KIND.SESSION).copy();
     reader.scan(prefix, prefixEnd(prefix), (key, value) => {
-      sessions.push(new Session(tenant, utf8(key, prefix.length)).read(this.reader.over(value)));
+      sessions.push(new Session(tenant, readUtf8(key, prefix.length)).read(this.reader.over(value)));
       return sessions.length < countMax;
     });
     return sessions;

@@ -82,8 +82,7 @@ export class Spread {
   /** False: it is for few, and nothing of its topic is under way. `body` is copied. */
   take(peer: number, callId: number, body: ByteReader, sessions: Sessions): boolean {
     const { insert, waiting } = this;
-    const bytes = body.bytes.subarray(body.position, body.end);
-    const { tenant, isForAll, packetId } = insert.over(this.reader.over(bytes));
+    const { tenant, isForAll, packetId } = insert.over(this.reader.over(body.bytes, body.position, body.end));
     // Most need not be looked up twice.
     if (waiting.length === 0 && !sessions.subscribersOf(tenant)?.mayReach(this.shareSessions)) return false;
     if (sessions.residences.isAway(tenant)) return false;
@@ -95,6 +94,7 @@ export class Spread {
       bounds = isDivided ? this.divide(tenant, topic, sessions) : UNDIVIDED;
       if (bounds.length === 0) return false;
     }
+    const bytes = body.bytes.subarray(body.position, body.end);
     const wide = { number: ++this.lastNumber, peer, callId, body: Buffer.from(bytes), tenant, topic, bounds };
     waiting.push({ ...wide, sharesDone: 0, receivers: 0, dropped: 0, named: [] });
     this.heldBytes += bytes.length;

@@ -1,5 +1,6 @@
 import { assert } from '../base/assert.js';
 import type { ByteWriter } from '../base/bytes.js';
+import { readUtf8, writeUtf8 } from '../base/short-text.js';
 
 /**
  * How keys of ranges are made. `service, tenant, 0x00, kind, rest`: all that belongs to a tenant lies together,
@@ -58,7 +59,7 @@ export const BOOK_REST_AT = 10;
 /** UTF-8 without a length before it. */
 export function rawText(writer: ByteWriter, text: string): ByteWriter {
   writer.reserve(text.length * 3);
-  writer.length += writer.bytes.write(text, writer.length, 'utf8');
+  writer.length = writeUtf8(text, writer.bytes, writer.length);
   return writer;
 }
 
@@ -71,7 +72,7 @@ export function ordered53(writer: ByteWriter, value: number): ByteWriter {
   bytes[writer.length++] = high >>> 16;
   bytes[writer.length++] = high >>> 8;
   bytes[writer.length++] = high;
-  return bigEndian32(writer, value % 0x1_0000_0000);
+  return bigEndian32(writer, value >>> 0);
 }
 
 function bigEndian32(writer: ByteWriter, value: number): ByteWriter {
@@ -104,11 +105,7 @@ export function kindAt(key: Uint8Array): number {
 
 /** The tenant of a key made by {@link tenantKey}. */
 export function tenantOf(key: Uint8Array): string {
-  return utf8(key, 1, key.indexOf(0));
-}
-
-export function utf8(bytes: Uint8Array, start: number, end = bytes.length): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString('utf8');
+  return readUtf8(key, 1, key.indexOf(0));
 }
 
 /** Bytes as a string of as many characters: a key of a Map. */

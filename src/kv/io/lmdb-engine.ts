@@ -62,6 +62,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private readonly db: RootDatabase<Uint8Array, Uint8Array>;
   private readonly longKeys: LongKeys;
   private readonly scratch = new ByteWriter(4096);
+  private readonly commitRecord = new ByteWriter(8);
   /** The write transaction that is open; what was held in it is told by `held` how that ended. */
   private transaction: OpenTransaction | undefined;
   private held: ((isDurable: boolean) => void)[] = [];
@@ -165,7 +166,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     this.writing = true;
     try {
       work(this);
-      if (this.changed) this.recordCommit();
+      if (this.changed && !this.transaction.isRecorded) this.recordCommit(this.transaction);
     } catch (error) {
       const { held } = this;
       this.take().abort();
@@ -201,10 +202,11 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
 
   private changed = false;
 
-  private recordCommit(): void {
+  private recordCommit(transaction: OpenTransaction): void {
+    transaction.isRecorded = true;
     // Not in the package's types; it is how the id of the transaction under way is told.
     const id = (this.db as unknown as { getWriteTxnId(): number }).getWriteTxnId();
-    this.physicalPut(KEY_COMMIT, new ByteWriter(8).u53(id).view());
+    this.physicalPut(KEY_COMMIT, this.commitRecord.reset().u53(id).view());
   }
 
   /** LMDB has undone the transaction. Whether it can be used on depends on what failed. */
@@ -361,6 +363,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
 
 /** What the package takes for the promise of a transaction's end. */
 class OpenTransaction {
+  /** Its id is among what it has written. */
+  isRecorded = false;
   private succeed!: () => void;
   private fail!: (error: unknown) => void;
 

@@ -1,6 +1,7 @@
 import { NO_BYTES } from '../../base/bytes.js';
+import { readUtf8 } from '../../base/short-text.js';
 import { VarintReader, VarintWriter } from '../../base/varint.js';
-import { copyOf, prefixEnd, SERVICE, utf8 } from '../keys.js';
+import { copyOf, prefixEnd, SERVICE } from '../keys.js';
 
 /**
  * What a map range is asked and what it answers, for both sides. Numbers are varints, a key is UTF-8, and either side
@@ -206,7 +207,7 @@ function ownKey(bytes: Uint8Array): Uint8Array | undefined {
 /** UTF-8 of at most the length of a key, without U+0000. */
 function isText(bytes: Uint8Array): boolean {
   if (bytes.length > MAP_KEY_BYTES_MAX || bytes.includes(0)) return false;
-  return Buffer.compare(Buffer.from(utf8(bytes, 0)), bytes) === 0;
+  return Buffer.compare(Buffer.from(readUtf8(bytes, 0)), bytes) === 0;
 }
 
 // -- What a range holds ----------------------------------------------------------------------------------------
@@ -305,7 +306,7 @@ function readListed(reader: VarintReader): MapAnswer {
   const withValues = reader.flag();
   const entries: MapEntry[] = [];
   for (let left = reader.count(ENTRY_BYTES_MIN); left > 0 && !reader.broken; left--) {
-    const key = utf8(reader.blob(), 0);
+    const key = readUtf8(reader.blob(), 0);
     const revision = reader.number();
     const modifiedAtMs = reader.number();
     const value = withValues ? copyOf(reader.blob()) : undefined;

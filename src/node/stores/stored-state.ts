@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { Subscription } from '../../contract/subscription.js';
 import type { FormerSession, FormerWill, QueuedEntry } from '../../inbox/adoption.js';
@@ -14,7 +15,6 @@ import {
   SERVICE,
   tenantKey,
   tenantOf,
-  utf8,
 } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { readStored } from '../../kv/map/map-codec.js';
@@ -126,7 +126,7 @@ export class StoredState {
     const { start, end } = wholeService(SERVICE.MAP);
     for (const [key, bytes] of this.entries(start, end)) {
       const stored = readStored(bytes);
-      if (stored !== undefined) yield { key: utf8(key, 1), value: stored.value };
+      if (stored !== undefined) yield { key: readUtf8(key, 1), value: stored.value };
     }
   }
 
@@ -151,7 +151,7 @@ export class StoredState {
     const { sessions } = this.layout;
     for (const tenant of this.tenants(sessions))
       for (const [key, value] of this.entriesOf(sessions, tenant, KIND.SESSION))
-        yield this.sessionOf(tenant, utf8(key, kindAt(key) + 1), value, nowMs);
+        yield this.sessionOf(tenant, readUtf8(key, kindAt(key) + 1), value, nowMs);
   }
 
   private sessionOf(tenant: string, clientId: string, value: Uint8Array, nowMs: number) {
@@ -194,7 +194,7 @@ export class StoredState {
       const kind = key[at - 1];
       if (kind === DATA.FILTER) {
         const view = this.reader.over(value);
-        subscriptions.push({ filter: utf8(key, at), options: view.u8(), subscriptionId: view.u32() });
+        subscriptions.push({ filter: readUtf8(key, at), options: view.u8(), subscriptionId: view.u32() });
       } else if (kind === DATA.RECEIVED) received.push((key[at]! << 8) | key[at + 1]!);
       else if (kind === DATA.OWED) owed.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);

@@ -1,0 +1,43 @@
+/**
+ * Names in frames and keys: tenants, client ids, topics. They are short, nearly always ASCII, and the same ones come again and
+ * again, while a call into the engine's UTF-8 codec costs as much as a loop over some fifty bytes.
+ */
+const SHORT_MAX = 48;
+const RECENT = new Array<string>(512).fill('');
+
+/** As `bytes.write(text, at)`; there has to be room for three bytes a code unit. Returns where it ends. */
+export function writeUtf8(text: string, bytes: Buffer, at: number): number {
+  const { length } = text;
+  if (length <= SHORT_MAX) {
+    let all = 0;
+    for (let i = 0; i < length; i++) all |= bytes[at + i] = text.charCodeAt(i);
+    if (all < 0x80) return at + length;
+  }
+  return at + bytes.write(text, at, 'utf8');
+}
+
+/** A name that was read lately is the same string again, which a Map need not hash anew. */
+export function readUtf8(bytes: Uint8Array, start: number, end = bytes.length): string {
+  if (end - start > SHORT_MAX) return decode(bytes, start, end);
+  let hash = 0;
+  let all = 0;
+  for (let at = start; at < end; at++) {
+    hash = (Math.imul(hash, 31) + bytes[at]!) | 0;
+    all |= bytes[at]!;
+  }
+  if (all >= 0x80) return decode(bytes, start, end);
+  const slot = hash & (RECENT.length - 1);
+  if (!isSpelledBy(RECENT[slot]!, bytes, start, end)) RECENT[slot] = decode(bytes, start, end);
+  return RECENT[slot]!;
+}
+
+function isSpelledBy(text: string, bytes: Uint8Array, start: number, end: number): boolean {
+  if (text.length !== end - start) return false;
+  for (let at = start; at < end; at++) if (text.charCodeAt(at - start) !== bytes[at]) return false;
+  return true;
+}
+
+function decode(bytes: Uint8Array, start: number, end: number): string {
+  const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  return buffer.toString('utf8', start, end);
+}

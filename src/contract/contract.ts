@@ -74,6 +74,8 @@ export const OP = {
   SHARD_SHARED: 61,
   /** main → mqtt: publish this as the broker itself: tenant, Message. No reply. */
   SHARD_ANNOUNCE: 62,
+  /** mqtt → mqtt: as SHARD_PUBLISH, for QoS 0 that can go out in the bytes in which it came. */
+  SHARD_PACKETS: 64,
   /** mqtt → mqtt of another node: a message for the subscribers there, see contract/remote.ts. */
   HOST_PUBLISH: 63,
 

@@ -48,3 +48,38 @@ export class OfferReader {
     return this;
   }
 }
+
+/** Plain PUBLISH packets of QoS 0 to one topic, [passStart, passEnd) of `buffer`; a publication is such (mqtt/run.ts). */
+export interface Packets {
+  buffer: Buffer;
+  passStart: number;
+  passEnd: number;
+  passIsV5: boolean;
+  /** Of the first; right before it, or before the empty properties of MQTT 5, the topic ends. */
+  payloadStart: number;
+  topicBytes: Buffer;
+  count: number;
+  innerHeadBytes: number;
+}
+
+/** SHARD_PACKETS: tenant, u8 isV5, u16 count, u16 innerHeadBytes, u16 where the payload begins, u16 topic length, packets. */
+export function writePackets(writer: ByteWriter, tenant: string, packets: Packets): void {
+  const { buffer, passStart, passEnd, passIsV5, payloadStart, topicBytes, count, innerHeadBytes } = packets;
+  writer.text(tenant).u8(passIsV5 ? 1 : 0);
+  writer.u16(count).u16(innerHeadBytes);
+  writer.u16(payloadStart - passStart).u16(topicBytes.length);
+  writer.raw(buffer, passStart, passEnd);
+}
+
+/** Behind the tenant. Positions are those in the reader's bytes; returns the length of the topic. */
+export function readPackets(reader: ByteReader, into: Omit<Packets, 'buffer' | 'topicBytes'>): number {
+  into.passIsV5 = reader.u8() === 1;
+  into.count = reader.u16();
+  into.innerHeadBytes = reader.u16();
+  const payloadAt = reader.u16();
+  const topicLength = reader.u16();
+  into.passStart = reader.position;
+  into.passEnd = reader.end;
+  into.payloadStart = reader.position + payloadAt;
+  return topicLength;
+}

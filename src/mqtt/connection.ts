@@ -34,6 +34,7 @@ import { Connect } from './connect.js';
 import { decidePublish } from './decisions.js';
 import { type Farewell, onDisconnect } from './departure.js';
 import type { Extent } from './outbox.js';
+import type { Publication } from './publication.js';
 import { reauthenticate } from './reauthentication.js';
 import type { ReceiveMemory } from './receive-memory.js';
 import type { Receiver } from './sender.js';
@@ -271,6 +272,15 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   /** So much waits for this socket that nothing more should be added. */
   get isFull(): boolean {
     return this.peer === null || this.waitingBytes >= this.shard.limits.connectionBufferBytesMax;
+  }
+
+  /** Sends a run in the bytes in which it came. False: this client needs other bytes, or has no room for all. */
+  passRun(run: Publication, ids: readonly number[] | null): boolean {
+    const { limits, sender } = this.shard;
+    const hasRoom =
+      this.peer !== null &&
+      this.waitingBytes + run.passEnd - run.passStart <= limits.connectionBufferBytesMax;
+    return hasRoom && sender.passThrough(run, this, this.version === 5, 0, ids);
   }
 
   /** Output that the kernel has not taken. */

@@ -55,7 +55,7 @@ export function whenDecided<T>(shard: Shard, answer: T | Promise<T>, goOn: (answ
 /** Nothing more is read from the client until it is decided, so the view stays as it is. */
 export function decidePublish(session: Session, view: PublishView): void {
   const { connection, shard, identity } = session;
-  const topic = session.topicOf(view);
+  const topic = session.topics.of(view);
   const answer = topic === null || decide(shard, identity, 'publish', topic.name, view.qos);
   if (typeof answer !== 'boolean') {
     connection.memory.keep();

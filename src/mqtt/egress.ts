@@ -106,7 +106,7 @@ export class Egress {
         this.wait(publication, source, target);
         continue;
       }
-      if (isFull && !this.mayPress(peer)) continue;
+      if (isFull && !this.mayPress(peer, publication.count)) continue;
       if (asks) publication.waits++;
       if (this.follow(publication, source, peer, null, asks)) continue;
       const call = asks ? this.callFor(publication, source, target) : null;
@@ -140,7 +140,7 @@ export class Egress {
     const { buffer, passStart, passEnd } = publication;
     if (!this.remote.extend(peer, frame.id, buffer, passStart, passEnd)) return false;
     call?.add(publication);
-    this.counters.values[HOST_HOPS]! += 1;
+    this.counters.values[HOST_HOPS]! += publication.count;
     return true;
   }
 
@@ -160,7 +160,7 @@ export class Egress {
     call: FrameCall | null,
   ): void {
     this.caller.send(peer);
-    this.counters.values[HOST_HOPS]! += 1;
+    this.counters.values[HOST_HOPS]! += publication.count;
     let frame = this.frames.get(peer);
     if (frame === undefined) this.frames.set(peer, (frame = new OpenFrame()));
     frame.id = this.remote.lastFrame(peer);
@@ -192,12 +192,12 @@ export class Egress {
   }
 
   /** A QoS 0 message for a link that is full: false if it is dropped. */
-  private mayPress(peer: number): boolean {
+  private mayPress(peer: number, count: number): boolean {
     if (this.remote.stuckTicks(peer) < STUCK_TICKS && !this.remote.overfull(peer)) {
       this.isPressed = true;
       return true;
     }
-    this.counters.values[LINK_DROPS]! += 1;
+    this.counters.values[LINK_DROPS]! += count;
     return false;
   }
 

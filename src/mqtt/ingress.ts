@@ -6,6 +6,7 @@ import { Publication } from './publication.js';
 import { Publisher } from './publisher.js';
 import type { Remote } from './remote.js';
 import type { Router } from './router.js';
+import { lengthen } from './run.js';
 import { statusOf } from './store-calls.js';
 import type { Tenant, Topic } from './tenant.js';
 
@@ -181,7 +182,7 @@ export class Ingress {
     const shift = this.copy(bytes, view.packetStart, end) - view.packetStart;
     let topic: Topic | null = null;
     for (let start = view.packetStart; start < end; ) {
-      const next = view.readPacket(bytes, start, end);
+      let next = view.readPacket(bytes, start, end);
       if (next < 0) return false;
       topic ??= this.router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);
       if (next < end && isOffered) from.statuses ??= new FrameStatuses();
@@ -192,6 +193,10 @@ export class Ingress {
       publication.passStart = start + shift;
       publication.passIsV5 = view.isV5;
       publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd + shift;
+      if (next < end && view.qos === 0 && from.group === null && lane.dispatchesAtOnce(topic)) {
+        lengthen(publication, end + shift, PENDING_MAX);
+        next = publication.passEnd - shift;
+      }
       // Messages of a lane are done in their order: the last one answers for all.
       if (next < end) publication.replyCall = 0;
       this.submit(lane, publication);

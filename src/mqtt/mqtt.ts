@@ -5,7 +5,7 @@
  * From the socket inwards: transport.ts, io/ (bytes), receive-memory.ts (where they lie, for a turn), admission.ts (how
  * many) · connection.ts (order, time, holds) with codec/ · connect.ts, departure.ts, reauthentication.ts (how a session
  * begins and ends) · session.ts with window.ts, outlet.ts, retained-feed.ts (what is owed to a client) · publisher.ts
- * (the order of one source) · router.ts, local-routes.ts, shared-router.ts, shared-group.ts, subscribing.ts (who
+ * (the order of one source) · router.ts, locals.ts, local-routes.ts, shared-router.ts, shared-group.ts, subscribing.ts (who
  * receives) · sender.ts, outbox.ts (packets, one write a turn).
  *
  * The way of a PUBLISH. `Session.onPublish` fills the shard's one `Publication` and submits it. Is nothing of this
@@ -13,7 +13,7 @@
  * anew. Else it is kept: `Publisher` dispatches its messages in order as topics become routed, and acknowledges them
  * in order as their `waits` become 0. A wait is a frame whose answer must come first: INBOX_INSERT, RETAIN_SET of
  * QoS 1 and 2, an offer to a shared group on another shard. SHARD_PUBLISH is not waited for: it is on the ring,
- * in order, and only transient sessions depend on it.
+ * in order, and only transient sessions depend on it. Packets to one topic that came together go this way as one (run.ts).
  *
  * Order. SUBSCRIBE and UNSUBSCRIBE are steps in the queue of the same `Publisher`: one begins when the messages before it
  * are dispatched, and those behind it wait for its end, which is its SUBACK. So does a will. While nothing of the kind

@@ -39,6 +39,10 @@ export class Publication {
   /** Where its packet id is, to be overwritten with the receiver's; 0 for one of QoS 0. */
   passIdAt = 0;
   passIsV5 = false;
+  /** More than 1: a run of packets (run.ts), which passEnd and payloadEnd are the end of. */
+  count = 1;
+  /** Of a run: bytes between the payloads. */
+  innerHeadBytes = 0;
 
   /** Packet id of a QoS 1 or 2 PUBLISH that is to be acknowledged; 0 none. */
   packetId = 0;
@@ -85,13 +89,16 @@ export class Publication {
   private keptCopy: Publication | null = null;
 
   get payloadBytes(): number {
-    return this.payloadEnd - this.payloadStart;
+    return this.payloadEnd - this.payloadStart - this.innerHeadBytes;
   }
 
   /** Memory that a queued copy holds, roughly. */
   get costBytes(): number {
     return (
-      this.topicBytes.length + (this.propertiesEnd - this.propertiesStart) + this.payloadBytes + OBJECT_BYTES
+      this.topicBytes.length +
+      (this.propertiesEnd - this.propertiesStart) +
+      (this.payloadEnd - this.payloadStart) +
+      OBJECT_BYTES
     );
   }
 
@@ -102,6 +109,8 @@ export class Publication {
 
   /** Forgets what is derived, when the object is filled anew. */
   renew(): void {
+    this.count = 1;
+    this.innerHeadBytes = 0;
     this.waits = 0;
     this.receivers = 0;
     this.dispatched = false;
@@ -169,17 +178,17 @@ export class Publication {
   /** From a frame or record; the bytes are copied, since they lie in a ring. */
   static of(message: Message): Publication {
     const publication = new Publication();
-    const topicLength = message.topic.length;
-    const propertiesLength = message.properties.length;
-    const bytes = Buffer.allocUnsafeSlow(topicLength + propertiesLength + message.payload.length);
-    bytes.set(message.topic, 0);
-    bytes.set(message.properties, topicLength);
-    bytes.set(message.payload, topicLength + propertiesLength);
-    publication.topicBytes = bytes.subarray(0, topicLength);
+    const { topic, properties, payload } = message;
+    const at = KEPT.reserve(topic.length + properties.length + payload.length);
+    const bytes = KEPT.buffer;
     publication.buffer = publication.properties = bytes;
-    publication.propertiesStart = topicLength;
-    publication.propertiesEnd = publication.payloadStart = topicLength + propertiesLength;
-    publication.payloadEnd = bytes.length;
+    publication.propertiesStart = at + topic.length;
+    publication.propertiesEnd = publication.payloadStart = publication.propertiesStart + properties.length;
+    publication.payloadEnd = publication.payloadStart + payload.length;
+    bytes.set(topic, at);
+    bytes.set(properties, publication.propertiesStart);
+    bytes.set(payload, publication.payloadStart);
+    publication.topicBytes = bytes.subarray(at, publication.propertiesStart);
     publication.qos = message.qos;
     publication.retain = message.retain;
     publication.publishedAtMs = message.publishedAtMs;
@@ -194,7 +203,9 @@ export class Publication {
     into.publishedAtMs = this.publishedAtMs;
     into.expirySeconds = this.expirySeconds;
     into.topic = this.topicBytes;
-    into.properties = this.properties.subarray(this.propertiesStart, this.propertiesEnd);
+    const { propertiesStart, propertiesEnd } = this;
+    into.properties =
+      propertiesStart === propertiesEnd ? NO_BYTES : this.properties.subarray(propertiesStart, propertiesEnd);
     into.payload = this.buffer.subarray(this.payloadStart, this.payloadEnd);
     return into;
   }

@@ -1,5 +1,6 @@
 import { Publication } from './publication.js';
 import type { Router } from './router.js';
+import type { Topic } from './tenant.js';
 
 /** Where a message comes from, as routing needs to know it. */
 export interface Source {
@@ -41,6 +42,7 @@ export abstract class Publisher implements Source {
   private queue: Publication[] = [];
   private head = 0;
   private next = 0;
+  private heldCount = 0;
   private heldBytes = 0;
   private advancing = false;
   /** Messages that are dispatched, but for stored sessions (`Publication.late`). */
@@ -61,11 +63,17 @@ export abstract class Publisher implements Source {
 
   /** Messages that have come and are not finished. */
   get pendingCount(): number {
-    return this.queue.length - this.head;
+    return this.heldCount;
   }
 
   get pendingBytes(): number {
     return this.heldBytes;
+  }
+
+  /** Whether `submit` would dispatch a message to the topic before it returns. */
+  dispatchesAtOnce(topic: Topic): boolean {
+    const isFree = this.next === this.queue.length && this.stepsUnderWay === 0 && !this.advancing;
+    return isFree && topic.routed && this.router.standstill.isCurrent;
   }
 
   /** Takes a message; its topic is set. False when it is finished already and the object may be filled anew. */
@@ -130,6 +138,7 @@ export abstract class Publisher implements Source {
   private keep(publication: Publication): void {
     this.onKept(publication);
     this.queue.push(publication);
+    this.heldCount += publication.count;
     this.heldBytes += publication.costBytes;
   }
 
@@ -187,6 +196,7 @@ export abstract class Publisher implements Source {
       const publication = queue[this.head]!;
       if (!isFinished(publication)) break;
       this.head++;
+      this.heldCount -= publication.count;
       this.heldBytes -= publication.costBytes;
       this.acknowledge(publication);
     }

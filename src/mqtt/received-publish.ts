@@ -1,8 +1,16 @@
 import { NO_BYTES } from '../base/bytes.js';
-import { type CounterBlock, PUBLISH_BYTES, PUBLISHES } from '../base/metrics.js';
+import {
+  BYTES_RECEIVED,
+  type CounterBlock,
+  PACKETS_RECEIVED,
+  PUBLISH_BYTES,
+  PUBLISHES,
+} from '../base/metrics.js';
+import { PUBLISH } from './codec/packet.js';
 import type { PublishView } from './codec/publish-view.js';
 import type { Publication } from './publication.js';
 import { passThroughEnd } from './publish-checks.js';
+import { lengthen } from './run.js';
 import type { Topic } from './tenant.js';
 
 /** Makes `publication` the message of the PUBLISH that `view` shows. */
@@ -28,6 +36,24 @@ export function fill(publication: Publication, view: PublishView, topic: Topic, 
   publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd;
 }
 
+/** Makes `publication`, just filled, a run with up to `room` packets that follow the one in `view`, and counts those. */
+export function takeRun(
+  publication: Publication,
+  view: PublishView,
+  room: number,
+  { values }: CounterBlock,
+): void {
+  lengthen(publication, view.runLimit, 1 + room);
+  const more = publication.count - 1;
+  if (more === 0) return;
+  const bytes = publication.passEnd - view.packetEnd;
+  view.packetEnd = publication.passEnd;
+  values[PACKETS_RECEIVED + PUBLISH]! += more;
+  values[BYTES_RECEIVED + PUBLISH]! += bytes;
+  values[PUBLISHES + view.qos]! += more;
+  values[PUBLISH_BYTES]! += bytes - publication.innerHeadBytes;
+}
+
 /** Makes `publication` the answer to a PUBLISH that goes nowhere. */
 export function fillRefused(publication: Publication, view: PublishView, reasonCode: number): void {
   publication.renew();
@@ -36,14 +62,6 @@ export function fillRefused(publication: Publication, view: PublishView, reasonC
   publication.qos = view.qos;
   publication.packetId = view.packetId;
   publication.refuse(reasonCode);
-}
-
-/** Whether [start, end) of `bytes` is as `copy`. */
-export function sameBytes(copy: Buffer, bytes: Buffer, start: number, end: number): boolean {
-  const length = end - start;
-  if (copy.length !== length) return false;
-  for (let i = 0; i < length; i++) if (copy[i] !== bytes[start + i]) return false;
-  return true;
 }
 
 export function count(view: PublishView, { values }: CounterBlock): void {

@@ -29,7 +29,7 @@ import {
 import { WANTS } from '../contract/interest.js';
 import { Message } from '../contract/message.js';
 import { writeRetain } from '../contract/retain.js';
-import { writePublish } from '../contract/shard.js';
+import { writePackets, writePublish } from '../contract/shard.js';
 import { OPTION } from '../contract/subscription.js';
 import type { HashKeys } from '../topic/hash.js';
 import { groupKey } from '../topic/topic.js';
@@ -37,14 +37,16 @@ import { type Call, type Caller, callback } from './caller.js';
 import type { DropLog } from './drop-log.js';
 import type { Egress } from './egress.js';
 import { LocalRoutes } from './local-routes.js';
+import { deliver, deliverRun, onePerSession } from './locals.js';
 import type { Limits } from './mqtt.js';
 import type { Publication } from './publication.js';
 import type { Publisher, Source } from './publisher.js';
+import { isPlain, RUN_BYTES_MAX, RunParts } from './run.js';
 import { TopicGroup } from './shared-group.js';
 import { SharedRouter } from './shared-router.js';
 import { Standstill } from './standstill.js';
 import { AckCall, type DrawnGroup, InsertCall, RetainCall, UnwaitedRetain } from './store-calls.js';
-import { HostTarget, type InboxTarget, merge, type Subscription, Tenant, Topic } from './tenant.js';
+import { HostTarget, type InboxTarget, type Subscription, Tenant, Topic } from './tenant.js';
 import type { Links, StorePeers } from './thread-peers.js';
 
 /**
@@ -60,6 +62,7 @@ export class Router {
   readonly routes: LocalRoutes;
   readonly shared: SharedRouter;
   readonly standstill: Standstill;
+  readonly parts = new RunParts();
   readonly wallMs: () => number;
   private readonly keys: HashKeys;
   private readonly cacheEntriesMax: number;
@@ -354,38 +357,30 @@ export class Router {
     if (publication.retain) this.setRetained(publication, publisher);
     if (publication.qos > 0 && !topic.isReserved) this.insertAll(publication, topic, publisher, isLate);
     if (publication.receivers === 0 && !topic.isReserved && !topic.isStored)
-      this.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
+      this.counters.values[DROPS + DROP.NO_RECEIVER]! += publication.count;
   }
 
   /** To the sessions of this shard. */
   deliverLocals(publication: Publication, topic: Topic, publisher: Source | null): void {
     if (!topic.resolved) this.resolve(topic);
-    const { locals } = topic;
-    const { qos, retain } = publication;
-    publication.receivers += locals.length;
-    for (let i = 0; i < locals.length; i++) {
-      let subscription = locals[i]!;
-      const session = subscription.session;
-      if ((session as unknown) === publisher) {
-        if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
-        if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
-      }
-      if (retain && session.feed !== null) session.feed.saw(topic.name, publication.publishedAtMs);
-      const effective = qos < subscription.qos ? qos : subscription.qos;
-      if (effective === 0) session.deliverQos0(publication, subscription);
-      else if (session.outlet === null) session.deliver(publication, subscription, effective);
-      // A persistent session gets QoS 1 and 2 from its inbox.
-    }
+    publication.receivers += topic.locals.length;
+    if (publication.count === 1) deliver(publication, topic.locals, publisher);
+    else deliverRun(publication, topic.locals, publisher, this.parts);
   }
 
   private forward(publication: Publication, topic: Topic): void {
-    for (const peer of topic.shards) {
-      const writer = this.caller.begin(OP.SHARD_PUBLISH, null);
-      writePublish(writer, topic.tenant.name, publication.toMessage(this.message));
-      this.caller.send(peer);
+    const { caller } = this;
+    const { shards, tenant } = topic;
+    const { qos, passStart, passEnd } = publication;
+    if (qos === 0 && isPlain(publication) && passEnd - passStart <= RUN_BYTES_MAX)
+      writePackets(caller.begin(OP.SHARD_PACKETS, null), tenant.name, publication);
+    else writePublish(caller.begin(OP.SHARD_PUBLISH, null), tenant.name, publication.toMessage(this.message));
+    for (let i = 0; i < shards.length; i++) {
+      if (i > 0) caller.repeat(null);
+      caller.send(shards[i]!);
     }
     publication.receivers += topic.shards.length;
-    this.counters.values[SHARD_HOPS]! += topic.shards.length;
+    this.counters.values[SHARD_HOPS]! += topic.shards.length * publication.count;
   }
 
   /** To stored sessions: those that subscribe, and those that shared groups have chosen. */
@@ -478,21 +473,3 @@ export class Router {
 
 /** Topics that are forgotten before the tenant with the most is looked for again. */
 const FORGOTTEN_AT_ONCE = 64;
-
-/** A session gets a message once, however many of its filters match. */
-function onePerSession(matched: readonly Subscription[]): readonly Subscription[] {
-  if (matched.length < 2) return matched;
-  const bySession = new Map<object, Subscription[]>();
-  for (const subscription of matched) {
-    const parts = bySession.get(subscription.session);
-    if (parts === undefined) bySession.set(subscription.session, [subscription]);
-    else parts.push(subscription);
-  }
-  if (bySession.size === matched.length) return matched;
-  return Array.from(bySession.values(), parts => (parts.length === 1 ? parts[0]! : merge(parts)));
-}
-
-function withoutNoLocal(subscription: Subscription): Subscription {
-  const parts = subscription.parts!.filter(part => !part.noLocal);
-  return parts.length === subscription.parts!.length ? subscription : merge(parts);
-}

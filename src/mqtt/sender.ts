@@ -100,12 +100,13 @@ export class Sender {
     // An alias that is being set holds from here on, in the order of the bytes.
     if (alias < 0) receiver.aliases!.set(publicationTopic(publication), -alias);
     this.outbox.append(receiver, publication.memoBuffer, memoStart, memoEnd);
-    this.count(qos, memoEnd - memoStart, publication.payloadBytes);
+    this.count(qos, memoEnd - memoStart, publication);
     this.counters.values[REDELIVERIES]! += dup;
     return true;
   }
 
-  private passThrough(
+  /** QoS 0 in the bytes in which it came; false if the receiver needs others. */
+  passThrough(
     publication: Publication,
     receiver: Receiver,
     isV5: boolean,
@@ -117,15 +118,15 @@ export class Sender {
     const { passStart, passEnd } = publication;
     if (passEnd - passStart > receiver.packetBytesMax) return false;
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
-    this.count(0, passEnd - passStart, publication.payloadBytes);
+    this.count(0, passEnd - passStart, publication);
     return true;
   }
 
-  private count(qos: number, bytes: number, payloadBytes: number): void {
+  private count(qos: number, bytes: number, { count, payloadBytes }: Publication): void {
     const { values } = this.counters;
-    values[DELIVERIES + qos]! += 1;
+    values[DELIVERIES + qos]! += count;
     values[DELIVERY_BYTES]! += payloadBytes;
-    values[PACKETS_SENT + PUBLISH]! += 1;
+    values[PACKETS_SENT + PUBLISH]! += count;
     values[BYTES_SENT + PUBLISH]! += bytes;
   }
 

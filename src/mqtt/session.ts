@@ -10,13 +10,14 @@ import { Inbound } from './inbound.js';
 import type { Outlet } from './outlet.js';
 import { Permits } from './permits.js';
 import type { Publication } from './publication.js';
-import { BY_LIMIT, isUtf8Payload, topicViolation } from './publish-checks.js';
+import { isUtf8Payload } from './publish-checks.js';
+import { PublishedTopics } from './published-topics.js';
 import { Publisher, type Step } from './publisher.js';
 import type { Reads } from './reads.js';
-import { sameWords } from './receive-memory.js';
-import { count, fill, fillRefused, sameBytes } from './received-publish.js';
+import { count, fill, fillRefused, takeRun } from './received-publish.js';
 import type { RetainedFeed } from './retained-feed.js';
 import type { Rights } from './rights.js';
+import { takesRuns } from './run.js';
 import type { Shard } from './shard.js';
 import { SubscriptionSet } from './subscription-set.js';
 import type { Subscription, Tenant, Topic } from './tenant.js';
@@ -54,10 +55,7 @@ export class Session extends Publisher {
   private backlog: Backlog | null = null;
   /** Its QoS 1 and 2 messages; null before the first. */
   private inbound: Inbound | null = null;
-  private incomingAliases: (Topic | undefined)[] | null = null;
-  private lastTopic: Topic | null = null;
-  /** The topic of the PUBLISH at hand is refused by our settings, not by the protocol. */
-  private beyondLimits = false;
+  private published: PublishedTopics | null = null;
   permits: Permits | null = null;
   /** `Authorizer.decide` refuses the PUBLISH at hand. */
   isRefused = false;
@@ -92,9 +90,8 @@ export class Session extends Publisher {
       return connection.fail(REASON.qosNotSupported, 'MQTT-3.2.2-11', 'QoS is not served');
     if (view.retain === 1 && !shard.features.retain)
       return connection.fail(REASON.retainNotSupported, 'MQTT-3.2.2-14', 'retained messages are not served');
-    this.beyondLimits = false;
-    const topic = this.topicOf(view);
-    if (topic === null && !this.beyondLimits) return;
+    const topic = this.topics.of(view);
+    if (topic === null && !this.topics.beyondLimits) return;
     count(view, shard.counters);
     if (view.qos > 0 && !this.admit(view, topic)) return;
     if (topic === null) {
@@ -110,11 +107,25 @@ export class Session extends Publisher {
     if (shard.observer !== null) tellPublished(this, view, topic);
     const publication = shard.fast;
     fill(publication, view, topic, shard.wallMs());
+    if (view.packetEnd < view.runLimit && takesRuns(topic, view.qos)) this.beginRun(publication, view);
     if (view.qos === 2 && this.outlet !== null) publication.markInstance = this.outlet.attachment;
     if (this.submit(publication)) shard.replaceFast();
     if (this.pendingCount > limits.pendingPublishMax || this.pendingBytes > limits.pendingPublishBytesMax)
       connection.holdReading();
     else if (shard.congested) shard.holdReader(connection);
+  }
+
+  /** Not where a plugin wants to see each message, nor beyond what the client may have open. */
+  private beginRun(publication: Publication, view: PublishView): void {
+    const { observer, decides, limits, counters } = this.shard;
+    if (observer !== null || decides || !this.dispatchesAtOnce(publication.topic!)) return;
+    const inbound = view.qos > 0 ? this.inbound : null;
+    const room = Math.min(
+      limits.pendingPublishMax - this.pendingCount,
+      limits.inflightInboundMax - (inbound?.open ?? 0),
+    );
+    takeRun(publication, view, room, counters);
+    if (inbound !== null) inbound.open += publication.count - 1;
   }
 
   /** SUBSCRIBE or UNSUBSCRIBE: it takes its place among the messages. */
@@ -136,66 +147,8 @@ export class Session extends Publisher {
     this.submit(will);
   }
 
-  /** The topic by name or alias; null after a failure, or with `beyondLimits` set. */
-  topicOf(view: PublishView): Topic | null {
-    const { buffer, topicStart, topicEnd, topicAlias } = view;
-    if (topicStart === topicEnd) {
-      const known = this.incomingAliases?.[topicAlias];
-      if (known !== undefined) return this.alive(known);
-      this.connection.fail(REASON.protocolError, 'MQTT-3.3.2-7', 'the topic alias is not set');
-      return null;
-    }
-    let topic = this.lastTopic;
-    if (topic === null || topic.slot < 0 || !this.isNameOf(topic, buffer, topicStart, topicEnd)) {
-      topic = this.lookUp(buffer, topicStart, topicEnd);
-      if (topic === null) return null;
-      this.lastTopic = topic;
-    }
-    if (topicAlias !== 0) {
-      if (topicAlias > this.shard.limits.topicAliasMax) {
-        const why = 'the topic alias is above the maximum';
-        this.connection.fail(REASON.topicAliasInvalid, 'MQTT-3.3.2-9', why);
-        return null;
-      }
-      this.incomingAliases ??= [];
-      this.incomingAliases[topicAlias] = topic;
-    }
-    return topic;
-  }
-
-  /**
-   * Whether these bytes are the topic's name. A client sends many messages to one topic, and they come together, so the
-   * name is compared with itself a packet ago, a word at a time: a third of the time that a loop over bytes takes, and
-   * a tenth of the CPU of a message of QoS 0 (200 publishers to one subscriber 0.22 and 0.19 µs, alternating).
-   */
-  private isNameOf(topic: Topic, buffer: Buffer, start: number, end: number): boolean {
-    const { memory } = this.connection;
-    const length = end - start;
-    if (topic.topicBytes.length !== length) return false;
-    const isHere = buffer === memory.bytes && length >= 4;
-    if (isHere && topic.seenPage === memory.page) return sameWords(memory.words, topic.seenAt, start, length);
-    if (!sameBytes(topic.topicBytes, buffer, start, end)) return false;
-    if (isHere) {
-      topic.seenPage = memory.page;
-      topic.seenAt = start;
-    }
-    return true;
-  }
-
-  /** The entry that stands for the same topic in the cache now. */
-  private alive(topic: Topic): Topic {
-    if (topic.slot >= 0) return topic;
-    return this.router.topicOf(this.tenant, topic.topicBytes, 0, topic.topicBytes.length);
-  }
-
-  private lookUp(buffer: Buffer, start: number, end: number): Topic | null {
-    const found = this.tenant.topics.find(buffer, start, end);
-    if (found !== undefined) return found;
-    const violation = topicViolation(buffer, start, end, this.shard.topicLimits);
-    if (violation === null) return this.router.topicOf(this.tenant, buffer, start, end);
-    this.beyondLimits = violation.clause === BY_LIMIT;
-    if (!this.beyondLimits) this.connection.fail(violation.reasonCode, violation.clause, violation.why);
-    return null;
+  get topics(): PublishedTopics {
+    return (this.published ??= new PublishedTopics(this.connection, this.tenant));
   }
 
   /** Packet id and Receive Maximum of a QoS 1 or 2 PUBLISH; false when it goes no further. */
@@ -275,7 +228,7 @@ export class Session extends Publisher {
   }
 
   protected acknowledge(publication: Publication): void {
-    const { qos, packetId, failure } = publication;
+    const { packetId, failure } = publication;
     if (packetId === 0) return;
     if (this.ended) {
       if (publication === this.lastWill) this.onWillDone!();
@@ -288,6 +241,13 @@ export class Session extends Publisher {
     const isV5 = this.connection.version === 5;
     let reasonCode = isV5 ? failure : 0;
     if (isV5 && failure === 0 && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
+    if (publication.count === 1) return this.answer(publication, reasonCode);
+    const { parts } = this.router;
+    for (let part = parts.first(publication); part !== null; part = parts.next())
+      this.answer(part, reasonCode);
+  }
+
+  private answer({ qos, packetId }: Publication, reasonCode: number): void {
     this.inbound!.answer(qos, packetId, reasonCode);
     this.sendAck(qos === 1 ? PUBACK : PUBREC, packetId, reasonCode);
   }

@@ -30,6 +30,7 @@ import { Connection } from './connection.js';
 import { depart, type Farewell } from './departure.js';
 import { DropLog } from './drop-log.js';
 import { Egress } from './egress.js';
+import { Forwarded } from './forwarded.js';
 import { HeldReaders } from './held-readers.js';
 import { Ingress } from './ingress.js';
 import { Leavers } from './leavers.js';
@@ -91,6 +92,7 @@ export class Shard {
   private readonly byId = new Map<number, Connection>();
   readonly leavers = new Leavers();
   private readonly outlets = new Outlets();
+  private readonly forwarded: Forwarded;
   private readonly held = new HeldReaders();
   /** Messages to and from other nodes; null where there are none. */
   private readonly egress: Egress | null = null;
@@ -144,6 +146,7 @@ export class Shard {
       this.router.standstill.watch(() => this.monotonicMs());
     }
     this.router.dropLog = new DropLog(this.log, limits, wallMs);
+    this.forwarded = new Forwarded(this.router, this.outbox.received);
     this.broker = new BrokerPublisher(this.router);
   }
 
@@ -348,7 +351,9 @@ export class Shard {
     const callId = reader.u32();
     switch (op) {
       case OP.SHARD_PUBLISH:
-        return this.onForwarded(reader);
+        return this.forwarded.onMessage(reader);
+      case OP.SHARD_PACKETS:
+        return this.forwarded.onPackets(reader);
       case OP.HOST_PUBLISH:
         if (this.ingress?.onPublish(peer, callId, bytes, start, end) === true) return this.endTurn();
         break;
@@ -371,14 +376,6 @@ export class Shard {
         );
     }
     this.log.error({ op, peer }, 'a frame that cannot be read was dropped');
-  }
-
-  private onForwarded(reader: ByteReader): void {
-    const tenant = this.router.tenant(readPublishTenant(reader));
-    const publication = Publication.of(readMessage(reader, this.message));
-    const { topicBytes } = publication;
-    publication.topic = this.router.topicOf(tenant, topicBytes, 0, topicBytes.length);
-    this.router.deliverLocals(publication, publication.topic, null);
   }
 
   private onMessages(store: number, reader: ByteReader): void {

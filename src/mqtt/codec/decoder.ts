@@ -207,8 +207,11 @@ export class Decoder {
       }
       this.packetBytes = packetEnd - at;
       const type = buffer[at]! >> 4;
-      if (type === PUBLISH) this.decodePublish(buffer, at, packetEnd, sink);
-      else if (type >= PUBACK && type <= PUBCOMP) this.decodeAck(type, buffer, packetEnd, sink);
+      if (type === PUBLISH) {
+        at = this.decodePublish(buffer, at, packetEnd, end, sink);
+        continue;
+      }
+      if (type >= PUBACK && type <= PUBCOMP) this.decodeAck(type, buffer, packetEnd, sink);
       else this.decodeOther(buffer[at]!, buffer, packetEnd, sink);
       at = packetEnd;
     }
@@ -248,13 +251,22 @@ export class Decoder {
     return next + PROTOCOL_BYTES;
   }
 
-  private decodePublish(buffer: Buffer, packetStart: number, packetEnd: number, sink: PacketSink): void {
+  /** Returns where that ends which the sink has taken. */
+  private decodePublish(
+    buffer: Buffer,
+    packetStart: number,
+    packetEnd: number,
+    end: number,
+    sink: PacketSink,
+  ): number {
     const { version } = this;
     assert(version !== 0, 'readHeader lets only CONNECT through before CONNECT');
     this.publish ??= new PublishView();
     const violation = this.publish.read(version, buffer, packetStart, this.bodyStart, packetEnd);
+    this.publish.runLimit = Math.min(end, packetStart + this.limits.packetBytesMax);
     if (violation === null) sink.onPublish(this.publish);
     else this.violate(violation, sink);
+    return this.publish.packetEnd;
   }
 
   /** PUBACK, PUBREC, PUBREL, PUBCOMP (MQTT 5, 3.4 to 3.7). */

@@ -18,6 +18,8 @@ export class PublishView {
   /** The whole packet, fixed header included, is [packetStart, packetEnd). */
   packetStart = 0;
   packetEnd = 0;
+  /** The sink may take packets that follow, up to here, together with this one: it moves `packetEnd` behind them. */
+  runLimit = 0;
   headerByte = 0;
   qos = 0;
   dup = 0;

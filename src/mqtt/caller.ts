@@ -7,6 +7,8 @@ import { isRemote } from '../contract/hosts.js';
 export interface Wire {
   /** False: there is no such peer now, and nothing was taken. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean;
+  /** What was sent to a thread of this node can be read there from now on, not only when this turn has ended. */
+  publish(peer: number): void;
   /** True while frames for any peer wait outside its ring: sources are to be held. */
   readonly congested: boolean;
 }
@@ -70,6 +72,12 @@ export class Caller {
     const isTaken = this.wire.send(peer, writer.bytes, 0, writer.length);
     // A thread of this node has a successor, of which we are told. Another node has none.
     if (!isTaken && call !== null && isRemote(peer)) this.unreached.push(peer);
+  }
+
+  /** As `send`, ahead of all that this turn has for others. */
+  sendAhead(peer: number): void {
+    this.send(peer);
+    this.wire.publish(peer);
   }
 
   /** The frame that was sent last, once more for another peer: then `send`. */

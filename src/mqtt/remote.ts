@@ -42,6 +42,10 @@ export class JoinedWire implements Wire {
       : this.local.send(peer, bytes, start, end);
   }
 
+  publish(peer: number): void {
+    this.local.publish(peer);
+  }
+
   /** Full links hold only those who send there (egress.ts). */
   get congested(): boolean {
     return this.local.congested;

@@ -467,7 +467,8 @@ export class Router {
   sendRetained(publication: Publication, call: Call): void {
     const { name, store } = publication.topic!.tenant;
     writeRetain(this.caller.begin(OP.RETAIN_SET, call), name, publication.toMessage(this.message));
-    this.caller.send(store);
+    // Whoever hears next that this thread knows a new subscription may have the store look for retained messages.
+    this.caller.sendAhead(store);
   }
 }
 

@@ -42,6 +42,10 @@ export class OwnClients implements Wire {
     return true;
   }
 
+  publish(peer: number): void {
+    this.options.wire.publish(peer);
+  }
+
   /** To be called at the end of a turn, before its output is written. */
   turn(): void {
     const { main, onFrame } = this.options;

@@ -137,6 +137,11 @@ export class Mesh {
     for (let i = 0; i < ports.length; i++) ports[i]!.flush();
   }
 
+  /** The same for one peer. */
+  publish(peer: number): void {
+    this.port(peer)?.flush();
+  }
+
   /**
    * Says that the thread goes back to its event loop with nothing to do; flushes first. True: `onWake` will be
    * called when a peer sends, or makes room for a backlog. False: there is something to do now, poll again.

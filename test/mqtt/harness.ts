@@ -216,6 +216,7 @@ export class Broker {
       },
       wire: {
         send: (to, bytes, start, end) => mesh.send(to, bytes, start, end),
+        publish: to => mesh.publish(to),
         get congested() {
           return mesh.congested;
         },

@@ -26,6 +26,14 @@ function keep(topic: string): void {
 }
 
 describe('retained messages', () => {
+  it('can be read by the store before anything else of their turn leaves the thread', () => {
+    const publisher = open().connect();
+    publisher.publish('t', 'old', { retain: true });
+    publisher.sendPublish('t', 'new', { retain: true });
+    broker.turn(broker.storePeer);
+    expect(broker.asked.get(OP.RETAIN_SET)).toBe(2);
+  });
+
   for (const qos of [0, 1, 2] as const) {
     for (const expiry of [undefined, 100]) {
       it(`come all, at QoS ${qos}, to a ${expiry ? 'persistent' : 'transient'} session with small buffers`, () => {

@@ -242,7 +242,7 @@ class StoreWorker {
       fenceWire: wire ?? NOBODY,
       flush: () => {
         this.links?.deliverer.flush();
-        mesh.port(MAIN)?.flush();
+        mesh.publish(MAIN);
       },
       isGone: store => this.host.accounts.isGone(store),
       isLone: !isClustered(input.config),
@@ -326,7 +326,7 @@ class StoreWorker {
       this.neighbours?.turned();
       this.links?.deliverer.flush();
       // The match thread is to know what is stored before the client hears that it is.
-      this.mesh.port(this.matchPeer)?.flush();
+      this.mesh.publish(this.matchPeer);
       if (ranges.requests > this.requests)
         this.counters.observe(COMMIT_OPERATIONS, ranges.requests - this.requests);
       this.requests = ranges.requests;

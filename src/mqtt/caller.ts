@@ -2,6 +2,7 @@ import { assert } from '../base/assert.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { OP } from '../contract/contract.js';
 import { isRemote } from '../contract/hosts.js';
+import { CallTable } from './call-table.js';
 
 /** Hands frames to other threads; `mesh` behind it. */
 export interface Wire {
@@ -22,6 +23,7 @@ export interface Call {
 }
 
 interface Waiting {
+  readonly id: number;
   readonly peer: number;
   readonly op: number;
   readonly call: Call;
@@ -32,9 +34,9 @@ export class Caller {
   private readonly wire: Wire;
   private readonly writer = new ByteWriter(4096);
   private readonly reader = new ByteReader();
-  private readonly waiting = new Map<number, Waiting>();
+  private readonly waiting: CallTable<Waiting>;
   private readonly lives = new Map<number, number>();
-  private lastId: number;
+  private lastId = 0;
   private call: Call | null = null;
   private op = 0;
   private open = false;
@@ -44,7 +46,7 @@ export class Caller {
   /** `seed` makes the numbers of this life's calls unlike those of a former one, whose answers may still come. */
   constructor(wire: Wire, seed: number) {
     this.wire = wire;
-    this.lastId = seed;
+    this.waiting = new CallTable(seed);
   }
 
   get waitingCount(): number {
@@ -57,7 +59,7 @@ export class Caller {
     this.open = true;
     this.call = call;
     this.op = op;
-    if (call !== null) this.lastId = (this.lastId % 0xffff_ffff) + 1;
+    if (call !== null) this.lastId = this.waiting.nextId();
     return this.writer
       .reset()
       .u8(op)
@@ -68,7 +70,7 @@ export class Caller {
     const { call, writer } = this;
     this.open = false;
     this.call = null;
-    if (call !== null) this.waiting.set(this.lastId, { peer, op: this.op, call });
+    if (call !== null) this.waiting.add({ id: this.lastId, peer, op: this.op, call });
     const isTaken = this.wire.send(peer, writer.bytes, 0, writer.length);
     // A thread of this node has a successor, of which we are told. Another node has none.
     if (!isTaken && call !== null && isRemote(peer)) this.unreached.push(peer);
@@ -86,7 +88,7 @@ export class Caller {
     assert(!this.open && writer.length >= 5, 'one frame at a time');
     this.open = true;
     this.call = call;
-    if (call !== null) this.lastId = (this.lastId % 0xffff_ffff) + 1;
+    if (call !== null) this.lastId = this.waiting.nextId();
     writer.bytes.writeUInt32LE(call === null ? 0 : this.lastId, 1);
   }
 
@@ -130,7 +132,7 @@ export class Caller {
     const id = reader.u32();
     const waiting = this.waiting.get(id);
     if (waiting?.peer !== peer) return; // from before the peer was replaced
-    this.waiting.delete(id);
+    this.waiting.delete(waiting);
     waiting.call.onReply(reader.u8(), reader);
   }
 
@@ -143,9 +145,9 @@ export class Caller {
   /** The same for some requests alone, which the peer had passed on; it lives. */
   giveUp(peer: number, isLost: (op: number, call: Call) => boolean): void {
     const lost: Call[] = [];
-    for (const [id, waiting] of this.waiting) {
+    for (const waiting of this.waiting.all()) {
       if (waiting.peer !== peer || !isLost(waiting.op, waiting.call)) continue;
-      this.waiting.delete(id);
+      this.waiting.delete(waiting);
       lost.push(waiting.call);
     }
     for (const call of lost) call.onLost();

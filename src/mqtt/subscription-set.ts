@@ -27,8 +27,8 @@ export class SubscriptionSet {
       this.many.set(filter, subscription);
       return;
     }
-    // A fresh array has room for exactly what is in it; `push` would make room for seventeen.
-    this.few = [...this.few.filter(other => other.filter !== filter), subscription];
+    // `concat` makes room for exactly what there is; `push` and spreading make room for seventeen.
+    this.few = this.few.filter(other => other.filter !== filter).concat(subscription);
     if (this.few.length <= FEW_MAX) return;
     this.many = new Map(this.few.map(other => [other.filter, other]));
     this.few = NONE;

@@ -33,6 +33,10 @@ interface ClusterRow {
   readonly isOnAll?: boolean;
   /** At least so many times the deliveries of one node, for each second of processor time or of the clock. */
   readonly goal?: { readonly per: 'cpu' | 'second'; readonly factor: number };
+  /** Or so many deliveries a second. */
+  readonly rateMin?: number;
+  /** Seconds of warm-up at least: several processes on few cores take long to compile what runs once a turn. */
+  readonly warmupMin?: number;
 }
 
 const pairs = (qos: number) => ['pairs', '-P', '200', '--qos', String(qos), '--window', '64'];
@@ -44,6 +48,8 @@ const shared = (qos: number, members: number) => [
 
 const KEPT = ['persistent', '--qos', '1', '--window', '16', '--window-by', 'both'];
 
+const HALF_AS_DEAR_AGAIN = { per: 'cpu', factor: 0.67 } as const;
+
 const ROWS: readonly ClusterRow[] = [
   {
     name: 'fan-out-q0',
@@ -53,8 +59,22 @@ const ROWS: readonly ClusterRow[] = [
     nodes: 2,
     goal: { per: 'cpu', factor: 0.6 },
   },
-  { name: 'pairs-q0', title: '200 pairs over two nodes, QoS 0', one: pairs(0), across: pairs(0), nodes: 2 },
-  { name: 'pairs-q1', title: '200 pairs over two nodes, QoS 1', one: pairs(1), across: pairs(1), nodes: 2 },
+  {
+    name: 'pairs-q0',
+    title: '200 pairs over two nodes, QoS 0',
+    one: pairs(0),
+    across: pairs(0),
+    nodes: 2,
+    goal: HALF_AS_DEAR_AGAIN,
+  },
+  {
+    name: 'pairs-q1',
+    title: '200 pairs over two nodes, QoS 1',
+    one: pairs(1),
+    across: pairs(1),
+    nodes: 2,
+    goal: HALF_AS_DEAR_AGAIN,
+  },
   {
     name: 'shared-q0',
     title: 'one $share group, 300 members on 3 nodes, QoS 0; one node: one member',
@@ -75,7 +95,9 @@ const ROWS: readonly ClusterRow[] = [
   },
   {
     name: 'persistent',
-    title: 'QoS 1, 16 → 1 persistent subscriber on another node, 256 in flight, three voters',
+    title: 'QoS 1, 16 → 1 persistent subscriber on another node, 256 in flight, three voters, after 15 s',
+    rateMin: 25_000,
+    warmupMin: 15,
     one: KEPT,
     across: KEPT,
     nodes: 3,
@@ -107,7 +129,12 @@ async function load(row: ClusterRow, isAcross: boolean, options: Options): Promi
       ...(isAcross ? row.across : row.one),
       ...['--port', String(first), '--pid', nodes.map(({ pid }) => pid).join()],
       ...(readers.length > 0 ? ['--subscriber-port', readers.join()] : []),
-      ...['--warmup', String(options.warmup), '--seconds', String(options.seconds)],
+      ...[
+        '--warmup',
+        String(Math.max(options.warmup, row.warmupMin ?? 0)),
+        '--seconds',
+        String(options.seconds),
+      ],
     ];
     const { stdout } = await promisify(execFile)(LOAD, args, { timeout: LOAD_MS });
     return JSON.parse(stdout);
@@ -136,16 +163,18 @@ function cells(row: ClusterRow, one: readonly unknown[], across: readonly unknow
   const rates = [of(one, 'deliveriesPerSecond'), of(across, 'deliveriesPerSecond')] as const;
   const costs = [of(one, 'broker.cpuUsPerMessage'), of(across, 'broker.cpuUsPerMessage')] as const;
   const lost = [...one, ...across].reduce((sum: number, result) => sum + faults(result), 0);
-  const { goal } = row;
+  const { goal, rateMin = 0 } = row;
   const reached = goal?.per === 'cpu' ? costs[0] / costs[1] : rates[1] / rates[0];
-  const isMet = lost === 0 && (goal === undefined || reached >= goal.factor);
+  const isMet = lost === 0 && rates[1] >= rateMin && (goal === undefined || reached >= goal.factor);
   return [
     row.title,
     ...[formatNumber(rates[0]), formatNumber(costs[0]), formatNumber(rates[1]), formatNumber(costs[1])],
     formatNumber(costs[0] / costs[1]),
     formatNumber(of(across, 'accounts.fewestOfAMember') / of(across, 'accounts.mostOfAMember')),
     String(lost),
-    goal === undefined ? '-' : `≥ ${goal.factor} × one node, per ${goal.per === 'cpu' ? 'CPU s' : 's'}`,
+    goal === undefined
+      ? `≥ ${formatNumber(rateMin)}/s`
+      : `≥ ${goal.factor} × one node, per ${goal.per === 'cpu' ? 'CPU s' : 's'}`,
     isMet ? 'met' : 'missed',
   ];
 }

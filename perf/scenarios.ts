@@ -35,6 +35,10 @@ function overMosquitto(value: number): Goal {
   return { ...DELIVERIES, against: { kind: 'target', target: 'mosquitto' }, bound: 'at-least', value };
 }
 
+function overFloor(value: number): Goal {
+  return { ...DELIVERIES, against: { kind: 'target', target: 'floor' }, bound: 'at-least', value };
+}
+
 function ownTcp(row: string): Goal {
   return { ...DELIVERIES, against: { kind: 'row', row }, bound: 'at-least', value: 1 };
 }
@@ -56,7 +60,7 @@ function pairs(count: number, qos: 0 | 1, factor: number): Row {
     load: ['pairs', '-P', String(count), '--qos', String(qos), '--window', '64'],
     transport: 'tcp',
     targets: ALL,
-    goals: [overMosquitto(factor)],
+    goals: qos === 0 ? [overMosquitto(factor), overFloor(0.7)] : [overMosquitto(factor)],
   };
 }
 
@@ -67,7 +71,7 @@ function fanIn(count: number): Row {
     load: ['fan-in', '-P', String(count), '--qos', '0', '--window', '64'],
     transport: 'tcp',
     targets: ALL,
-    goals: [overMosquitto(25)],
+    goals: [overMosquitto(25), overFloor(0.7)],
   };
 }
 
@@ -93,10 +97,7 @@ export const ROWS: readonly Row[] = [
     load: [...FAN_OUT_LOAD, '--qos', '0'],
     transport: 'tcp',
     targets: ALL,
-    goals: [
-      overMosquitto(50),
-      { ...DELIVERIES, against: { kind: 'target', target: 'floor' }, bound: 'at-least', value: 0.6 },
-    ],
+    goals: [overMosquitto(50), overFloor(0.6)],
   },
   {
     name: 'fan-out-q1',

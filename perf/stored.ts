@@ -1,6 +1,7 @@
 /**
  * `npm run perf -- stored`: what stored things take of a node's memory and disk. Clients subscribe with a persistent session and go,
  * messages wait for them, and others are retained. Memory is that of the process after a start, without files that are mapped.
+ * At the end all of it is moved to another group of stores.
  */
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
@@ -16,7 +17,6 @@ import { alignedTable, formatNumber } from './report.js';
 import { ROOT } from './targets.js';
 
 const CLIENTS_AT_ONCE = 64;
-const MESSAGES_EACH = 10;
 const PAYLOAD = Buffer.alloc(100, 'x');
 const IN_FLIGHT_MAX = 500;
 /** Until a garbage collection has had its occasion. */
@@ -26,6 +26,7 @@ const SETTLE_MS = 5_000;
 class Client {
   readonly socket: Socket;
   private answered: () => void = () => undefined;
+  private failed: (error: Error) => void = () => undefined;
   private owed = 0;
 
   constructor(port: number, clientId: string, clean: boolean) {
@@ -36,6 +37,7 @@ class Client {
       this.answered();
     });
     this.socket.on('data', data => reader.parse(data));
+    this.socket.once('close', () => this.failed(new Error('a client was disconnected')));
     this.send({ cmd: 'connect', clientId, protocolId: 'MQTT', protocolVersion: 4, clean });
   }
 
@@ -49,7 +51,7 @@ class Client {
     while (this.owed > owed)
       await new Promise<void>((done, fail) => {
         this.answered = done;
-        this.socket.once('close', () => fail(new Error('a client was disconnected')));
+        this.failed = fail;
       });
   }
 
@@ -80,7 +82,6 @@ async function publish(
   retain: boolean,
 ): Promise<void> {
   const client = new Client(port, 'publisher', true);
-  client.socket.setMaxListeners(0);
   for (let at = 0; at < count; at++) {
     const messageId = 1 + (at % 65_535);
     client.send({
@@ -100,8 +101,6 @@ async function publish(
 
 /** Of a node that has just started with all that is stored. */
 async function memoryBytes(node: ClusterNode): Promise<number> {
-  await node.stop();
-  await node.start();
   await sleep(SETTLE_MS);
   const status = readFileSync(`/proc/${node.pid}/status`, 'utf8');
   const kibibytes = [...status.matchAll(/^Rss(?:Anon|Shmem):\s+(\d+)/gm)].map(([, digits]) => Number(digits));
@@ -113,33 +112,47 @@ function diskBytes(directory: string): number {
 }
 
 export async function measureStored(args: readonly string[]): Promise<void> {
-  const { count } = new Command('perf stored')
-    .option('--count <n>', 'sessions, and retained messages', Number, 20_000)
+  const {
+    count,
+    retained = count,
+    queued,
+    nodes: size,
+  } = new Command('perf stored')
+    .option('--count <n>', 'sessions', Number, 20_000)
+    .option('--queued <n>', 'messages that wait for each', Number, 10)
+    .option('--retained <n>', 'retained messages; default: as many as sessions', Number)
+    .option('--nodes <n>', 'of the cluster; one of them is measured', Number, 1)
     .parse(args, { from: 'user' })
-    .opts<{ count: number }>();
+    .opts<{ count: number; queued: number; retained?: number; nodes: number }>();
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-stored-'));
-  const more = () => ['storage.groups=[gold]', 'admin.enabled=true'];
-  const [node] = (await ClusterNode.make(directory, 1, more)) as [ClusterNode];
+  const nodes = await ClusterNode.make(directory, size, () => [
+    'storage.groups=[gold]',
+    'admin.enabled=true',
+  ]);
+  const node = nodes.at(-1)!;
+  const dataDir = path.join(directory, String(size - 1));
   const rows: string[][] = [];
   let moved = '';
   try {
-    await node.start();
+    await Promise.all(nodes.map(one => one.start()));
     let memory = await memoryBytes(node);
-    let disk = diskBytes(directory);
+    let disk = diskBytes(dataDir);
     const step = async (what: string, things: number, work: Promise<void>) => {
+      process.stderr.write(`${formatNumber(things)} × ${what}\n`);
       await work;
-      const [memoryNow, diskNow] = [await memoryBytes(node), diskBytes(directory)];
+      await node.stop();
+      const startMs = await node.start();
+      const [memoryNow, diskNow] = [await memoryBytes(node), diskBytes(dataDir)];
       const each = [(memoryNow - memory) / things, (diskNow - disk) / things];
-      rows.push([what, ...each.map(formatNumber)]);
+      rows.push([what, ...[things, ...each, startMs / 1000].map(formatNumber)]);
       [memory, disk] = [memoryNow, diskNow];
     };
     await step('persistent session with one subscription', count, makeSessions(node.port, count));
-    const queued = count * MESSAGES_EACH;
-    const toDevices = publish(node.port, queued, at => topicOf(at % count), false);
-    await step(`message of ${PAYLOAD.length} bytes that waits for a session`, queued, toDevices);
-    const retained = publish(node.port, count, at => `site/${at}/state`, true);
-    await step(`retained message of ${PAYLOAD.length} bytes`, count, retained);
-    const set = ['--set', `node.dataDir=${path.join(directory, '0')}`];
+    const toDevices = publish(node.port, count * queued, at => topicOf(at % count), false);
+    await step(`message of ${PAYLOAD.length} bytes that waits for a session`, count * queued, toDevices);
+    const states = publish(node.port, retained, at => `site/${at}/state`, true);
+    await step(`retained message of ${PAYLOAD.length} bytes`, retained, states);
+    const set = ['--set', `node.dataDir=${dataDir}`];
     const beganMs = performance.now();
     execFileSync(
       process.execPath,
@@ -149,9 +162,9 @@ export async function measureStored(args: readonly string[]): Promise<void> {
     const tookSeconds = (performance.now() - beganMs) / 1000;
     moved = `All of it was moved to the stores of a group of tenants within ${tookSeconds.toFixed(1)} s.\n`;
   } finally {
-    await node.stop();
+    await Promise.all(nodes.map(one => one.stop()));
     rmSync(directory, { recursive: true, force: true });
   }
-  const head = [`each of ${formatNumber(count)}`, 'bytes of memory', 'bytes of disk'];
+  const head = ['added', 'how many', 'bytes of memory each', 'bytes of disk each', 'seconds of a start'];
   process.stdout.write(`${machineLine(describeMachine())}\n\n${alignedTable(head, [0], rows)}\n${moved}`);
 }

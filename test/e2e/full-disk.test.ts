@@ -64,6 +64,7 @@ describe.skipIf(!isMounted)('on a disk that is full (needs root, to mount a smal
     expect(stored).toBeGreaterThan(50);
     const said = `the disk tmpfs at ${disk} is full: nothing more is stored in ${join(disk, 'data')}`;
     expect(JSON.parse(await readiness(503)).reasons).toEqual([said]);
+    await expect.poll(() => broker.log(), { timeout: 10_000 }).toContain(said);
     const lines = broker.log().split('\n');
     const entries = lines.flatMap(line => (line.startsWith('  | {') ? [JSON.parse(line.slice(4))] : []));
     const errors = entries.filter(({ level }) => level >= 50);

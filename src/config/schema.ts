@@ -286,7 +286,9 @@ export const configSchema = z.strictObject({
     .strictObject({
       mqtt: threadCount('threads that own connections'),
       match: threadCount('threads that own the subscription index; only the first is used'),
-      apply: threadCount('threads that keep sessions and retained messages; only the first is used'),
+      apply: threadCount(
+        'threads that keep sessions and retained messages; one is used, and one more for each of storage.groups',
+      ),
       pin: z
         .union([z.enum(['auto', 'off']), z.array(z.number().int().min(0).max(4095)).min(1).max(1024)])
         .default('auto')

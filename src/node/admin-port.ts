@@ -14,6 +14,10 @@ import type { Config } from '../config/config.js';
 import { isLoopback } from '../config/security.js';
 import { formatAddress } from '../underlay/io/address.js';
 import type { ControlPlane } from './control-plane.js';
+
+/** The doctor waits no longer to hear where tenants are: stores that are silent are a finding of their own. */
+const PLACES_MS = 4_000;
+
 import { reachable } from './hint.js';
 
 /** Opens the port for administration, and says in the data directory where it is. What it opens is `scope`'s. */
@@ -30,7 +34,9 @@ export async function openAdmin(
     const ofStores = all.map(async ([group, relay]) =>
       (await examineKv(relay, clock)).map(finding => findingOfGroup(group, finding)),
     );
-    const ofPlaces = places.report().then(report => placeFindings(report, hindrance));
+    const ofPlaces = PATIENCE.inTime(places.report(), PLACES_MS).then(report =>
+      report === undefined ? [] : placeFindings(report, hindrance),
+    );
     return (await Promise.all([...ofStores, ofPlaces])).flat();
   };
   const routes = new Map([

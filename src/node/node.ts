@@ -2,6 +2,7 @@
  * Room `node`: puts the modules together. This file is a whole broker on one machine.
  *
  *   thread-plan.ts, threads.ts, pool.ts   how many threads, on which CPUs; one through all its lives; thread-watch.ts: one that hangs
+ *   thread-inputs.ts           what each is told when it starts
  *   modules.ts                 what this node does for its cluster (`services.*`), and what it needs for that
  *   mqtt-worker.ts             a thread that owns connections; listeners.ts opens its sockets
  *   listener-watch.ts, descriptors.ts  how many clients may come, and who is told when they may not
@@ -14,6 +15,7 @@
  *     relay.ts, relay-in-main.ts, relay-in-store.ts   what stores of this node and of others say to each other, through main
  *     store-host.ts            what makes a thread's ranges a store of the cluster
  *     neighbours.ts, lodging.ts, guests.ts   a node without sessions or retained messages has another's store serve its threads
+ *     groups.ts, placement.ts  stores for groups of tenants, and which of them serves a tenant
  *     standing.ts, begun.ts    when this node's stores may change anything, and begin something
  *     access.ts, rules-keeper.ts   calls to stores from here; what operators have changed of the rules
  *   admin-port.ts              what operators ask and tell this node; service-manager.ts: what systemd is told

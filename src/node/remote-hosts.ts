@@ -64,8 +64,8 @@ export class RemoteHosts implements ClusterPart {
   list: HostList;
 
   /**
-   * `modules`: what this node has, bits of MODULE. `groups`: the same of its stores for groups of tenants. `tell`: the list is another than before; for the first time when this node
-   * has met the others, or nobody is there.
+   * `modules`: what this node has, bits of MODULE. `groups`: the same of its stores for groups of tenants.
+   * `tell`: the list is another than before; for the first time when this node has met the others, or nobody is there.
    */
   constructor(
     self: Pick<HostRecord, 'id' | 'name'>,

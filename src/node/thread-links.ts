@@ -39,11 +39,11 @@ const TICK_MS = 100;
 const TICKS_BETWEEN_REPORTS = 10;
 
 /** Binds the port of one thread: the first free one above that of services, so that a firewall can know them. */
-export function listenForLinks(config: Config): Promise<LinkPort> {
+export function listenForLinks(config: Config, group = ''): Promise<LinkPort> {
   const { host, port } = config.cluster;
   // Several nodes of one machine have neighbouring ports for their gossip, and need no firewall.
   const first = isLoopback(host) ? 0 : port + PORTS_BEFORE;
-  return LinkPort.listen({ host, port: first, security: securityOf(config) });
+  return LinkPort.listen({ host, port: first, security: securityOf(config), realm: group });
 }
 
 function securityOf(config: Config): LinkSecurity {

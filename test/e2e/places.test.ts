@@ -1,6 +1,6 @@
 /**
  * A tenant gets stores of its own, and goes back to those of all others, while its clients publish and receive: nothing that
- * was acknowledged is lost, order holds, and QoS 2 comes once. Each group is kept by two of three nodes.
+ * was acknowledged is lost, order holds, and QoS 2 comes once. Each group is kept by two of three nodes, since a rolling restart.
  */
 
 import { beforeAll, describe, expect, it } from 'vitest';
@@ -23,13 +23,18 @@ const KEEPS = { a: '[default, gold]', b: '[default]', c: '[gold]' };
 const hosts: ClusterHost[] = [];
 
 beforeAll(async () => {
-  for (const [name, keeps] of Object.entries(KEEPS)) {
-    const set = { ...QUEUE, 'storage.groups': '[gold]', 'storage.keeps': keeps };
-    hosts.push(await ClusterHost.make(name, hosts[0], set));
-  }
+  const storing = (isOn: boolean) => ({ 'services.inbox.enabled': isOn, 'services.retain.enabled': isOn });
+  for (const name of Object.keys(KEEPS))
+    hosts.push(await ClusterHost.make(name, hosts[0], { ...QUEUE, ...storing(name !== 'c') }));
   await Promise.all(hosts.map(({ broker }) => broker.start()));
   await expectWhole(hosts, NEWS_MS);
-}, START_MS);
+  for (const [at, keeps] of Object.values(KEEPS).entries()) {
+    const { broker } = hosts[at]!;
+    broker.changed = { ...storing(true), 'storage.groups': '[gold]', 'storage.keeps': keeps };
+    await broker.restart();
+    await expectWhole(hosts, NEWS_MS);
+  }
+}, 3 * START_MS);
 endAfterAll(() => hosts);
 
 /** Comes back as soon as it is gone, to any node. */

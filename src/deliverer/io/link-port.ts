@@ -29,6 +29,8 @@ export interface LinkPortOptions {
   /** The first port to try, and then those above it; 0 for any free one. */
   readonly port: number;
   readonly security: LinkSecurity;
+  /** Links are made between ports of one realm only; at most 32 bytes. */
+  readonly realm?: string;
 }
 
 /**
@@ -62,8 +64,8 @@ export class LinkPort implements Dialer, Closable {
     );
   }
 
-  static async listen({ host, port, security }: LinkPortOptions): Promise<LinkPort> {
-    const prover = new KeyProver(security.keys);
+  static async listen({ host, port, security, realm }: LinkPortOptions): Promise<LinkPort> {
+    const prover = new KeyProver(security.keys, realm);
     const tls = security.tls === undefined ? undefined : streamSecurity(security.tls);
     const server = tls === undefined ? createServer() : createTlsServer(serverOptions(tls));
     server.maxConnections = CONNECTIONS_MAX;

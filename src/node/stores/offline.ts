@@ -22,6 +22,7 @@ import { writeRetain } from '../../contract/retain.js';
 import { type Subscription, writeSubscriptions } from '../../contract/subscription.js';
 import { DataDir } from '../../kv/io/data-dir.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { hashKeys } from '../../topic/hash.js';
 import { RANGES } from './open-engine.js';
 import { StoreRanges } from './store-ranges.js';
@@ -80,6 +81,14 @@ export class OfflineStore {
         isGone: () => false,
       });
       for (let turns = 0; turns < TURNS_MAX && !this.ranges.isStored; turns++) this.ranges.turn();
+      if (this.ranges.inbox.residences?.isAway(DEFAULT_TENANT))
+        throw new ShoalError(
+          'SHOAL_DATA_DIR_UNUSABLE',
+          `${node.dataDir} has the tenant ${DEFAULT_TENANT} in a group of stores`,
+          {
+            remedy: 'Import into a new directory, and then that directory into the running node.',
+          },
+        );
     } catch (error) {
       void scope.close();
       throw error;

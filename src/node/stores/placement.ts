@@ -50,8 +50,10 @@ export class Placement implements ClusterPart, Closable {
 
   /** The stores are open. Resolves when it is known where tenants are. */
   async start(): Promise<void> {
-    await this.places.look();
+    const looking = this.places.look();
+    // Then there is one store to ask, whatever is found.
     if (this.places.groups.length === 0) return;
+    await looking;
     void this.repeat(() => this.places.look());
     void this.repeat(() => this.move());
   }

@@ -28,7 +28,7 @@ import { hashKeys } from '../../topic/hash.js';
 import { everyTick } from '../every-tick.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
-import { modulesOf, servicesOf } from '../modules.js';
+import { groupsOf, modulesOf, servicesOf } from '../modules.js';
 import { listenForLinks, ThreadLinks } from '../thread-links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { Neighbours } from './neighbours.js';
@@ -53,7 +53,8 @@ export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
   // Its successor may run in the same thread, so whatever was opened is closed, also when not all of it could be.
   const scope = new Scope();
   try {
-    const linkPort = input.remote && scope.own(await listenForLinks(input.config));
+    const group = groupsOf(input.config)[input.index];
+    const linkPort = input.remote && scope.own(await listenForLinks(input.config, group));
     // From here on it is noticed when the database stands still.
     scope.own(startVitals(new CounterBlock(input.metrics)));
     const engine = scope.own(await openEngine(input.config));

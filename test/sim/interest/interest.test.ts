@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { INTEREST_SCENARIOS, playInterest } from './scenarios.js';
 import { playWide } from './wide.js';
 
-const SEEDS = 100;
+const SEEDS = 200;
 const FOR_MS = 12_000;
 
 /** Real time, on a machine that is shared. */

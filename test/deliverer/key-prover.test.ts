@@ -1,0 +1,15 @@
+import { expect, it } from 'vitest';
+import { KeyProver } from '../../src/deliverer/io/key-prover.js';
+
+const REALMS = ['', 'gold', 'silver'];
+const SAID = [0, Buffer.from('hello'), Buffer.from('welcome')] as const;
+
+it.each([{ keys: [] }, { keys: ['a secret that is long enough for a cluster'] }])(
+  'takes proofs of its own realm alone: keys $keys',
+  ({ keys }) => {
+    for (const realm of REALMS) {
+      const proof = new KeyProver(keys, realm).prove(...SAID);
+      expect(REALMS.filter(other => new KeyProver(keys, other).verifies(...SAID, proof))).toEqual([realm]);
+    }
+  },
+);

@@ -8,7 +8,7 @@ import {
   serviceOf,
 } from '../kv/balance/cluster-picture.js';
 import { rangeWords } from '../kv/balance/orders.js';
-import { SERVICE } from '../kv/keys.js';
+import { KIND_CLIENT, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
 
 /** What a node knows of the replicated storage: what all stores say of themselves, put together. */
@@ -182,25 +182,38 @@ function isEndOf({ start, end }: Boundary): boolean {
   return end.length === 1 && end[0] === start[0]! + 1;
 }
 
-/**
- * A key without its service: as text where it is one (a key of the map, a tenant), and what follows a tenant, or is no
- * text, as hexadecimal digits.
- */
+const NAMED_KINDS: Readonly<Record<number, number>> = {
+  [SERVICE.SESSIONS]: KIND_CLIENT,
+  [SERVICE.RETAINED]: KIND_TOPIC,
+};
+
+/** A key without its service: a key of the map, TENANT, TENANT/CLIENT or TENANT/TOPIC; all else as hexadecimal digits. */
 export function keyWords(key: Uint8Array): string {
   const rest = Buffer.from(key.subarray(1));
   const end = rest.indexOf(0);
-  const text = (end < 0 ? rest : rest.subarray(0, end)).toString();
-  const isText = Buffer.from(text).equals(end < 0 ? rest : rest.subarray(0, end)) && !/\p{C}/u.test(text);
-  if (!isText) return `0x${rest.toString('hex')}`;
-  const more = end < 0 ? '' : rest.subarray(end + 1).toString('hex');
-  return more === '' ? text : `${text}/0x${more}`;
+  const text = printable(end < 0 ? rest : rest.subarray(0, end));
+  if (text === undefined) return `0x${rest.toString('hex')}`;
+  const more = rest.subarray(end + 1);
+  if (end < 0 || more.length === 0) return text;
+  const isNamed = more[0] === NAMED_KINDS[key[0]!];
+  const name = isNamed ? printable(more.subarray(1).map(byte => byte || 0x2f)) : undefined;
+  return `${text}/${name ?? `0x${more.toString('hex')}`}`;
 }
 
-/** What an operator gives as the key to divide a range of `service` at: a text, or `0x` and hexadecimal digits. */
+function printable(bytes: Uint8Array): string | undefined {
+  const text = Buffer.from(bytes).toString();
+  return Buffer.from(text).equals(bytes) && !/\p{C}/u.test(text) ? text : undefined;
+}
+
+/** What an operator gives as the key to divide a range of `service` at: such a text, or `0x` and hexadecimal digits. */
 export function keyOf(service: number, words: string): Uint8Array {
-  const isHex = /^0x(?:[0-9a-f]{2})+$/i.test(words);
-  const rest = isHex ? Buffer.from(words.slice(2), 'hex') : Buffer.from(words);
-  return new Uint8Array([service, ...rest]);
+  if (/^0x(?:[0-9a-f]{2})+$/i.test(words))
+    return new Uint8Array([service, ...Buffer.from(words.slice(2), 'hex')]);
+  const kind = NAMED_KINDS[service];
+  const [tenant, ...levels] = words.split('/');
+  if (kind === undefined || levels.length === 0) return new Uint8Array([service, ...Buffer.from(words)]);
+  const name = levels.join(kind === KIND_TOPIC ? '\0' : '/');
+  return new Uint8Array([service, ...Buffer.from(tenant!), 0, kind, ...Buffer.from(name)]);
 }
 
 function byKey(one: RangeRow, other: RangeRow): number {

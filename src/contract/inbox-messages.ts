@@ -128,6 +128,15 @@ export class InsertReader {
     return this.reader.u32();
   }
 
+  /** Targets and groups together; it stays behind the Message. */
+  countNamed(): number {
+    const targets = this.readCount();
+    for (let left = targets; left > 0; left--) this.nextTarget();
+    const groups = this.readCount();
+    this.reader.position = this.messageEnd;
+    return targets + groups;
+  }
+
   nextTarget(): void {
     const { reader } = this;
     this.clientAt = reader.position;

@@ -11,6 +11,7 @@ import type { Queue } from './queue.js';
 import type { Session } from './session.js';
 import { REATTACH_GRACE_MS, type SessionLife } from './session-life.js';
 import type { Sessions } from './sessions.js';
+import type { Territory } from './territory.js';
 
 /** A message as it lies in a queue. */
 export interface QueuedEntry {
@@ -103,12 +104,14 @@ function writeEntries(writer: ByteWriter, entries: readonly QueuedEntry[]): void
  */
 export class Adoption {
   private readonly sessions: Sessions;
+  private readonly own: Territory;
   private readonly life: SessionLife;
   private readonly queue: Queue;
   private readonly adopted: Adopted;
   private readonly message = new Message();
 
-  constructor(sessions: Sessions, life: SessionLife, queue: Queue, adopted: Adopted) {
+  constructor(sessions: Sessions, own: Territory, life: SessionLife, queue: Queue, adopted: Adopted) {
+    this.own = own;
     this.sessions = sessions;
     this.life = life;
     this.queue = queue;
@@ -117,12 +120,12 @@ export class Adoption {
 
   add(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    if (!this.adopted.begins(input, writer)) return;
+    if (!this.adopted.begins(input, writer) || input.remaining === 0) return;
     const former = readFormerSession(input);
     const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq } = former;
-    if (!this.sessions.residences.admits(tenant, source)) return;
+    if (!this.own.residences.admits(tenant, source)) return;
     const known = this.sessions.load(tenant, clientId, writer);
-    const session = known ?? this.sessions.create(tenant, clientId);
+    const session = known ?? this.sessions.create(tenant, clientId, this.own);
     if (known === undefined) {
       Object.assign(session, { expirySeconds, detachedAtMs, nextSeq, sentSeq, source });
       this.begin(session, former, writer);
@@ -139,21 +142,21 @@ export class Adoption {
     writer: KvWriter,
   ): void {
     const { keys } = this.sessions;
-    const { tenant, instance, detachedAtMs } = session;
+    const { detachedAtMs } = session;
     if (will !== undefined) {
       const dueMs = will.dueMs || detachedAtMs + REATTACH_GRACE_MS;
       this.life.leaveWill(session, will.delaySeconds, dueMs, will.value, writer);
     }
     for (const subscription of subscriptions) this.subscribe(session, subscription, writer);
-    for (const packetId of received) writer.put(keys.received(tenant, instance, packetId), NO_BYTES);
-    for (const seq of owed) writer.put(keys.seq(tenant, instance, DATA.OWED, seq), NO_BYTES);
+    for (const packetId of received) writer.put(keys.received(session, packetId), NO_BYTES);
+    for (const seq of owed) writer.put(keys.seq(session, DATA.OWED, seq), NO_BYTES);
     this.life.schedule(session, writer);
   }
 
   private subscribe(session: Session, subscription: Subscription, writer: KvWriter): void {
     const { filter, options, subscriptionId } = subscription;
     const { keys, value } = this.sessions;
-    const key = keys.filter(session.tenant, session.instance, filter);
+    const key = keys.filter(session, filter);
     if (writer.get(key) !== undefined) return;
     writer.put(key, value.reset().u8(options).u32(subscriptionId).view());
     this.sessions.subscribed(session, subscription);
@@ -161,9 +164,9 @@ export class Adoption {
 
   addQueued(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    if (!this.adopted.begins(input, writer)) return;
+    if (!this.adopted.begins(input, writer) || input.remaining === 0) return;
     const session = this.sessions.load(input.text(), input.text(), writer);
-    if (session !== undefined && this.sessions.residences.admits(session.tenant, source))
+    if (session !== undefined && this.own.residences.admits(session.tenant, source))
       this.takeQueue(session, source, readEntries(input), writer);
   }
 

@@ -133,8 +133,8 @@ export class Attendant {
     this.pumping.push(owner);
   }
 
-  /** The turn came to nothing. */
-  failed(): void {
+  /** The turn came to nothing, or queues have changed unseen: all are served from what is stored. */
+  reset(): void {
     for (const owner of this.touched) {
       owner.isTouched = false;
       owner.cursor = owner.savedCursor;
@@ -143,6 +143,7 @@ export class Attendant {
     this.touched = [];
     this.out.clear();
     this.lastPush = undefined;
+    for (const owner of this.owners.values()) this.pumpLater(owner);
   }
 
   /** The turn is over: what it has brought goes out, and what waits is read back. */
@@ -202,9 +203,9 @@ export class Attendant {
   }
 
   private pumpOne(owner: Owner, session: Session, { keys }: Sessions, reader: KvReader): void {
-    const { tenant, instance, nextSeq, sentSeq } = session;
-    const start = copyOf(keys.seq(tenant, instance, DATA.QUEUED, owner.cursor));
-    const end = copyOf(keys.seq(tenant, instance, DATA.QUEUED, nextSeq));
+    const { nextSeq, sentSeq } = session;
+    const start = copyOf(keys.seq(session, DATA.QUEUED, owner.cursor));
+    const end = copyOf(keys.seq(session, DATA.QUEUED, nextSeq));
     const share = Math.min(owner.credit, PUMP_MESSAGES_MAX);
     let sent = 0;
     let last = nextSeq - 1;

@@ -1,46 +1,47 @@
 import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
-import type { StoredClients } from '../contract/stored-clients.js';
 import { readFilters, readSubscriptions } from '../contract/subscription.js';
 import { Adopted } from '../kv/adopted.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
-import { SERVICE } from '../kv/keys.js';
-import { type Boundary, type Coprocessor, NO_HINTS, type RangeHints } from '../kv/kv.js';
-import type { HashKeys } from '../topic/hash.js';
+import { compareKeys, kindAt, SERVICE } from '../kv/keys.js';
+import {
+  type Boundary,
+  type Coprocessor,
+  type Division,
+  isEmpty,
+  NO_HINTS,
+  type RangeHints,
+} from '../kv/kv.js';
+import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL } from '../kv/replicated/books.js';
+import type { Residences } from '../kv/residences.js';
 import { Adoption } from './adoption.js';
+import { INBOX_COMMAND } from './commands.js';
+import { weigh } from './household.js';
+import { KIND } from './inbox-keys.js';
+import { Publishers } from './publishers.js';
 import { Queue, type QueuedSink } from './queue.js';
+import { rekey } from './rekey.js';
 import { SessionLife } from './session-life.js';
-import { Sessions } from './sessions.js';
-import type { FilterSink } from './subscribers.js';
+import type { Sessions } from './sessions.js';
+import { Territory } from './territory.js';
 
 /**
  * Room `inbox`: persistent sessions, what they subscribe to, and what waits for them. contract/inbox.ts says what
- * each request means. They are those of the whole cluster: one range, of which every store has a replica (kv/replicated).
- * The coprocessor here is what all replicas do alike; service.ts is what each node does for its own connections, and the
- * leader for all.
+ * each request means. They are those of the whole cluster: ranges of which every store has a replica (kv/replicated), divided
+ * between any two clients. The coprocessor here is what all replicas of a range do alike; service.ts is what each node does for
+ * its own connections, and one of them for all.
  *
- *   session.ts, sessions.ts    a session's record; all of them      session-life.ts   how they begin, are left, and end; wills
- *   subscribers.ts             who gets a message                   queue.ts          what waits, what was received
- *   service.ts                 requests of mqtt threads             attendant.ts      who is served here, and how far
- *   caretaker.ts               what the leader sees to              adoption.ts       sessions that nodes had for themselves
- *   spread.ts                  messages for very many sessions
- *
- * Entries, all behind `s tenant 0`:
- *   s client id              → Session (session.ts)
- *   d instance f filter      → u8 options, u32 subscription id
- *   d instance q seq         → u8 QoS, u8 flags, u8 s, s × u32 subscription ids, Message: waiting or in flight
- *   d instance o seq         → nothing: PUBREC came, PUBREL is owed
- *   d instance r packet id   → nothing: QoS 2 publish received, PUBREL not yet
- *   w instance               → text client id, Message: the will
- *   l instance               → the same, of a will that is being published
- *   v due instance           → client id: when the will is due
- *   x due instance           → client id: when the session expires
- *   g 0 instance             → nothing: entries under `d instance` still to be deleted
- * and `L s range 0x6e` → u53, the last number that was given to a session or an attachment; for `L s range 0x61` see kv/adopted.ts.
+ *   inbox-keys.ts, commands.ts   what is stored, and asked          territory.ts      what a range has for itself
+ *   session.ts                   a session's record                 session-life.ts   how they begin, are left, and end; wills
+ *   sessions.ts, household.ts    memory: of all, of a tenant        queue.ts          what waits, what was received
+ *   subscribers.ts, dues.ts      who gets a message; what is due    publishers.ts     QoS 2 and order over several ranges
+ *   service.ts                   requests of mqtt threads           routing.ts        which ranges are asked
+ *   attendant.ts                 who is served here, and how far    spread.ts         messages for very many sessions
+ *   caretaker.ts                 what nobody asks for               adoption.ts, rekey.ts   what older releases have stored
  *
  * Invariants
- * - A message is one command, however many sessions match, up to a thousand: each replica finds them when it applies
+ * - A message is one command for a range, however many sessions match, up to a thousand: each replica finds them when it applies
  *   it. So what is said before it in the range (a subscription, a session's end) counts, and what comes later does not.
  * - Sequence numbers of a session rise by one per message queued and are never given twice, though the queue empties.
  * - Who has a session is named by `Session.attachment`. What any other connection says of it does nothing.
@@ -49,59 +50,22 @@ import type { FilterSink } from './subscribers.js';
  *   `v` entry, at `Session.willDueMs`. A will that is due leaves its session, and nobody attaches to a session of that
  *   client before it is published: who comes back and says "online" is not contradicted by what it left.
  * - What a command does depends on its bytes and the entries alone: limits come with the commands, and so does the time.
- *
- * Commands (u8 first, then the request's body unless something else is said; outcome in brackets): ATTACH u53 store,
- * u53 lane, u32 claim, u53 newest attachment that was known, body [u8 ATTACH, reply]; DETACH, SUBSCRIBE, UNSUBSCRIBE, INSERT, RECEIVED, RELEASED [reply]; ACKED;
- * LIMITS: those of the node whose commands follow in the entry; DETACH_STORE u53 store, u53 lane, u53 nowMs, u8 isAlone;
- * EXPIRE, WILLS_DUE u53 nowMs, u32 n, n × (tenant, blob key); COLLECT u32 n, n × (tenant, blob key);
- * INSERT_SHARE text from, text to, body: for the clients from the one to before the other (spread.ts) [reply];
- * WILL_DONE tenant, client id, u53 instance; ADD, ADD_QUEUED: see adoption.ts;
- * RESIDE Residence, u53 nowMs: a step of a tenant's move (kv/residences.ts).
+ * - The ranges of a store share one memory, so a division or a merge builds nothing anew. Each passes over what is not its own.
  *
  * Limits: queueMessagesMax, queueBytesMax per session with queueDropPolicy; deletions of an ended session are done
  * `COLLECT_MAX` entries at a time. One message for many sessions is stored once per session: at the sizes that are
  * common (below 200 bytes) a reference would cost as much as the copy, and removal would need counting. All subscriptions
- * are in memory, some 100 bytes each, and are read at the start. The range is not divided, so what the cluster stores is
- * bounded by what one thread of the slowest node applies.
+ * are in memory, some 100 bytes each, and are read at the start. One thread applies all ranges of a store, so what a group
+ * of stores takes in is bounded by that of the slowest node.
  *
  * Difference from BifroMQ: there an inbox is asked through its range's leader, and QoS 0 has a queue too; here each node
  * serves its clients from its own replica, live QoS 0 never touches the store, and packet ids follow from sequence numbers.
  */
-export const INBOX_COMMAND = {
-  ATTACH: 1,
-  DETACH: 2,
-  SUBSCRIBE: 3,
-  UNSUBSCRIBE: 4,
-  INSERT: 5,
-  ACKED: 6,
-  RECEIVED: 7,
-  RELEASED: 8,
-  EXPIRE: 9,
-  WILLS_DUE: 10,
-  WILL_DONE: 11,
-  COLLECT: 12,
-  DETACH_STORE: 13,
-  LIMITS: 14,
-  ADD: 15,
-  ADD_QUEUED: 16,
-  INSERT_SHARE: 17,
-  RESIDE: 18,
-} as const;
-
-/** What a node does when its replica applies something. */
-export interface InboxWitness {
-  readonly queued: QueuedSink;
-  readonly filter: FilterSink;
-  /** A connection has lost its session, by what others have said. */
-  taken(attachment: number): void;
-  /** Left out in a cluster. */
-  readonly stored?: StoredClients | undefined;
-  /** Everything begins anew from the entries: what was kept beside them goes, and all filters follow. */
-  reset(): void;
-}
-
 export class InboxCoprocessor implements Coprocessor {
-  readonly sessions: Sessions;
+  readonly own: Territory;
+  readonly residences: Residences;
+  readonly publishers: Publishers;
+  private readonly sessions: Sessions;
   private readonly life: SessionLife;
   private readonly queue: Queue;
   readonly adopted: Adopted;
@@ -109,17 +73,21 @@ export class InboxCoprocessor implements Coprocessor {
   private readonly witness: InboxWitness;
   private told = NO_HINTS;
 
-  constructor(rangeId: number, hashKeys: HashKeys, witness: InboxWitness) {
+  constructor(rangeId: number, sessions: Sessions, witness: InboxWitness) {
     this.witness = witness;
-    this.sessions = new Sessions(rangeId, hashKeys, witness.filter, witness.stored);
-    this.life = new SessionLife(this.sessions, attachment => witness.taken(attachment));
-    this.queue = new Queue(this.sessions, witness.queued);
+    this.sessions = sessions;
+    this.own = new Territory(rangeId);
+    this.residences = this.own.residences;
+    this.publishers = new Publishers(sessions, this.own);
+    this.life = new SessionLife(sessions, this.own, attachment => witness.taken(attachment));
+    this.queue = new Queue(sessions, this.own, this.publishers, witness.queued);
     this.adopted = new Adopted(SERVICE.SESSIONS, rangeId);
-    this.adoption = new Adoption(this.sessions, this.life, this.queue, this.adopted);
+    this.adoption = new Adoption(sessions, this.own, this.life, this.queue, this.adopted);
   }
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { queue, life } = this;
+    this.sessions.refresh(writer, writer);
     switch (input.u8()) {
       case INBOX_COMMAND.INSERT:
         return queue.insert(input, writer, output);
@@ -161,6 +129,20 @@ export class InboxCoprocessor implements Coprocessor {
         return this.adoption.add(input, writer);
       case INBOX_COMMAND.ADD_QUEUED:
         return this.adoption.addQueued(input, writer);
+      case INBOX_COMMAND.INSERT_PART:
+        return queue.insertPart(input, writer, output);
+      case INBOX_COMMAND.RELEASE_PART:
+        return this.publishers.releasePart(input, writer, output);
+      case INBOX_COMMAND.MARK:
+        return queue.mark(input, writer, output);
+      case INBOX_COMMAND.FORGET:
+        return this.publishers.forget(input, writer);
+      case INBOX_COMMAND.NUMBERS:
+        return void output.u53(this.own.nextNumber(input.u32()));
+      case INBOX_COMMAND.ATTACH_AS:
+        return life.attach(input, writer, output, input.u53());
+      case INBOX_COMMAND.REKEY:
+        return rekey(this.sessions, this.own, input.text(), writer);
       default:
         assert(false, 'an inbox command is one of INBOX_COMMAND');
     }
@@ -168,12 +150,12 @@ export class InboxCoprocessor implements Coprocessor {
 
   private subscribe(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions } = this;
-    const session = sessions.attached.get(input.u53());
+    const session = sessions.attachedIn(this.own, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     for (const subscription of readSubscriptions(input)) {
       const { filter, options, subscriptionId } = subscription;
-      const key = sessions.keys.filter(session.tenant, session.instance, filter);
+      const key = sessions.keys.filter(session, filter);
       const former = writer.get(key);
       if (former !== undefined) {
         const view = sessions.reader.over(former);
@@ -188,11 +170,11 @@ export class InboxCoprocessor implements Coprocessor {
 
   private unsubscribe(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions } = this;
-    const session = sessions.attached.get(input.u53());
+    const session = sessions.attachedIn(this.own, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     for (const filter of readFilters(input)) {
-      const key = sessions.keys.filter(session.tenant, session.instance, filter);
+      const key = sessions.keys.filter(session, filter);
       const former = writer.get(key);
       if (former === undefined) continue;
       const view = sessions.reader.over(former);
@@ -207,18 +189,71 @@ export class InboxCoprocessor implements Coprocessor {
 
   finish(writer: KvWriter): void {
     this.sessions.finish(writer);
+    this.own.finish(writer);
     this.adopted.finish(writer);
   }
 
-  reset(boundary: Boundary, reader: KvReader): void {
-    this.witness.reset();
-    this.sessions.reset(boundary, reader);
+  reset(boundary: Boundary, reader: KvReader, isReshaped = false): void {
+    this.own.reset(boundary, reader);
+    this.publishers.reset(reader);
     this.adopted.reset();
+    if (isReshaped) return;
+    this.witness.reset();
+    this.sessions.distrust(boundary);
   }
 
+  follow(level: number): void {
+    this.own.level = level;
+  }
+
+  /** Says all filters of the store as if they were new. */
+  tellFilters(): void {
+    for (const { subscribers } of this.sessions.households.values()) subscribers?.tellAll();
+    for (const residence of this.residences.since(0)) this.sessions.tellResidence(residence);
+  }
+
+  // -- Divisions and merges ------------------------------------------------------------------------------------
+
   hints(): RangeHints {
-    const { bytes } = this.sessions;
-    if (this.told.bytes !== bytes) this.told = { ...NO_HINTS, bytes };
+    const { own, told } = this;
+    const hints = weigh(this.sessions.households.values(), own.boundary, span => this.witness.rangesIn(span));
+    const splitKey = own.level < DIVISION_LEVEL ? NO_HINTS.splitKey : hints.splitKey;
+    if (told.bytes !== hints.bytes || compareKeys(told.splitKey, splitKey) !== 0)
+      this.told = { ...hints, splitKey };
     return this.told;
   }
+
+  objection(key: Uint8Array, reader: KvReader): string | undefined {
+    if (this.own.level < DIVISION_LEVEL) return BELOW_DIVISION_LEVEL;
+    const at = kindAt(key);
+    if (at === 0 || at === key.length) return undefined;
+    if (key[at] !== KIND.CLIENTS || key.includes(0, at)) return 'name a tenant, or TENANT/CLIENT';
+    const former = { start: key.subarray(0, at), end: key.subarray(0, at + 1) };
+    if (!this.own.has(former.start) || isEmpty(reader, former)) return undefined;
+    return 'the sessions of that tenant are still being brought into the form of this release; try again later';
+  }
+
+  terms(reader: KvReader): number {
+    return (this.adopted.digest(reader) ^ this.residences.digest) >>> 0;
+  }
+
+  divide(division: Division, writer: KvWriter): void {
+    this.publishers.divide(division, writer);
+  }
+
+  absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {
+    this.own.absorb(absorbed, writer);
+    this.publishers.absorb(absorbed, writer);
+  }
+}
+
+/** What a node does when one of its replicas applies something. */
+export interface InboxWitness {
+  readonly queued: QueuedSink;
+  /** A connection has lost its session, by what others have said. */
+  taken(attachment: number): void;
+  /** A range begins anew from its entries: what was kept beside them goes, and all filters follow. */
+  reset(): void;
+  /** How many ranges have some of these keys. */
+  rangesIn(span: Boundary): number;
 }

@@ -1,4 +1,3 @@
-import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES, ByteWriter as Writer } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
@@ -13,10 +12,13 @@ import {
 } from '../contract/inbox-messages.js';
 import type { KvWriter } from '../kv/engine.js';
 import { prefixEnd, readOrdered53 } from '../kv/keys.js';
+import { type Boundary, contains } from '../kv/kv.js';
 import { DATA } from './inbox-keys.js';
+import { type Publishers, type Reach, readStamp } from './publishers.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-import type { Share, Wanted } from './subscribers.js';
+import { isWithin, type Share, type Wanted } from './subscribers.js';
+import type { Territory } from './territory.js';
 
 export interface InboxLimits {
   readonly queueMessagesMax: number;
@@ -38,11 +40,15 @@ export class Queue {
   /** Of the node whose commands are at hand. */
   limits: InboxLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
   private readonly sessions: Sessions;
+  private readonly own: Territory;
+  private readonly publishers: Publishers;
   private readonly onQueued: QueuedSink;
   private readonly insertion = new InsertReader();
   private readonly outcome = new InsertOutcome();
 
-  constructor(sessions: Sessions, onQueued: QueuedSink) {
+  constructor(sessions: Sessions, own: Territory, publishers: Publishers, onQueued: QueuedSink) {
+    this.own = own;
+    this.publishers = publishers;
     this.sessions = sessions;
     this.onQueued = onQueued;
   }
@@ -50,49 +56,106 @@ export class Queue {
   /** `share`: of those whose subscriptions match, only these. The first has the others as well whom it is for. */
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, share?: Share): void {
     const insert = this.insertion.over(input);
-    const { source, tenant } = insert;
+    const { source, tenant, packetId } = insert;
     const outcome = this.outcome.begin(output);
+    let reached: Reach | undefined;
     if (source !== 0) {
-      const marked = this.mark(source, insert.packetId, writer);
-      if (marked !== STATUS.OK) return outcome.end(marked === STATUS.GONE ? STATUS.GONE : STATUS.OK);
-    }
-    if (this.sessions.residences.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
-    const { qos, retain } = insert.message;
-    if (insert.isForAll) {
-      const subscribers = this.sessions.subscribersOf(tenant);
-      for (const wanted of subscribers?.match(insert.topic, qos, retain, insert.publisher, share) ?? []) {
-        const result = this.enqueue(tenant, wanted.clientId, partOf(wanted), insert, writer);
-        if (result !== INSERT_RESULT.GONE) outcome.add(wanted.clientId, result);
+      const session = this.sessions.attachedIn(this.own, source);
+      if (session === undefined) return outcome.end(STATUS.GONE);
+      if (packetId !== 0) {
+        const mark = this.sessions.keys.received(session, packetId);
+        if (writer.get(mark) !== undefined) return outcome.end(STATUS.OK);
+        writer.put(mark, NO_BYTES);
+        reached = this.publishers.reachOf(session, packetId, writer);
       }
     }
-    if (share !== undefined && share.from !== '') return outcome.end(STATUS.OK);
-    for (let left = insert.readCount(); left > 0; left--) {
-      insert.nextTarget();
-      const part = { bytes: input.bytes, start: insert.targetAt, end: insert.targetEnd };
-      const { clientId } = insert;
-      outcome.add(clientId, this.enqueue(tenant, clientId, part, insert, writer));
-    }
-    for (let left = insert.readCount(); left > 0; left--) {
-      const source32 = insert.nextGroup();
-      const wanted = this.sessions.subscribersOf(tenant)?.pick(insert.group, source32, qos, retain);
-      const isWanted = wanted !== undefined;
-      const result = isWanted
-        ? this.enqueue(tenant, wanted.clientId, partOf(wanted), insert, writer)
-        : INSERT_RESULT.GONE;
-      outcome.add(wanted?.clientId ?? '', result);
+    if (this.own.residences.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
+    if (insert.isForAll) this.toSubscribers(tenant, this.among(tenant, share, undefined, reached), writer);
+    const isServed = reached !== undefined && reached.named.length >= insert.countNamed();
+    if (!isServed && (share === undefined || share.from === '')) {
+      this.toTargets(tenant, undefined, writer);
+      this.toGroups(tenant, writer);
     }
     outcome.end(STATUS.OK);
   }
 
-  /** Notes that a QoS 2 message has come, if it has a packet id. GONE: its sender is not attached; LIMIT: it came before. */
-  private mark(source: number, packetId: number, writer: KvWriter): number {
-    const session = this.sessions.attached.get(source);
-    if (session === undefined) return STATUS.GONE;
-    if (packetId === 0) return STATUS.OK;
-    const mark = this.sessions.keys.received(session.tenant, session.instance, packetId);
-    if (writer.get(mark) !== undefined) return STATUS.LIMIT;
-    writer.put(mark, NO_BYTES);
-    return STATUS.OK;
+  /** The same for some clients of a tenant that lies in several ranges (routing.ts). */
+  insertPart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
+    const { publishers } = this;
+    const scope = { start: input.blob(), end: input.blob() };
+    const stamp = readStamp(input);
+    const share = { from: input.text(), to: input.text() };
+    const { tenant, packetId, isForAll } = this.insertion.over(input);
+    const outcome = this.outcome.begin(output);
+    if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
+    if (this.own.residences.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
+    const isOnce = stamp !== undefined && packetId !== 0;
+    const reached = isOnce ? publishers.reachOf(stamp, packetId, writer) : undefined;
+    if (isForAll) this.toSubscribers(tenant, this.among(tenant, share, scope, reached), writer);
+    const named = this.toTargets(tenant, this.among(tenant, undefined, scope), writer);
+    if (isOnce) publishers.reach(stamp, packetId, { spans: isForAll ? [scope] : [], named }, writer);
+    outcome.end(STATUS.OK);
+  }
+
+  /** Which clients are meant; undefined for all. */
+  private among(tenant: string, share?: Share, scope?: Boundary, reached?: Reach): Among {
+    if (share === undefined && scope === undefined && reached === undefined) return undefined;
+    return clientId => {
+      if (share !== undefined && !isWithin(clientId, share)) return false;
+      const key = this.sessions.keys.client(tenant, clientId);
+      return (
+        (scope === undefined || contains(scope, key)) && !reached?.spans.some(span => contains(span, key))
+      );
+    };
+  }
+
+  private toSubscribers(tenant: string, among: Among, writer: KvWriter): void {
+    const { insertion: insert } = this;
+    const subscribers = this.sessions.subscribersOf(tenant);
+    if (subscribers === undefined) return;
+    const { qos, retain } = insert.message;
+    for (const wanted of subscribers.match(insert.topic, qos, retain, insert.publisher, among)) {
+      const result = this.enqueue(tenant, wanted.clientId, partOf(wanted), insert, writer);
+      if (result !== INSERT_RESULT.GONE) this.outcome.add(wanted.clientId, result);
+    }
+  }
+
+  /** Gives those that were meant. */
+  private toTargets(tenant: string, among: Among, writer: KvWriter): readonly string[] {
+    const { insertion: insert } = this;
+    let named = NOBODY;
+    for (let left = insert.readCount(); left > 0; left--) {
+      insert.nextTarget();
+      const { clientId, bytes, targetAt: start, targetEnd: end } = insert;
+      if (among?.(clientId) === false) continue;
+      named = [...named, clientId];
+      this.outcome.add(clientId, this.enqueue(tenant, clientId, { bytes, start, end }, insert, writer));
+    }
+    return named;
+  }
+
+  private toGroups(tenant: string, writer: KvWriter): void {
+    const { insertion: insert, outcome } = this;
+    const { qos, retain } = insert.message;
+    for (let left = insert.readCount(); left > 0; left--) {
+      const draw = insert.nextGroup();
+      const wanted = this.sessions.subscribersOf(tenant)?.pick(insert.group, draw, qos, retain);
+      if (wanted === undefined) outcome.add('', INSERT_RESULT.GONE);
+      else
+        outcome.add(wanted.clientId, this.enqueue(tenant, wanted.clientId, partOf(wanted), insert, writer));
+    }
+  }
+
+  /** A QoS 2 message has come to all ranges, or is released in all: the session of its publisher is the last to know. */
+  mark(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
+    const { tenant, clientId, lastAttachment } = readStamp(input)!;
+    const session = this.sessions.load(tenant, clientId, writer);
+    const isOwn = session?.lastAttachment === lastAttachment && !this.own.residences.isAway(tenant);
+    output.u8(isOwn ? STATUS.OK : STATUS.GONE);
+    if (!isOwn) return;
+    const key = this.sessions.keys.received(session, input.u16());
+    if (input.u8() === 1) writer.put(key, NO_BYTES);
+    else writer.remove(key);
   }
 
   private enqueue(
@@ -133,21 +196,12 @@ export class Queue {
 
   /** Puts the value into its place. */
   put(session: Session, seq: number, value: Uint8Array, writer: KvWriter): void {
-    this.count(session, 1, value.length);
-    writer.put(this.sessions.keys.seq(session.tenant, session.instance, DATA.QUEUED, seq), value);
-  }
-
-  private count(session: Session, messages: number, bytes: number): void {
-    session.queueMessages += messages;
-    session.queueBytes += bytes;
-    this.sessions.messages += messages;
-    this.sessions.bytes += bytes;
-    assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'what leaves a queue was counted in');
-    this.sessions.touch(session);
+    this.sessions.countQueued(session, 1, value.length);
+    writer.put(this.sessions.keys.seq(session, DATA.QUEUED, seq), value);
   }
 
   private dropOldest(session: Session, writer: KvWriter): boolean {
-    const prefix = this.sessions.keys.data(session.tenant, session.instance).u8(DATA.QUEUED).copy();
+    const prefix = this.sessions.keys.data(session).u8(DATA.QUEUED).copy();
     let oldest = -1;
     writer.scan(prefix, prefixEnd(prefix), key => {
       oldest = readOrdered53(key, prefix.length);
@@ -158,42 +212,47 @@ export class Queue {
 
   /** Removes a message from the queue; false if it is not there. */
   private unqueue(session: Session, seq: number, writer: KvWriter): boolean {
-    const key = this.sessions.keys.seq(session.tenant, session.instance, DATA.QUEUED, seq);
+    const key = this.sessions.keys.seq(session, DATA.QUEUED, seq);
     const value = writer.get(key);
     if (value === undefined) return false;
-    this.count(session, -1, -value.length);
+    this.sessions.countQueued(session, -1, -value.length);
     writer.remove(key);
     return true;
   }
 
   acked(input: ByteReader, writer: KvWriter): void {
-    const session = this.sessions.attached.get(input.u53());
+    const session = this.sessions.attachedIn(this.own, input.u53());
     for (let left = readSeqCount(input); left > 0; left--) {
       const seq = readSeq(input);
       if (session !== undefined && !this.unqueue(session, seq, writer))
-        writer.remove(this.sessions.keys.seq(session.tenant, session.instance, DATA.OWED, seq));
+        writer.remove(this.sessions.keys.seq(session, DATA.OWED, seq));
     }
   }
 
   received(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const session = this.sessions.attached.get(input.u53());
+    const session = this.sessions.attachedIn(this.own, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     for (let left = readSeqCount(input); left > 0; left--) {
       const seq = readSeq(input);
       this.unqueue(session, seq, writer);
-      if (seq < session.nextSeq)
-        writer.put(this.sessions.keys.seq(session.tenant, session.instance, DATA.OWED, seq), NO_BYTES);
+      if (seq < session.nextSeq) writer.put(this.sessions.keys.seq(session, DATA.OWED, seq), NO_BYTES);
     }
   }
 
   released(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const session = this.sessions.attached.get(input.u53());
+    const session = this.sessions.attachedIn(this.own, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
-    if (session !== undefined)
-      writer.remove(this.sessions.keys.received(session.tenant, session.instance, readReleased(input)));
+    if (session === undefined) return;
+    const packetId = readReleased(input);
+    writer.remove(this.sessions.keys.received(session, packetId));
+    this.publishers.release(session, packetId, writer);
   }
 }
+
+type Among = ((clientId: string) => boolean) | undefined;
+
+const NOBODY: readonly string[] = [];
 
 interface Extent {
   readonly bytes: Uint8Array;

@@ -12,19 +12,24 @@ import {
 import { writeSeqs } from '../contract/inbox-messages.js';
 import { type Residence, writeResidence } from '../contract/residence.js';
 import type { StoredClients } from '../contract/stored-clients.js';
+import { stepsInAll } from '../kv/adopted.js';
 import type { SnapshotEngine } from '../kv/engine.js';
 import { FrameBatch, type FrameSender } from '../kv/frame-batch.js';
-import type { Lane, LaneOwner } from '../kv/replicated/lane.js';
+import type { Boundary } from '../kv/kv.js';
+import type { Errand, Lanes, LanesOwner } from '../kv/replicated/lanes.js';
 import type { Reads } from '../kv/replicated/reads.js';
-import type { Residences } from '../kv/residences.js';
+import { isAwayInAny, type Residences } from '../kv/residences.js';
 import { MOVING_MS_MAX, Withheld } from '../kv/withheld.js';
+import type { HashKeys } from '../topic/hash.js';
 import { Attendant } from './attendant.js';
 import { Caretaker } from './caretaker.js';
-import { INBOX_COMMAND, type InboxCoprocessor, type InboxWitness } from './inbox.js';
+import { COMMAND_OF, INBOX_COMMAND, INSERTED, OWNER_BYTES, WANTED } from './commands.js';
+import type { InboxCoprocessor, InboxWitness } from './inbox.js';
 import type { InboxLimits } from './queue.js';
+import { Routing } from './routing.js';
 import type { Session } from './session.js';
 import { ATTACH } from './session-life.js';
-import { nameOf, type Sessions } from './sessions.js';
+import { nameOf, Sessions } from './sessions.js';
 import { Spread } from './spread.js';
 import { StoredFilters } from './stored-filters.js';
 
@@ -34,6 +39,7 @@ export interface InboxServiceOptions {
   /** The id of that store, once it is open. */
   readonly store: () => number;
   readonly limits: InboxLimits;
+  readonly hashKeys: HashKeys;
   /** Threads that publish wills, and stores that have it done where this node has none. It may change. */
   readonly mqttPeers: readonly number[];
   /** Random, for each life of this thread. */
@@ -68,17 +74,18 @@ const PARKED_MS = 10_000;
 const FORMER_MS = 60_000;
 
 /**
- * Answers what the mqtt threads of this node ask about persistent sessions: as commands to the cluster's range, which are
+ * Answers what the mqtt threads of this node ask about persistent sessions: as commands to the cluster's ranges, which are
  * done here as everywhere, and answered when they are. Connections of this node are served from the replica here
  * (`Attendant`); what nobody asks for is seen to by whoever leads (`Caretaker`).
  *
  * A connection that neither finds nor wants anything stored costs no command.
  */
-export class InboxService implements LaneOwner, InboxWitness {
+export class InboxService implements LanesOwner, InboxWitness {
   /** Set behind the constructor: both tell this. */
-  lane!: Lane;
-  reads!: Reads;
-  readonly stored: StoredClients | undefined;
+  lanes!: Lanes<InboxCoprocessor>;
+  private reads!: Reads;
+  private routing!: Routing;
+  readonly memory: Sessions;
   private readonly options: InboxServiceOptions;
   private readonly attendant: Attendant;
   private readonly caretaker: Caretaker;
@@ -86,7 +93,7 @@ export class InboxService implements LaneOwner, InboxWitness {
   readonly filters: StoredFilters;
   private readonly spread: Spread;
   private readonly out = new FrameBatch();
-  private readonly prelude: Buffer;
+  readonly prelude: Buffer;
   private parked: Parked[] = [];
   /** INSERTs for tenants that are away. */
   private readonly refused = new Withheld((peer, callId) => this.reply(peer, callId, STATUS.NO_QUORUM));
@@ -101,7 +108,11 @@ export class InboxService implements LaneOwner, InboxWitness {
   constructor(options: InboxServiceOptions) {
     const { limits, mqttPeers, seed, send, congested } = options;
     this.options = options;
-    this.stored = options.stored;
+    this.memory = new Sessions(
+      options.hashKeys,
+      (tenant, want) => this.filters.changed(tenant, want),
+      options.stored,
+    );
     const order = (write: (command: ByteWriter) => void) => this.order(write);
     this.caretaker = new Caretaker(mqttPeers, seed, order);
     this.attendant = new Attendant({
@@ -113,9 +124,10 @@ export class InboxService implements LaneOwner, InboxWitness {
     this.spread = new Spread({
       shareSessions: options.shareSessions,
       give: (number, from, to, body) => {
-        this.lane.begin(SELF, number).u8(INBOX_COMMAND.INSERT_SHARE).text(from).text(to).raw(body);
-        this.lane.end();
+        this.lanes.begin(SELF, number).u8(INBOX_COMMAND.INSERT_SHARE).text(from).text(to).raw(body);
+        this.lanes.end();
       },
+      isAway: tenant => isAwayInAny(this.lanes.coprocessors, tenant),
       reply: (peer, callId, body) => this.replyWith(peer, callId, body),
     });
     const { queueMessagesMax, queueBytesMax, queueDropPolicy } = limits;
@@ -127,32 +139,36 @@ export class InboxService implements LaneOwner, InboxWitness {
       .copy();
   }
 
-  /** The lane exists. */
-  open(lane: Lane, reads: Reads): void {
-    this.lane = lane;
+  open(lanes: Lanes<InboxCoprocessor>, reads: Reads): void {
+    this.lanes = lanes;
     this.reads = reads;
-    lane.prelude = this.prelude;
+    this.routing = new Routing(lanes, this.memory, this.options);
   }
 
+  /** Undefined while not all ranges are here. */
   private get sessions(): Sessions | undefined {
-    return (this.lane.range?.state?.coprocessor as InboxCoprocessor | undefined)?.sessions;
+    return this.routing.whole;
+  }
+
+  route(errand: Errand): void {
+    this.routing.route(errand);
   }
 
   /** Gives the range a command that nobody waits for. */
   order(write: (command: ByteWriter) => void, canWait = false): void {
-    write(this.lane.begin(SELF, 0));
-    this.lane.end(canWait);
+    write(this.lanes.begin(SELF, 0));
+    this.lanes.end(canWait);
   }
 
   /** Undefined while there is no replica here. */
   get residences(): Residences | undefined {
-    return this.sessions?.residences;
+    return this.lanes.coprocessors[0]?.residences;
   }
 
-  reside(residence: Residence): void {
-    this.order(command =>
-      writeResidence(command.u8(INBOX_COMMAND.RESIDE), residence).u53(this.options.nowMs()),
-    );
+  /** Has the range with `key` take a step of a tenant's move. */
+  reside(residence: Residence, key: Uint8Array): void {
+    const command = writeResidence(new ByteWriter(64).u8(INBOX_COMMAND.RESIDE), residence);
+    this.lanes.order(key, command.u53(this.options.nowMs()).view());
   }
 
   /** Sessions that the cluster has. */
@@ -162,8 +178,7 @@ export class InboxService implements LaneOwner, InboxWitness {
 
   /** How many steps are done of what a former store hands over. */
   adopted(store: number): number {
-    const inbox = this.lane.range?.state?.coprocessor as InboxCoprocessor | undefined;
-    return inbox?.adopted.stepsOf(store, this.options.engine) ?? 0;
+    return stepsInAll(this.lanes.coprocessors, store, this.options.engine);
   }
 
   /** Shows how much is held. */
@@ -186,18 +201,18 @@ export class InboxService implements LaneOwner, InboxWitness {
     if (op === OP.INBOX_PULL) return this.attendant.grant(peer, body);
     const kind = COMMAND_OF[op]!;
     // What has happened has to be noted all the same.
-    const isFull = this.lane.isFull || (this.spread.isFull && kind === INBOX_COMMAND.INSERT);
+    const isFull = this.lanes.isFull || (this.spread.isFull && kind === INBOX_COMMAND.INSERT);
     if (isFull && WANTED.has(kind)) return this.reply(peer, callId, STATUS.NO_QUORUM);
     if (kind === INBOX_COMMAND.ATTACH) return this.attach(peer, callId, body);
     if (kind === INBOX_COMMAND.INSERT && this.isSpread(peer, callId, body)) return;
-    const command = this.lane.begin(peer, callId).u8(kind);
+    const command = this.lanes.begin(peer, callId).u8(kind);
     command.raw(body.bytes, body.position, body.end);
-    this.lane.end(op === OP.INBOX_ACKED);
+    this.lanes.end(op === OP.INBOX_ACKED);
   }
 
   private isSpread(peer: number, callId: number, body: ByteReader): boolean {
-    const { sessions, lane } = this;
-    const level = lane.range?.descriptor?.level ?? 0;
+    const { sessions } = this;
+    const { level } = this.lanes;
     return sessions !== undefined && level >= SHARES_LEVEL && this.spread.take(peer, callId, body, sessions);
   }
 
@@ -217,17 +232,18 @@ export class InboxService implements LaneOwner, InboxWitness {
     const { sessions } = this;
     if (sessions === undefined) return true;
     // What it has may be elsewhere.
-    if (sessions.residences.isAway(tenant)) return false;
+    if (this.residences!.isAway(tenant)) return false;
     const isThere = sessions.load(tenant, clientId, this.options.engine) !== undefined;
     return !isThere && !sessions.leftWills.has(nameOf(tenant, clientId));
   }
 
   private claim(peer: number, callId: number, body: Uint8Array): void {
     this.claims = (this.claims + 1) >>> 0;
-    const command = this.lane.begin(peer, callId).u8(INBOX_COMMAND.ATTACH);
-    command.u53(this.options.store()).u53(this.lane.session).u32(this.claims);
-    command.u53(this.sessions?.newest ?? 0).raw(body);
-    this.lane.end();
+    const holder = this.routing.holderOf(readAttach(new ByteReader(body)));
+    const command = this.lanes.begin(peer, callId).u8(INBOX_COMMAND.ATTACH);
+    command.u53(this.options.store()).u53(this.lanes.life).u32(this.claims);
+    command.u53(holder?.own.newest ?? 0).raw(body);
+    this.lanes.end();
   }
 
   // -- What becomes of them ------------------------------------------------------------------------------------
@@ -237,7 +253,8 @@ export class InboxService implements LaneOwner, InboxWitness {
     if (kind === INBOX_COMMAND.ATTACH) return this.attached(peer, callId, command, output);
     if (kind === INBOX_COMMAND.INSERT_SHARE) return this.shared(callId, command, output);
     if (kind === INBOX_COMMAND.DETACH) this.attendant.detach(command.u53());
-    else if (kind === INBOX_COMMAND.WILL_DONE) this.willDone(command);
+    else if (kind === INBOX_COMMAND.WILL_DONE)
+      this.caretaker.willDone({ tenant: command.text(), clientId: command.text(), instance: command.u53() });
     if (peer === SELF || callId === 0) return;
     if (kind === INBOX_COMMAND.INSERT && this.isRefused(command, output))
       this.refused.add(peer, callId, this.options.nowMs() + MOVING_MS_MAX);
@@ -248,7 +265,7 @@ export class InboxService implements LaneOwner, InboxWitness {
   /** The tenant is on its way to other stores, or is there. */
   private isRefused(command: ByteReader, output: ByteReader | undefined): boolean {
     if (output !== undefined) return output.bytes[output.position] === STATUS.NO_QUORUM;
-    return this.sessions?.residences.isAway(command.text()) === true;
+    return isAwayInAny(this.lanes.coprocessors, command.text());
   }
 
   private shared(number: number, command: ByteReader, output: ByteReader | undefined): void {
@@ -258,20 +275,14 @@ export class InboxService implements LaneOwner, InboxWitness {
     this.spread.applied(number, isRefused ? new ByteReader(Uint8Array.of(STATUS.NO_QUORUM)) : output);
   }
 
-  private willDone(command: ByteReader): void {
-    command.text();
-    command.text();
-    this.caretaker.willDone(command.u53());
-  }
-
   private attached(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     const owner = command.position;
     command.position += OWNER_BYTES;
     const at = command.position;
     if (output === undefined) {
       // It is done, and what was said is lost: the same owner is told again.
-      this.lane.begin(peer, callId).u8(INBOX_COMMAND.ATTACH).raw(command.bytes, owner, command.end);
-      return this.lane.end();
+      this.lanes.begin(peer, callId).u8(INBOX_COMMAND.ATTACH).raw(command.bytes, owner, command.end);
+      return this.lanes.end();
     }
     const outcome = output.u8();
     if (outcome === ATTACH.OUTRUN) {
@@ -327,7 +338,9 @@ export class InboxService implements LaneOwner, InboxWitness {
     this.attendant.queued(session, seq, bytes, start, end);
   };
 
-  readonly filter: InboxWitness['filter'] = (tenant, want) => this.filters.changed(tenant, want);
+  rangesIn(span: Boundary): number {
+    return this.lanes.countIn(span);
+  }
 
   taken(attachment: number): void {
     this.lost.push(attachment);
@@ -335,7 +348,7 @@ export class InboxService implements LaneOwner, InboxWitness {
 
   reset(): void {
     this.lost = [...this.attendant.attachments];
-    this.attendant.failed();
+    this.attendant.reset();
     this.filters.begin();
   }
 
@@ -347,11 +360,11 @@ export class InboxService implements LaneOwner, InboxWitness {
       if (!this.hasBegun) this.begin();
       this.attendant.settled(sessions, options.engine);
       if (this.lost.length > 0) this.attendant.tellLost(this.lost.splice(0), sessions);
-      this.filters.flush(sessions);
       if (this.parked.length > 0) this.unpark(sessions);
-      if (sessions.leftWills.size > 0 && this.lane.range!.isLeader)
+      if (this.caretaker.mayPublish(this.lanes.ranges[0]!, options.nowMs) && sessions.leftWills.size > 0)
         this.caretaker.publish(sessions, options.engine, out);
     }
+    this.filters.flush(this.lanes.coprocessors[0]);
     if (out.count > 0) out.sendAll(options.send);
   }
 
@@ -366,9 +379,10 @@ export class InboxService implements LaneOwner, InboxWitness {
     this.isComplete = true;
     this.formerUntilMs = this.options.nowMs() + FORMER_MS;
     this.filters.complete();
-    this.stored?.complete();
-    const { range } = this.lane;
-    this.leaveFormer(range?.descriptor?.members.length === 1 && (this.sessions?.putOff.size ?? 0) > 0);
+    const { sessions } = this;
+    this.options.stored?.complete();
+    const [range] = this.lanes.ranges;
+    this.leaveFormer(range?.descriptor?.members.length === 1 && (sessions?.putOff.size ?? 0) > 0);
   }
 
   /**
@@ -376,17 +390,17 @@ export class InboxService implements LaneOwner, InboxWitness {
    * from each other the one goes to which nothing was ever said.
    */
   private leaveFormer(isAlone: boolean): void {
-    const { lane, options, sessions } = this;
+    const { lanes, options, sessions } = this;
     const self = options.store();
     let isLeft = isAlone;
     for (const session of sessions?.attached.values() ?? [])
-      if (session.store === self && session.lane !== lane.session) isLeft = true;
+      if (session.store === self && session.lane !== lanes.life) isLeft = true;
     if (!isLeft) return;
     this.order(command =>
       command
         .u8(INBOX_COMMAND.DETACH_STORE)
         .u53(self)
-        .u53(lane.session)
+        .u53(lanes.life)
         .u53(options.nowMs())
         .u8(isAlone ? 1 : 0),
     );
@@ -405,7 +419,7 @@ export class InboxService implements LaneOwner, InboxWitness {
 
   /** Whether there is something to be done that no frame will bring. */
   get behind(): boolean {
-    return this.attendant.behind || this.spread.behind || this.out.count > 0;
+    return (this.attendant.behind && this.lanes.isWhole) || this.spread.behind || this.out.count > 0;
   }
 
   // -- Time and deaths -----------------------------------------------------------------------------------------
@@ -422,8 +436,9 @@ export class InboxService implements LaneOwner, InboxWitness {
     this.attendant.nowMs = nowMs;
     this.refused.tick(nowMs);
     if (nowMs < this.formerUntilMs) this.leaveFormer(false);
-    if (sessions === undefined || this.lane.range?.isLeader !== true || this.lane.isBehind) return;
-    this.caretaker.tick(sessions, options.engine, nowMs, this.out);
+    if (sessions === undefined || !this.lanes.leadsFirst || this.lanes.isBehind) return;
+    this.caretaker.tick(sessions, this.lanes.coprocessors[0]!.own, nowMs);
+    this.routing.sweep();
     const gone = new Set<number>();
     for (const { store } of sessions.attached.values()) if (options.isGone(store)) gone.add(store);
     for (const store of gone)
@@ -432,14 +447,14 @@ export class InboxService implements LaneOwner, InboxWitness {
 
   /** An mqtt thread died with its connections. */
   peerLost(peer: number): void {
-    this.lane.forget(peer);
+    this.lanes.forget(peer);
     this.caretaker.peerLost(peer, this.out);
     this.spread.peerLost(peer);
     this.parked = this.parked.filter(one => one.peer !== peer);
     this.refused.forget(peer);
     for (const attachment of this.attendant.attachmentsOf(peer)) {
       this.attendant.detach(attachment);
-      const session = this.sessions?.attached.get(attachment);
+      const session = this.memory.attached.get(attachment);
       if (session !== undefined) this.letGo(attachment, session.expirySeconds, WILL.KEEP);
     }
   }
@@ -450,32 +465,9 @@ export class InboxService implements LaneOwner, InboxWitness {
   }
 }
 
-/** Of an ATTACH, before the request: store, lane, claim, and the newest attachment that was known. */
-const OWNER_BYTES = 8 + 8 + 4 + 8;
 const OK = Uint8Array.of(STATUS.OK);
-const INSERTED = new ByteWriter(16).u8(STATUS.OK).u32(1).u32(0).u8(0).copy();
 const NOTHING = (() => {
   const writer = new ByteWriter(64).u8(STATUS.OK);
   writeAttached(writer, NOT_ATTACHED);
   return writer.copy();
 })();
-
-/** Commands that somebody waits for. */
-const WANTED: ReadonlySet<number> = new Set([
-  INBOX_COMMAND.ATTACH,
-  INBOX_COMMAND.SUBSCRIBE,
-  INBOX_COMMAND.UNSUBSCRIBE,
-  INBOX_COMMAND.INSERT,
-  INBOX_COMMAND.INSERT_SHARE,
-]);
-
-const COMMAND_OF: Readonly<Record<number, number>> = {
-  [OP.INBOX_ATTACH]: INBOX_COMMAND.ATTACH,
-  [OP.INBOX_DETACH]: INBOX_COMMAND.DETACH,
-  [OP.INBOX_SUBSCRIBE]: INBOX_COMMAND.SUBSCRIBE,
-  [OP.INBOX_UNSUBSCRIBE]: INBOX_COMMAND.UNSUBSCRIBE,
-  [OP.INBOX_INSERT]: INBOX_COMMAND.INSERT,
-  [OP.INBOX_ACKED]: INBOX_COMMAND.ACKED,
-  [OP.INBOX_RECEIVED]: INBOX_COMMAND.RECEIVED,
-  [OP.INBOX_RELEASED]: INBOX_COMMAND.RELEASED,
-};

@@ -13,10 +13,11 @@ import {
 } from '../contract/inbox.js';
 import { PHASE, readResidence } from '../contract/residence.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
-import { copyOf, ordered53, prefixEnd, rawText, readOrdered53 } from '../kv/keys.js';
-import { DATA, KIND } from './inbox-keys.js';
+import { copyOf, prefixEnd, rawText, readOrdered53 } from '../kv/keys.js';
+import { DATA, type Home, KIND } from './inbox-keys.js';
 import { NEVER_EXPIRES, type Session } from './session.js';
 import { nameOf, type Sessions } from './sessions.js';
+import type { Territory } from './territory.js';
 
 /** Entries of an ended session deleted in one command. */
 export const COLLECT_MAX = 64;
@@ -39,22 +40,25 @@ export const ATTACH = {
 /** How sessions begin, are left, and end; their wills. */
 export class SessionLife {
   private readonly sessions: Sessions;
+  private readonly own: Territory;
   private readonly taken: (attachment: number) => void;
 
   /** `taken`: hears of each connection that has lost its session by what others have said. */
-  constructor(sessions: Sessions, taken: (attachment: number) => void) {
+  constructor(sessions: Sessions, own: Territory, taken: (attachment: number) => void) {
+    this.own = own;
     this.sessions = sessions;
     this.taken = taken;
   }
 
   // -- Connections ---------------------------------------------------------------------------------------------
 
-  attach(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
+  /** `given`: the attachment, where this range does not hand them out. */
+  attach(input: ByteReader, writer: KvWriter, output: ByteWriter, given?: number): void {
     const owner = { store: input.u53(), lane: input.u53(), claim: input.u32() };
     const seen = input.u53();
     const request = readAttach(input);
     const { tenant, clientId, cleanStart, nowMs } = request;
-    if (this.sessions.residences.isAway(tenant)) {
+    if (this.own.residences.isAway(tenant)) {
       writeAttached(output.u8(ATTACH.DONE).u8(STATUS.NO_QUORUM), NOT_ATTACHED);
       return;
     }
@@ -83,10 +87,10 @@ export class SessionLife {
       return;
     }
     const isPresent = session !== undefined;
-    if (session === undefined) session = this.sessions.create(tenant, clientId);
+    if (session === undefined) session = this.sessions.create(tenant, clientId, this.own);
     else this.resume(session, writer);
-    const attachment = this.sessions.nextNumber();
-    Object.assign(session, owner, { isNew: !isPresent, attachment, lastAttachment: attachment });
+    const lastAttachment = this.own.nextNumber();
+    Object.assign(session, owner, { isNew: !isPresent, attachment: given ?? lastAttachment, lastAttachment });
     this.sessions.attached.set(session.attachment, session);
     this.take(session, request, input, writer);
     this.answer(output, session, isPresent, writer);
@@ -104,16 +108,16 @@ export class SessionLife {
   }
 
   private answer(output: ByteWriter, session: Session, isPresent: boolean, reader: KvReader): void {
-    const { tenant, instance, attachment, nextSeq, sentSeq } = session;
+    const { attachment, nextSeq, sentSeq } = session;
     const received: number[] = [];
     const owed: number[] = [];
     if (isPresent) {
-      const marks = this.sessions.keys.data(tenant, instance).u8(DATA.RECEIVED).copy();
+      const marks = this.sessions.keys.data(session).u8(DATA.RECEIVED).copy();
       reader.scan(marks, prefixEnd(marks), key => {
         received.push((key[key.length - 2]! << 8) | key[key.length - 1]!);
         return true;
       });
-      const releases = this.sessions.keys.data(tenant, instance).u8(DATA.OWED).copy();
+      const releases = this.sessions.keys.data(session).u8(DATA.OWED).copy();
       reader.scan(releases, prefixEnd(releases), key => {
         owed.push(readOrdered53(key, releases.length));
         return true;
@@ -145,7 +149,7 @@ export class SessionLife {
 
   detach(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { attachment, expirySeconds, nowMs, will, sentSeq } = readDetach(input);
-    const session = this.sessions.attached.get(attachment);
+    const session = this.sessions.attachedIn(this.own, attachment);
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     session.sentSeq = Math.min(Math.max(session.sentSeq, sentSeq), session.nextSeq - 1);
@@ -176,7 +180,7 @@ export class SessionLife {
     writer: KvWriter,
   ): void {
     for (const session of [...this.sessions.attached.values()]) {
-      if (!isLeft(session)) continue;
+      if (!isLeft(session) || !this.own.holds(session)) continue;
       session.sentSeq = session.nextSeq - 1;
       this.taken(session.attachment);
       this.leave(session, nowMs, graceMs, writer);
@@ -185,7 +189,9 @@ export class SessionLife {
 
   /** Nobody could come back while the only node was down. */
   private putOffAgain(nowMs: number, writer: KvWriter): void {
-    for (const { tenant, clientId } of [...this.sessions.putOff.values()]) {
+    for (const { tenant, clientId } of [...this.sessions.putOff.values()].filter(one =>
+      this.own.holds(one),
+    )) {
       const session = this.sessions.load(tenant, clientId, writer);
       if (session === undefined || !session.isWillPutOff || session.isAttached) continue;
       this.unscheduleWill(session, writer);
@@ -208,10 +214,18 @@ export class SessionLife {
   }
 
   /** When nobody comes back in time it ends. */
-  schedule({ tenant, clientId, instance, dueMs }: Session, writer: KvWriter): void {
-    if (dueMs < 0) return;
-    const value = rawText(this.sessions.value.reset(), clientId).view();
-    writer.put(ordered53(this.sessions.expiry.entry(tenant, dueMs), instance).view(), value);
+  schedule(session: Session, writer: KvWriter): void {
+    const { dueMs } = session;
+    if (dueMs >= 0) this.putDue(session, KIND.EXPIRY, dueMs, writer);
+  }
+
+  private putDue(session: Session, kind: number, dueMs: number, writer: KvWriter): void {
+    const { keys, value } = this.sessions;
+    this.sessions.putDue(
+      keys.due(session, kind, dueMs),
+      rawText(value.reset(), session.clientId).view(),
+      writer,
+    );
   }
 
   /** Of a session that nobody has: it lives as long as another would that was left at `left`. */
@@ -228,30 +242,27 @@ export class SessionLife {
 
   private unschedule(session: Session, writer: KvWriter): void {
     const { dueMs } = session;
-    if (dueMs >= 0)
-      writer.remove(ordered53(this.sessions.expiry.entry(session.tenant, dueMs), session.instance).view());
+    if (dueMs >= 0) this.sessions.removeDue(this.sessions.keys.due(session, KIND.EXPIRY, dueMs), writer);
   }
 
   // -- Wills ---------------------------------------------------------------------------------------------------
 
-  private willKey(kind: number, { tenant, instance }: Pick<Session, 'tenant' | 'instance'>): Uint8Array {
-    return this.sessions.keys.ofInstance(tenant, kind, instance);
+  private willKey(kind: number, home: Home): Uint8Array {
+    return this.sessions.keys.ofInstance(home, kind);
   }
 
   private scheduleWill(session: Session, dueMs: number, writer: KvWriter): void {
-    const { tenant, instance } = session;
     session.willDueMs = dueMs;
     this.sessions.touch(session);
-    const value = rawText(this.sessions.value.reset(), session.clientId).view();
-    writer.put(ordered53(this.sessions.wills.entry(tenant, dueMs), instance).view(), value);
-    if (session.isWillPutOff) this.sessions.putOff.set(instance, session);
+    this.putDue(session, KIND.WILL_DUE, dueMs, writer);
+    if (session.isWillPutOff) this.sessions.putOff.set(nameOf(session.tenant, session.clientId), session);
   }
 
   private unscheduleWill(session: Session, writer: KvWriter): void {
-    const { tenant, instance, willDueMs } = session;
-    this.sessions.putOff.delete(instance);
+    const { tenant, clientId, willDueMs } = session;
+    this.sessions.putOff.delete(nameOf(tenant, clientId));
     if (willDueMs === 0) return;
-    writer.remove(ordered53(this.sessions.wills.entry(tenant, willDueMs), instance).view());
+    this.sessions.removeDue(this.sessions.keys.due(session, KIND.WILL_DUE, willDueMs), writer);
     session.willDueMs = 0;
   }
 
@@ -271,14 +282,14 @@ export class SessionLife {
 
   /** It is to be published now: the session does not have it any more, and nobody has the client id until that is done. */
   private letGoWill(session: Session, writer: KvWriter): void {
-    const { tenant, clientId, instance } = session;
+    const { tenant, clientId, instance, isByClient } = session;
     const will = copyOf(writer.get(this.willKey(KIND.WILL, session))!);
     writer.remove(this.willKey(KIND.WILL, session));
     writer.put(this.willKey(KIND.LEFT_WILL, session), will);
     this.unscheduleWill(session, writer);
     session.hasWill = session.isWillPutOff = false;
     this.sessions.touch(session);
-    this.sessions.addLeftWill({ tenant, clientId, instance });
+    this.sessions.addLeftWill({ tenant, clientId, instance, isByClient });
   }
 
   /** `v` entries whose time has come, if they still count. */
@@ -287,18 +298,19 @@ export class SessionLife {
     for (let left = input.u32(); left > 0; left--) {
       const tenant = input.text();
       const key = copyOf(input.blob());
-      if (this.sessions.residences.isAway(tenant)) continue;
+      if (!this.own.has(key) || this.own.residences.isAway(tenant)) continue;
       const clientId = writer.get(key);
       const session = clientId && this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const instance = readOrdered53(key, key.length - 7);
       const isDue = session && session.instance === instance && session.willDueMs > 0;
       if (isDue && session.willDueMs <= nowMs) this.letGoWill(session, writer);
-      else if (!isDue) writer.remove(key);
+      else if (!isDue) this.sessions.removeDue(key, writer);
     }
   }
 
   willDone(input: ByteReader, writer: KvWriter): void {
-    const will = { tenant: input.text(), clientId: input.text(), instance: input.u53() };
+    const will = this.sessions.leftWills.get(nameOf(input.text(), input.text()))?.get(input.u53());
+    if (will === undefined) return;
     writer.remove(this.willKey(KIND.LEFT_WILL, will));
     this.sessions.dropLeftWill(will);
   }
@@ -307,21 +319,18 @@ export class SessionLife {
 
   /** A will that it still has is due now: the session's end comes before the rest of the delay. */
   private end(session: Session, writer: KvWriter): void {
-    const { tenant, instance } = session;
     this.unschedule(session, writer);
     if (session.hasWill) this.letGoWill(session, writer);
     this.sessions.remove(session, writer);
-    if (!this.collect(tenant, instance, writer))
-      writer.put(ordered53(this.sessions.garbage.entry(tenant, 0), instance).view(), NO_BYTES);
+    const garbage = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
+    if (!this.collect(garbage, writer)) this.sessions.putDue(garbage, NO_BYTES, writer);
   }
 
-  /** Deletes entries of an ended session; true when none is left. */
-  private collect(tenant: string, instance: number, writer: KvWriter): boolean {
-    const prefix = this.sessions.keys.data(tenant, instance).copy();
+  /** Deletes entries of an ended session, by the key of its `g` entry; true when none is left. */
+  private collect(garbage: Uint8Array, writer: KvWriter): boolean {
+    const { start, end } = this.sessions.keys.dataBeside(garbage);
     const found: Uint8Array[] = [];
-    // The last byte of an instance may be 0xff, so the end is the next instance and not the next byte.
-    const end = this.sessions.keys.data(tenant, instance + 1).copy();
-    writer.scan(prefix, end, key => {
+    writer.scan(start, end, key => {
       found.push(copyOf(key));
       return found.length < COLLECT_MAX;
     });
@@ -332,9 +341,9 @@ export class SessionLife {
   /** `g` entries. */
   collectMore(input: ByteReader, writer: KvWriter): void {
     for (let left = input.u32(); left > 0; left--) {
-      const tenant = input.text();
+      input.text();
       const key = copyOf(input.blob());
-      if (this.collect(tenant, readOrdered53(key, key.length - 7), writer)) writer.remove(key);
+      if (this.own.has(key) && this.collect(key, writer)) this.sessions.removeDue(key, writer);
     }
   }
 
@@ -344,8 +353,8 @@ export class SessionLife {
     for (let left = input.u32(); left > 0; left--) {
       const tenant = input.text();
       const key = copyOf(input.blob());
-      const clientId = writer.get(key);
-      if (clientId === undefined || this.sessions.residences.isAway(tenant)) continue;
+      const clientId = this.own.has(key) ? writer.get(key) : undefined;
+      if (clientId === undefined || this.own.residences.isAway(tenant)) continue;
       const session = this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const isSameLife = session?.instance === readOrdered53(key, key.length - 7);
       if (isSameLife && session.isExpired(nowMs)) this.end(session, writer);
@@ -359,14 +368,16 @@ export class SessionLife {
     const residence = readResidence(input);
     const nowMs = input.u53();
     const { tenant, phase } = residence;
-    if (!this.sessions.residences.isNext(residence)) return;
+    if (!this.own.residences.isNext(residence)) return;
     if (phase === PHASE.LEAVING) this.sendAway(tenant, nowMs, writer);
-    if (phase !== PHASE.GONE || this.clear(tenant, writer)) this.sessions.reside(residence, writer);
+    if (phase === PHASE.GONE && !this.clear(tenant, writer)) return;
+    this.own.residences.set(residence, writer);
+    if (this.own.isFirst) this.sessions.tellResidence(residence);
   }
 
   /** Its clients cannot come back before all is copied, so their wills wait from their arrival on. */
   private sendAway(tenant: string, nowMs: number, writer: KvWriter): void {
-    const isLeft = (session: Session) => session.tenant === tenant;
+    const isLeft = (session: Session) => session.tenant === tenant && this.own.holds(session);
     for (const session of this.sessions.attached.values())
       if (isLeft(session)) session.isWillPutOff = session.hasWill;
     this.leaveAll(isLeft, nowMs, STOP_GRACE_MS, writer);
@@ -374,7 +385,7 @@ export class SessionLife {
 
   /** Ends some sessions, without their wills; true when none is left. */
   private clear(tenant: string, writer: KvWriter): boolean {
-    const some = this.sessions.someOf(tenant, CLEARED_MAX, writer);
+    const some = this.sessions.someOf(tenant, this.own.boundary, CLEARED_MAX, writer);
     for (const session of some) {
       this.unscheduleWill(session, writer);
       writer.remove(this.willKey(KIND.WILL, session));

@@ -6,9 +6,11 @@ export class Session {
   readonly clientId: string;
   /** Names this life of the session: what it stores lies under that. */
   instance = 0;
+  /** How its entries lie (inbox-keys.ts). */
+  isByClient = true;
   /** Names the connection that has it: what any other says is not heard. 0: none. */
   attachment = 0;
-  /** The last connection that had it. */
+  /** Rises with each connection that gets a session of this client. In the first range it is that one's attachment. */
   lastAttachment = 0;
   /** Who asked for the attachment: the store of its node, that store's lane, and the number of the request there. */
   store = 0;

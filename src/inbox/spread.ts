@@ -27,6 +27,7 @@ export interface SpreadOptions {
   readonly shareSessions: number | undefined;
   /** Gives the range the request for the clients from `from` to before `to`; '' for no end. `applied` or `late` follows. */
   readonly give: (number: number, from: string, to: string, body: Uint8Array) => void;
+  readonly isAway: (tenant: string) => boolean;
   readonly reply: (peer: number, callId: number, body: Uint8Array) => void;
 }
 
@@ -85,7 +86,7 @@ export class Spread {
     const { tenant, isForAll, packetId } = insert.over(this.reader.over(body.bytes, body.position, body.end));
     // Most need not be looked up twice.
     if (waiting.length === 0 && !sessions.subscribersOf(tenant)?.mayReach(this.shareSessions)) return false;
-    if (sessions.residences.isAway(tenant)) return false;
+    if (this.options.isAway(tenant)) return false;
     const { topic } = insert;
     // That a QoS 2 message has come and whom it reached is one entry, so that it comes once.
     const isDivided = isForAll && packetId === 0;

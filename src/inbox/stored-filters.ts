@@ -3,7 +3,6 @@ import { OP } from '../contract/contract.js';
 import { STORED_PART } from '../contract/dist.js';
 import { ChangesWriter, type Want } from '../contract/interest.js';
 import type { FrameSender } from '../kv/frame-batch.js';
-import type { Sessions } from './sessions.js';
 
 const FRAME_BYTES = 32 * 1024;
 
@@ -92,17 +91,17 @@ export class StoredFilters {
       for (const listener of this.listeners.values()) if (!listener.mustHearAll) listener.add(tenant, want);
   }
 
-  /** The turn is over. */
-  flush(sessions: Sessions): void {
+  /** The turn is over. `all`: undefined while not all ranges are here. */
+  flush(all: { tellFilters(): void } | undefined): void {
     for (const listener of this.listeners.values()) {
-      if (!listener.mustHearAll) {
+      if (!listener.mustHearAll || all === undefined) {
         listener.end();
         continue;
       }
       listener.mustHearAll = false;
       listener.open(STORED_PART.FIRST);
       this.only = listener;
-      sessions.tellFilters();
+      all.tellFilters();
       this.only = undefined;
       listener.end();
       if (this.isComplete) listener.complete();

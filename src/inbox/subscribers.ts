@@ -147,12 +147,13 @@ export class Subscribers {
     qos: number,
     isRetained: boolean,
     publisher: string,
-    share?: Share,
+    isMeant?: (clientId: string) => boolean,
   ): readonly Wanted[] {
     let { matched } = this;
     matched.length = 0;
     this.trie.match(topic, matched);
-    if (share !== undefined) matched = matched.filter(text => isWithin(clientOf(text), share));
+    if (isMeant !== undefined) matched = matched.filter(text => isMeant(clientOf(text)));
+    if (matched.length === 0) return NOBODY;
     if (matched.length === 1) {
       const wanted = wantedOf(matched[0]!, qos, isRetained, publisher);
       return wanted === undefined ? NOBODY : [wanted];
@@ -189,7 +190,7 @@ export interface Share {
   readonly to: string;
 }
 
-function isWithin(clientId: string, { from, to }: Share): boolean {
+export function isWithin(clientId: string, { from, to }: Share): boolean {
   return clientId >= from && (to === '' || clientId < to);
 }
 

@@ -1,13 +1,15 @@
 import { type ByteReader, ByteWriter, ByteReader as Reader } from '../base/bytes.js';
+import { crc32c } from './crc32c.js';
 import type { KvReader, KvWriter } from './engine.js';
-import { localKey } from './keys.js';
+import { localKey, prefixEnd } from './keys.js';
 
 const KIND_ADOPTED = 0x61;
 
 /**
  * How far a range has taken over what nodes had stored for themselves. Such a store says what it has in steps, numbered from
  * 1, and begins again after a crash: what is done is not done twice, since much may have happened to it, and a step whose
- * predecessor is missing waits until it is said again.
+ * predecessor is missing waits until it is said again. Each range of the service counts all steps, whoever
+ * has their records.
  *
  * Entries: `L service range 0x61 store` → u53, the last step.
  */
@@ -40,6 +42,17 @@ export class Adopted {
     return value === undefined ? 0 : this.reader.over(value).u53();
   }
 
+  /** Equal in ranges that have come equally far. */
+  digest(reader: KvReader): number {
+    const prefix = localKey(new ByteWriter(32), this.service, this.rangeId, KIND_ADOPTED).view();
+    let digest = 0;
+    reader.scan(prefix, prefixEnd(prefix), (key, value) => {
+      digest = crc32c(value, 0, value.length, crc32c(key, prefix.length, key.length, digest));
+      return true;
+    });
+    return digest;
+  }
+
   private key(store: number): Uint8Array {
     return localKey(new ByteWriter(32), this.service, this.rangeId, KIND_ADOPTED).u53(store).view();
   }
@@ -70,4 +83,16 @@ export function peekSource(input: ByteReader): number {
 /** What a step begins with. */
 export function writeStep(writer: ByteWriter, store: number, step: number): ByteWriter {
   return writer.u53(store).u53(step);
+}
+
+/** Of a command that is a step: its kind, and what {@link writeStep} writes. */
+export const STEP_END = 1 + 8 + 8;
+
+/** Steps of a store that all ranges have done; 0 without ranges. */
+export function stepsInAll(
+  ranges: readonly { readonly adopted: Adopted }[],
+  store: number,
+  reader: KvReader,
+): number {
+  return ranges.length === 0 ? 0 : Math.min(...ranges.map(({ adopted }) => adopted.stepsOf(store, reader)));
 }

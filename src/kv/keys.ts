@@ -14,6 +14,10 @@ export const SERVICE = { MAP: 0x6d, SESSIONS: 0x73, RETAINED: 0x74 } as const;
 /** Of these every store of a cluster has all: a replica that votes, or one that learns. */
 export const EVERYWHERE: ReadonlySet<number> = new Set([SERVICE.SESSIONS, SERVICE.RETAINED]);
 
+/** The kinds behind which a tenant's keys go on with a client id, and with a topic: operators name such keys. */
+export const KIND_CLIENT = 0x7a;
+export const KIND_TOPIC = 0x74;
+
 const LOCAL = 0x4c;
 /** Stands where a service does. */
 const BOOKS = 0x01;
@@ -96,6 +100,13 @@ export function prefixEnd(prefix: Uint8Array): Uint8Array {
   assert(end.length > 0 && end[end.length - 1]! < 0xff, 'a prefix ends below 0xff');
   end[end.length - 1]! += 1;
   return end;
+}
+
+/** As `Buffer.compare`, whose call costs more than the few bytes that it takes to tell keys apart. */
+export function compareKeys(one: Uint8Array, other: Uint8Array): number {
+  const shared = Math.min(one.length, other.length);
+  for (let at = 0; at < shared; at++) if (one[at] !== other[at]) return one[at]! - other[at]!;
+  return one.length - other.length;
 }
 
 /** Position of the kind byte: behind service, tenant and terminator. */

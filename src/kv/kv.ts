@@ -1,6 +1,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
 import type { KvReader, KvWriter } from './engine.js';
+import { compareKeys, copyOf } from './keys.js';
 
 /**
  * Room `kv`: how state lasts.
@@ -10,7 +11,7 @@ import type { KvReader, KvWriter } from './engine.js';
  *   keys.ts       how keys are made: service, tenant, kind, rest.
  *   kv.ts         a key interval, and the `Coprocessor` that gives it meaning.
  *   raft/         how replicas of a range agree; a pure machine.
- *   replicated/   `RaftStore`: one engine, many ranges, each with its replicas; its head has the parts. lane.ts is how a node
+ *   replicated/   `RaftStore`: one engine, many ranges, each with its replicas; its head has the parts. lanes.ts is how a node
  *                 has commands done in order and once, reads.ts and fence.ts how it reads what was done.
  *   balance/      who makes, places, divides and joins ranges.   route/, remote/   commands from any node to any range.
  *   map/          an operator's small values.                    io/               LMDB, the data directory and its lock.
@@ -40,8 +41,17 @@ export interface Coprocessor {
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void;
   /** Called behind the last command of a transaction: writes what was held back to be written once. */
   finish(writer: KvWriter): void;
-  /** Forgets everything in memory and builds it again from `reader`: at start, and when a transaction failed. */
-  reset(boundary: Boundary, reader: KvReader): void;
+  /**
+   * Forgets everything in memory and builds it again from `reader`: at start, and when a transaction failed. `isReshaped`:
+   * a division or a merge has given it this boundary, and no entry in that has changed.
+   */
+  reset(boundary: Boundary, reader: KvReader, isReshaped?: boolean): void;
+  /** The range is at this level (replicated/books.ts) for the commands that follow. */
+  follow?(level: number): void;
+  /** Why the range cannot be divided at `key`, for people; the same in all replicas. */
+  objection?(key: Uint8Array, reader: KvReader): string | undefined;
+  /** A u32 for what all ranges of the service are told alike: two merge only while it is the same. */
+  terms?(reader: KvReader): number;
   /**
    * The range is divided: settles what is stored about it as a whole (`localKey`) for its lower part, and what is stored
    * under the id of the new range for the upper one, which begins with a copy. All keys are still there. The
@@ -85,16 +95,47 @@ export function wholeService(service: number): Boundary {
 }
 
 export function covers(outer: Boundary, inner: Boundary): boolean {
-  return Buffer.compare(outer.start, inner.start) <= 0 && Buffer.compare(inner.end, outer.end) <= 0;
+  return compareKeys(outer.start, inner.start) <= 0 && compareKeys(inner.end, outer.end) <= 0;
 }
 
 export function overlap(one: Boundary, other: Boundary): boolean {
-  return Buffer.compare(one.start, other.end) < 0 && Buffer.compare(other.start, one.end) < 0;
+  return compareKeys(one.start, other.end) < 0 && compareKeys(other.start, one.end) < 0;
+}
+
+export function contains({ start, end }: Boundary, key: Uint8Array): boolean {
+  return compareKeys(start, key) <= 0 && compareKeys(key, end) < 0;
+}
+
+/** Of two that overlap. */
+export function intersection(one: Boundary, other: Boundary): Boundary {
+  return {
+    start: compareKeys(one.start, other.start) > 0 ? one.start : other.start,
+    end: compareKeys(one.end, other.end) < 0 ? one.end : other.end,
+  };
+}
+
+/** This key and no other; a copy. */
+export function onlyKey(key: Uint8Array): Boundary {
+  const end = Buffer.concat([key, Uint8Array.of(0)]);
+  return { start: end.subarray(0, key.length), end };
 }
 
 /** The boundary of two that touch; undefined if they do not. */
 export function union(one: Boundary, other: Boundary): Boundary | undefined {
-  if (Buffer.compare(one.end, other.start) === 0) return { start: one.start, end: other.end };
-  if (Buffer.compare(other.end, one.start) === 0) return { start: other.start, end: one.end };
+  if (compareKeys(one.end, other.start) === 0) return { start: one.start, end: other.end };
+  if (compareKeys(other.end, one.start) === 0) return { start: other.start, end: one.end };
   return undefined;
+}
+
+export function isEmpty(reader: KvReader, { start, end }: Boundary): boolean {
+  let hasNone = true;
+  reader.scan(start, end, () => (hasNone = false));
+  return hasNone;
+}
+
+/** Copies, so that they can be written to. */
+export function entriesIn(reader: KvReader, { start, end }: Boundary, countMax = Number.POSITIVE_INFINITY) {
+  const entries: (readonly [key: Uint8Array, value: Uint8Array])[] = [];
+  reader.scan(start, end, (key, value) => entries.push([copyOf(key), copyOf(value)]) < countMax);
+  return entries;
 }

@@ -1,5 +1,6 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { PHASE, type Residence, readResidence, writeResidence } from '../contract/residence.js';
+import { crc32c } from './crc32c.js';
 import type { KvReader, KvWriter } from './engine.js';
 import { localKey, prefixEnd, rawText } from './keys.js';
 
@@ -67,6 +68,15 @@ export class Residences {
     return change >= this.lastChange ? [] : [...this.byTenant.values()].filter(one => one.change > change);
   }
 
+  /** Equal in ranges that know the same, in whatever order they were told. */
+  get digest(): number {
+    const writer = new ByteWriter(64);
+    let digest = 0;
+    for (const residence of this.byTenant.values())
+      digest ^= crc32c(writeResidence(writer.reset(), residence).bytes, 0, writer.length);
+    return digest;
+  }
+
   private key(tenant: string): Uint8Array {
     return rawText(new ByteWriter(64).raw(this.prefix), tenant).view();
   }
@@ -85,4 +95,8 @@ export class Residences {
 function readNoted(value: Uint8Array): Noted {
   const reader = new ByteReader(value);
   return { change: reader.u53(), ...readResidence(reader) };
+}
+
+export function isAwayInAny(ranges: readonly { readonly residences: Residences }[], tenant: string): boolean {
+  return ranges.some(({ residences }) => residences.isAway(tenant));
 }

@@ -5,18 +5,18 @@ import { OP, STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { type Residence, writeResidence } from '../contract/residence.js';
 import { readLook } from '../contract/retain.js';
-import { writeStep } from '../kv/adopted.js';
-import type { DueEntry } from '../kv/due-index.js';
+import { STEP_END, stepsInAll, writeStep } from '../kv/adopted.js';
 import type { SnapshotEngine } from '../kv/engine.js';
 import type { FrameSender } from '../kv/frame-batch.js';
-import { SERVICE } from '../kv/keys.js';
-import { wholeService } from '../kv/kv.js';
+import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
+import { contains, wholeService } from '../kv/kv.js';
 import { MemoryEngine } from '../kv/memory-engine.js';
 import type { Fence } from '../kv/replicated/fence.js';
-import type { Lane, LaneOwner } from '../kv/replicated/lane.js';
-import type { Residences } from '../kv/residences.js';
+import type { Errand, Lanes, LanesOwner } from '../kv/replicated/lanes.js';
+import { isAwayInAny, type Residences } from '../kv/residences.js';
 import { MOVING_MS_MAX, Withheld } from '../kv/withheld.js';
-import { KIND_TOPIC, RETAIN_COMMAND, RetainCoprocessor, type RetainLimits } from './retain.js';
+import { Expiry } from './expiry.js';
+import { RETAIN_COMMAND, RetainCoprocessor, type RetainLimits } from './retain.js';
 import { topicKey } from './topic-key.js';
 
 interface Look {
@@ -40,8 +40,6 @@ export interface RetainServiceOptions {
 
 /** The store asks itself. */
 const SELF = -1;
-const TENANTS_PER_TICK = 512;
-const EXPIRED_PER_TICK = 2000;
 const EXPIRED_PER_COMMAND = 50;
 /** A turn looks things up for so long. */
 const LOOK_MS_MAX = 5;
@@ -51,14 +49,16 @@ const NO_RANGE_MS = 3_000;
 const LOOK_AGAIN_MS = 200;
 
 /**
- * Answers what the mqtt threads of this node ask about retained messages: what is set goes into the cluster's range, and is
- * looked up in the replica here, when that has all that was published before the question (`Fence`).
+ * Answers what the mqtt threads of this node ask about retained messages: what is set goes into the range of its topic, and is
+ * looked up in the replicas here, when they have all that was published before the question (`Fence`).
  *
  * What is below `$SYS/` is about this node, so the node has it for itself, in memory.
  */
-export class RetainService implements LaneOwner {
-  /** Set behind the constructor: the lane tells this. */
-  lane!: Lane;
+export class RetainService implements LanesOwner {
+  /** Set behind the constructor: they tell this. */
+  lanes!: Lanes<RetainCoprocessor>;
+  private readonly expiry = new Expiry();
+  private readonly key = new ByteWriter(256);
   private readonly options: RetainServiceOptions;
   private readonly own = new MemoryEngine();
   private readonly ofNode: RetainCoprocessor;
@@ -75,12 +75,13 @@ export class RetainService implements LaneOwner {
     this.ofNode.reset(wholeService(SERVICE.RETAINED), this.own);
   }
 
+  /** The first; undefined while not all are here. */
   private get range(): RetainCoprocessor | undefined {
-    return this.lane.range?.state?.coprocessor as RetainCoprocessor | undefined;
+    return this.lanes.coprocessors[0];
   }
 
   get messages(): number {
-    return this.ofNode.messages + (this.range?.messages ?? 0);
+    return this.ofNode.messages + this.held;
   }
 
   /** Undefined while there is no replica here. */
@@ -88,8 +89,9 @@ export class RetainService implements LaneOwner {
     return this.range?.residences;
   }
 
-  reside(residence: Residence): void {
-    this.order(command => writeResidence(command.u8(RETAIN_COMMAND.RESIDE), residence));
+  /** Has the range with `key` take a step of a tenant's move. */
+  reside(residence: Residence, key: Uint8Array): void {
+    this.lanes.order(key, writeResidence(new ByteWriter(64).u8(RETAIN_COMMAND.RESIDE), residence).view());
   }
 
   /** An mqtt thread died. */
@@ -99,13 +101,13 @@ export class RetainService implements LaneOwner {
 
   /** Gives the range a command that nobody waits for. */
   private order(write: (command: ByteWriter) => void): void {
-    write(this.lane.begin(SELF, 0));
-    this.lane.end();
+    write(this.lanes.begin(SELF, 0));
+    this.lanes.end();
   }
 
   /** What the cluster has. */
   get held(): number {
-    return this.range?.messages ?? 0;
+    return this.lanes.coprocessors.reduce((sum, { messages }) => sum + messages, 0);
   }
 
   /** Whether that has a message for the topic, as far as is known here. */
@@ -115,7 +117,7 @@ export class RetainService implements LaneOwner {
   }
 
   get bytes(): number {
-    return this.ofNode.bytes + (this.range?.bytes ?? 0);
+    return this.lanes.coprocessors.reduce((sum, { bytes }) => sum + bytes, this.ofNode.bytes);
   }
 
   /** Look-ups wait that can be made now. */
@@ -152,19 +154,56 @@ export class RetainService implements LaneOwner {
   // -- What is published ---------------------------------------------------------------------------------------
 
   private set(peer: number, callId: number, body: ByteReader): void {
-    const { lane, message } = this;
+    const { lanes, message } = this;
     const at = body.position;
     body.text();
     if (isOfNode(readMessage(body, message).topic)) this.setOwn(peer, callId, body, at);
-    else if (lane.isFull) this.reply(peer, callId, STATUS.NO_QUORUM);
+    else if (lanes.isFull) this.reply(peer, callId, STATUS.NO_QUORUM);
     else {
-      this.beginSet(lane.begin(peer, callId)).raw(body.bytes, at, body.end);
-      lane.end();
+      this.beginSet(lanes.begin(peer, callId)).raw(body.bytes, at, body.end);
+      lanes.end();
     }
   }
 
-  private beginSet(writer: ByteWriter): ByteWriter {
-    const { messagesMax, bytesMax } = this.options.limits;
+  route(errand: Errand): void {
+    const { lanes } = this;
+    const { command } = errand;
+    const all = wholeService(SERVICE.RETAINED);
+    if (command[0] === RETAIN_COMMAND.SET) {
+      const key = this.keyOf(command, SET_HEAD_BYTES);
+      lanes.pass(errand, key, writer =>
+        this.beginSet(writer, lanes.holderOf(key)).raw(command, SET_HEAD_BYTES),
+      );
+    } else if (command[0] === RETAIN_COMMAND.ADD) {
+      const key = copyOf(this.keyOf(command, STEP_END));
+      lanes.ask(errand, all, (writer, _, range) =>
+        writer.raw(command, 0, contains(range, key) ? command.length : STEP_END),
+      );
+    } else lanes.ask(errand, all, writer => writer.raw(command));
+  }
+
+  /** `at`: where tenant and message are. Valid until the next call. */
+  private keyOf(command: Uint8Array, at: number): Uint8Array {
+    const reader = this.reader.over(command, at);
+    const tenant = reader.text();
+    return topicKey(
+      this.key,
+      SERVICE.RETAINED,
+      tenant,
+      KIND_TOPIC,
+      readMessage(reader, this.message).topic,
+    ).view();
+  }
+
+  /** `holder`: it may fill what the other ranges leave. */
+  private beginSet(writer: ByteWriter, holder?: RetainCoprocessor): ByteWriter {
+    let { messagesMax, bytesMax } = this.options.limits;
+    if (holder !== undefined)
+      for (const other of this.lanes.coprocessors) {
+        if (other === holder) continue;
+        messagesMax = Math.max(0, messagesMax - other.messages);
+        bytesMax = Math.max(0, bytesMax - other.bytes);
+      }
     return writer.u8(RETAIN_COMMAND.SET).u53(messagesMax).u53(bytesMax);
   }
 
@@ -188,7 +227,7 @@ export class RetainService implements LaneOwner {
   /** Of a SET that is done, but what it said is lost. */
   private likelyStatus(command: ByteReader): number {
     command.position += SET_HEAD_BYTES;
-    return this.residences?.isAway(command.text()) ? STATUS.NO_QUORUM : STATUS.OK;
+    return isAwayInAny(this.lanes.coprocessors, command.text()) ? STATUS.NO_QUORUM : STATUS.OK;
   }
 
   /** What this node had for itself is given once only, so it has to be done. */
@@ -215,7 +254,7 @@ export class RetainService implements LaneOwner {
 
   /** How much of that is done. */
   adopted(store: number): number {
-    return this.range?.adopted.stepsOf(store, this.options.engine) ?? 0;
+    return stepsInAll(this.lanes.coprocessors, store, this.options.engine);
   }
 
   // -- Look-ups ------------------------------------------------------------------------------------------------
@@ -250,19 +289,19 @@ export class RetainService implements LaneOwner {
 
   // -- Time ----------------------------------------------------------------------------------------------------
 
-  /** About once a second: at the leader, what has expired goes. */
+  /** About once a second: at the leader of the first range, what has expired goes. */
   tick(nowMs: number): void {
-    const { lane, range, options } = this;
+    const { lanes, range, options } = this;
     this.refused.tick(options.clock.monotonicMs());
     if (range === undefined) return this.refuseLooks();
-    if (lane.range?.isLeader !== true || lane.isBehind) return;
-    const due: DueEntry[] = [];
-    range.dueIndex.due(options.engine, nowMs, TENANTS_PER_TICK, EXPIRED_PER_TICK, due);
+    if (!lanes.leadsFirst || lanes.isBehind) return;
+    const wasDivided = lanes.ranges[0]!.descriptor?.epoch !== 1;
+    const due = this.expiry.due(options.engine, nowMs, wasDivided);
     for (let i = 0; i < due.length; i += EXPIRED_PER_COMMAND) {
       const share = due.slice(i, i + EXPIRED_PER_COMMAND);
-      const command = lane.begin(SELF, 0).u8(RETAIN_COMMAND.EXPIRE).u32(share.length);
+      const command = lanes.begin(SELF, 0).u8(RETAIN_COMMAND.EXPIRE).u32(share.length);
       for (const { tenant, key } of share) command.text(tenant).blob(key);
-      lane.end();
+      lanes.end();
     }
   }
 }

@@ -9,7 +9,10 @@ export function topicKey(
   kind: number,
   topic: Uint8Array,
 ): ByteWriter {
-  tenantKey(writer, service, tenant, kind);
+  return writeLevels(tenantKey(writer, service, tenant, kind), topic);
+}
+
+export function writeLevels(writer: ByteWriter, topic: Uint8Array): ByteWriter {
   const at = writer.length;
   writer.raw(topic);
   const { bytes, length } = writer;

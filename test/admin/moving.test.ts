@@ -4,6 +4,7 @@ import type { Stores } from '../../src/admin/state-routes.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { StoreAccounts } from '../../src/kv/balance/store-accounts.js';
+import { EVERYWHERE } from '../../src/kv/keys.js';
 import { StateDesk } from '../../src/node/stores/state-desk.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { hashKeys } from '../../src/topic/hash.js';
@@ -24,6 +25,7 @@ import { message, NO_LOG, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, set, setRequest } from '../retain/retain-calls.js';
 
 const STORE = 1;
+const PLACES = [TENANT, 'b', ...['c1', 'c3', 'r/1', 'r/3'].map(name => `${TENANT}/${name}`)];
 
 /** The one store of a group, as main asks it. */
 class Group implements Stores {
@@ -195,7 +197,7 @@ describe('a tenant that is moved', () => {
 
   const seeds = Array.from({ length: Number(process.env.SHOALMQ_SEEDS ?? 12) }, (_, at) => at + 1);
   it.each(seeds)(
-    'loses nothing, though stores restart and nodes freeze in the middle (seed %i)',
+    'loses nothing, though stores restart, ranges divide and merge, and nodes freeze in the middle (seed %i)',
     async seed => {
       const random = seeded(seed);
       const any = <T>(all: readonly T[]) => all[Math.floor(random() * all.length)]!;
@@ -215,6 +217,12 @@ describe('a tenant that is moved', () => {
         if (isCalm) return;
         if (random() < 0.3) change();
         if (random() < 0.02) any(groups).restart();
+        if (seed % 2 === 0 && random() < 0.1) {
+          const [{ store }, service] = [any(groups), any([...EVERYWHERE])];
+          if (random() < 0.5) store.merge(service);
+          else store.split(service, any(PLACES));
+          store.pass(1000);
+        }
         if (random() < 0.1) for (const { store } of groups) store.tick(1_000);
         return random() < 0.04 ? new Promise<void>(wake => frozen.add(wake)) : undefined;
       };

@@ -1,8 +1,10 @@
 /**
- * Persistent sessions on three nodes that die, freeze and come back, while their clients go from one to another: nothing
- * acknowledged is lost, order holds, and QoS 2 comes once.
+ * Persistent sessions on three nodes that die, freeze and come back, while their clients go from one to another and
+ * their ranges divide and merge: nothing acknowledged is lost, order holds, and QoS 2 comes once.
  */
+
 import { beforeAll, expect, it } from 'vitest';
+import { askAdmin } from '../../src/admin/io/client.js';
 import { sleep } from './client/client.js';
 import { type ClusterHost, expectWhole, keepersOf, NEWS_MS, useCluster } from './cluster-host.js';
 import { eventually, Publisher, Subscriber } from './crash-load.js';
@@ -58,6 +60,28 @@ async function roam(client: Publisher | Subscriber): Promise<number> {
   return longestMs;
 }
 
+/** Divides and merges as an operator would, who is refused now and then. Gives how often it was done. */
+async function reshape(): Promise<number> {
+  let done = 0;
+  while (!isOver) {
+    await sleep(BETWEEN_MS * random());
+    if (await reshapeOnce(anyHost()).catch(() => false)) done++;
+  }
+  return done;
+}
+
+async function reshapeOnce({ port }: ClusterHost): Promise<boolean> {
+  const order = async (kind: string, body: object) =>
+    (await askAdmin(port, 'POST', `/kv/${kind}`, body)).state === 'done';
+  const { ranges } = await askAdmin(port, 'GET', '/kv/ranges');
+  const [lower, upper] = ranges.filter(({ service }) => service === 'sessions');
+  if (upper === undefined)
+    return order('split', { range: lower.id, key: `default/${random() < 0.5 ? 'near' : 'roam2'}` });
+  if (upper.leader.name !== lower.leader.name)
+    await order('transfer', { range: upper.id, to: lower.leader.name });
+  return order('merge', { range: lower.id });
+}
+
 async function kill(victim: ClusterHost): Promise<void> {
   await victim.broker.kill9();
   await sleep(BETWEEN_MS);
@@ -78,6 +102,7 @@ it(`${FAULTS} faults: all that was acknowledged arrives, in order, QoS 2 once (s
   const subscribers = ['near', 'far'].map(name => new Subscriber(name, 'crash/flow/+'));
   for (const subscriber of subscribers) await subscriber.connect(anyHost().broker);
   const roaming = [...publishers, ...subscribers].map(roam);
+  const reshaping = reshape();
   const victims = [...new Set([...hosts, ...keepersOf(hosts)])];
   for (let fault = 0; fault < FAULTS; fault++) {
     await sleep(BETWEEN_MS);
@@ -104,7 +129,9 @@ it(`${FAULTS} faults: all that was acknowledged arrives, in order, QoS 2 once (s
   expect([...owed, ...missing, ...faults]).toEqual([]);
   const total = publishers.reduce((sum, { sent }) => sum + sent, 0);
   expect(total).toBeGreaterThan(FAULTS * 100);
+  const reshapes = await reshaping;
+  expect(reshapes).toBeGreaterThan(0);
   console.log(
-    `roaming: seed ${SEED}, ${FAULTS} faults, ${total} messages; no client was without a session for longer than ${Math.round(withoutMs)} ms`,
+    `roaming: seed ${SEED}, ${FAULTS} faults, ${reshapes} divisions and merges, ${total} messages; no client was without a session for longer than ${Math.round(withoutMs)} ms`,
   );
 });

@@ -1,9 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
-import { DueIndex } from '../../src/kv/due-index.js';
+import { NO_BYTES } from '../../src/base/bytes.js';
 import { BY_KEY, BY_TENANT, type Grouping, KeySample, type Reading } from '../../src/kv/key-sample.js';
-import { SERVICE, tenantKey } from '../../src/kv/keys.js';
+import { SERVICE } from '../../src/kv/keys.js';
 import { type Boundary, type RangeHints, wholeService } from '../../src/kv/kv.js';
 import { MemoryEngine } from '../../src/kv/memory-engine.js';
 
@@ -183,29 +182,5 @@ describe('a sample of keys', () => {
     // Once to the first that is read, and from the last to the end.
     const { bytes, splitKey } = sampled.hints();
     expect([bytes, Buffer.from(splitKey).toString()]).toEqual([10 * 35, 'mb/000005/state']);
-  });
-});
-
-describe('what is due in a range', () => {
-  it('is looked for in that range alone', () => {
-    const engine = new MemoryEngine();
-    const index = new DueIndex(SERVICE.RETAINED, 0x78);
-    engine.write(
-      writer => {
-        for (const tenant of ['a', 'b', 'c', 'd'])
-          writer.put(index.entry(tenant, 5).copy(), new Uint8Array(0));
-      },
-      () => undefined,
-    );
-    const startOf = (tenant: string) => tenantKey(new ByteWriter(16), SERVICE.RETAINED, tenant, 0).copy();
-    const tenants = (): string[] => {
-      const due: Parameters<DueIndex['due']>[4] = [];
-      index.due(engine, 10, 100, 100, due);
-      return due.map(({ tenant }) => tenant);
-    };
-    expect(tenants()).toEqual(['a', 'b', 'c', 'd']);
-    index.reset({ start: startOf('b'), end: startOf('d') });
-    expect(tenants()).toEqual(['b', 'c']);
-    expect(tenants()).toEqual(['b', 'c']);
   });
 });

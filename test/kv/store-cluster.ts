@@ -20,7 +20,7 @@ export class StoreCluster {
   private readonly frames: { readonly from: number; readonly to: number; readonly arrive: () => void }[] = [];
 
   /** Of the sessions and retained messages these are the voters. */
-  constructor(voters: number) {
+  constructor(voters: number, level = RANGE_LEVEL) {
     for (let index = 0; index < voters; index++) this.add();
     for (const service of EVERYWHERE) {
       const first = firstRange(wholeService(service), 0, { u32: () => service });
@@ -29,7 +29,7 @@ export class StoreCluster {
         store: ranges.raft.id,
         role: ROLE.VOTER,
       }));
-      const descriptor: Descriptor = { ...first, level: RANGE_LEVEL, members, nextReplica: voters + 1 };
+      const descriptor: Descriptor = { ...first, level, members, nextReplica: voters + 1 };
       for (const { ranges } of this.stores) ranges.raft.found(descriptor);
     }
     this.until(() => this.stores.every(({ ranges }) => ranges.isStored));

@@ -1,8 +1,10 @@
+import { keyOf, keyWords } from '../../src/admin/ranges.js';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { Message, readMessage } from '../../src/contract/message.js';
 import type { InboxLimits } from '../../src/inbox/queue.js';
 import type { SnapshotEngine } from '../../src/kv/engine.js';
+import { contains } from '../../src/kv/kv.js';
 import { MemoryEngine } from '../../src/kv/memory-engine.js';
 import { StoreRanges, type StoreRangesOptions } from '../../src/node/stores/store-ranges.js';
 import type { RetainLimits } from '../../src/retain/retain.js';
@@ -165,6 +167,27 @@ export class StoreHarness {
     this.ranges.raft.tick();
     this.ranges.tick();
     if (Math.floor(this.nowMs / 1000) > second) this.ranges.second();
+  }
+
+  /** Proposes to divide a range where an operator would say `words`; without a turn. */
+  split(service: number, words: string): void {
+    const key = keyOf(service, words);
+    const { ranges } = this.ranges.keeperOf(service).lanes;
+    const { id, epoch } = ranges.find(({ heldBoundary }) => contains(heldBoundary!, key))!.descriptor!;
+    this.ranges.raft.split(id, epoch, this.life, ++this.callId, key);
+  }
+
+  /** Likewise, to merge the first two. */
+  merge(service: number): void {
+    const [lower, upper] = this.ranges.keeperOf(service).lanes.ranges;
+    if (upper !== undefined) this.ranges.raft.merge(upper.rangeId, lower!.rangeId, this.life, ++this.callId);
+  }
+
+  /** Where the ranges begin. */
+  starts(service: number): string[] {
+    return this.ranges
+      .keeperOf(service)
+      .lanes.ranges.map(({ heldBoundary }) => keyWords(heldBoundary!.start));
   }
 
   /** The reply to `callId`, taken out of what was sent. */

@@ -17,7 +17,6 @@ import {
   StoredClients,
   storedClientsMemory,
 } from '../../src/contract/stored-clients.js';
-import type { InboxCoprocessor } from '../../src/inbox/inbox.js';
 import type { KvWriter } from '../../src/kv/engine.js';
 import type { FrameSender } from '../../src/kv/frame-batch.js';
 import { EVERYWHERE } from '../../src/kv/keys.js';
@@ -308,8 +307,7 @@ export class Broker {
 
   /** Persistent sessions that a connection has. */
   get attached(): number {
-    const { range } = this.store.inbox.lane;
-    return (range!.state!.coprocessor as InboxCoprocessor).sessions.attached.size;
+    return this.store.inbox.memory.attached.size;
   }
 
   private onFrame(peer: number, from: number, bytes: Buffer, start: number, end: number): void {

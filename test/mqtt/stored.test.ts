@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { WANTS } from '../../src/contract/interest.js';
-import { INBOX_COMMAND } from '../../src/inbox/inbox.js';
+import { INBOX_COMMAND } from '../../src/inbox/commands.js';
 import { HostTarget } from '../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { Broker, type BrokerOptions } from './harness.js';

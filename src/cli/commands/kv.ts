@@ -29,6 +29,7 @@ const STEER_HELP = `
   $ shoalmq kv move 1x7q apply-0@a apply-0@d             # the replica of a moves to d
   $ shoalmq kv split 1x7q                                # at the key that the range's service chooses
   $ shoalmq kv split 1x7q orders/                        # the upper half begins at the key orders/
+  $ shoalmq kv split 9fk2 acme/pump-500                  # sessions: TENANT[/CLIENT]; retained: TENANT[/TOPIC]
   $ shoalmq kv merge 1x7q                                # with the next range
 
 The command waits some seconds for the change and says so if it takes longer. Balancers leave the range alone for a minute;

@@ -1,4 +1,3 @@
-import { EVERYWHERE } from '../keys.js';
 import type { Descriptor } from '../replicated/descriptor.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
@@ -95,20 +94,20 @@ function transfer(
 
 function split(
   { range, key: wanted }: RangeOrder & { readonly kind: 'split' },
-  { descriptor }: Subject,
+  { replica, descriptor }: Subject,
   context: OrderContext,
 ): OrderAnswer {
   const { start, end } = descriptor.boundary;
   const key = wanted ?? context.splitKeyOf(range);
   const name = rangeWords(range);
-  if (EVERYWHERE.has(descriptor.service))
-    return refused(
-      `range ${name} is not divided: every node has all sessions and all retained messages, to serve its clients from`,
-    );
   if (key.length === 0)
-    return refused(`range ${name} holds too little to be divided; name a key to divide it at`);
+    return refused(
+      `range ${name} holds too little to be divided, or one tenant's sessions; name a key to divide it at`,
+    );
   if (Buffer.compare(start, key) >= 0 || Buffer.compare(key, end) >= 0)
     return refused(`that key is not inside range ${name}; it would be the first one of the upper half`);
+  const objection = replica.state?.coprocessor.objection?.(key, context.store.engine);
+  if (objection !== undefined) return refused(`range ${name} cannot be divided there: ${objection}`);
   return given(context.give({ kind: 'split', range, epoch: descriptor.epoch, key }), range);
 }
 
@@ -136,6 +135,10 @@ function merge({ descriptor, members }: Subject, context: OrderContext): OrderAn
   if (account.store !== store.id)
     return refused(
       `its neighbour ${upper} is led by ${storeWords(picture, account.store)}: "kv transfer ${upper} ${storeWords(picture, store.id)}" first`,
+    );
+  if (store.replica(range)?.terms !== store.replica(replica.range)?.terms)
+    return refused(
+      'an import or the move of a tenant has come further in one of the two: let it end, or repeat it',
     );
   const upperEpoch = store.replica(replica.range)?.descriptor?.epoch ?? 0;
   return given(context.give({ kind: 'merge', range, epoch, upper: replica.range, upperEpoch }), range);

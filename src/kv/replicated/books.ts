@@ -40,8 +40,11 @@ export const BOOKS_VERSION = 2;
  *   2  all that there was when releases began to be mixed
  *   3  a message for very many sessions comes in shares (inbox/spread.ts)
  *   4  tenants come and leave (kv/residences.ts)
+ *   5  sessions lie by client, and ranges of sessions and of retained messages divide (lanes.ts)
  */
-export const RANGE_LEVEL = 4;
+export const RANGE_LEVEL = 5;
+export const DIVISION_LEVEL = 5;
+export const BELOW_DIVISION_LEVEL = 'that takes all nodes to run this release';
 /** From here on tenants can be placed with the stores of another group. */
 export const RESIDENCE_LEVEL = 4;
 export const RANGE_LEVEL_FIRST = 2;

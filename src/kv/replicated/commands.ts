@@ -13,7 +13,7 @@ export const COMMAND = {
   CONFIGURE: 2,
   /** To the source of a merge. Body: u53 target, u53 its epoch, u53 its membersAt. */
   PREPARE_MERGE: 3,
-  /** To the target. Body: u53 its membersAt, u53 source, u53 epoch and u53 preparation of that, u16 count, u53 store…, its boundary. */
+  /** To the target. Body: u53 its membersAt, u53 source, u53 epoch and u53 preparation of that, u16 count, u53 store…, its boundary, [u32 its terms]. */
   COMMIT_MERGE: 4,
   /** To the target: an epoch that nobody can commit a merge at. No body. */
   FENCE: 5,
@@ -142,13 +142,14 @@ export function mergeCommand(source: Descriptor, target: Descriptor): Uint8Array
 }
 
 /** What the target is told of a source that is ready: the same at all its replicas. */
-export function commitMergeCommand(source: Descriptor, merging: Merging): Uint8Array {
+export function commitMergeCommand(source: Descriptor, merging: Merging, terms?: number): Uint8Array {
   const stores = source.members.map(({ store }) => store).sort((a, b) => a - b);
   const writer = beginCommand(new ByteWriter(128), COMMAND.COMMIT_MERGE, merging.targetEpoch);
   writer.u53(merging.targetMembersAt).u53(source.id).u53(source.epoch).u53(merging.at);
   writer.u16(stores.length);
   for (const store of stores) writer.u53(store);
-  return writer.blob(source.boundary.start).blob(source.boundary.end).view();
+  writer.blob(source.boundary.start).blob(source.boundary.end);
+  return (terms === undefined ? writer : writer.u32(terms)).view();
 }
 
 export function fenceCommand(epoch: number): Uint8Array {

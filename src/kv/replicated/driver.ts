@@ -199,7 +199,7 @@ export class Driver {
       const isLate = nowMs - errand.sinceMs >= this.timing.mergeTimeoutMs;
       if (!errand.isHopeless && !isLate) {
         if (storesOf(held) !== storesOf(descriptor) || !everyoneHas(source, merging.at)) return;
-        this.ask(errand, target, commitMergeCommand(descriptor, merging), nowMs);
+        this.ask(errand, target, commitMergeCommand(descriptor, merging, source.terms), nowMs);
         return;
       }
       this.hopeless.add(rangeId);

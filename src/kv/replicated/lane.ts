@@ -5,29 +5,30 @@ import { NOBODY } from '../raft/configuration.js';
 import { OUTCOME } from './commands.js';
 import type { RaftStore } from './raft-store.js';
 import type { Replica } from './replica.js';
+import { KNOWN, type Sessions } from './sessions.js';
 
 /** Who gave a lane its commands. The readers are valid during the call. */
-export interface LaneOwner {
+export interface LaneOwner<Call = number> {
   /**
    * The range has done it, and so has the replica here. `output` is what the coprocessor said; undefined if that was lost:
    * what was refused is then not known to be done. `asker` is -1 where nobody waits any more.
    */
-  applied(asker: number, callId: number, command: ByteReader, output: ByteReader | undefined): void;
+  applied(asker: number, callId: Call, command: ByteReader, output: ByteReader | undefined): void;
   /**
    * No majority has taken it in time: it is not known to be done. If it is done all the same, `applied` follows. True: it has
    * to be, whoever waits. Otherwise it is not proposed any more: what comes of it, if anything, comes of what was.
    */
-  late(asker: number, callId: number, command: ByteReader): boolean;
+  late(asker: number, callId: Call, command: ByteReader): boolean;
 }
 
-const NOBODY_ASKS = -1;
+export const NOBODY_ASKS = -1;
 /** Nobody asks any more, and it is not proposed any more. */
 const WITHDRAWN = -2;
 /** Stands in an entry for a command that is withdrawn. */
 const NOTHING = Buffer.alloc(4);
 
 /** The commands of a turn, or a part of them: one entry. */
-class Batch {
+class Batch<Call> {
   /** Counts those of the lane, also the ones that were never proposed. */
   readonly number: number;
   /** Under which it is proposed; 0 until then. */
@@ -37,12 +38,12 @@ class Batch {
   /** The same without what is withdrawn. */
   proposal: Buffer;
   readonly askers: number[];
-  readonly callIds: readonly number[];
+  readonly callIds: readonly Call[];
   /** Their askers are told then. */
   readonly dueMs: number;
   isLate = false;
 
-  constructor(number: number, commands: Buffer, askers: number[], callIds: readonly number[], dueMs: number) {
+  constructor(number: number, commands: Buffer, askers: number[], callIds: readonly Call[], dueMs: number) {
     this.number = number;
     this.commands = this.proposal = commands;
     this.askers = askers;
@@ -56,6 +57,20 @@ interface Patience {
   readonly upTo: number;
   readonly dueMs: number;
   run(): void;
+}
+
+interface Left<Call> {
+  readonly asker: number;
+  readonly callId: Call;
+  readonly command: Uint8Array;
+}
+
+interface Legacy<Call> {
+  /** In their order. */
+  readonly left: readonly Left<Call>[];
+  /** When they would have been refused. */
+  readonly dueMs: number;
+  readonly patient: readonly Patience[];
 }
 
 /** What has no majority, or no range yet, is refused after so long. */
@@ -77,7 +92,7 @@ const REPEAT_MS_MAX = 2_000;
 const SILENCE_MS = 1_000;
 
 /**
- * Commands of this store to the one range of a service, of which it has a replica: they are done in the order in which they
+ * Commands of this store to a range of which it has a replica: they are done in the order in which they
  * were given, each once, whoever leads the range and whatever is lost on the way.
  *
  * All that a turn brings is one entry. The replica here passes it on to the leader, and tells what became of it when it
@@ -87,24 +102,25 @@ const SILENCE_MS = 1_000;
  *
  * Pure: `flush` is to be called at the end of each turn, before that of the store; `tick` some times a second.
  */
-export class Lane {
+export class Lane<Call = number> {
   /** Names this lane and no other ever. */
   readonly session: number;
   private readonly store: RaftStore;
-  private readonly service: number;
-  private readonly owner: LaneOwner;
+  private readonly find: () => Replica | undefined;
+  private readonly owner: LaneOwner<Call>;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   /** Begins each entry: what the commands in it count on. */
   prelude: Uint8Array | undefined;
-  private replica: Replica | undefined;
+  /** What is given now is refused by then at the latest: it has waited elsewhere. */
+  dueMs = Number.POSITIVE_INFINITY;
   /** Of this turn. */
   private readonly gathered = new ByteWriter(16 * 1024);
   private askers: number[] = [];
-  private callIds: number[] = [];
+  private callIds: Call[] = [];
   private lengthAt = 0;
   private isUrgent = false;
-  private readonly waiting = new Fifo<Batch>();
-  private underWay: Batch[] = [];
+  private readonly waiting = new Fifo<Batch<Call>>();
+  private underWay: Batch<Call>[] = [];
   private lastNumber = 0;
   private lastSequence = 0;
   private heldBytes = 0;
@@ -123,21 +139,21 @@ export class Lane {
   constructor(
     session: number,
     store: RaftStore,
-    service: number,
-    owner: LaneOwner,
+    find: () => Replica | undefined,
+    owner: LaneOwner<Call>,
     clock: Pick<Clock, 'monotonicMs'>,
   ) {
     this.session = session;
     this.store = store;
-    this.service = service;
+    this.find = find;
     this.owner = owner;
     this.clock = clock;
-    this.changed();
   }
 
   /** The replica here, once it has all that there was when it came. */
   get range(): Replica | undefined {
-    return this.replica?.state === undefined ? undefined : this.replica;
+    const replica = this.find();
+    return replica?.state === undefined ? undefined : replica;
   }
 
   /** Whoever brings commands should stop for a while. Not so when nothing is done: others want to be served. */
@@ -164,14 +180,18 @@ export class Lane {
     return this.heldBytes > HELD_BYTES_MAX;
   }
 
+  private get preludes(): number {
+    return this.prelude === undefined ? 0 : 1;
+  }
+
   // -- Commands ------------------------------------------------------------------------------------------------
 
   /** Starts a command; whoever calls appends it and calls `end`. */
-  begin(asker: number, callId: number): ByteWriter {
+  begin(asker: number, callId: Call): ByteWriter {
     const { gathered, prelude } = this;
     if (prelude !== undefined && this.askers.length === 0) {
       this.askers.push(NOBODY_ASKS);
-      this.callIds.push(0);
+      this.callIds.push(callId);
       gathered.blob(prelude);
     }
     this.askers.push(asker);
@@ -198,10 +218,11 @@ export class Lane {
     for (let i = 0; i < this.waiting.length; i++) forgetIn(this.waiting.at(i)!.askers);
   }
 
-  private cut(): void {
+  /** What is gathered becomes an entry. */
+  cut(): void {
     const { gathered, askers, callIds } = this;
     if (askers.length === 0) return;
-    const dueMs = this.clock.monotonicMs() + WITHHELD_MS;
+    const dueMs = Math.min(this.dueMs, this.clock.monotonicMs() + WITHHELD_MS);
     this.waiting.push(new Batch(++this.lastNumber, gathered.copy(), askers, callIds, dueMs));
     this.heldBytes += gathered.length;
     this.askers = [];
@@ -229,7 +250,7 @@ export class Lane {
     return range !== undefined && range.raft.leader !== NOBODY;
   }
 
-  private propose({ sequence, proposal }: Batch): void {
+  private propose({ sequence, proposal }: Batch<Call>): void {
     const { range, session, store, underWay } = this;
     range!.proposeInOrder(session, sequence, underWay[0]!.sequence, range!.descriptor!.epoch, proposal);
     this.askedLeader = range!.raft.leader;
@@ -286,6 +307,7 @@ export class Lane {
         output.over(output.bytes, outputAt + 4, outputAt + 4 + said);
         outputAt += 4 + said;
       }
+      if (i < this.preludes) continue;
       const asker = askers[i]!;
       // Where nothing was said nothing was done.
       if (asker === WITHDRAWN && output?.remaining === 0) continue;
@@ -295,14 +317,35 @@ export class Lane {
 
   /** Some range has changed: its leader, its replica here. */
   changed(): void {
-    const { replica, store, service } = this;
-    if (replica === undefined || replica.isDestroyed || store.replica(replica.rangeId) !== replica) {
-      this.replica = undefined;
-      for (const other of store.replicas) if (other.descriptor?.service === service) this.replica = other;
-    }
     const { raft } = this.range ?? {};
     if (raft === undefined || raft.leader === NOBODY || this.underWay.length === 0) return;
     if (raft.leader !== this.askedLeader || raft.term !== this.askedTerm) this.repeat();
+  }
+
+  // -- The end -------------------------------------------------------------------------------------------------
+
+  /** The range applies nothing more of this lane. `sessions`: of a range that has come out of it, which knows what it has. */
+  conclude(sessions: Sessions): void {
+    const { underWay, session } = this;
+    while (underWay.length > 0 && sessions.look(session, underWay[0]!.sequence) !== KNOWN.NEW)
+      this.finish(undefined);
+  }
+
+  /** What is left to others then. */
+  legacy(): Legacy<Call> {
+    this.cut();
+    const dueMs = this.firstInTime?.dueMs ?? Number.POSITIVE_INFINITY;
+    const batches = this.underWay.splice(0);
+    while (this.waiting.length > 0) batches.push(this.waiting.shift()!);
+    const left: Left<Call>[] = [];
+    for (const { commands, askers, callIds } of batches) {
+      const reader = new ByteReader(commands);
+      for (const [i, asker] of askers.entries()) {
+        const command = reader.blob();
+        if (i >= this.preludes && asker !== WITHDRAWN) left.push({ asker, callId: callIds[i]!, command });
+      }
+    }
+    return { left, dueMs, patient: this.patient };
   }
 
   // -- Time ----------------------------------------------------------------------------------------------------
@@ -317,7 +360,7 @@ export class Lane {
   }
 
   /** The first that is not refused. */
-  private get firstInTime(): Batch | undefined {
+  private get firstInTime(): Batch<Call> | undefined {
     const { underWay, waiting } = this;
     for (const batch of underWay) if (!batch.isLate) return batch;
     for (let i = 0; i < waiting.length; i++) if (!waiting.at(i)!.isLate) return waiting.at(i);
@@ -342,12 +385,12 @@ export class Lane {
   }
 
   /** Gives what has to be done all the same, if that was not proposed yet. */
-  private tellLate(batch: Batch): Batch | undefined {
+  private tellLate(batch: Batch<Call>): Batch<Call> | undefined {
     const { commands, askers, callIds } = batch;
     const isProposed = batch.sequence > 0;
     const kept: Buffer[] = [];
-    const calls: number[] = [];
-    const preludes = this.prelude === undefined ? 0 : 1;
+    const calls: Call[] = [];
+    const { preludes } = this;
     batch.isLate = true;
     let at = 0;
     for (let i = 0; i < askers.length; i++) {

@@ -1,36 +1,43 @@
 import type { Clock } from '../../base/env.js';
-import type { Lane } from './lane.js';
 import type { RaftStore } from './raft-store.js';
+import type { Replica } from './replica.js';
 
 interface Reader {
   readonly run: () => void;
   readonly dueMs: number;
 }
 
+/** To all ranges. */
+interface Question {
+  readers: Reader[];
+  /** The epochs of those that have not answered, by id: at another one a range does not speak for the same keys. */
+  readonly open: Map<number, number>;
+}
+
 /** Whoever has not said how long it waits: then what is here has to do. */
 const WAIT_MS = 1_000;
 
 /**
- * Lets a range be read here as its leader would have it: with all that was done before the question. One question is for all
- * readers of a turn; who leads needs none. What is refused is asked again, and each reader waits for as long as it has
- * said, also while there is no range here.
+ * Lets a service be read here as the leaders of its ranges would have it: with all that was done before the question. One
+ * question is for all readers of a turn; who leads needs none. What is refused is asked again, and each reader waits for as
+ * long as it has said, also while there is no range here.
  *
- * To be flushed behind the lane, before the store's turn.
+ * To be flushed behind the lanes, before the store's turn.
  */
 export class Reads {
   private readonly store: RaftStore;
-  private readonly lane: Lane;
+  private readonly ranges: () => readonly Replica[];
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   /** To be asked for in the next turn. */
   private gathered: Reader[] = [];
   /** To be asked for again after the next tick. */
   private refusals: Reader[] = [];
-  private readonly asked = new Map<number, Reader[]>();
+  private readonly asked = new Map<number, Question>();
   private lastContext = 0;
 
-  constructor(store: RaftStore, lane: Lane, clock: Pick<Clock, 'monotonicMs'>) {
+  constructor(store: RaftStore, ranges: () => readonly Replica[], clock: Pick<Clock, 'monotonicMs'>) {
     this.store = store;
-    this.lane = lane;
+    this.ranges = ranges;
     this.clock = clock;
   }
 
@@ -41,32 +48,38 @@ export class Reads {
 
   /** Calls it when all can be read that was done before now, or after `waitMs` all the same; maybe at once. */
   after(run: () => void, waitMs = WAIT_MS): void {
-    const { range } = this.lane;
-    if (range?.isLeader && range.appliedIndex === range.raft.lastIndex && range.raft.hasLease) run();
+    const ranges = this.ranges();
+    if (ranges.length > 0 && ranges.every(hasAll)) run();
     else this.gathered.push({ run, dueMs: this.clock.monotonicMs() + waitMs });
   }
 
   /** `flush` has something to do. */
   get pending(): boolean {
-    return this.gathered.length > 0 && this.lane.range !== undefined;
+    return this.gathered.length > 0 && this.ranges().length > 0;
   }
 
   flush(): void {
     if (!this.pending) return;
-    this.asked.set(--this.lastContext, this.gathered);
+    const context = --this.lastContext;
+    const open = new Map(this.ranges().map(({ rangeId, descriptor }) => [rangeId, descriptor?.epoch ?? 0]));
+    this.asked.set(context, { readers: this.gathered, open });
     this.gathered = [];
-    this.store.read(this.lane.range!.rangeId, this.lastContext, 'lease');
+    for (const range of open.keys()) this.store.read(range, context, 'lease');
   }
 
   private take(context: number): Reader[] {
-    const readers = this.asked.get(context) ?? [];
+    const readers = this.asked.get(context)?.readers ?? [];
     this.asked.delete(context);
     return readers;
   }
 
   /** As `RangeSink` says. */
-  readable(context: number): void {
-    for (const { run } of this.take(context)) run();
+  readable(range: number, context: number): void {
+    const open = this.asked.get(context)?.open;
+    if (open === undefined) return;
+    if (open.get(range) !== this.store.replica(range)?.descriptor?.epoch) return this.refused(context);
+    open.delete(range);
+    if (open.size === 0) for (const { run } of this.take(context)) run();
   }
 
   refused(context: number): void {
@@ -83,7 +96,11 @@ export class Reads {
     };
     this.gathered = withoutLate([...this.gathered, ...this.refusals]);
     this.refusals = [];
-    for (const [context, readers] of this.asked) this.asked.set(context, withoutLate(readers));
+    for (const question of this.asked.values()) question.readers = withoutLate(question.readers);
     for (const { run } of late) run();
   }
+}
+
+function hasAll({ isLeader, appliedIndex, raft }: Replica): boolean {
+  return isLeader && appliedIndex === raft.lastIndex && raft.hasLease;
 }

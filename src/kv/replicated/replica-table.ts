@@ -172,13 +172,14 @@ export class ReplicaTable implements Surroundings {
     configuration: Configuration,
     id: ReplicaId,
     hardState: HardState,
+    isBegotten = false,
   ): Replica {
     const log = this.logOf(descriptor.id, id, FIRST_INDEX, configuration, hardState);
     log.finish(writer);
     const replica = new Replica(this.host, id, log);
     const coprocessor = this.coprocessors(descriptor.service, descriptor.id);
     replica.state = new RangeState(descriptor, configuration, coprocessor);
-    replica.state.open(writer);
+    replica.state.open(writer, isBegotten);
     this.byRange.set(descriptor.id, replica);
     return replica;
   }
@@ -294,7 +295,7 @@ export class ReplicaTable implements Surroundings {
     }
     const promised = empty?.id === own.replica ? empty.promised : NO_HARD_STATE;
     putDescriptor(writer, child);
-    const replica = this.begin(writer, child, configuration, own.replica, promised);
+    const replica = this.begin(writer, child, configuration, own.replica, promised, true);
     replica.state!.sessions.merge(parent.sessions, writer);
     const campaigns = this.byRange.get(parent.descriptor.id)?.isLeader === true;
     this.begotten.push({ replica, campaigns });

@@ -115,6 +115,11 @@ export class Replica {
     return this.state?.descriptor;
   }
 
+  /** As `Coprocessor.terms`. */
+  get terms(): number | undefined {
+    return this.state?.coprocessor.terms?.(this.host.engine);
+  }
+
   get isLeader(): boolean {
     return this.raft.isLeader;
   }

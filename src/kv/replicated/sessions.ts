@@ -30,7 +30,7 @@ interface Session {
   floor: number;
   /** Pairs of first and last, rising, with gaps between. */
   runs: number[];
-  /** Index of the entry that was last applied. */
+  /** Index of the entry that was last applied, or a number above it that orders them alike. */
   index: number;
 }
 
@@ -43,6 +43,8 @@ interface Session {
  * Without that a proposer whose numbers go to several ranges by turns would leave a gap at every second one in each.
  */
 export class Sessions {
+  /** The highest `index` of all. */
+  latest = 0;
   private readonly rangeId: number;
   private readonly byId = new Map<number, Session>();
   private readonly dirty = new Set<number>();
@@ -64,6 +66,7 @@ export class Sessions {
     this.byId.clear();
     this.dirty.clear();
     this.lastId = -1;
+    this.latest = 0;
     const { start, end } = sessionSpan(this.rangeId);
     const record = new ByteReader();
     reader.scan(start, end, (key, value) => {
@@ -74,6 +77,7 @@ export class Sessions {
         session.runs.push(first, first + record.u32());
       }
       this.byId.set(readOrdered53(key, BOOK_REST_AT), session);
+      this.latest = Math.max(this.latest, session.index);
       return true;
     });
   }
@@ -108,7 +112,10 @@ export class Sessions {
       this.byId.set(id, session);
       this.lastId = -1;
     }
+    const wasLatest = session.index === this.latest;
     session.index = index;
+    if (index >= this.latest) this.latest = index;
+    else if (wasLatest) this.latest = Math.max(...Array.from(this.byId.values(), one => one.index));
     add(session, sequence, sequence);
     if (lowest - 1 > session.floor) raiseFloor(session, lowest - 1);
     this.dirty.add(id);
@@ -135,6 +142,7 @@ export class Sessions {
       this.dirty.add(id);
     }
     this.lastId = -1;
+    this.latest = Math.max(this.latest, other.latest);
     while (this.byId.size > SESSIONS_MAX) this.forgetOldest(writer);
     this.finish(writer);
   }

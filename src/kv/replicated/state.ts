@@ -5,6 +5,7 @@ import type { Coprocessor } from '../kv.js';
 import type { Configuration } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
 import { ENTRY, type Entry } from '../raft/ready.js';
+import { DIVISION_LEVEL } from './books.js';
 import { COMMAND, type CommandHead, OUTCOME, readCommandHead } from './commands.js';
 import {
   type Descriptor,
@@ -40,15 +41,17 @@ export class RangeState {
     this.sessions = new Sessions(descriptor.id);
   }
 
-  /** Builds memory from what is stored. */
-  open(reader: KvReader): void {
+  /** Builds memory from what is stored. `isReshaped`: as in `Coprocessor.reset`. */
+  open(reader: KvReader, isReshaped = false): void {
     this.sessions.open(reader);
-    this.coprocessor.reset(this.descriptor.boundary, reader);
+    this.coprocessor.reset(this.descriptor.boundary, reader, isReshaped);
+    this.coprocessor.follow?.(this.descriptor.level);
   }
 
   change(changed: Partial<Descriptor>): void {
     this.descriptor = { ...this.descriptor, ...changed };
     this.dirty = true;
+    this.coprocessor.follow?.(this.descriptor.level);
   }
 
   /** Applies the next entry. One of OUTCOME, whose bytes are appended to the turn's output; or one of the above. */
@@ -79,8 +82,13 @@ export class RangeState {
       outcome = OUTCOME.DONE;
     } else outcome = applyTransition(this, command, body, entry.index, turn, around);
     if (outcome === OUTCOME.DONE)
-      this.sessions.mark(session, sequence, head.lowest, entry.index, turn.writer);
+      this.sessions.mark(session, sequence, head.lowest, this.recencyOf(entry), turn.writer);
     return outcome;
+  }
+
+  /** What a range has inherited of other logs must not look newer than what it applies itself. */
+  private recencyOf({ index }: Entry): number {
+    return this.descriptor.level < DIVISION_LEVEL ? index : Math.max(index, this.sessions.latest + 1);
   }
 
   /** Commands as blobs; what each says is a blob as well. An empty one was withdrawn. */

@@ -123,6 +123,7 @@ function split(state: RangeState, child: number, key: Uint8Array, turn: Turn, ar
   if (!isInside || key.length > BOUNDARY_KEY_BYTES_MAX || child === 0 || child === descriptor.id)
     return OUTCOME.REFUSED;
   turn.settle(state.coprocessor);
+  if (state.coprocessor.objection?.(key, turn.writer) !== undefined) return OUTCOME.REFUSED;
   state.sessions.finish(turn.writer);
   state.change({ epoch: epoch + 1, boundary: { start: boundary.start, end: key } });
   const roles = (member: Member): Member[] => {
@@ -146,7 +147,7 @@ function split(state: RangeState, child: number, key: Uint8Array, turn: Turn, ar
   const lower = state.descriptor.boundary;
   state.coprocessor.divide?.({ lower, upper: born.boundary, child }, turn.writer);
   around.beget(born, bornConfiguration, state, turn);
-  state.coprocessor.reset(lower, turn.writer);
+  state.coprocessor.reset(lower, turn.writer, true);
   return OUTCOME.DONE;
 }
 
@@ -218,9 +219,10 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, around: Su
   if (storesOf(descriptor) !== stores.join()) return OUTCOME.REFUSED;
   const boundary = union(descriptor.boundary, sourceBoundary);
   if (boundary === undefined) return OUTCOME.REFUSED;
+  turn.settle(state.coprocessor);
+  if (body.remaining > 0 && body.u32() !== state.coprocessor.terms?.(turn.writer)) return OUTCOME.REFUSED;
   const source = around.preparedSource(range, preparedAt, turn);
   if (source === 'waits') return WAITS;
-  turn.settle(state.coprocessor);
   turn.settle(source.coprocessor);
   source.sessions.finish(turn.writer);
   const absorbed = [
@@ -235,7 +237,7 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, around: Su
   state.sessions.merge(source.sessions, turn.writer);
   state.coprocessor.absorb?.(boundary, range, turn.writer);
   around.buryAbsorbed(source, state.descriptor, turn);
-  state.coprocessor.reset(boundary, turn.writer);
+  state.coprocessor.reset(boundary, turn.writer, true);
   return OUTCOME.DONE;
 }
 

@@ -11,7 +11,7 @@ import {
   writeStatePage,
 } from '../../contract/state.js';
 import { StateIntake, standingOf } from './state-intake.js';
-import { StateReading, wholeIn } from './state-reading.js';
+import { StateReading } from './state-reading.js';
 import type { StoreRanges } from './store-ranges.js';
 import { answerTenantAsk } from './tenant-desk.js';
 
@@ -38,7 +38,7 @@ export class StateDesk implements Closable {
     this.clock = clock;
     this.nowMs = nowMs;
     // Whoever read from a former life of this thread must not go on in somebody else's reading.
-    this.lastReading = Math.floor(ranges.inbox.lane.session / 2);
+    this.lastReading = Math.floor(ranges.inbox.lanes.life / 2);
   }
 
   /** The answer is valid until the next one; empty for what this release does not know. The ask is kept. */
@@ -54,7 +54,7 @@ export class StateDesk implements Closable {
     const { service, reader } = ask;
     const refused = (state: number) =>
       writeStatePage(this.answer.reset(), { state, reader, isLast: false, piece: NO_BYTES });
-    if (wholeIn(this.ranges, service) === undefined) return refused(STATE.ELSEWHERE);
+    if (!this.ranges.has(service)) return refused(STATE.ELSEWHERE);
     if (reader === 0 && this.readings.size >= READINGS_MAX) return refused(STATE.LATER);
     const reading = reader === 0 ? this.begin(ask) : this.readings.get(reader);
     if (reading === undefined) return refused(STATE.LOST);
@@ -78,8 +78,7 @@ export class StateDesk implements Closable {
   private adopt({ service, source, at, piece }: AdoptAsk): ByteWriter {
     const { ranges, answer } = this;
     const standing = { ...standingOf(ranges, service, source), state: STATE.OK, taken: 0 };
-    if (wholeIn(ranges, service) === undefined)
-      return writeAdopting(answer.reset(), { ...standing, state: STATE.ELSEWHERE });
+    if (!ranges.has(service)) return writeAdopting(answer.reset(), { ...standing, state: STATE.ELSEWHERE });
     if (piece.length === 0) return writeAdopting(answer.reset(), standing);
     let intake = this.intakes.find(one => one.source === source && one.service === service);
     if (at === 0) {

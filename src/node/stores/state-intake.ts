@@ -12,7 +12,7 @@ import {
   writeFormerQueue,
   writeFormerSession,
 } from '../../inbox/adoption.js';
-import { INBOX_COMMAND } from '../../inbox/inbox.js';
+import { INBOX_COMMAND } from '../../inbox/commands.js';
 import { NEVER_EXPIRES } from '../../inbox/session.js';
 import { STOP_GRACE_MS } from '../../inbox/session-life.js';
 import { writeStep } from '../../kv/adopted.js';

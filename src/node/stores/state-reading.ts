@@ -14,7 +14,6 @@ import type { Marks } from '../../contract/stores.js';
 import { writeFormerQueue, writeFormerSession } from '../../inbox/adoption.js';
 import type { EngineSnapshot } from '../../kv/engine.js';
 import { SERVICE } from '../../kv/keys.js';
-import { wholeService } from '../../kv/kv.js';
 import { RangeLog } from '../../kv/replicated/log.js';
 import type { StoreRanges } from './store-ranges.js';
 import { PRESENT, StoredState } from './stored-state.js';
@@ -40,21 +39,6 @@ export function* recordsOf(state: StoredState, service: number): Generator<State
       yield { kind: RECORD.QUEUE, body: writer.view() };
     }
   }
-}
-
-/** The ranges of a service that the store has with all that is in them; undefined if that is not the whole service. */
-export function wholeIn({ raft }: StoreRanges, service: number): readonly number[] | undefined {
-  const { start, end } = wholeService(service);
-  const held = [...raft.replicas].flatMap(({ rangeId, descriptor, state }) =>
-    state !== undefined && descriptor?.service === service ? [{ rangeId, ...descriptor.boundary }] : [],
-  );
-  held.sort((one, other) => Buffer.compare(one.start, other.start));
-  let at = start;
-  for (const range of held) {
-    if (Buffer.compare(range.start, at) !== 0) return undefined;
-    at = range.end;
-  }
-  return Buffer.compare(at, end) === 0 ? held.map(({ rangeId }) => rangeId) : undefined;
 }
 
 /**
@@ -109,8 +93,8 @@ export class StateReading implements Closable {
   /** Undefined while not all is on disk that was done when it was asked for, which takes two ticks of the store. */
   private open(): Iterator<StateRecord> | undefined {
     const { marks, ranges, wanted } = this;
-    const own = wholeIn(ranges, wanted.service);
-    if (marks === undefined || own === undefined) return undefined;
+    const own = ranges.keeperOf(wanted.service).lanes.ranges.map(({ rangeId }) => rangeId);
+    if (marks === undefined || own.length === 0) return undefined;
     const snapshot = ranges.raft.engine.snapshot();
     const isBehind = own.some(
       range => (RangeLog.open(range, snapshot)?.applied ?? 0) < (marks.get(range) ?? 0),
@@ -129,8 +113,13 @@ export class StateReading implements Closable {
   private aheadOfMove(snapshot: EngineSnapshot): number {
     const { service, leaving } = this.wanted;
     if (leaving === undefined) return 0;
-    const found = this.ranges.keeperOf(service).residences?.storedIn(snapshot, leaving.tenant);
-    return compareResidence(found, { move: leaving.move, phase: PHASE.LEAVING });
+    const wanted = { move: leaving.move, phase: PHASE.LEAVING };
+    const aheads = this.ranges
+      .keeperOf(service)
+      .lanes.coprocessors.map(({ residences }) =>
+        compareResidence(residences.storedIn(snapshot, leaving.tenant), wanted),
+      );
+    return aheads.find(ahead => ahead > 0) ?? Math.min(...aheads);
   }
 
   private fill(records: Iterator<StateRecord>): void {

@@ -20,10 +20,10 @@ import { firstRange } from '../../kv/replicated/descriptor.js';
 import { Fence, type Fenced, type FenceWire, type Rings } from '../../kv/replicated/fence.js';
 import type { StoreSender } from '../../kv/replicated/frames.js';
 import { randomU53 } from '../../kv/replicated/identity.js';
-import { Lane, type LaneOwner } from '../../kv/replicated/lane.js';
+import { Lanes } from '../../kv/replicated/lanes.js';
 import { RaftStore } from '../../kv/replicated/raft-store.js';
 import { Reads } from '../../kv/replicated/reads.js';
-import type { RangeSink } from '../../kv/replicated/replica.js';
+import type { RangeSink, Replica } from '../../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../../kv/replicated/store-options.js';
 import { RetainCoprocessor, type RetainLimits } from '../../retain/retain.js';
 import { RetainService } from '../../retain/service.js';
@@ -71,7 +71,7 @@ export interface StoreRangesOptions {
  * What the store thread of a node has: its replicas of the cluster's ranges, and what serves the node's mqtt threads from
  * them. Free of threads and timers: whoever has it hands in frames, ends turns and lets time pass.
  *
- * A turn: what has come in becomes one entry for each range (`Lane`), the replicas do what there is to be done in one
+ * A turn: what has come in becomes one entry for each range (`Lanes`), the replicas do what there is to be done in one
  * transaction, and what that has brought goes out.
  */
 export class StoreRanges {
@@ -83,9 +83,9 @@ export class StoreRanges {
   /** Requests of mqtt threads. */
   requests = 0;
   private readonly options: StoreRangesOptions;
-  private readonly lanes: readonly Lane[];
+  private readonly lanes: readonly Lanes[];
   /** Of the services that this store takes ranges of. */
-  private readonly taken: readonly Lane[];
+  private readonly taken: readonly Lanes[];
   private readonly reads: Reads;
   private readonly reader = new ByteReader();
   /** Under which number levels are raised, and how often that was tried. */
@@ -103,7 +103,7 @@ export class StoreRanges {
     // The inbox has to know of what is read when the store is opened, and learns there who that store is.
     const self = { id: 0 };
     this.inbox = new InboxService({
-      ...{ engine, mqttPeers, seed, send, congested, stored: options.stored },
+      ...{ engine, mqttPeers, seed, send, congested, stored: options.stored, hashKeys: options.hashKeys },
       ...{ limits: limits.inbox, isGone: options.isGone, nowMs: options.nowMs },
       ...{ store: () => self.id, shareSessions: tuning?.shareSessions },
     });
@@ -117,24 +117,22 @@ export class StoreRanges {
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });
     self.id = this.raft.id;
-    const [sessions, retained] = [
-      this.lane(SERVICE.SESSIONS, this.inbox),
-      this.lane(SERVICE.RETAINED, this.retain),
-    ];
+    const sessions = new Lanes<InboxCoprocessor>(this.raft, SERVICE.SESSIONS, this.inbox, this.inbox.prelude);
+    const retained = new Lanes<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
     this.lanes = [sessions, retained];
     const { services = EVERYWHERE } = options;
     this.taken = [
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
     ];
-    this.reads = new Reads(this.raft, sessions, env.clock);
+    this.reads = new Reads(this.raft, () => sessions.ranges, env.clock);
     this.inbox.open(sessions, this.reads);
-    this.retain.lane = retained;
+    this.retain.lanes = retained;
     if (options.isLone) this.foundAll();
   }
 
   private coprocessorOf(service: number, range: number): Coprocessor {
-    if (service === SERVICE.SESSIONS) return new InboxCoprocessor(range, this.options.hashKeys, this.inbox);
+    if (service === SERVICE.SESSIONS) return new InboxCoprocessor(range, this.inbox.memory, this.inbox);
     if (service === SERVICE.RETAINED) return new RetainCoprocessor(range, this.options.env.clock);
     if (service === SERVICE.MAP) return new MapCoprocessor(range);
     const name = `0x${service.toString(16)}`;
@@ -142,11 +140,6 @@ export class StoreRanges {
       'SHOAL_STORAGE_VERSION',
       `a range of service ${name} is stored, which nobody here serves`,
     );
-  }
-
-  private lane(service: number, owner: LaneOwner): Lane {
-    const { env } = this.options;
-    return new Lane(randomU53(env.random) || 1, this.raft, service, owner, env.clock);
   }
 
   private foundAll(): void {
@@ -159,12 +152,12 @@ export class StoreRanges {
 
   private readonly sink: RangeSink = {
     outcome: (range, session, sequence, outcome, bytes, start, end) => {
-      const lane = this.lanes.find(other => other.session === session);
+      const lane = this.inbox.lanes.laneOf(session) ?? this.retain.lanes.laneOf(session);
       if (lane !== undefined) lane.outcome(sequence, outcome, bytes, start, end);
       else this.attempts.outcome(range, session, sequence, outcome, bytes, start, end);
     },
     readable: (range, context) => {
-      if (Reads.owns(context)) this.reads.readable(context);
+      if (Reads.owns(context)) this.reads.readable(range, context);
       else this.attempts.readable(range, context);
     },
     readRefused: (range, context, reason) => {
@@ -173,7 +166,7 @@ export class StoreRanges {
     },
     changed: () => {
       // While the store is opened nobody has a lane yet.
-      for (const lane of (this.lanes as readonly Lane[] | undefined) ?? []) lane.changed();
+      for (const lane of (this.lanes as readonly Lanes[] | undefined) ?? []) lane.changed();
       this.attempts.changed();
     },
   };
@@ -182,26 +175,29 @@ export class StoreRanges {
     return service === SERVICE.SESSIONS ? this.inbox : this.retain;
   }
 
+  /** All ranges of the service are here. */
+  has(service: number): boolean {
+    return EVERYWHERE.has(service) && this.keeperOf(service).lanes.isWhole;
+  }
+
   /** The ranges are here with all that was done before this node came. */
   get isStored(): boolean {
     const { inbox, taken, lanes } = this;
-    return (
-      (inbox.isComplete || !taken.includes(lanes[0]!)) && taken.every(({ range }) => range !== undefined)
-    );
+    return (inbox.isComplete || !taken.includes(lanes[0]!)) && taken.every(({ isWhole }) => isWhole);
   }
 
   /** A majority of each range's voters answers, as far as is known here. */
   get isLed(): boolean {
-    return this.taken.every(({ range }) => range !== undefined && range.leaderStore !== 0);
+    return this.taken.every(({ isLed }) => isLed);
   }
 
   /** Bits of HOME_STATE, of what these services keep. */
   stateOf(services: ReadonlySet<number>): number {
     const [sessions, retained] = this.lanes;
-    const { range } = services.has(SERVICE.SESSIONS) ? sessions! : retained!;
-    if (range === undefined) return 0;
-    const isStored = range !== sessions!.range || this.inbox.isComplete;
-    return (isStored ? HOME_STATE.STORED : 0) | (range.leaderStore !== 0 ? HOME_STATE.LED : 0);
+    const lanes = services.has(SERVICE.SESSIONS) ? sessions! : retained!;
+    if (!lanes.isWhole) return 0;
+    const isStored = lanes !== sessions || this.inbox.isComplete;
+    return (isStored ? HOME_STATE.STORED : 0) | (lanes.isLed ? HOME_STATE.LED : 0);
   }
 
   /** Somebody waits for time to pass. */
@@ -305,13 +301,15 @@ export class StoreRanges {
 
   marks(): Marks {
     const marks = new Map(this.options.elsewhere?.marks());
-    for (const { range } of this.lanes) if (range !== undefined) marks.set(range.rangeId, range.appliedIndex);
+    for (const { rangeId, descriptor, appliedIndex } of this.raft.replicas)
+      if (EVERYWHERE.has(descriptor?.service ?? 0)) marks.set(rangeId, appliedIndex);
     return marks;
   }
+
+  /** A range that is not known here has come out of one that is, whose mark is behind that. */
   lacks(id: number, index: number): boolean {
-    const { taken } = this;
-    const own = taken.find(({ range }) => range?.rangeId === id)?.range;
-    // One that is not here yet may be that.
-    return own === undefined ? taken.some(({ range }) => range === undefined) : own.appliedIndex < index;
+    const isBehind = ({ rangeId, appliedIndex }: Replica) => rangeId === id && appliedIndex < index;
+    const isHere = this.raft.replica(id)?.state !== undefined;
+    return this.taken.some(({ ranges }) => (ranges.length === 0 ? !isHere : ranges.some(isBehind)));
   }
 }

@@ -3,13 +3,14 @@ import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { Subscription } from '../../contract/subscription.js';
 import type { FormerSession, FormerWill, QueuedEntry } from '../../inbox/adoption.js';
-import { DATA, KIND } from '../../inbox/inbox-keys.js';
+import { recordsByClient } from '../../inbox/client-walk.js';
+import { DATA, type Home, InboxKeys, KIND } from '../../inbox/inbox-keys.js';
 import { Session } from '../../inbox/session.js';
 import type { KvReader } from '../../kv/engine.js';
 import {
   copyOf,
+  KIND_TOPIC,
   kindAt,
-  ordered53,
   prefixEnd,
   readOrdered53,
   SERVICE,
@@ -18,7 +19,6 @@ import {
 } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { readStored } from '../../kv/map/map-codec.js';
-import { KIND_TOPIC } from '../../retain/retain.js';
 
 /** How a release has laid out what it stores, where that differs from others. */
 export interface StateLayout {
@@ -65,14 +65,14 @@ export class StoredState {
   private readonly engine: KvReader;
   private readonly layout: StateLayout;
   private readonly reader = new ByteReader();
-  private readonly start = new ByteWriter(256);
-  private readonly end = new ByteWriter(256);
+  private readonly keys: InboxKeys;
   private readonly tenant: string | undefined;
 
   /** `tenant`: nothing of others. */
   constructor(engine: KvReader, layout: StateLayout, tenant?: string) {
     this.engine = engine;
     this.layout = layout;
+    this.keys = new InboxKeys(layout.sessions);
     this.tenant = tenant;
   }
 
@@ -94,8 +94,17 @@ export class StoredState {
 
   /** Whether a session or a retained message of the tenant is there, and not only what waits to be deleted. */
   has(service: number, tenant: string): boolean {
-    const kind = service === this.layout.sessions ? KIND.SESSION : KIND_TOPIC;
-    return this.entriesOf(service, tenant, kind).next().done !== true;
+    const found =
+      service === this.layout.sessions ? this.recordsOf(tenant) : this.entriesOf(service, tenant, KIND_TOPIC);
+    return found.next().done !== true;
+  }
+
+  /** Of sessions. */
+  private *recordsOf(tenant: string): Generator<readonly [Omit<Home, 'instance'>, Uint8Array]> {
+    for (const [key, value] of this.entriesOf(this.layout.sessions, tenant, KIND.SESSION))
+      yield [{ tenant, clientId: readUtf8(key, kindAt(key) + 1), isByClient: false }, value];
+    for (const [clientId, value] of recordsByClient(this.engine, this.keys.ofKind(tenant, KIND.CLIENTS)))
+      yield [{ tenant, clientId, isByClient: true }, value];
   }
 
   private entriesOf(service: number, tenant: string, kind: number): Generator<Entry> {
@@ -150,39 +159,37 @@ export class StoredState {
   ): Generator<{ readonly session: FormerSession; readonly more: Iterable<readonly QueuedEntry[]> }> {
     const { sessions } = this.layout;
     for (const tenant of this.tenants(sessions))
-      for (const [key, value] of this.entriesOf(sessions, tenant, KIND.SESSION))
-        yield this.sessionOf(tenant, readUtf8(key, kindAt(key) + 1), value, nowMs);
+      for (const [whose, value] of this.recordsOf(tenant)) yield this.sessionOf(whose, value, nowMs);
   }
 
-  private sessionOf(tenant: string, clientId: string, value: Uint8Array, nowMs: number) {
+  private sessionOf(
+    { tenant, clientId, isByClient }: Omit<Home, 'instance'>,
+    value: Uint8Array,
+    nowMs: number,
+  ) {
     const stored = this.layout.readSession(this.reader.over(value));
     const { instance, expirySeconds, detachedAtMs, nextSeq, sentSeq, isAttached, hasWill } = stored;
-    const { next, ...data } = this.dataOf(tenant, instance);
+    const home = { tenant, clientId, isByClient, instance };
+    const { next, ...data } = this.dataOf(home);
     const session: FormerSession = {
       ...{ tenant, clientId, expirySeconds, nextSeq, ...data },
       // Of one that was connected when the node went nobody knows what it has got.
       detachedAtMs: isAttached ? nowMs : detachedAtMs,
       sentSeq: isAttached ? nextSeq - 1 : sentSeq,
-      will: hasWill ? this.willOf(tenant, stored) : undefined,
+      will: hasWill ? this.willOf(home, stored) : undefined,
     };
     return { session, more: next === undefined ? [] : this.queueFrom(next) };
   }
 
-  private willOf(
-    tenant: string,
-    { instance, willDelaySeconds, willDueMs }: StoredSession,
-  ): FormerWill | undefined {
-    const key = tenantKey(this.start, this.layout.sessions, tenant, KIND.WILL);
-    const value = this.engine.get(ordered53(key, instance).view());
+  private willOf(home: Home, { willDelaySeconds, willDueMs }: StoredSession): FormerWill | undefined {
+    const value = this.engine.get(this.keys.ofInstance(home, KIND.WILL));
     if (value === undefined) return undefined;
     return { delaySeconds: willDelaySeconds, dueMs: willDueMs, value: copyOf(value) };
   }
 
   /** What lies under a session, with the first part of its queue; `next`: where that goes on. */
-  private dataOf(tenant: string, instance: number) {
-    const { sessions } = this.layout;
-    const start = ordered53(tenantKey(this.start, sessions, tenant, KIND.DATA), instance).view();
-    const end = ordered53(tenantKey(this.end, sessions, tenant, KIND.DATA), instance + 1).view();
+  private dataOf(home: Home) {
+    const { start, end } = this.keys.allData(home);
     const subscriptions: Subscription[] = [];
     const received: number[] = [];
     const owed: number[] = [];

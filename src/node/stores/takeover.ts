@@ -1,7 +1,7 @@
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { writeFormerQueue, writeFormerSession } from '../../inbox/adoption.js';
-import { INBOX_COMMAND } from '../../inbox/inbox.js';
+import { INBOX_COMMAND } from '../../inbox/commands.js';
 import { writeStep } from '../../kv/adopted.js';
 import type { FormerStore } from './former-store.js';
 import type { StoreRanges } from './store-ranges.js';

@@ -1,7 +1,8 @@
 import type { ByteWriter } from '../../base/bytes.js';
-import { PHASE } from '../../contract/residence.js';
+import { compareResidence, PHASE, type Residence } from '../../contract/residence.js';
 import { STATE, STATE_ASK, type TenantAsk, writeResidences, writeTenants } from '../../contract/state.js';
 import { RESIDENCE_LEVEL } from '../../kv/replicated/books.js';
+import type { Residences } from '../../kv/residences.js';
 import type { StoreRanges } from './store-ranges.js';
 import { PRESENT, StoredState } from './stored-state.js';
 
@@ -13,7 +14,7 @@ const DELETIONS_AT_ONCE = 16;
 /** Tells which tenants the store has, and has its ranges take the steps of a move (contract/state.ts). */
 export function answerTenantAsk(ranges: StoreRanges, ask: TenantAsk, answer: ByteWriter): ByteWriter {
   const keeper = ranges.keeperOf(ask.service);
-  const { residences, lane } = keeper;
+  const { residences, lanes } = keeper;
   if (residences === undefined) return answer.u8(STATE.ELSEWHERE);
   if (ask.kind === STATE_ASK.TENANTS) {
     const tenants: string[] = [];
@@ -21,16 +22,36 @@ export function answerTenantAsk(ranges: StoreRanges, ask: TenantAsk, answer: Byt
       if (tenants.push(tenant) === PAGE_MAX) break;
     return writeTenants(answer, tenants);
   }
-  const { descriptor, leaderStore } = lane.range!;
-  const state = leaderStore === 0 ? STATE.LATER : descriptor!.level < RESIDENCE_LEVEL ? STATE.OLD : STATE.OK;
+  const state = !lanes.isLed ? STATE.LATER : lanes.level < RESIDENCE_LEVEL ? STATE.OLD : STATE.OK;
   if (ask.kind === STATE_ASK.RESIDENCES) {
     const page = residences.since(ask.since).slice(0, PAGE_MAX);
     return writeResidences(answer, { state, change: page.at(-1)?.change ?? 0, residences: page });
   }
-  const { residence } = ask;
-  if (state === STATE.OK && residences.isNext(residence) && !lane.isFull)
-    for (let left = residence.phase === PHASE.GONE ? DELETIONS_AT_ONCE : 1; left > 0; left--)
-      keeper.reside(residence);
-  const found = residences.of(residence.tenant);
-  return writeResidences(answer, { state, change: 0, residences: found === undefined ? [] : [found] });
+  const all = lanes.coprocessors.map(range => range.residences);
+  if (state === STATE.OK && !lanes.isFull) {
+    const { step, takers } = nextStep(all, ask.residence);
+    for (const taker of takers)
+      for (let left = step.phase === PHASE.GONE ? DELETIONS_AT_ONCE : 1; left > 0; left--)
+        keeper.reside(step, lanes.ranges[all.indexOf(taker)]!.heldBoundary!.start);
+  }
+  const found = all.flatMap(one => one.of(ask.residence.tenant) ?? []).sort(compareResidence);
+  return writeResidences(answer, {
+    state,
+    change: 0,
+    residences: found.length < all.length ? [] : found.slice(0, 1),
+  });
+}
+
+/**
+ * The first range speaks for all, so it takes a step when the others have. But it decides between rival orders to leave, and
+ * then the others follow it.
+ */
+function nextStep(all: readonly Residences[], wanted: Residence) {
+  const [first, ...others] = all;
+  const taking = (step: Residence) => others.filter(other => other.isNext(step));
+  const taken = first!.of(wanted.tenant);
+  if (taken !== undefined && taking(taken).length > 0) return { step: taken, takers: taking(taken) };
+  if (!first!.isNext(wanted)) return { step: wanted, takers: [] };
+  const before = wanted.phase === PHASE.LEAVING ? [] : taking(wanted);
+  return { step: wanted, takers: before.length > 0 ? before : [first!] };
 }

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Lane } from '../../../src/kv/replicated/lane.js';
-import { Cluster, put, SERVICE } from './cluster.js';
+import { Cluster, put } from './cluster.js';
 
 const RANGE = 5;
 const WITHHELD_MS = 10_000;
@@ -27,7 +27,7 @@ class Caller {
         return this.isOwed;
       },
     };
-    this.lane = new Lane(session, store, SERVICE, owner, cluster.env.clock);
+    this.lane = new Lane(session, store, () => store.replica(RANGE), owner, cluster.env.clock);
     hear.push(this.lane);
   }
 

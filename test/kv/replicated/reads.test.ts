@@ -1,7 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { Lane } from '../../../src/kv/replicated/lane.js';
 import { Reads } from '../../../src/kv/replicated/reads.js';
-import { Cluster, SERVICE } from './cluster.js';
+import { Cluster } from './cluster.js';
 
 const RANGE = 5;
 const TICK_MS = 100;
@@ -9,19 +8,10 @@ const TICK_MS = 100;
 /** Three stores without a range, and who reads at one of them. */
 class Place {
   readonly cluster = new Cluster();
-  private readonly lanes = this.cluster.hosts.map(({ store }, index) => {
-    const owner = { applied: () => undefined, late: () => false };
-    return new Lane(1 + index, store, SERVICE, owner, this.cluster.env.clock);
-  });
   private readonly all = this.cluster.hosts.map(
-    ({ store }, index) => new Reads(store, this.lanes[index]!, this.cluster.env.clock),
+    ({ store }) => new Reads(store, () => [...store.replicas], this.cluster.env.clock),
   );
   readonly served: string[] = [];
-
-  constructor() {
-    for (const [index, host] of this.cluster.hosts.entries())
-      host.onChanged = () => this.lanes[index]!.changed();
-  }
 
   read(name: string, index: number, waitMs?: number): void {
     this.all[index]!.after(() => this.served.push(name), waitMs);
@@ -33,7 +23,7 @@ class Place {
       for (const reads of this.all) reads.flush();
       this.cluster.run(TICK_MS);
       for (const [index, { readable, refusedReads }] of this.cluster.hosts.entries()) {
-        for (const context of readable.splice(0)) this.all[index]!.readable(context);
+        for (const context of readable.splice(0)) this.all[index]!.readable(RANGE, context);
         for (const { context } of refusedReads.splice(0)) this.all[index]!.refused(context);
       }
     }

@@ -110,7 +110,7 @@ describe('a store thread by itself', () => {
       return decodeAnswer(new Uint8Array(body.subarray(1)));
     };
     expect(answer(encodeOrder({ kind: 'split', range: own.rangeId, key: undefined }))).toMatchObject({
-      ...{ kind: 'refused', why: expect.stringContaining('is not divided') },
+      ...{ kind: 'refused', why: expect.stringContaining('holds too little') },
     });
     expect(answer(encodeOrder({ kind: 'drain' }))).toEqual({ kind: 'done' });
     expect(answer(Buffer.from('noise'))).toMatchObject({ kind: 'refused' });

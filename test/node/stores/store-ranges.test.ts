@@ -6,6 +6,7 @@ import { OP, STATUS } from '../../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../../src/contract/inbox.js';
 import { writeMessage } from '../../../src/contract/message.js';
 import { SERVICE } from '../../../src/kv/keys.js';
+import { wholeService } from '../../../src/kv/kv.js';
 import { MemoryEngine } from '../../../src/kv/memory-engine.js';
 import { RANGE_LEVEL, RANGE_LEVEL_FIRST } from '../../../src/kv/replicated/books.js';
 import { RetainCoprocessor } from '../../../src/retain/retain.js';
@@ -298,7 +299,8 @@ describe('a store that is opened', () => {
   it('brings what a former release has stored to the level of this one, as nobody else has to follow', () => {
     const service = { id: SERVICE.RETAINED, coprocessor: range => new RetainCoprocessor(range, NO_CLOCK) };
     const former = new Cluster({ stores: 1, service });
-    former.found(5);
+    const range = { ...former.descriptor(5, '', '', former.hosts), boundary: wholeService(SERVICE.RETAINED) };
+    former.hosts[0].store.found(range);
     former.run(1000);
     const store = new StoreHarness({ engine: former.hosts[0].engine });
     const levels = () => [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level).sort();

@@ -130,7 +130,8 @@ export class LedgerWriter implements LaneOwner {
     this.#truth = truth;
     this.#random = random;
     this.#clock = clock;
-    this.lane = new Lane(randomU53(random) || 1, store, LEDGER, this, clock);
+    const find = () => [...store.replicas].find(({ descriptor }) => descriptor?.service === LEDGER);
+    this.lane = new Lane(randomU53(random) || 1, store, find, this, clock);
     this.lane.prelude = new ByteWriter(16).u8(COMMAND.LANE).u53(this.lane.session).copy();
   }
 

@@ -11,6 +11,8 @@ const PATIENCE_MS = 14_000;
 /** So long after it was given up an attempt may still take the session. */
 const GHOST_MS = 30_000;
 const OPEN_MAX = 4;
+/** Few, so that what is left of one is met again. */
+const PACKET_IDS = 40;
 const TOPICS = 3;
 const WILL_DELAY_SECONDS = 5;
 export const EXPIRY_SECONDS = 3600;
@@ -133,6 +135,7 @@ export class Client {
     const isWaiting = this.#open.length + this.#questions.size > 0;
     if (isWaiting && this.#nowMs - this.#heardMs > PATIENCE_MS) return link.break();
     if (!this.#world.isWorking || (this.#isListener && this.life!.isSubscribed)) return;
+    if (this.#questions.size + OPEN_MAX >= PACKET_IDS) return;
     const draw = this.#random.fraction();
     if (draw < 0.6) this.#publish(link);
     else if (draw < 0.75) this.#subscribe(link);
@@ -286,7 +289,7 @@ export class Client {
   // -- What it asks --------------------------------------------------------------------------------------------
 
   #nextId(): number {
-    do this.#lastId = (this.#lastId % 200) + 1;
+    do this.#lastId = (this.#lastId % PACKET_IDS) + 1;
     while (this.#open.some(({ id }) => id === this.#lastId) || this.#questions.has(this.#lastId));
     return this.#lastId;
   }

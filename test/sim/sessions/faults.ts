@@ -1,4 +1,9 @@
+import { keyOf } from '../../../src/admin/ranges.js';
+import { SERVICE } from '../../../src/kv/keys.js';
+import { contains } from '../../../src/kv/kv.js';
+import { RANGE_LEVEL } from '../../../src/kv/replicated/books.js';
 import { LAN } from '../network.js';
+import { TENANT } from './front.js';
 import type { StoreNode } from './node.js';
 import type { SessionWorld } from './world.js';
 
@@ -122,4 +127,33 @@ export function weather(world: SessionWorld, forMs: number): void {
   };
   const words = `weather: loss ${settings.loss.toFixed(2)}, delay ${settings.delayMs.toFixed(0)} ms`;
   world.time.after(forMs, world.network.addRule({ from: 'all', to: 'all', settings }, words));
+}
+
+/** Divides a range at some client or topic, or beside the tenant, or merges it with the next; asked at any of its stores. */
+export function reshape(world: SessionWorld): void {
+  const { random } = world;
+  const store = random.pick(world.stores);
+  if (!store.node.isUp || store.node.isPaused) return;
+  const service = random.pick([SERVICE.SESSIONS, SERVICE.SESSIONS, SERVICE.RETAINED]);
+  const { raft } = store.ranges;
+  const { ranges } = store.ranges.keeperOf(service).lanes;
+  const asker = 1 + random.u32();
+  if (random.chance((ranges.length - 1) / 2.5)) {
+    const at = random.below(ranges.length - 1);
+    raft.merge(ranges[at + 1]!.rangeId, ranges[at]!.rangeId, asker, 1);
+    return;
+  }
+  const { id } = random.pick(world.clients);
+  const within = `${TENANT}/${service === SERVICE.SESSIONS ? id : random.pick([`t/${id}/1`, `only/${id}`])}`;
+  const key = keyOf(service, random.chance(0.15) ? random.pick([TENANT, 'b']) : within);
+  const range = ranges.find(({ heldBoundary }) => contains(heldBoundary!, key));
+  if (range !== undefined) raft.split(range.rangeId, range.descriptor!.epoch, asker, 1, key);
+}
+
+/** A node of the former release starts with this one. */
+export function upgrade(store: StoreNode): void {
+  store.level = RANGE_LEVEL;
+  if (!store.node.isUp) return;
+  store.crash();
+  startAgain(store.world, store, 100);
 }

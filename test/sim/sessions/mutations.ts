@@ -33,8 +33,8 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
   ]),
   variant('own-settings', 'a replica numbers attachments by what its own node has drawn', 'session-peace', [
     'inbox/session-life',
-    'const attachment = this.sessions.nextNumber();',
-    'const attachment = this.sessions.nextNumber() + (this.sessions.hashKeys[0] & 1);',
+    'const lastAttachment = this.own.nextNumber();',
+    'const lastAttachment = this.own.nextNumber() + (this.sessions.hashKeys[0] & 1);',
   ]),
   variant('sent-again-as-new', 'what was pushed to a lost connection is not pushed again', 'session-peace', [
     'inbox/attendant',
@@ -92,11 +92,7 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'subscriptions-forgotten',
     'a session that is taken up again has no subscriptions',
     'session-crashes',
-    [
-      'inbox/sessions',
-      'for (const subscription of this.subscriptions(session, reader))\n            this.subscribed',
-      'for (const subscription of [])\n            this.subscribed',
-    ],
+    ['inbox/sessions', 'of filters.splice(0)', 'of []'],
   ),
   variant(
     'looks-at-once',
@@ -122,4 +118,42 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'session-parts',
     ['kv/replicated/lane', 'batch.proposal = Buffer.concat(kept);', ''],
   ),
+  variant(
+    'ended-lane-repeated',
+    'what a range had applied before it was divided is given to its halves again',
+    'session-chaos',
+    ['kv/replicated/lane', 'sessions.look(session, underWay[0].sequence) !== KNOWN.NEW', 'session < 0'],
+  ),
+  variant(
+    'piece-widened',
+    'what one half had not applied is given to all of the merged range',
+    'session-peace',
+    ['kv/replicated/lanes', 'const scope = intersection(boundary, span);', 'const scope = boundary;'],
+  ),
+  variant(
+    'reach-forgotten',
+    'a range does not note whom a QoS 2 message from another one has reached',
+    'session-parts',
+    ['inbox/queue', 'spans: isForAll ? [scope] : []', 'spans: []'],
+  ),
+  variant('reach-kept', 'only the range of the publisher releases a packet id', 'session-peace', [
+    'inbox/publishers',
+    'this.release(stamp, input.u16(), writer);',
+    'input.u16();',
+  ]),
+  variant('attachments-collide', 'each range numbers attachments by itself', 'session-peace', [
+    'inbox/session-life',
+    'given ?? lastAttachment',
+    'lastAttachment',
+  ]),
+  variant('merge-counts-back', 'a merged range goes on with the numbers of its lower half', 'session-peace', [
+    'inbox/inbox',
+    'this.own.absorb(absorbed, writer);',
+    '',
+  ]),
+  variant('rekey-loses', 'a session is moved to its new keys without what it has', 'session-crashes', [
+    'inbox/rekey',
+    'writer.put(moved(key), value);',
+    '',
+  ]),
 ];

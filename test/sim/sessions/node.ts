@@ -4,6 +4,7 @@ import type { InboxLimits } from '../../../src/inbox/queue.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { EVERYWHERE } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
+import { RANGE_LEVEL } from '../../../src/kv/replicated/books.js';
 import type { FenceWire } from '../../../src/kv/replicated/fence.js';
 import type { Replica } from '../../../src/kv/replicated/replica.js';
 import { StoreRanges } from '../../../src/node/stores/store-ranges.js';
@@ -38,6 +39,8 @@ export class StoreNode implements Process {
   readonly node: SimNode;
   readonly random: SeededRandom;
   readonly limits: InboxLimits;
+  /** Of the release that it runs from its next start on. */
+  level = RANGE_LEVEL;
   disk: NodeDisk;
   ranges!: StoreRanges;
   manager!: StoreManager;
@@ -119,7 +122,7 @@ export class StoreNode implements Process {
         cores: 4,
         draining: false,
         services: SERVICES,
-        level: 2,
+        level: this.level,
       },
       services: SERVICES.map(wholeService),
       publish: changes => {

@@ -1,3 +1,4 @@
+import { DIVISION_LEVEL } from '../../../src/kv/replicated/books.js';
 import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
@@ -12,7 +13,9 @@ import {
   freezeStore,
   join,
   parts,
+  reshape,
   stall,
+  upgrade,
   weather,
 } from './faults.js';
 import { RULES, type SessionSettings, SessionWorld } from './world.js';
@@ -25,6 +28,8 @@ export interface SessionScenario {
   readonly everyMs: number;
   /** Nobody has begun when the first comes. */
   readonly isBirth?: true;
+  /** Clients work for an eighth of the time. */
+  readonly isBrief?: true;
 }
 
 export const SESSION_SCENARIOS: readonly SessionScenario[] = [
@@ -65,6 +70,13 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
     faults: [crash, crashInWriting, blackout, freeze, freezeStore, join, parts, parts, weather],
     everyMs: 5_000,
   },
+  {
+    name: 'session-squall',
+    about: 'the same, brief and dense',
+    faults: [crash, crashInWriting, blackout, freeze, freezeStore, join, parts, parts, weather],
+    everyMs: 3_000,
+    isBrief: true,
+  },
 ];
 
 const BEGUN_MS = 20_000;
@@ -88,6 +100,7 @@ function settingsOf({ seed, stores }: SessionPlay): SessionSettings {
     stores: stores ?? random.pick([3, 3, 4, 5]),
     clients: 4 + random.below(5),
     rules: RULES,
+    reshapeMs: random.pick([0, 400, 2000, 10_000]),
     tuning: {
       limits: isSmall ? { logBytesMax: 20_000, tailBytesMax: 5000 } : {},
       snapshots: { chunkBytesMax: random.pick([5000, 100_000]) },
@@ -128,8 +141,21 @@ function trouble(world: SessionWorld, { faults, everyMs }: SessionScenario, tota
   }
 }
 
+function keepReshaping(world: SessionWorld): void {
+  world.time.after(world.random.between(0, 2 * world.settings.reshapeMs), () => {
+    reshape(world);
+    if (world.isInTrouble) keepReshaping(world);
+  });
+}
+
 function live(world: SessionWorld, scenario: SessionScenario): readonly Figure[] {
   const { time } = world;
+  const share = scenario.isBrief === true ? 1 / 8 : 1;
+  if (scenario.faults.includes(join) && world.random.chance(0.5)) {
+    const old = world.stores[0]!;
+    old.level = DIVISION_LEVEL - 1;
+    time.after(BEGUN_MS + (share * WORK_MS) / 4, () => upgrade(old));
+  }
   for (const store of world.stores) store.start();
   if (scenario.isBirth === true) {
     trouble(world, scenario, BIRTH_MS);
@@ -137,17 +163,20 @@ function live(world: SessionWorld, scenario: SessionScenario): readonly Figure[]
   }
   time.run(BEGUN_MS);
   for (const client of world.clients) client.start();
+  if (world.settings.reshapeMs > 0) keepReshaping(world);
   if (scenario.isBirth === true) time.run(CALM_MS);
-  else trouble(world, scenario, WORK_MS);
+  else trouble(world, scenario, share * WORK_MS);
+  world.isWorking = share === 1;
   time.run(GOT_OVER_MS);
-  world.isCalm = true;
-  time.run(CALM_MS);
+  world.isCalm = world.isWorking = true;
+  time.run(share * CALM_MS);
   world.isWorking = false;
   const tookMs = time.runUntil(() => world.difference() === undefined, QUIET_MS, 500);
   if (tookMs === undefined) fail(`in the end ${world.difference()}`);
   return [
     { what: 'published', text: String(world.truth.sent.size) },
     { what: 'received', text: String(world.deliveries) },
+    { what: 'epochs', text: String(world.stores[0]!.ranges.inbox.lanes.ranges[0]!.descriptor!.epoch) },
     { what: 'quiet after', text: `${(tookMs / 1000).toFixed(1)} s` },
   ];
 }

@@ -23,6 +23,10 @@ describe('nodes and clients with sessions, simulated', () => {
   for (const { name, about } of SESSION_SCENARIOS)
     it(`${name} ${SEED}: ${about}`, () => playAgain(name, SEED), 120_000);
 
+  it.each(Array.from({ length: 100 }, (_, at) => 100 + at))('session-squall %i', seed =>
+    playAgain('session-squall', seed),
+  );
+
   for (const { scenario, seed, why } of REGRESSIONS)
     it(`regression: ${why}`, () => playAgain(scenario, seed), 120_000);
 

@@ -1,4 +1,3 @@
-import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
 import type { Session } from '../../../src/inbox/session.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import { EVERYWHERE, SERVICE } from '../../../src/kv/keys.js';
@@ -10,6 +9,7 @@ import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { World } from '../world.js';
 import { Client } from './client.js';
+import { TENANT } from './front.js';
 import { StoreNode } from './node.js';
 import { Truth } from './truth.js';
 
@@ -17,6 +17,8 @@ export interface SessionSettings {
   readonly stores: number;
   readonly clients: number;
   readonly rules: Rules;
+  /** Between two divisions or merges, in the mean; 0: there are none. */
+  readonly reshapeMs: number;
   readonly tuning: StoreTuning;
 }
 
@@ -121,15 +123,16 @@ export class SessionWorld {
   }
 
   #unequal(): string | undefined {
-    for (const service of EVERYWHERE) {
+    const lacking = this.stores.find(({ ranges }) => [...EVERYWHERE].some(service => !ranges.has(service)));
+    if (lacking !== undefined) return `${lacking.node.label} lacks a range`;
+    for (const { rangeId } of this.stores[0]!.replicas.filter(({ state }) => state !== undefined)) {
       const held = this.stores.flatMap(store =>
         store.replicas
-          .filter(({ descriptor }) => descriptor?.service === service)
+          .filter(one => one.rangeId === rangeId && one.state)
           .map(replica => ({ store, replica })),
       );
-      const name = `service ${String.fromCharCode(service)}`;
+      const name = `range ${rangeId.toString(36)}`;
       if (held.length !== this.stores.length) return `${name} has ${held.length} replicas`;
-      if (new Set(held.map(({ replica }) => replica.rangeId)).size > 1) return `${name} has several ranges`;
       if (held.some(({ replica }) => replica.descriptor!.changing)) return `${name} is changing`;
       const last = Math.max(...held.map(({ replica }) => replica.raft.lastIndex));
       const states = held.map(({ store, replica }) => {
@@ -164,21 +167,18 @@ export class SessionWorld {
   /** Every session is attached to the connection that its client has. */
   #owners(): string | undefined {
     for (const store of this.stores) {
-      const { sessions } = this.coprocessor(store);
+      const sessions = store.ranges.inbox.memory;
       const owners = new Map<string, Session>();
       for (const session of sessions.attached.values()) owners.set(session.clientId, session);
       if (owners.size !== sessions.attached.size) return 'a session has two owners';
       for (const { id, link } of this.clients)
         if (owners.get(id)?.store !== link!.at.ranges.raft.id)
           return `${id} is at ${link!.at.node.label}, and its session is not`;
-      if (sessions.messages > 0) return `${sessions.messages} messages wait`;
+      if (sessions.count !== this.clients.length) return `${sessions.count} sessions are counted`;
+      if (sessions.households.get(TENANT)!.byInstance > 0) return 'sessions lie by instance';
+      if (sessions.messages !== 0) return `${sessions.messages} messages wait`;
     }
     return undefined;
-  }
-
-  coprocessor(store: StoreNode): InboxCoprocessor {
-    const replica = store.replicas.find(({ descriptor }) => descriptor?.service === SERVICE.SESSIONS);
-    return replica!.state!.coprocessor as InboxCoprocessor;
   }
 }
 

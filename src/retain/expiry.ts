@@ -1,0 +1,70 @@
+import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { Message, readMessage } from '../contract/message.js';
+import type { KvReader } from '../kv/engine.js';
+import { copyOf, KIND_TOPIC, kindAt, ordered53, SERVICE, tenantKey, tenantOf } from '../kv/keys.js';
+import { entriesIn, wholeService } from '../kv/kv.js';
+import { dueKey, dueOf, KIND_DUE } from './retain.js';
+
+/** Of one call. */
+const TENANTS_MAX = 512;
+const ENTRIES_MAX = 2000;
+const SWEPT_BYTES_MAX = 1024 * 1024;
+const ALL = wholeService(SERVICE.RETAINED);
+
+interface Due {
+  readonly tenant: string;
+  /** That of an `x` entry. */
+  readonly key: Uint8Array;
+}
+
+/** Finds retained messages that have expired. Each call does a bounded share, and the next goes on where it stopped. */
+export class Expiry {
+  private readonly key = new ByteWriter(64);
+  private readonly reader = new ByteReader();
+  private readonly message = new Message();
+  private nextTenant = ALL.start;
+  private nextSwept = ALL.start;
+
+  /** `wasDivided`: only the last range of a tenant has its `x` entries, so all messages are looked at by and by. */
+  due(reader: KvReader, nowMs: number, wasDivided: boolean): Due[] {
+    const due: Due[] = [];
+    this.listed(reader, nowMs, due);
+    if (wasDivided) this.sweep(reader, nowMs, due);
+    return due;
+  }
+
+  /** Tenants take turns. */
+  private listed(reader: KvReader, nowMs: number, due: Due[]): void {
+    for (let left = TENANTS_MAX; left > 0 && due.length < ENTRIES_MAX; left--) {
+      const [first] = entriesIn(reader, { start: this.nextTenant, end: ALL.end }, 1);
+      this.nextTenant = ALL.start;
+      if (first === undefined) return;
+      const tenant = tenantOf(first[0]);
+      const start = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_DUE).copy();
+      const end = ordered53(this.key, Math.floor(nowMs) + 1).copy();
+      for (const [key] of entriesIn(reader, { start, end }, ENTRIES_MAX - due.length))
+        due.push({ tenant, key });
+      this.nextTenant = tenantKey(this.key, SERVICE.RETAINED, tenant, 0xff).copy();
+    }
+  }
+
+  private sweep(reader: KvReader, nowMs: number, due: Due[]): void {
+    const from = this.nextSwept;
+    this.nextSwept = ALL.start;
+    let entries = 0;
+    let bytes = 0;
+    reader.scan(from, ALL.end, (key, value) => {
+      if (entries++ === ENTRIES_MAX || bytes > SWEPT_BYTES_MAX) {
+        this.nextSwept = copyOf(key);
+        return false;
+      }
+      bytes += value.length;
+      if (key[kindAt(key)] !== KIND_TOPIC) return true;
+      const dueMs = dueOf(readMessage(this.reader.over(value), this.message));
+      if (dueMs < 0 || dueMs > nowMs) return true;
+      const tenant = tenantOf(key);
+      due.push({ tenant, key: dueKey(this.key, tenant, dueMs, this.message.topic).copy() });
+      return true;
+    });
+  }
+}

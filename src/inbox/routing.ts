@@ -246,6 +246,7 @@ export class Routing {
     if (this.lanes.countIn(span) === 1) return this.lanes.pass(errand, span.start);
     const session = source === 0 ? undefined : this.attachedAs(source);
     if (source !== 0 && session === undefined) return this.end(errand, STATUS.GONE);
+    if (isAwayInAny(this.lanes.coprocessors, tenant)) return this.end(errand, STATUS.NO_QUORUM);
     const stamp = session && this.stampOf(errand, session);
     const delivery: Delivery = { errand, tenant, stamp, share, bodyAt, said: [] };
     const isOnce = stamp !== undefined && packetId !== 0;

@@ -1,6 +1,7 @@
-import { type ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { copyOf } from '../keys.js';
 import { union } from '../kv.js';
+import { ENTRY, type Entry } from '../raft/ready.js';
 import { type Descriptor, type Merging, storesOf } from './descriptor.js';
 
 /** What an entry of a range asks for. The first byte of its data; the epoch follows, then the body. */
@@ -139,6 +140,12 @@ export function mergeCommand(source: Descriptor, target: Descriptor): Uint8Array
   if (union(source.boundary, target.boundary) === undefined) return undefined;
   const command = beginCommand(new ByteWriter(32), COMMAND.PREPARE_MERGE, source.epoch);
   return command.u53(target.id).u53(target.epoch).u53(target.membersAt).view();
+}
+
+/** Of a PREPARE_MERGE; 0 of all other entries. */
+export function targetOf({ kind, data }: Entry): number {
+  const isOne = kind !== ENTRY.CONFIGURATION && data[0] === COMMAND.PREPARE_MERGE;
+  return isOne ? new ByteReader(data, COMMAND_HEAD_BYTES).u53() : 0;
 }
 
 /** What the target is told of a source that is ready: the same at all its replicas. */

@@ -279,10 +279,14 @@ export class Lane<Call = number> {
       return;
     }
     // What is done has all before it done, though their outcomes were lost with a state that was received.
-    while (this.underWay.length > 0 && this.underWay[0]!.sequence < sequence) this.finish(undefined);
+    this.finishBelow(sequence);
     if (this.underWay[0]?.sequence === sequence)
       this.finish(isDone ? this.output.over(bytes, start, end) : undefined);
     this.settlePatient();
+  }
+
+  private finishBelow(sequence: number): void {
+    while (this.underWay.length > 0 && this.underWay[0]!.sequence < sequence) this.finish(undefined);
   }
 
   private finish(output: ByteReader | undefined): void {
@@ -327,8 +331,8 @@ export class Lane<Call = number> {
   /** The range applies nothing more of this lane. `sessions`: of a range that has come out of it, which knows what it has. */
   conclude(sessions: Sessions): void {
     const { underWay, session } = this;
-    while (underWay.length > 0 && sessions.look(session, underWay[0]!.sequence) !== KNOWN.NEW)
-      this.finish(undefined);
+    const undone = underWay.find(({ sequence }) => sessions.look(session, sequence) === KNOWN.NEW);
+    this.finishBelow(undone?.sequence ?? Number.POSITIVE_INFINITY);
   }
 
   /** What is left to others then. */

@@ -214,8 +214,15 @@ export class ReplicaTable implements Surroundings {
     const isWanted =
       memberOf(descriptor, id) !== undefined || [voters, outgoing, learners].flat().includes(id);
     if (!isWanted || this.garbage.has(rangeId) || this.garbage.overlaps(boundary)) return false;
+    const isReplaced = (id: number) => id === rangeId || absorbed.some(({ range }) => range === id);
     for (const other of this.byRange.values()) {
-      if (other.rangeId === rangeId || absorbed.some(({ range }) => range === other.rangeId)) continue;
+      if (other.rangeId === rangeId) continue;
+      if (isReplaced(other.rangeId)) {
+        // The state may be that of a child of its target, whose replica here has the merge still before it.
+        const target = other.lastTarget;
+        if (this.byRange.has(target) && !isReplaced(target)) return false;
+        continue;
+      }
       if (other.state !== undefined && overlap(other.state.descriptor.boundary, boundary)) return false;
       if (other.install?.occupies(boundary)) return false;
     }
@@ -307,12 +314,12 @@ export class ReplicaTable implements Surroundings {
     this.end(replica, turn.writer, { floor: NO_REPLICA_MORE, target: 0 });
   }
 
-  preparedSource(source: number, preparedAt: number, turn: Turn): RangeState | 'waits' {
+  preparedSource(source: number, preparedAt: number, target: number, turn: Turn): RangeState | 'waits' {
     const replica = this.byRange.get(source);
-    assert(replica !== undefined, 'the source of a merge is on all stores of the target');
-    if (replica.state === undefined) return 'waits';
-    replica.catchUp(preparedAt, turn);
-    return replica.state;
+    if (replica?.state !== undefined && replica.catchUp(preparedAt, turn)) return replica.state;
+    // It was taken for left over, when the target was not here yet. The leader replaces a replica that has ended.
+    if (!this.byRange.has(source)) this.destroy(this.byRange.get(target)!, turn.writer, 0);
+    return 'waits';
   }
 
   buryAbsorbed(source: RangeState, target: Descriptor, turn: Turn): void {

@@ -8,7 +8,7 @@ import { FEED } from '../raft/progress.js';
 import { Raft } from '../raft/raft.js';
 import type { Entry, HardState, Ready, Refusal, RefusalReason } from '../raft/ready.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
-import { commandsInOrder, OUTCOME, serviceCommand } from './commands.js';
+import { commandsInOrder, OUTCOME, serviceCommand, targetOf } from './commands.js';
 import { type Descriptor, memberOf, writeDescriptor } from './descriptor.js';
 import type { Install } from './install.js';
 import type { LogLimits, RangeLog } from './log.js';
@@ -256,12 +256,25 @@ export class Replica {
     return true;
   }
 
-  /** Brings the state up to `index`, whose entries are all stored. For a merge. */
-  catchUp(index: number, turn: Turn): void {
+  /** Brings the state up to `index`, whose entries are all stored. For a merge; false if one of them waits. */
+  catchUp(index: number, turn: Turn): boolean {
     while (this.appliedTo < index) {
       const entries = this.log.entries(this.appliedTo + 1, index, CATCH_UP_BYTES);
-      for (const entry of entries) assert(this.applyOne(entry, turn), 'what precedes a merge does not wait');
+      for (const entry of entries) if (!this.applyOne(entry, turn)) return false;
     }
+    return true;
+  }
+
+  /** Of the last merge that its log prepares, applied or not; 0 for none. */
+  get lastTarget(): number {
+    const { log } = this;
+    let target = this.descriptor?.merging?.target ?? 0;
+    for (let next = this.appliedTo + 1; next <= log.lastIndex; )
+      for (const entry of log.entries(next, log.lastIndex, CATCH_UP_BYTES)) {
+        target = targetOf(entry) || target;
+        next++;
+      }
+    return target;
   }
 
   private store(turn: Turn, ready: Ready | undefined): void {

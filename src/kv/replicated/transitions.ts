@@ -57,9 +57,9 @@ export interface Surroundings {
   beget(child: Descriptor, configuration: Configuration, parent: RangeState, turn: Turn): void;
   /**
    * This store's replica of the source with everything up to `preparedAt` applied; 'waits' while its state is being put
-   * in place.
+   * in place. If it is gone, that of `target` cannot go on, and ends.
    */
-  preparedSource(source: number, preparedAt: number, turn: Turn): RangeState | 'waits';
+  preparedSource(source: number, preparedAt: number, target: number, turn: Turn): RangeState | 'waits';
   /** The range is over. A command that was committed before would have been seen: it has no data to be lost. */
   discard(state: RangeState, turn: Turn): void;
   /** The source's replica ends here for ever; its data stays. */
@@ -221,7 +221,7 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, around: Su
   if (boundary === undefined) return OUTCOME.REFUSED;
   turn.settle(state.coprocessor);
   if (body.remaining > 0 && body.u32() !== state.coprocessor.terms?.(turn.writer)) return OUTCOME.REFUSED;
-  const source = around.preparedSource(range, preparedAt, turn);
+  const source = around.preparedSource(range, preparedAt, descriptor.id, turn);
   if (source === 'waits') return WAITS;
   turn.settle(source.coprocessor);
   source.sessions.finish(turn.writer);

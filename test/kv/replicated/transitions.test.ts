@@ -258,6 +258,39 @@ describe('a merge', () => {
     }
   });
 
+  /** One store has the preparation, and hears nothing of the target until `hear`. */
+  function behind() {
+    const cluster = new Cluster();
+    const child = pair(cluster);
+    const host = cluster.hosts.find(
+      one => one !== cluster.leaderOf(RANGE) && one !== cluster.leaderOf(child),
+    )!;
+    const { raft } = host.store.replica(RANGE)!;
+    raft.step = () => undefined;
+    merge(cluster, child, RANGE);
+    cluster.until(() => cluster.leaderOf(child) === undefined);
+    return { cluster, child, host, hear: () => delete raft.step };
+  }
+
+  it('is applied by a store that is first sent the state of a later child of the target', () => {
+    const { cluster, host, hear } = behind();
+    const later = split(cluster, RANGE, 'n');
+    cluster.run(3000);
+    hear();
+    cluster.run(5000);
+    expect([boundaryOf(host, RANGE), boundaryOf(host, later)]).toEqual(['a..n', 'n..z']);
+    expect(cluster.held(host)).toHaveLength(6);
+  });
+
+  it('costs a store that has given up the source its replica of the target, and no more', () => {
+    const { cluster, child, host, hear } = behind();
+    host.store.doomed.push({ replica: host.store.replica(child), target: RANGE });
+    hear();
+    cluster.run(5000);
+    expect([host.store.replica(RANGE), cluster.held(host)]).toEqual([undefined, []]);
+    expect(cluster.put(RANGE, 'n1', 'x')).toBe('1');
+  });
+
   it('is refused between ranges that do not touch, or that are on other stores', () => {
     const cluster = new Cluster({ stores: 4 });
     cluster.found(1, 'a', 'c', cluster.hosts.slice(0, 3));

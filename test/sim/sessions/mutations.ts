@@ -122,7 +122,7 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'ended-lane-repeated',
     'what a range had applied before it was divided is given to its halves again',
     'session-chaos',
-    ['kv/replicated/lane', 'sessions.look(session, underWay[0].sequence) !== KNOWN.NEW', 'session < 0'],
+    ['kv/replicated/lane', 'sessions.look(session, sequence) === KNOWN.NEW', 'true'],
   ),
   variant(
     'piece-widened',

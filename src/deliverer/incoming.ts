@@ -7,6 +7,8 @@ export interface FrameSink {
 }
 
 const PARTIAL_BYTES = 4096;
+/** Under load nearly each read ends within a frame: so much memory stays for the next. */
+const PARTIAL_KEPT_MAX = 64 * 1024;
 
 /**
  * One direction of a link at its receiver: bytes in whatever pieces they come, whole frames out, each once. A frame that
@@ -65,7 +67,7 @@ export class Incoming {
     if (this.partialBytes < size) return from;
     const whole = this.partial;
     this.partialBytes = 0;
-    if (whole.length > PARTIAL_BYTES) this.partial = NO_BYTES;
+    if (whole.length > PARTIAL_KEPT_MAX) this.partial = NO_BYTES;
     return this.take(whole, 0, size, sink) ? from : -1;
   }
 

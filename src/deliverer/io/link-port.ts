@@ -1,4 +1,11 @@
-import { connect, createServer, type Server, type Socket } from 'node:net';
+import {
+  connect,
+  createServer,
+  type OnReadOpts,
+  type Server,
+  Socket,
+  type SocketConstructorOpts,
+} from 'node:net';
 import { connect as connectTls, createServer as createTlsServer, type Server as TlsServer } from 'node:tls';
 import { type ErrorCode, ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
@@ -67,7 +74,8 @@ export class LinkPort implements Dialer, Closable {
   static async listen({ host, port, security, realm }: LinkPortOptions): Promise<LinkPort> {
     const prover = new KeyProver(security.keys, realm);
     const tls = security.tls === undefined ? undefined : streamSecurity(security.tls);
-    const server = tls === undefined ? createServer() : createTlsServer(serverOptions(tls));
+    const server =
+      tls === undefined ? createServer({ pauseOnConnect: true }) : createTlsServer(serverOptions(tls));
     server.maxConnections = CONNECTIONS_MAX;
     // TLS handshakes under way are connections as well, which the server does not list.
     const sockets = new Set<Socket>();
@@ -84,26 +92,23 @@ export class LinkPort implements Dialer, Closable {
   }
 
   private accept(socket: Socket): void {
-    const connection = new SocketConnection(socket);
+    const connection = new SocketConnection(onread =>
+      this.tls === undefined ? reopen(socket, onread) : socket,
+    );
     if (this.deliverer === undefined) connection.destroy();
     else connection.handler = this.deliverer.accept(connection);
   }
 
   dial(address: string, port: number, opener: Opener): Connection {
     const { tls } = this;
-    const target = { host: address, port };
-    const socket =
-      tls === undefined
-        ? connect(target)
-        : connectTls({
-            ...target,
-            secureContext: tls.context,
-            rejectUnauthorized: tls.isMutual,
-            checkServerIdentity: () => undefined,
-          });
-    const connection = new SocketConnection(socket);
+    const connection = new SocketConnection(onread => {
+      const target = { host: address, port };
+      if (tls === undefined) return connect({ ...target, onread });
+      const trust = { secureContext: tls.context, rejectUnauthorized: tls.isMutual };
+      return connectTls({ ...target, ...trust, checkServerIdentity: () => undefined });
+    });
     connection.handler = opener;
-    socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
+    connection.socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
       if (connection.handler !== null) opener.onOpen();
     });
     return connection;
@@ -126,6 +131,18 @@ export class LinkPort implements Dialer, Closable {
       for (const socket of this.sockets) socket.destroy();
     });
   }
+}
+
+/** A server has no option `onread`, so the handle of what it has accepted goes to a socket that has. Both close together. */
+function reopen(accepted: Socket, onread: OnReadOpts): Socket {
+  const inner = accepted as Socket & { _handle?: object | null };
+  const handle = inner._handle;
+  if (!handle) return accepted.resume();
+  inner._handle = null;
+  const socket = new Socket({ handle, onread } as SocketConstructorOpts);
+  socket.once('close', () => accepted.destroy());
+  accepted.once('close', () => socket.destroy());
+  return socket;
 }
 
 function serverOptions({ files, isMutual }: StreamSecurity) {

@@ -1,15 +1,24 @@
-import type { Socket } from 'node:net';
+import type { OnReadOpts, Socket } from 'node:net';
 import type { ConnectionHandler } from '../greeting.js';
 import type { Connection } from '../link.js';
+
+/** Links of this thread read into this one where they can: a buffer for each read kept the collector busy. */
+const READ_BUFFER = Buffer.allocUnsafeSlow(256 * 1024);
 
 /** A TCP or TLS connection of a link. */
 export class SocketConnection implements Connection {
   handler: ConnectionHandler | null = null;
-  private readonly socket: Socket;
+  readonly socket: Socket;
   private isBlocked = false;
   private why = 'closed by the other end';
 
-  constructor(socket: Socket) {
+  /** `open`: gives the socket, made with that option or not. */
+  constructor(open: (onread: OnReadOpts) => Socket) {
+    const callback = (length: number) => {
+      this.handler?.onData(READ_BUFFER, 0, length);
+      return true;
+    };
+    const socket = open({ buffer: READ_BUFFER, callback });
     this.socket = socket;
     socket.setNoDelay(true);
     socket.on('data', (bytes: Buffer) => this.handler?.onData(bytes, 0, bytes.length));

@@ -1,4 +1,5 @@
-import { type HashKeys, hashBytes, mix } from '../topic/hash.js';
+import { hashText } from '../base/hash.js';
+import { type HashKeys, mix } from '../topic/hash.js';
 
 /** With as many sessions stored, two of three other clients are asked about. */
 const PLACES = 1 << 18;
@@ -33,8 +34,7 @@ export class StoredClients {
   }
 
   private placeOf(clientId: string): number {
-    const bytes = Buffer.from(clientId, 'utf8');
-    return mix(hashBytes(this.keys, bytes, 0, bytes.length)) & (PLACES - 1);
+    return mix(hashText(clientId, this.keys[0]!)) & (PLACES - 1);
   }
 
   /** Whether the store has to be asked. */

@@ -65,8 +65,11 @@ export interface Peer {
    */
   pause(): void;
   resume(): void;
-  /** Flushes what is pending, then closes; gives up and destroys after the listener's `endTimeoutMs`. */
-  end(): void;
+  /**
+   * Flushes what is pending, then closes; gives up and destroys after the listener's `endTimeoutMs`. `hasLeft`: the client
+   * sends nothing more, so its end need not be waited for.
+   */
+  end(hasLeft?: boolean): void;
   /** Closes at once; pending bytes are dropped. */
   destroy(): void;
 }

@@ -1,4 +1,5 @@
 import { uptime } from 'node:os';
+import { performance } from 'node:perf_hooks';
 
 /** What a machine's clocks say, in milliseconds. */
 export interface Readings {

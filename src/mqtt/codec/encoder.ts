@@ -91,7 +91,10 @@ export function encodeConnack(
     if (returnCode < 0) return null;
     // MQTT 3.1 has no session-present flag: the byte is reserved there.
     const flag = sessionPresent && version === 4;
-    return generate({ cmd: 'connack', returnCode, sessionPresent: flag }, { protocolVersion: 4 });
+    return (CONNACKS[2 * returnCode + Number(flag)] ??= generate(
+      { cmd: 'connack', returnCode, sessionPresent: flag },
+      { protocolVersion: 4 },
+    ));
   }
   const properties = {
     sessionExpiryInterval: connack.sessionExpirySeconds,
@@ -281,3 +284,6 @@ export function writeVariableInteger(into: Buffer, at: number, value: number): n
   into[next++] = rest;
   return next;
 }
+
+/** Before MQTT 5 there are only a few. */
+const CONNACKS: Buffer[] = [];

@@ -1,5 +1,5 @@
 /**
- * Node's own TCP handle (`tcp_wrap`, `stream_wrap`), as far as `tcp-handle.ts` uses it.
+ * Node's own TCP handle (`tcp_wrap`, `stream_wrap`), as far as `tcp-handle.ts` and `tcp-peer.ts` use it.
  *
  * These bindings are internal and deprecated (DEP0111), so nothing may rely on them: `loadTcpBinding` returns
  * undefined when they are missing, refused (permission model) or shaped otherwise, and `probeTcpHandle` then

@@ -68,7 +68,7 @@ export const OP = {
   /** main → owner shard: another connection has claimed this client id. Replied to when the session is let go. */
   DICT_KICK: 52,
 
-  /** mqtt → mqtt: a message for the subscribers of the receiving shard. No reply. */
+  /** mqtt → mqtt: a message for the subscribers of the receiving shard. Its reply, if wanted: OK or FULL. */
   SHARD_PUBLISH: 60,
   /** mqtt → mqtt: a message for one member of a shared group. Replied to with whether a member took it. */
   SHARD_SHARED: 61,

@@ -20,7 +20,8 @@ import { STATUS } from './contract.js';
  * The receiver hands it to live sessions of its own node alone, never to other nodes, to shared groups or to what is stored.
  * With the key of a group each packet is for one member of that group there, and for nobody else; STATUS.LIMIT when there is
  * none that `TAKE` allows. The answer has the last packet's status, and behind it (u16 place in the frame, u8 STATUS) of each
- * other packet that is not OK. So nodes below {@link STATUSES_LEVEL} get one packet in such a frame.
+ * other packet that is not OK. So nodes below {@link STATUSES_LEVEL} get one packet in such a frame. Packets of MQTT 5 without a
+ * group are answered alike: FULL where a session's queue had no room.
  */
 
 /** From this level of the link on (contract/hosts.ts) answers have a status for each packet. */
@@ -32,12 +33,13 @@ export class FrameStatuses {
   private readonly places: number[] = [];
   private readonly statuses: number[] = [];
 
-  add(status: number): void {
+  /** `count`: more than 1 for a run, which is OK. */
+  add(status: number, count = 1): void {
     if (status !== STATUS.OK) {
       this.places.push(this.count);
       this.statuses.push(status);
     }
-    this.count++;
+    this.count += count;
   }
 
   write(writer: ByteWriter): void {

@@ -82,6 +82,8 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   private readonly decoder: Decoder;
   private holds = 0;
   private controls = 0;
+  /** The client has said DISCONNECT. */
+  hasLeft = false;
 
   constructor(shard: Shard, peer: Peer, id: number) {
     this.shard = shard;
@@ -283,6 +285,15 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     return hasRoom && sender.passThrough(run, this, this.version === 5, 0, ids);
   }
 
+  /** Whether `passRun` will take so many bytes of packets like this one. */
+  takesRun({ passIsV5 }: Publication, bytes: number): boolean {
+    const room = Math.min(
+      this.packetBytesMax,
+      this.shard.limits.connectionBufferBytesMax - this.waitingBytes,
+    );
+    return this.peer !== null && bytes <= room && passIsV5 === (this.version === 5) && this.aliases === null;
+  }
+
   /** Output that the kernel has not taken. */
   private get waitingBytes(): number {
     const pending = this.blocked && this.peer !== null ? this.peer.pendingBytes : 0;
@@ -362,8 +373,8 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     if (peer === null) return;
     this.shard.outbox.flushOne(this);
     this.gone(farewell);
-    if (whenLeft) this.shard.leavers.whenGone(this.id, () => peer.end());
-    else peer.end();
+    if (whenLeft) this.shard.leavers.whenGone(this.id, () => peer.end(this.hasLeft));
+    else peer.end(this.hasLeft);
   }
 
   /** Another connection has claimed the client id [MQTT-3.1.4-3]. */

@@ -26,6 +26,7 @@ export function onDisconnect(session: Session, packet: DisconnectPacket): void {
     );
   if (expiry >= 0) session.expirySeconds = clampExpiry(expiry, shard.limits.sessionExpirySecondsMax);
   shard.counters.values[DISCONNECTS]! += 1;
+  connection.hasLeft = true;
   // Only the normal disconnection takes the will away [MQTT-3.14.4-3].
   if (packet.reasonCode !== REASON.success) return connection.close('keep-will');
   // Whoever sees the end of the connection relies on that, so a will that is stored is to be gone from there.

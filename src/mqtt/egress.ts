@@ -1,7 +1,8 @@
+import type { ByteReader } from '../base/bytes.js';
 import { type CounterBlock, HOST_HOPS, LINK_DROPS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { WANTS } from '../contract/interest.js';
-import { isPacket, STATUSES_LEVEL, writeHostPublish } from '../contract/remote.js';
+import { isPacket, readStatuses, STATUSES_LEVEL, writeHostPublish } from '../contract/remote.js';
 import type { Call, Caller } from './caller.js';
 import type { Publication } from './publication.js';
 import type { Source } from './publisher.js';
@@ -287,11 +288,21 @@ class HostCall implements FrameCall {
     this.publications.push(publication);
   }
 
-  onReply(status: number): void {
-    for (const publication of this.end()) {
-      if (status !== STATUS.OK) publication.refuse(failureOf(status));
-      this.source.settle(publication);
+  onReply(status: number, body: ByteReader): void {
+    const publications = this.end();
+    if (status !== STATUS.OK || body.remaining > 0) {
+      const statuses = readStatuses(
+        body,
+        publications.reduce((sum, { count }) => sum + count, 0),
+        status,
+      );
+      for (const publication of publications)
+        for (const [at, one] of statuses.splice(0, publication.count).entries()) {
+          if (one === STATUS.FULL && publication.count > 1) (publication.lacking ??= new Set()).add(at);
+          else if (one !== STATUS.OK) publication.refuse(failureOf(one));
+        }
     }
+    for (const publication of publications) this.source.settle(publication);
   }
 
   onLost(): void {

@@ -1,9 +1,40 @@
 import type { ByteReader } from '../base/bytes.js';
+import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { readPackets, readPublishTenant } from '../contract/shard.js';
+import type { Call } from './caller.js';
+import { tellFull } from './locals.js';
 import { Publication } from './publication.js';
+import type { Source } from './publisher.js';
 import type { ReceiveMemory } from './receive-memory.js';
 import type { Router } from './router.js';
+import { statusOf } from './store-calls.js';
+
+/** Other threads are waited for only where the publisher can be told that a queue there was full. */
+export function asksForRoom({ qos, isRemote, passIsV5 }: Publication, publisher: Source): boolean {
+  return qos > 0 && (isRemote ? passIsV5 : publisher.hearsReasons);
+}
+
+/** Called once for each thread. */
+export class ForwardCall implements Call {
+  private readonly publication: Publication;
+  private readonly publisher: Source;
+
+  constructor(publication: Publication, publisher: Source) {
+    this.publication = publication;
+    this.publisher = publisher;
+  }
+
+  onReply(status: number): void {
+    if (status === STATUS.FULL) tellFull(this.publication, this.publisher);
+    this.publisher.settle(this.publication);
+  }
+
+  /** Its sessions have ended with it. */
+  onLost(): void {
+    this.publisher.settle(this.publication);
+  }
+}
 
 /** Messages from the other mqtt threads of this node, for the sessions of this one. */
 export class Forwarded {
@@ -19,13 +50,16 @@ export class Forwarded {
   }
 
   /** SHARD_PUBLISH. */
-  onMessage(reader: ByteReader): void {
+  onMessage(peer: number, callId: number, reader: ByteReader): void {
     const { router } = this;
     const tenant = router.tenant(readPublishTenant(reader));
     const publication = Publication.of(readMessage(reader, this.message));
     const { topicBytes } = publication;
     publication.topic = router.topicOf(tenant, topicBytes, 0, topicBytes.length);
     router.deliverLocals(publication, publication.topic, null);
+    if (callId === 0) return;
+    router.caller.beginReply(callId, statusOf(publication));
+    router.caller.send(peer);
   }
 
   /** SHARD_PACKETS: they are copied out of the ring, and go on as they are. */

@@ -6,7 +6,7 @@ import { Publication } from './publication.js';
 import { Publisher } from './publisher.js';
 import type { Remote } from './remote.js';
 import type { Router } from './router.js';
-import { lengthen } from './run.js';
+import { lengthen, roomForRemote } from './run.js';
 import { statusOf } from './store-calls.js';
 import type { Tenant, Topic } from './tenant.js';
 
@@ -66,7 +66,7 @@ class Lane extends Publisher {
     // No member of a shared group here: another node is asked.
     const isRefused = publication.take >= 0 && publication.failure === STATUS.LIMIT;
     const status = isRefused ? STATUS.LIMIT : statusOf(publication);
-    if (replyCall === 0) return replyStatuses!.add(status);
+    if (replyCall === 0) return replyStatuses!.add(status, publication.count);
     const { caller } = this.router;
     if (caller.lifeOf(replyPeer) !== replyLife) return;
     const writer = caller.beginReply(replyCall, status);
@@ -171,6 +171,7 @@ export class Ingress {
     publication.propertiesEnd = publication.payloadStart = at + propertiesEnd - propertiesStart;
     publication.payloadEnd = at + end - propertiesStart;
     publication.passEnd = 0;
+    publication.passIsV5 = true; // for all that is known
     this.submit(lane, publication);
     return true;
   }
@@ -178,14 +179,14 @@ export class Ingress {
   /** Messages of one publisher to one topic, which may go on in the bytes in which they came. */
   private takePackets(lane: Lane, tenant: Tenant, bytes: Buffer, end: number): boolean {
     const { view, from } = this;
-    const isOffered = from.group !== null && from.callId !== 0;
+    const isEachTold = (from.group !== null || view.isV5) && from.callId !== 0;
     const shift = this.copy(bytes, view.packetStart, end) - view.packetStart;
     let topic: Topic | null = null;
     for (let start = view.packetStart; start < end; ) {
       let next = view.readPacket(bytes, start, end);
       if (next < 0) return false;
       topic ??= this.router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);
-      if (next < end && isOffered) from.statuses ??= new FrameStatuses();
+      if (next < end && isEachTold) from.statuses ??= new FrameStatuses();
       const publication = this.fill(topic);
       publication.propertiesStart = publication.propertiesEnd = 0;
       publication.payloadStart = view.payloadStart + shift;
@@ -193,8 +194,12 @@ export class Ingress {
       publication.passStart = start + shift;
       publication.passIsV5 = view.isV5;
       publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd + shift;
-      if (next < end && view.qos === 0 && from.group === null && lane.dispatchesAtOnce(topic)) {
-        lengthen(publication, end + shift, PENDING_MAX);
+      if (next < end && from.group === null && lane.dispatchesAtOnce(topic)) {
+        lengthen(
+          publication,
+          end + shift,
+          view.qos === 0 ? PENDING_MAX : roomForRemote(publication, end - start),
+        );
         next = publication.passEnd - shift;
       }
       // Messages of a lane are done in their order: the last one answers for all.
@@ -245,7 +250,7 @@ export class Ingress {
   private submit(lane: Lane, publication: Publication): void {
     if (!lane.submit(publication)) return;
     this.fast = new Publication();
-    this.outbox.received.keep();
+    publication.holdIn(this.outbox.received);
     lane.count();
   }
 

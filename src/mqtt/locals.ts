@@ -1,3 +1,4 @@
+import { REASON } from './codec/packet.js';
 import type { Publication } from './publication.js';
 import type { Source } from './publisher.js';
 import type { RunParts } from './run.js';
@@ -20,18 +21,26 @@ export function deliver(
     if (retain && session.feed !== null) session.feed.saw(publication.topic!.name, publication.publishedAtMs);
     const effective = qos < subscription.qos ? qos : subscription.qos;
     if (effective === 0) session.deliverQos0(publication, subscription);
-    else if (session.outlet === null) session.deliver(publication, subscription, effective);
+    else if (session.outlet === null && !session.deliver(publication, subscription, effective))
+      tellFull(publication, publisher);
     // A persistent session gets QoS 1 and 2 from its inbox.
   }
 }
 
-/** The same for a run: whole to those who can take it so, and message by message to the others. */
+/** A session's queue had no room for the message. */
+export function tellFull(publication: Publication, publisher: Source | null): void {
+  if (publisher?.hearsReasons !== false && publication.failure === 0)
+    publication.refuse(REASON.quotaExceeded);
+}
+
+/** As `deliver`, for a run: whole to those who can take it so, and message by message to the others. */
 export function deliverRun(
   run: Publication,
   locals: readonly Subscription[],
   publisher: Source | null,
   parts: RunParts,
 ): void {
+  if (run.qos > 0) return locals[0]?.session.passRun(run);
   let others: Subscription[] | null = null;
   for (let i = 0; i < locals.length; i++) {
     const subscription = locals[i]!;

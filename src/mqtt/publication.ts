@@ -1,6 +1,7 @@
 import { NO_BYTES } from '../base/bytes.js';
 import type { Message } from '../contract/message.js';
 import type { FrameStatuses } from '../contract/remote.js';
+import type { Loans, ReceiveMemory } from './receive-memory.js';
 import { Slab } from './slab.js';
 import type { InsertCall } from './store-calls.js';
 import type { Topic } from './tenant.js';
@@ -53,6 +54,10 @@ export class Publication {
   dispatched = false;
   /** A STATUS other than OK: a store did not take it, so the acknowledgement must not go as a success. */
   failure = 0;
+  /** Of a run: the places of those messages for which a queue on another node had no room. */
+  lacking: Set<number> | null = null;
+  /** Its bytes are lent until it is finished. */
+  loan: Loans | null = null;
   /** The persistent session whose QoS 2 packet id is to be marked received; 0 none. */
   markInstance = 0;
   /** A message before it from the same source is not in the queues of stored sessions yet. */
@@ -100,6 +105,13 @@ export class Publication {
       (this.payloadEnd - this.payloadStart) +
       OBJECT_BYTES
     );
+  }
+
+  /** It waits beyond this turn. Once all sessions here have it, nobody refers to its bytes for longer than it lives. */
+  holdIn(memory: ReceiveMemory): void {
+    if (this.dispatched && this.waits > 0 && this.topic?.groups.length === 0)
+      this.loan = memory.lend(this.buffer);
+    else memory.keep();
   }
 
   /** A store said no. */

@@ -199,6 +199,7 @@ export abstract class Publisher implements Source {
       this.heldCount -= publication.count;
       this.heldBytes -= publication.costBytes;
       this.acknowledge(publication);
+      if (publication.loan !== null) publication.loan.open--;
     }
     if (this.head === before) return;
     if (this.head === queue.length) {

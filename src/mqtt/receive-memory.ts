@@ -8,6 +8,16 @@ const SPARE_MAX = 7;
 /** Below this a loop beats the call into the engine's copy. Bytes. */
 const LOOP_BYTES_MAX = 32;
 
+/** Slabs that wait for their loans to end; more are left to the collector. */
+const LENT_MAX = 16;
+/** Far more loans than a slab can have. */
+const FOR_EVER = 2 ** 29;
+
+/** Who still reads in a slab. */
+export interface Loans {
+  open: number;
+}
+
 /**
  * Memory for what clients send, used again in each turn.
  *
@@ -15,7 +25,7 @@ const LOOP_BYTES_MAX = 32;
  * outlive it. Whoever does hold on to some of them says `keep`: a publication that waits, bytes that are not decoded yet,
  * a write that the kernel has not taken whole. (What control packets say is copied.) What came in that turn
  * is then left to the collector, and the slab goes on behind it. Left to the collector each time, as it was before,
- * 300 MB a second meant eight full collections a second.
+ * 300 MB a second meant eight full collections a second. So whoever can say when it is done says `lend` instead.
  *
  * All connections share the slab, so what many publishers send to one subscriber lies there in one piece, and leaves
  * without being joined.
@@ -37,6 +47,11 @@ export class ReceiveMemory {
   private filled: Buffer[] = [];
   private spare: Buffer[] = [];
   private isKept = false;
+  private isLent = false;
+  /** Without end where something is kept. */
+  private readonly loans = new WeakMap<Buffer, Loans>();
+  /** Full, the oldest first. */
+  private readonly lent: Buffer[] = [];
   private readonly copier = new WordCopy();
 
   /**
@@ -71,6 +86,32 @@ export class ReceiveMemory {
     this.isKept = true;
   }
 
+  /** As `keep`, until the borrower counts `open` down; for ever if this gives null. */
+  lend(slab: Buffer): Loans | null {
+    if (slab !== this.bytes) {
+      this.keep();
+      return null;
+    }
+    this.isLent = true;
+    const loans = this.loansOf(slab);
+    loans.open++;
+    return loans;
+  }
+
+  private loansOf(slab: Buffer): Loans {
+    let loans = this.loans.get(slab);
+    if (loans === undefined) this.loans.set(slab, (loans = { open: 0 }));
+    return loans;
+  }
+
+  /** Something of this turn stays in the slab. */
+  private leave(slab: Buffer): void {
+    const loans = this.loansOf(slab);
+    if (this.isKept) loans.open = FOR_EVER;
+    if (slab !== this.bytes && loans.open < FOR_EVER / 2 && this.lent.push(slab) > LENT_MAX)
+      this.lent.shift();
+  }
+
   /** `keep`, if these bytes are any that came in this turn. */
   pin(bytes: Buffer): void {
     const { buffer } = bytes;
@@ -82,8 +123,11 @@ export class ReceiveMemory {
   endTurn(): void {
     const { filled, spare } = this;
     this.page++;
-    if (this.isKept) {
-      this.isKept = false;
+    if (this.isKept || this.isLent) {
+      this.leave(this.first);
+      for (const slab of filled) this.leave(slab);
+      this.leave(this.bytes);
+      this.isKept = this.isLent = false;
       this.first = this.bytes;
       this.firstUsed = this.used;
       filled.length = 0;
@@ -100,7 +144,9 @@ export class ReceiveMemory {
 
   private turnPage(): void {
     if (this.bytes !== this.first) this.filled.push(this.bytes);
-    this.bytes = this.spare.pop() ?? Buffer.allocUnsafeSlow(SLAB_BYTES);
+    const repaid = this.lent.findIndex(slab => this.loansOf(slab).open === 0);
+    this.bytes =
+      (repaid < 0 ? this.spare.pop() : this.lent.splice(repaid, 1)[0]) ?? Buffer.allocUnsafeSlow(SLAB_BYTES);
     this.words = viewOf(this.bytes);
     this.page++;
     this.used = 0;

@@ -36,6 +36,7 @@ import { groupKey } from '../topic/topic.js';
 import { type Call, type Caller, callback } from './caller.js';
 import type { DropLog } from './drop-log.js';
 import type { Egress } from './egress.js';
+import { asksForRoom, ForwardCall } from './forwarded.js';
 import { LocalRoutes } from './local-routes.js';
 import { deliver, deliverRun, onePerSession } from './locals.js';
 import type { Limits } from './mqtt.js';
@@ -342,7 +343,7 @@ export class Router {
       return;
     }
     this.deliverLocals(publication, topic, publisher);
-    if (topic.shards.length > 0) this.forward(publication, topic);
+    if (topic.shards.length > 0) this.forward(publication, topic, publisher);
     if (publication.isRemote) {
       publication.dispatched = true;
       return;
@@ -368,15 +369,17 @@ export class Router {
     else deliverRun(publication, topic.locals, publisher, this.parts);
   }
 
-  private forward(publication: Publication, topic: Topic): void {
+  private forward(publication: Publication, topic: Topic, publisher: Source): void {
     const { caller } = this;
     const { shards, tenant } = topic;
     const { qos, passStart, passEnd } = publication;
+    const call = asksForRoom(publication, publisher) ? new ForwardCall(publication, publisher) : null;
+    if (call !== null) publication.waits += shards.length;
     if (qos === 0 && isPlain(publication) && passEnd - passStart <= RUN_BYTES_MAX)
       writePackets(caller.begin(OP.SHARD_PACKETS, null), tenant.name, publication);
-    else writePublish(caller.begin(OP.SHARD_PUBLISH, null), tenant.name, publication.toMessage(this.message));
+    else writePublish(caller.begin(OP.SHARD_PUBLISH, call), tenant.name, publication.toMessage(this.message));
     for (let i = 0; i < shards.length; i++) {
-      if (i > 0) caller.repeat(null);
+      if (i > 0) caller.repeat(call);
       caller.send(shards[i]!);
     }
     publication.receivers += topic.shards.length;

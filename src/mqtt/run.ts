@@ -4,6 +4,7 @@ import { HostPublish } from '../contract/remote.js';
 import { Publication } from './publication.js';
 import { sameWords } from './receive-memory.js';
 import type { Topic } from './tenant.js';
+import { AWAITING, type Window } from './window.js';
 
 /**
  * A run: PUBLISH packets that lie one behind the other and differ in payload and packet id alone, without RETAIN, DUP or
@@ -75,6 +76,31 @@ export function lengthen(run: Publication, limit: number, countMax: number): voi
   run.count = count;
   run.innerHeadBytes = heads;
   run.passEnd = run.payloadEnd = at;
+}
+
+/** How many messages of QoS 1 from another node may go as a run of `bytes`: their packet ids can be those of one session. */
+export function roomForRemote(first: Publication, bytes: number): number {
+  const { locals, shards, resolved } = first.topic!;
+  if (first.qos !== 1 || !resolved || locals.length !== 1 || shards.length > 0) return 0;
+  return locals[0]!.session.roomForRun(first, locals[0]!, Math.min(bytes, RUN_BYTES_MAX));
+}
+
+/** Gives the packets of a run of QoS 1 the next ids of the window behind `lastId`; gives the last of them. */
+export function renumber(
+  { buffer, passStart, passEnd, topicBytes }: Publication,
+  window: Window,
+  lastId: number,
+): number {
+  let id = lastId;
+  for (let at = passStart + 1; at < passEnd; ) {
+    let length = buffer[at]! & 0x7f;
+    for (let shift = 7; buffer[at++]! >= 0x80; shift += 7) length |= (buffer[at]! & 0x7f) << shift;
+    id = window.takeNext(id, AWAITING.PUBACK);
+    buffer[at + 2 + topicBytes.length] = id >> 8;
+    buffer[at + 3 + topicBytes.length] = id;
+    at += length + 1;
+  }
+  return id;
 }
 
 /** The messages of a run, one after the other in the same object. */

@@ -105,7 +105,7 @@ export class Sender {
     return true;
   }
 
-  /** QoS 0 in the bytes in which it came; false if the receiver needs others. */
+  /** QoS 0, or a run, in the bytes in which it came; false if the receiver needs others. */
   passThrough(
     publication: Publication,
     receiver: Receiver,
@@ -118,7 +118,7 @@ export class Sender {
     const { passStart, passEnd } = publication;
     if (passEnd - passStart > receiver.packetBytesMax) return false;
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
-    this.count(0, passEnd - passStart, publication);
+    this.count(publication.qos, passEnd - passStart, publication);
     return true;
   }
 

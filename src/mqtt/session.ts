@@ -17,7 +17,7 @@ import type { Reads } from './reads.js';
 import { count, fill, fillRefused, takeRun } from './received-publish.js';
 import type { RetainedFeed } from './retained-feed.js';
 import type { Rights } from './rights.js';
-import { takesRuns } from './run.js';
+import { renumber, takesRuns } from './run.js';
 import type { Shard } from './shard.js';
 import { SubscriptionSet } from './subscription-set.js';
 import type { Subscription, Tenant, Topic } from './tenant.js';
@@ -243,8 +243,9 @@ export class Session extends Publisher {
     if (isV5 && failure === 0 && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
     if (publication.count === 1) return this.answer(publication, reasonCode);
     const { parts } = this.router;
-    for (let part = parts.first(publication); part !== null; part = parts.next())
-      this.answer(part, reasonCode);
+    const lacking = isV5 ? publication.lacking : null;
+    for (let at = 0, part = parts.first(publication); part !== null; at++, part = parts.next())
+      this.answer(part, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
   }
 
   private answer({ qos, packetId }: Publication, reasonCode: number): void {
@@ -377,14 +378,26 @@ export class Session extends Publisher {
     this.write(publication, 0, 0, 0, retain, subscription.ids);
   }
 
-  /** QoS 1 or 2 to a transient session: sent within the window, else queued to the limit. */
-  deliver(publication: Publication, subscription: Subscription, qos: number): void {
+  /** QoS 1 or 2 to a transient session: sent within the window, else queued to the limit. False: dropped. */
+  deliver(publication: Publication, subscription: Subscription, qos: number): boolean {
     const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
     if (this.window.count < this.windowMax && this.queuedCount === 0 && this.canWrite()) {
       this.transmit(publication, subscription, qos, retain);
-    } else {
-      this.enqueue(new Queued(publication.kept(), subscription, qos, retain));
+      return true;
     }
+    return this.enqueue(new Queued(publication.kept(), subscription, qos, retain));
+  }
+
+  /** How many messages of QoS 1 could be sent at once, in a run of `bytes` that begins with `first`. */
+  roomForRun(first: Publication, { qos, ids }: Subscription, bytes: number): number {
+    const isPlain = qos > 0 && ids === null && this.outlet === null && this.queuedCount === 0;
+    return isPlain && this.connection.takesRun(first, bytes) ? this.windowMax - this.window.count : 0;
+  }
+
+  /** Such a run, with this session's packet ids written into it. */
+  passRun(run: Publication): void {
+    this.lastId = renumber(run, this.window, this.lastId);
+    this.connection.passRun(run, null);
   }
 
   private transmit(publication: Publication, subscription: Subscription, qos: number, retain: number): void {
@@ -414,7 +427,7 @@ export class Session extends Publisher {
     else this.enqueue(new Queued(publication, subscription, qos, 1));
   }
 
-  private enqueue(queued: Queued): void {
+  private enqueue(queued: Queued): boolean {
     const { limits, counters } = this.shard;
     this.backlog ??= new Backlog();
     const { backlog } = this;
@@ -422,10 +435,11 @@ export class Session extends Publisher {
     while (backlog.count >= limits.queueMessagesMax || backlog.bytes + cost > limits.queueBytesMax) {
       counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
       this.router.dropLog?.queueFull(this.tenant.name, this.clientId);
-      if (limits.queueDropPolicy === 'newest' || backlog.count === 0) return;
+      if (limits.queueDropPolicy === 'newest' || backlog.count === 0) return false;
       backlog.shift();
     }
     backlog.push(queued);
+    return true;
   }
 
   /** The window or the socket has room again. */

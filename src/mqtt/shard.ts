@@ -309,8 +309,8 @@ export class Shard {
 
   /** The fast publication is kept by somebody: another takes its place. */
   replaceFast(): void {
+    this.fast.holdIn(this.outbox.received);
     this.fast = new Publication();
-    this.outbox.received.keep();
   }
 
   // -- other threads -----------------------------------------------------------------------------------------
@@ -351,7 +351,7 @@ export class Shard {
     const callId = reader.u32();
     switch (op) {
       case OP.SHARD_PUBLISH:
-        return this.forwarded.onMessage(reader);
+        return this.forwarded.onMessage(peer, callId, reader);
       case OP.SHARD_PACKETS:
         return this.forwarded.onPackets(reader);
       case OP.HOST_PUBLISH:

@@ -7,6 +7,7 @@ import { readStatuses, TAKE } from '../contract/remote.js';
 import { OfferReader, writeOffer } from '../contract/shard.js';
 import type { Call } from './caller.js';
 import type { FrameCall } from './egress.js';
+import { tellFull } from './locals.js';
 import { Publication } from './publication.js';
 import type { Source } from './publisher.js';
 import type { Router } from './router.js';
@@ -149,8 +150,8 @@ export class SharedRouter {
     const { session } = member;
     const effective = Math.min(publication.qos, member.qos);
     if (effective === 0) session.deliverQos0(publication, member);
-    else if (session.outlet === null) session.deliver(publication, member, effective);
-    else this.router.insertShared(publication, publisher, inboxOf(member));
+    else if (session.outlet !== null) this.router.insertShared(publication, publisher, inboxOf(member));
+    else if (!session.deliver(publication, member, effective)) tellFull(publication, publisher);
   }
 
   /** Another shard offers a message to our members. */
@@ -169,7 +170,7 @@ export class SharedRouter {
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
     const answer = new OfferAnswer(this, publication, peer, life, callId, sourceKey);
     this.give(publication, answer, member);
-    if (publication.waits === 0) this.reply(peer, life, callId, STATUS.OK);
+    if (publication.waits === 0) this.reply(peer, life, callId, statusOf(publication));
   }
 
   reply(peer: number, life: number, callId: number, status: number): void {

@@ -82,3 +82,24 @@ describe('a message that a persistent session cannot take', () => {
     expect(broker.counter(DROPS + DROP.QUEUE_FULL)).toBe(1);
   });
 });
+
+describe('a message that a session which does not persist cannot take', () => {
+  const cases = [1, 2].flatMap(qos =>
+    [0, 1].flatMap(shard => ['t', '$share/g/t'].map(filter => ({ qos, shard, filter }))),
+  );
+  it.each(cases)('gets 0x97: QoS $qos, thread $shard, $filter', ({ qos, shard, filter }) => {
+    open({ shards: 2, limits: { queueMessagesMax: 1, inflightOutboundMax: 1 } });
+    const slow = broker.connect({ shard });
+    slow.subscribe(filter, { qos: 2 });
+    const publisher = broker.connect({ expiry: 100 });
+    expect([1, 2].map(id => code(publisher.publish('t', `${id}`, { qos, id })))).toEqual([0, 0]);
+    publisher.sendPublish('t', '3', { qos, id: 9 });
+    broker.pump();
+    publisher.take(qos === 1 ? 'puback' : 'pubrec', { reasonCode: 0x97 });
+    expect(code(broker.connect({ version: 4 }).publish('t', 'old', { qos }))).toBe(0);
+    slow.cut();
+    keeper();
+    expect(code(publisher.publish('t', '4', { qos, id: 9 }))).toBe(0);
+    expect(broker.connect(KEEP).receive()).toEqual(['4']);
+  });
+});

@@ -71,6 +71,29 @@ describe('receive memory', () => {
     expect(seen.size).toBe(32 + 24); // of 32 no more than eight were left
   });
 
+  it('uses slabs again whose loans have ended, but none that is lent or kept', () => {
+    const memory = new ReceiveMemory();
+    const seen = new Set<Buffer>();
+    const open = [];
+    let kept: Taken;
+    for (let turn = 0; turn < 200; turn++) {
+      for (let left = turn % 4; left >= 0; left--) {
+        const taken = take(memory, 60_000);
+        seen.add(taken.bytes);
+        open.push({ taken, loan: memory.lend(taken.bytes) });
+      }
+      if (turn === 50) {
+        kept = open.at(-1).taken;
+        memory.keep();
+      }
+      memory.endTurn();
+      expect(open.every(({ taken }) => isIntact(taken))).toBe(true);
+      while (open.length > 8) open.shift().loan.open--;
+    }
+    expect(isIntact(kept)).toBe(true);
+    expect(seen.size).toBeLessThan(9);
+  });
+
   it('never writes over what was kept, or came in the same turn', () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('take' as const), length: fc.nat(100_000) }),

@@ -121,6 +121,40 @@ it.each([0, 1] as const)('a run of QoS %i for another node is routed once, and a
     expect(client.messages().map(({ payload }) => payload.length)).toEqual([1, 0, 130, 2]);
 });
 
+it.each([0, 1].flatMap(shard => KINDS.map(kind => ({ shard, kind }))))(
+  'QoS 1 from another node fills window and queue of its one subscriber, and the rest gets 0x97: %j',
+  ({ shard, kind }) => {
+    const { a, b, carry } = openPair({
+      b: { shards: 2, limits: { inflightOutboundMax: 3, queueMessagesMax: 2 } },
+    });
+    const [publisher, subscriber] = [a.connect(), b.connect({ shard, ...kind })];
+    subscriber.subscribe('far/a', { qos: 1 });
+    b.advance(100);
+    const { router } = a.shards[0]!;
+    publisher.publish('far/a', 'known here');
+    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('far/a'), 0, 5);
+    topic.hosts = [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)];
+    publisher.sendPublish('far/a', 'known there', { qos: 1, id: 99 });
+    a.pump();
+    carry();
+    subscriber.receive();
+    publisher.take('puback');
+    publisher.peer.send(Buffer.concat(packetsOf(5, 'far/a', 1, [1, 130, 3, 4, 5, 6, 7])));
+    a.pump();
+    carry();
+    const codes = Array.from(
+      { length: 7 },
+      (_, at) => publisher.take('puback', { messageId: at + 1 }).reasonCode ?? 0,
+    );
+    expect(codes).toEqual([0, 0, 0, 0, 0, 0x97, 0x97]);
+    expect(subscriber.messages().map(({ messageId, payload }) => [messageId, payload.length])).toEqual([
+      [2, 1],
+      [3, 130],
+      [4, 3],
+    ]);
+  },
+);
+
 it.each(
   [
     ['a packet id of 0', '320a 0005 6661722f61 0000 00'],

@@ -53,6 +53,8 @@ export interface Home extends Client {
 export class InboxKeys {
   private readonly service: number;
   private readonly writer = new ByteWriter(256);
+  /** Messages of one session follow each other: it still has what their keys begin with. */
+  private readonly last = { key: new ByteWriter(256), home: undefined as Home | undefined, bytes: 0 };
 
   constructor(service: number = SERVICE.SESSIONS) {
     this.service = service;
@@ -69,16 +71,18 @@ export class InboxKeys {
 
   /** The range that has this key has all of the client. */
   client(tenant: string, clientId: string): Uint8Array {
-    return this.named(tenant, KIND.CLIENTS, clientId).view();
+    return rawText(tenantKey(this.writer, this.service, tenant, KIND.CLIENTS), clientId).view();
   }
 
-  private named(tenant: string, kind: number, clientId: string): ByteWriter {
-    return rawText(tenantKey(this.writer, this.service, tenant, kind), clientId);
-  }
-
-  private begin({ tenant, clientId, isByClient }: Omit<Home, 'instance'>, kind: number): ByteWriter {
-    if (isByClient) return this.named(tenant, KIND.CLIENTS, clientId).u8(0).u8(kind);
-    return tenantKey(this.writer, this.service, tenant, kind);
+  private begin(
+    { tenant, clientId, isByClient }: Omit<Home, 'instance'>,
+    kind: number,
+    writer = this.writer,
+  ): ByteWriter {
+    if (!isByClient) return tenantKey(writer, this.service, tenant, kind);
+    return rawText(tenantKey(writer, this.service, tenant, KIND.CLIENTS), clientId)
+      .u8(0)
+      .u8(kind);
   }
 
   session(home: Omit<Home, 'instance'>): Uint8Array {
@@ -97,8 +101,8 @@ export class InboxKeys {
   }
 
   /** All entries that begin so belong to the session alone. */
-  data(home: Home): ByteWriter {
-    return ordered53(this.begin(home, KIND.DATA), home.instance);
+  data(home: Home, writer = this.writer): ByteWriter {
+    return ordered53(this.begin(home, KIND.DATA, writer), home.instance);
   }
 
   allData(home: Home): Boundary {
@@ -116,7 +120,13 @@ export class InboxKeys {
 
   /** For OWED, QUEUED. */
   seq(home: Home, kind: number, seq: number): Uint8Array {
-    return ordered53(this.data(home).u8(kind), seq).view();
+    const { last } = this;
+    if (home !== last.home) {
+      last.bytes = this.data(home, last.key).length;
+      last.home = home.isByClient ? home : undefined;
+    }
+    last.key.length = last.bytes;
+    return ordered53(last.key.u8(kind), seq).view();
   }
 
   filter(home: Home, filter: string): Uint8Array {

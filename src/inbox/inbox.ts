@@ -4,7 +4,7 @@ import { STATUS } from '../contract/contract.js';
 import { readFilters, readSubscriptions } from '../contract/subscription.js';
 import { Adopted } from '../kv/adopted.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
-import { compareKeys, kindAt, SERVICE } from '../kv/keys.js';
+import { compareKeys, kindAt, SERVICE, tenantOf } from '../kv/keys.js';
 import {
   type Boundary,
   type Coprocessor,
@@ -228,8 +228,10 @@ export class InboxCoprocessor implements Coprocessor {
     const at = kindAt(key);
     if (at === 0 || at === key.length) return undefined;
     if (key[at] !== KIND.CLIENTS || key.includes(0, at)) return 'name a tenant, or TENANT/CLIENT';
-    const former = { start: key.subarray(0, at), end: key.subarray(0, at + 1) };
-    if (!this.own.has(former.start) || isEmpty(reader, former)) return undefined;
+    const former = [KIND.SESSION, KIND.LEFT_WILL, KIND.GARBAGE].map(kind =>
+      this.sessions.keys.ofKind(tenantOf(key), kind),
+    );
+    if (former.every(span => !this.own.has(span.start) || isEmpty(reader, span))) return undefined;
     return 'the sessions of that tenant are still being brought into the form of this release; try again later';
   }
 

@@ -113,8 +113,7 @@ export class Queue {
     const { insertion: insert } = this;
     const subscribers = this.sessions.subscribersOf(tenant);
     if (subscribers === undefined) return;
-    const { qos, retain } = insert.message;
-    for (const wanted of subscribers.match(insert.topic, qos, retain, insert.publisher, among)) {
+    for (const wanted of subscribers.match(insert, among)) {
       const result = this.enqueue(tenant, wanted.clientId, partOf(wanted), insert, writer);
       if (result !== INSERT_RESULT.GONE) this.outcome.add(wanted.clientId, result);
     }
@@ -190,6 +189,8 @@ export class Queue {
     }
     const seq = session.nextSeq++;
     this.put(session, seq, value.view(), writer);
+    if (!session.isAttached) session.lastSizes = undefined;
+    else if ((session.lastSizes ??= []).push(bytes) > SIZES_MAX) session.lastSizes.shift();
     if (session.isAttached) this.onQueued(session, seq, value.bytes, 0, bytes);
     return result;
   }
@@ -213,9 +214,9 @@ export class Queue {
   /** Removes a message from the queue; false if it is not there. */
   private unqueue(session: Session, seq: number, writer: KvWriter): boolean {
     const key = this.sessions.keys.seq(session, DATA.QUEUED, seq);
-    const value = writer.get(key);
-    if (value === undefined) return false;
-    this.sessions.countQueued(session, -1, -value.length);
+    const bytes = takeSize(session, seq) ?? writer.get(key)?.length;
+    if (bytes === undefined) return false;
+    this.sessions.countQueued(session, -1, -bytes);
     writer.remove(key);
     return true;
   }
@@ -248,6 +249,17 @@ export class Queue {
     writer.remove(this.sessions.keys.received(session, packetId));
     this.publishers.release(session, packetId, writer);
   }
+}
+
+const SIZES_MAX = 2048;
+
+/** Of a message that leaves the queue; undefined unless it is the first whose size is known. */
+function takeSize(session: Session, seq: number): number | undefined {
+  const { lastSizes, nextSeq } = session;
+  if (lastSizes === undefined || seq < nextSeq - lastSizes.length) return undefined;
+  const size = seq === nextSeq - lastSizes.length ? lastSizes.shift() : undefined;
+  if (size === undefined || lastSizes.length === 0) session.lastSizes = undefined;
+  return size;
 }
 
 type Among = ((clientId: string) => boolean) | undefined;

@@ -34,6 +34,8 @@ export class Session {
   queueBytes = 0;
   /** The store that it was taken over from; 0 for none. */
   source = 0;
+  /** Bytes of the last messages that were queued while it had a connection: their acknowledgements need not read them. */
+  lastSizes: number[] | undefined;
   /** Its record is to be written at the end of the transaction. */
   isDirty = false;
   /** It has ended. */

@@ -1,4 +1,5 @@
 import { hashText } from '../base/hash.js';
+import type { InsertReader } from '../contract/inbox-messages.js';
 import { WANTS, type Want } from '../contract/interest.js';
 import { OPTION, type Subscription } from '../contract/subscription.js';
 import type { HashKeys } from '../topic/hash.js';
@@ -47,7 +48,6 @@ export class Subscribers {
   private readonly trie: TopicTrie<string>;
   private readonly groups = new Map<string, Group>();
   private readonly changed: FilterSink;
-  private readonly matched: string[] = [];
   private readonly want: Want;
 
   /** `changed` hears of the first and the last subscription to a filter. */
@@ -123,8 +123,7 @@ export class Subscribers {
 
   /** Client ids that divide those whom the topic leads to into shares of about `count`; none if they are hardly more. */
   divide(topic: string, count: number): readonly string[] {
-    const { matched } = this;
-    matched.length = 0;
+    const matched: string[] = [];
     this.trie.match(topic, matched);
     const bounds: string[] = [];
     if (matched.length >= 2 * count) {
@@ -137,33 +136,25 @@ export class Subscribers {
       for (let i = share; i < sample.length; i += share)
         if (sample[i] !== bounds.at(-1)) bounds.push(sample[i]!);
     }
-    matched.length = 0;
     return bounds;
   }
 
-  /** Each session once that wants a message of `qos`, of those that ordinary subscriptions lead to. */
-  match(
-    topic: string,
-    qos: number,
-    isRetained: boolean,
-    publisher: string,
-    isMeant?: (clientId: string) => boolean,
-  ): readonly Wanted[] {
-    let { matched } = this;
-    matched.length = 0;
-    this.trie.match(topic, matched);
+  /** Each session once that wants the message, of those that ordinary subscriptions lead to. */
+  match(insert: InsertReader, isMeant?: (clientId: string) => boolean): readonly Wanted[] {
+    const { qos, retain: isRetained, topicStart, topicEnd } = insert.message;
+    let matched: string[] = [];
+    this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched);
     if (isMeant !== undefined) matched = matched.filter(text => isMeant(clientOf(text)));
     if (matched.length === 0) return NOBODY;
     if (matched.length === 1) {
-      const wanted = wantedOf(matched[0]!, qos, isRetained, publisher);
+      const wanted = wantedOf(matched[0]!, qos, isRetained, insert);
       return wanted === undefined ? NOBODY : [wanted];
     }
     const byClient = new Map<string, Wanted>();
     for (const text of matched) {
-      const wanted = wantedOf(text, qos, isRetained, publisher, byClient);
+      const wanted = wantedOf(text, qos, isRetained, insert, byClient);
       if (wanted !== undefined) byClient.set(wanted.clientId, wanted);
     }
-    matched.length = 0;
     return [...byClient.values()].filter(wanted => wanted.qos > 0);
   }
 
@@ -180,7 +171,7 @@ export class Subscribers {
       best = clientId;
       bestDraw = draw;
     }
-    return best === undefined ? undefined : wantedOf(members.get(best)!, qos, isRetained, '');
+    return best === undefined ? undefined : wantedOf(members.get(best)!, qos, isRetained);
   }
 }
 
@@ -219,13 +210,13 @@ function wantedOf(
   text: string,
   qos: number,
   isRetained: boolean,
-  publisher: string,
+  from?: Pick<InsertReader, 'publisher'>,
   known?: ReadonlyMap<string, Wanted>,
 ): Wanted | undefined {
   const options = text.charCodeAt(0) & 15;
   const end = text.indexOf('\0');
   const clientId = text.slice(end + 1);
-  if ((options & OPTION.NO_LOCAL) !== 0 && clientId === publisher) return undefined; // [MQTT-3.8.3-3]
+  if ((options & OPTION.NO_LOCAL) !== 0 && clientId === from?.publisher) return undefined; // [MQTT-3.8.3-3]
   if (known === undefined && Math.min(qos, options & OPTION.QOS) === 0) return undefined;
   const wanted = known?.get(clientId) ?? new Wanted(clientId);
   wanted.add(options, end === 1 ? 0 : Number.parseInt(text.slice(1, end), 36), isRetained, qos);

@@ -52,6 +52,7 @@ import { mustWrite, type Share, Turn } from './turn.js';
  *   replica-table.ts         how replicas come and go            driver.ts                who sees transitions through
  *   snapshot.ts, install.ts  states that travel                  garbage.ts, spans.ts     keys that go
  *   mailroom.ts, frames.ts   what stores say to each other       liveness.ts              which stores live
+ *   lanes.ts, lane.ts, reads.ts, fence.ts                        how a node uses ranges that every store has
  *   descriptor.ts, commands.ts, identity.ts, books.ts            what is stored and spoken
  */
 export class RaftStore implements ReplicaHost {

@@ -36,7 +36,12 @@ export async function measure(row: Row, target: TargetName, duration: Duration):
         ...row.load,
         ...(row.transport === 'ws' ? ['--ws'] : []),
         ...['--port', String(port), '--pid', String(server.pid)],
-        ...['--warmup', String(duration.warmupSeconds), '--seconds', String(duration.seconds)],
+        ...[
+          '--warmup',
+          String(Math.max(duration.warmupSeconds, row.warmupMin ?? 0)),
+          '--seconds',
+          String(duration.seconds),
+        ],
       ]);
       return { kind: 'measured', row: row.name, target, result };
     } finally {

@@ -21,6 +21,8 @@ export interface Row {
   readonly title: string;
   /** Arguments of the load generator; port, process and seconds are added. */
   readonly load: readonly string[];
+  /** Seconds of warm-up at least. */
+  readonly warmupMin?: number;
   readonly transport: 'tcp' | 'ws';
   readonly targets: readonly TargetName[];
   readonly goals: readonly Goal[];
@@ -116,8 +118,10 @@ export const ROWS: readonly Row[] = [
   fanIn(200),
   {
     name: 'pairs-200-rate',
-    title: '200 pairs at 100 messages/s each, QoS 0',
+    title: '200 pairs at 100 messages/s each, QoS 0, after 12 s',
+    // At this pace it takes so long until all is compiled, and the start's garbage is gone.
     load: ['pairs', '-P', '200', '--rate', '100'],
+    warmupMin: 12,
     transport: 'tcp',
     targets: ALL,
     goals: [
@@ -133,7 +137,7 @@ export const ROWS: readonly Row[] = [
         label: 'p99 µs',
         against: { kind: 'target', target: 'mosquitto' },
         bound: 'at-most',
-        value: 1.2,
+        value: 1,
       },
     ],
   },

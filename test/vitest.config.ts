@@ -29,7 +29,8 @@ class LongestFirst extends BaseSequencer {
 export default defineConfig({
   test: {
     root: COMMON.root,
-    maxWorkers: 2,
+    // On two cores as well: suites with real nodes wait for half of their time.
+    maxWorkers: 3,
     sequence: { sequencer: LongestFirst },
     projects: [
       { test: { ...COMMON, name: 'all', include: ['test/**/*.test.ts'], exclude: WITH_PROGRAMS } },

@@ -23,7 +23,7 @@ const made: ClusterHost[] = [];
 /** Those that run. */
 let hosts: ClusterHost[] = [];
 
-/** Each range has the votes that so many nodes allow, and no node leads two while another leads none. */
+/** Each range has the votes that so many nodes allow, no node leads two while another leads none, and all hold as much. */
 async function expectSpread(): Promise<void> {
   const names = hosts.map(({ name }) => `apply-0@${name}`);
   await eventually(SPREAD_MS, async () => {
@@ -39,6 +39,9 @@ async function expectSpread(): Promise<void> {
     const counts = [...led.values()];
     expect(ranges).toHaveLength(3);
     expect(Math.max(...counts) - Math.min(...counts), JSON.stringify([...led])).toBeLessThanOrEqual(1);
+    const { stores } = await askAdmin(hosts[0]!.port, 'GET', '/kv/stores');
+    const bytes = names.map(name => stores.find(store => store.name === name).bytes);
+    expect(Math.min(...bytes), `bytes: ${bytes}`).toBeGreaterThan(0.8 * Math.max(...bytes));
   });
 }
 
@@ -78,6 +81,8 @@ it(`${SIZES.join(' → ')} nodes under load: nothing is lost, and all take their
   for (const qos of [1, 2] as const) clients.publisher('flow', qos, anywhere);
   const first = await connect(hosts[0]!.broker, { version: 5 });
   await first.publish('kept/since/the/first', 'still here', { qos: 1, retain: true });
+  for (let at = 0; at < 40; at++)
+    await first.publish(`ballast/${at}`, 'x'.repeat(100_000), { qos: 1, retain: true });
   for (const size of SIZES.slice(1)) {
     await sleep(BETWEEN_MS);
     if (size > hosts.length) await grow(size);

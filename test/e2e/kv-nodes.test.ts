@@ -93,15 +93,17 @@ describe('three nodes', () => {
     }
   });
 
-  it('divide no range that every node has whole, and say so', { timeout: STEP_MS }, async () => {
-    for (const service of ['sessions', 'retained'])
+  it('divide sessions and retained messages where an operator says', { timeout: STEP_MS }, async () => {
+    for (const service of ['sessions', 'retained']) {
+      const found = async () => (await ranges(hosts[0]!)).ranges.filter(range => range.service === service);
       await eventually(FORMED_MS, async () => {
-        const range = (await ranges(hosts[0]!)).ranges.find(found => found.service === service)!;
-        for (const key of [[], ['x']]) {
-          const { code, stderr } = await hosts[1]!.kv('split', range.id, ...key);
-          expect([code, stderr]).toEqual([1, expect.stringContaining(`range ${range.id} is not divided`)]);
-        }
+        const [range] = await found();
+        expect(await hosts[1]!.kv('split', range!.id, 'acme/hall/7')).toMatchObject({ code: 0, stderr: '' });
       });
+      await eventually(NEWS_MS, async () =>
+        expect((await found()).map(({ from }) => from)).toEqual(['', 'acme/hall/7']),
+      );
+    }
   });
 
   it('give through one what was kept through another', { timeout: STEP_MS }, async () => {

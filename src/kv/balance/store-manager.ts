@@ -1,5 +1,5 @@
 import type { Env } from '../../base/env.js';
-import type { Boundary } from '../kv.js';
+import { type Boundary, overlap } from '../kv.js';
 import { OUTCOME, type Place, raiseCommand } from '../replicated/commands.js';
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
@@ -8,7 +8,7 @@ import type { PublishedStore } from './account-codec.js';
 import { membersOf, OwnAccounts } from './accounts.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
-import { eligible, leadersOf, MEMBER, type RangeLoad } from './cluster-picture.js';
+import { accountOf, eligible, leadersOf, MEMBER, type RangeLoad } from './cluster-picture.js';
 import {
   type BalancerReport,
   decodeOrder,
@@ -260,8 +260,22 @@ export class StoreManager {
 
   private settleErrand(nowMs: number): void {
     if (this.errand === undefined) return;
-    if (isSeen(this.errand.command, this.options.store)) this.end(true, nowMs);
+    const { command } = this.errand;
+    if (isSeen(command, this.options.store) || this.meetsRival(command)) this.end(true, nowMs);
     else if (nowMs >= this.errand.untilMs) this.end(false, nowMs);
+  }
+
+  /** A newcomer has these keys of another key space, and takes no state before that is gone: other ranges must not wait. */
+  private meetsRival(command: Command): boolean {
+    if (command.kind !== 'change') return false;
+    const own = this.options.store.replica(command.range)?.descriptor;
+    if (own?.changing !== true) return false;
+    const picture = this.accounts.picture();
+    return own.members.some(({ store }) =>
+      accountOf(picture, store)?.replicas.some(
+        other => other.genesis !== own.genesis && overlap(other.boundary, own.boundary),
+      ),
+    );
   }
 
   private end(isDone: boolean, nowMs: number): void {

@@ -1,0 +1,18 @@
+import { expect, it } from 'vitest';
+import { StoreManagers } from './store-managers.js';
+
+it('a range that cannot come to a store, since that has another key space there, holds up no other range', () => {
+  const world = new StoreManagers();
+  const { cluster } = world;
+  const [a, b] = cluster.hosts;
+  a.store.found({ ...cluster.descriptor(1, 'a', 'c', [a]), pristine: false });
+  b.store.found({ ...cluster.descriptor(2, 'a', 'c', [b]), pristine: false, genesis: 2 });
+  cluster.found(3, 'x', 'z', [a]);
+  world.look();
+  world.managers[0].isSettled = true;
+  for (let looks = 0; looks < 50; looks++) {
+    world.look();
+    cluster.run(100);
+  }
+  expect(cluster.hosts.map(({ store }) => store.replica(3)?.state !== undefined)).toEqual([true, true, true]);
+});

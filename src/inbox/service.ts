@@ -69,6 +69,8 @@ interface Parked {
 const SELF = -1;
 /** From this level of the range on (RANGE_LEVEL in kv/replicated/books.ts) all replicas know shares. */
 const SHARES_LEVEL = 3;
+/** An ATTACH that was held up for longer is not asked again: its client may have given it up, and it would end the later session. */
+const OUTRUN_MS = 1000;
 const PARKED_MS = 10_000;
 /** For so long something may still be under way that a former life of this thread has asked. */
 const FORMER_MS = 60_000;
@@ -286,8 +288,10 @@ export class InboxService implements LanesOwner, InboxWitness {
     }
     const outcome = output.u8();
     if (outcome === ATTACH.OUTRUN) {
-      if (peer !== SELF) this.claim(peer, callId, command.bytes.subarray(at, command.end));
-      return;
+      if (peer === SELF) return;
+      const isStale = this.options.nowMs() - readAttach(command).nowMs > OUTRUN_MS;
+      if (isStale) return this.reply(peer, callId, STATUS.UNAVAILABLE);
+      return this.claim(peer, callId, command.bytes.subarray(at, command.end));
     }
     if (outcome === ATTACH.LATER) {
       const { tenant, clientId } = readAttach(command);

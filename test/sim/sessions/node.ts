@@ -138,7 +138,7 @@ export class StoreNode implements Process {
       },
     });
     this.manager.rules = world.settings.rules;
-    this.manager.isSettled = true;
+    this.manager.isSettled = node.index < world.settings.stores;
     this.gossip.onEntry = (key, bytes) => this.manager.accounts.hear(key, bytes);
     this.front = new Front(this, frame => this.#toStore.push(frame));
     this.#nextTickMs = env.clock.monotonicMs() + random.between(0, TICK_MS);
@@ -224,6 +224,8 @@ export class StoreNode implements Process {
     peers.delete(this.#peer);
     for (const peer of this.#peers) if (!peers.has(peer)) this.ranges.fence.lost(peer);
     this.#peers = peers;
+    // One that comes later has seeds, and waits for them longer than a cut lasts here (standing.ts).
+    if (peers.size > 0) this.manager.isSettled = true;
     this.manager.accounts.hostsAre(hosts);
     this.manager.tick();
     for (const { node } of this.random.sample(this.world.stores, 2))

@@ -9,6 +9,11 @@ const REGRESSIONS: readonly { readonly scenario: string; readonly seed: number; 
     seed: 1,
     why: 'who only listened heard nothing any more when their node had been cut off for a while',
   },
+  {
+    scenario: 'session-freezes',
+    seed: 12,
+    why: 'a clean start that had waited for a hung store ended the session that its client had begun elsewhere',
+  },
 ];
 
 /** Of each scenario, here; the long runs are the command's. */

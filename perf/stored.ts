@@ -18,6 +18,7 @@ import { ROOT } from './targets.js';
 
 const CLIENTS_AT_ONCE = 64;
 const PAYLOAD = Buffer.alloc(100, 'x');
+const WIDE_ROUNDS = 6;
 const IN_FLIGHT_MAX = 500;
 /** Until a garbage collection has had its occasion. */
 const SETTLE_MS = 5_000;
@@ -62,12 +63,12 @@ class Client {
 
 const topicOf = (device: number) => `site/${device % 100}/device/${device}/command`;
 
-async function makeSessions(port: number, count: number): Promise<void> {
+async function makeSessions(port: number, count: number, topic = topicOf): Promise<void> {
   let next = 0;
   const work = async () => {
     for (let device = next++; device < count; device = next++) {
       const client = new Client(port, `device-${device}`, false);
-      client.send({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: topicOf(device), qos: 1 }] });
+      client.send({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: topic(device), qos: 1 }] });
       await client.atMost(0);
       client.end();
     }
@@ -111,19 +112,42 @@ function diskBytes(directory: string): number {
   return Number(execFileSync('du', ['-s', '--block-size=1', directory], { encoding: 'utf8' }).split('\t')[0]);
 }
 
+/** Publishes to a topic of all sessions, while another client keeps publishing to a stored session of its own. */
+async function measureWide(port: number, count: number): Promise<void> {
+  await makeSessions(port, count + 1, device => (device < count ? 'all' : 'other'));
+  const [wide, other] = [new Client(port, 'wide', true), new Client(port, 'other', true)];
+  const timed = async (client: Client, topic: string) => {
+    const beganMs = performance.now();
+    client.send({ cmd: 'publish', topic, payload: PAYLOAD, qos: 1, messageId: 1, retain: false, dup: false });
+    await client.atMost(0);
+    return performance.now() - beganMs;
+  };
+  const rows: string[][] = [];
+  while (rows.length < WIDE_ROUNDS) {
+    let [wideMs, longestMs] = [0, 0];
+    void timed(wide, 'all').then(ms => (wideMs = ms));
+    while (wideMs === 0) longestMs = Math.max(longestMs, await timed(other, 'other'));
+    rows.push([wideMs, longestMs].map(formatNumber));
+  }
+  for (const client of [wide, other]) client.end();
+  process.stdout.write(`${alignedTable(['ms until PUBACK', 'longest ms of the other'], [], rows)}\n`);
+}
+
 export async function measureStored(args: readonly string[]): Promise<void> {
   const {
     count,
     retained = count,
     queued,
     nodes: size,
+    wide,
   } = new Command('perf stored')
     .option('--count <n>', 'sessions', Number, 20_000)
     .option('--queued <n>', 'messages that wait for each', Number, 10)
     .option('--retained <n>', 'retained messages; default: as many as sessions', Number)
     .option('--nodes <n>', 'of the cluster; one of them is measured', Number, 1)
+    .option('--wide', 'instead: how long a message takes that all sessions subscribe to')
     .parse(args, { from: 'user' })
-    .opts<{ count: number; queued: number; retained?: number; nodes: number }>();
+    .opts<{ count: number; queued: number; retained?: number; nodes: number; wide?: true }>();
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-stored-'));
   const nodes = await ClusterNode.make(directory, size, () => [
     'storage.groups=[gold]',
@@ -135,6 +159,7 @@ export async function measureStored(args: readonly string[]): Promise<void> {
   let moved = '';
   try {
     await Promise.all(nodes.map(one => one.start()));
+    if (wide) return await measureWide(node.port, count);
     let memory = await memoryBytes(node);
     let disk = diskBytes(dataDir);
     const step = async (what: string, things: number, work: Promise<void>) => {

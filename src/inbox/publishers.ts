@@ -107,6 +107,10 @@ export class Publishers {
     return true;
   }
 
+  knowsLater(stamp: Stamp, reader: KvReader): boolean {
+    return lastOf(reader.get(this.keyOf(stamp).view())) > stamp.lastAttachment;
+  }
+
   reachOf(life: Life, packetId: number, reader: KvReader): Reach | undefined {
     const value = this.mayHaveAny ? reader.get(this.reachKey(life, packetId)) : undefined;
     return value && readReach(value);

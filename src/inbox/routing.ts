@@ -132,6 +132,26 @@ export class Routing {
     this.lanes.finish(errand, Uint8Array.of(status));
   }
 
+  /**
+   * What a range is taken to have said, where the replica here was given the state behind the command instead. It may have been a
+   * refusal, unless the connection has its session even now: none gets that back. `body`: of the request.
+   */
+  presume(kind: number, body: ByteReader): ByteReader {
+    const status = kind === INBOX_COMMAND.DETACH ? STATUS.OK : this.presumeStatus(kind, body);
+    return new ByteReader(
+      kind === INBOX_COMMAND.INSERT && status === STATUS.OK ? INSERTED : Uint8Array.of(status),
+    );
+  }
+
+  private presumeStatus(kind: number, body: ByteReader): number {
+    const attached = this.whole?.attached;
+    if (attached === undefined) return STATUS.UNAVAILABLE;
+    if (kind !== INBOX_COMMAND.INSERT) return attached.has(body.u53()) ? STATUS.OK : STATUS.GONE;
+    const { tenant, source } = this.insertion.over(body);
+    if (source !== 0 && !attached.has(source)) return STATUS.GONE;
+    return isAwayInAny(this.lanes.coprocessors, tenant) ? STATUS.NO_QUORUM : STATUS.OK;
+  }
+
   // -- Connections ---------------------------------------------------------------------------------------------
 
   private attach(errand: Errand, key: Uint8Array): void {
@@ -197,6 +217,15 @@ export class Routing {
     return session !== undefined && session.lastAttachment > stamp!.lastAttachment;
   }
 
+  /** The replica with its session may be behind the others. */
+  private isOutrunAnywhere(stamp: Stamp | undefined): boolean {
+    if (stamp === undefined) return false;
+    const { engine } = this.ground;
+    return (
+      this.isOutrun(stamp) || this.lanes.coprocessors.some(one => one.publishers.knowsLater(stamp, engine))
+    );
+  }
+
   /** Asks all ranges of `span` in the name of a connection; `done` is called if none refuses. */
   private step(
     { errand, tenant, stamp }: Pick<Delivery, 'errand' | 'tenant' | 'stamp'>,
@@ -211,7 +240,7 @@ export class Routing {
       if (refusal !== undefined) return this.end(errand, refusal[0] ?? STATUS.GONE);
       if (!outputs.includes(undefined)) return done(outputs);
       // What was lost may have been a refusal.
-      if (this.whole === undefined || this.isOutrun(stamp)) this.end(errand, STATUS.UNAVAILABLE);
+      if (this.whole === undefined || this.isOutrunAnywhere(stamp)) this.end(errand, STATUS.UNAVAILABLE);
       else if (isAwayInAny(this.lanes.coprocessors, tenant)) this.end(errand, STATUS.NO_QUORUM);
       else done(outputs);
     });

@@ -23,7 +23,7 @@ import { MOVING_MS_MAX, Withheld } from '../kv/withheld.js';
 import type { HashKeys } from '../topic/hash.js';
 import { Attendant } from './attendant.js';
 import { Caretaker } from './caretaker.js';
-import { COMMAND_OF, INBOX_COMMAND, INSERTED, OWNER_BYTES, WANTED } from './commands.js';
+import { COMMAND_OF, INBOX_COMMAND, OWNER_BYTES, WANTED } from './commands.js';
 import type { InboxCoprocessor, InboxWitness } from './inbox.js';
 import type { InboxLimits } from './queue.js';
 import { Routing } from './routing.js';
@@ -213,9 +213,7 @@ export class InboxService implements LanesOwner, InboxWitness {
   }
 
   private isSpread(peer: number, callId: number, body: ByteReader): boolean {
-    const { sessions } = this;
-    const { level } = this.lanes;
-    return sessions !== undefined && level >= SHARES_LEVEL && this.spread.take(peer, callId, body, sessions);
+    return this.spread.take(peer, callId, body, this.lanes.level >= SHARES_LEVEL ? this.sessions : undefined);
   }
 
   private attach(peer: number, callId: number, body: ByteReader): void {
@@ -258,23 +256,17 @@ export class InboxService implements LanesOwner, InboxWitness {
     else if (kind === INBOX_COMMAND.WILL_DONE)
       this.caretaker.willDone({ tenant: command.text(), clientId: command.text(), instance: command.u53() });
     if (peer === SELF || callId === 0) return;
-    if (kind === INBOX_COMMAND.INSERT && this.isRefused(command, output))
+    const { bytes, position, end } = output ?? this.routing.presume(kind, command);
+    // The tenant is on its way to other stores, or is there.
+    if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM)
       this.refused.add(peer, callId, this.options.nowMs() + MOVING_MS_MAX);
-    else if (output !== undefined) this.out.reply(peer, callId, output.bytes, output.position, output.end);
-    else this.out.reply(peer, callId, kind === INBOX_COMMAND.INSERT ? INSERTED : OK);
-  }
-
-  /** The tenant is on its way to other stores, or is there. */
-  private isRefused(command: ByteReader, output: ByteReader | undefined): boolean {
-    if (output !== undefined) return output.bytes[output.position] === STATUS.NO_QUORUM;
-    return isAwayInAny(this.lanes.coprocessors, command.text());
+    else this.out.reply(peer, callId, bytes, position, end);
   }
 
   private shared(number: number, command: ByteReader, output: ByteReader | undefined): void {
     command.text();
     command.text();
-    const isRefused = this.isRefused(command, output);
-    this.spread.applied(number, isRefused ? new ByteReader(Uint8Array.of(STATUS.NO_QUORUM)) : output);
+    this.spread.applied(number, output ?? this.routing.presume(INBOX_COMMAND.INSERT, command));
   }
 
   private attached(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
@@ -469,7 +461,6 @@ export class InboxService implements LanesOwner, InboxWitness {
   }
 }
 
-const OK = Uint8Array.of(STATUS.OK);
 const NOTHING = (() => {
   const writer = new ByteWriter(64).u8(STATUS.OK);
   writeAttached(writer, NOT_ATTACHED);

@@ -80,12 +80,12 @@ export class Spread {
     if (this.pauseTurns > 0 && --this.pauseTurns === 0) this.give(sessions);
   }
 
-  /** False: it is for few, and nothing of its topic is under way. `body` is copied. */
-  take(peer: number, callId: number, body: ByteReader, sessions: Sessions): boolean {
+  /** False: nothing of its topic is under way, and it is for few or there are no `sessions` to tell. `body` is copied. */
+  take(peer: number, callId: number, body: ByteReader, sessions: Sessions | undefined): boolean {
     const { insert, waiting } = this;
     const { tenant, isForAll, packetId } = insert.over(this.reader.over(body.bytes, body.position, body.end));
     // Most need not be looked up twice.
-    if (waiting.length === 0 && !sessions.subscribersOf(tenant)?.mayReach(this.shareSessions)) return false;
+    if (waiting.length === 0 && !sessions?.subscribersOf(tenant)?.mayReach(this.shareSessions)) return false;
     if (this.options.isAway(tenant)) return false;
     const { topic } = insert;
     // That a QoS 2 message has come and whom it reached is one entry, so that it comes once.
@@ -124,12 +124,12 @@ export class Spread {
     this.options.give(number, wide.bounds[sharesDone - 1] ?? '', wide.bounds[sharesDone] ?? '', body);
   }
 
-  /** `output`: what the range has said; undefined if that was lost. */
-  applied(number: number, output: ByteReader | undefined): void {
+  /** `output`: what the range has said. */
+  applied(number: number, output: ByteReader): void {
     const wide = this.waiting.at(0);
     if (wide?.number !== number) return;
-    const status = output?.u8() ?? STATUS.OK;
-    if (output !== undefined && status === STATUS.OK) {
+    const status = output.u8();
+    if (status === STATUS.OK) {
       const { receivers, dropped, named } = readInserted(output);
       wide.receivers += receivers;
       wide.dropped += dropped;

@@ -226,6 +226,7 @@ export class RetainService implements LanesOwner {
 
   /** Of a SET that is done, but what it said is lost. */
   private likelyStatus(command: ByteReader): number {
+    if (!this.lanes.isWhole) return STATUS.UNAVAILABLE;
     command.position += SET_HEAD_BYTES;
     return isAwayInAny(this.lanes.coprocessors, command.text()) ? STATUS.NO_QUORUM : STATUS.OK;
   }

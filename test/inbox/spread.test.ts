@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { INSERT_RESULT } from '../../src/contract/inbox.js';
 import { message, StoreHarness } from '../kv/store-harness.js';
@@ -62,6 +62,17 @@ describe('a message for very many sessions', () => {
     );
     const news = (queue: string[]) => queue.map(text => text.split(':')[1]).filter(text => text !== 'other');
     expect(shared.map(news)).toEqual(together.map(news));
+  });
+
+  it('is not overtaken by one that comes while a range is missing here', () => {
+    const store = storeOf(3);
+    insert(store, 'news', 'one');
+    store.turn();
+    const missing = vi.spyOn(store.ranges.inbox.lanes, 'ranges', 'get').mockReturnValue([]);
+    insert(store, 'news', 'two');
+    missing.mockRestore();
+    store.settle();
+    expect(queues(store)).toEqual(Array.from({ length: CLIENTS }, () => ['1:one', '2:two']));
   });
 
   it('tells of all whose queues were full', () => {

@@ -53,6 +53,8 @@ export class StoreNode implements Process {
   #toFront: Uint8Array[] = [];
   readonly #rings = { polls: 0, more: false, pollsMax: 1 };
   #peers = new Set<number>();
+  /** As src/node/stores/begun.ts: it outlives a crash. */
+  readonly #begun = new Set<number>();
   #nextTickMs = 0;
   #nextManagerMs = 0;
   #ticks = 0;
@@ -113,6 +115,7 @@ export class StoreNode implements Process {
       isGone: store => this.manager.accounts.isGone(store),
     });
     const { raft, attempts } = this.ranges;
+    const begun = this.#begun;
     world.named(raft.id, node);
     this.manager = new StoreManager({
       ...{ store: raft, env, loadOf: () => ({ ...NO_HINTS, ...attempts.load.of(0) }) },
@@ -124,7 +127,9 @@ export class StoreNode implements Process {
         services: SERVICES,
         level: this.level,
       },
-      services: SERVICES.map(wholeService),
+      get services() {
+        return SERVICES.filter(service => !begun.has(service)).map(wholeService);
+      },
       publish: changes => {
         for (const { key, bytes } of changes) this.gossip.put(key, bytes);
       },
@@ -228,6 +233,8 @@ export class StoreNode implements Process {
     if (peers.size > 0) this.manager.isSettled = true;
     this.manager.accounts.hostsAre(hosts);
     this.manager.tick();
+    for (const { replicas } of this.manager.accounts.picture().stores)
+      for (const { pristine, boundary } of replicas) if (!pristine) this.#begun.add(boundary.start[0]!);
     for (const { node } of this.random.sample(this.world.stores, 2))
       if (node !== this.node) this.#post(node, { kind: 'gossip', entries: this.gossip.all() });
   }

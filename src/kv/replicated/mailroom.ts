@@ -22,6 +22,8 @@ import { RECOVERY_STEP } from './transitions.js';
 /** More than a second, at the default pace; nobody campaigns so soon. */
 const EARLY_TICKS = 12;
 const EARLY_TICKS_BETWEEN = 3;
+/** A target that follows its leader for so long without coming to a merge is past it. */
+const AWAITED_TICKS = 100;
 
 /** What an inquiry says of the replica. */
 type Held = Pick<Descriptor, 'genesis' | 'epoch' | 'boundary'>;
@@ -52,7 +54,8 @@ export class Mailroom {
   private readonly sender: SnapshotSender;
   private readonly host: MailroomHost;
   private readonly body = new VarintWriter(256);
-  private earlyTicks = EARLY_TICKS;
+  private ticks = 0;
+  private readonly awaitedSince = new WeakMap<Replica, number>();
   /** Items that were dropped: for the metrics. */
   dropped = 0;
 
@@ -121,8 +124,8 @@ export class Mailroom {
    * may campaign. A majority that was given up for lost and comes back would elect a leader otherwise.
    */
   tick(): void {
-    if (this.earlyTicks <= 0) return;
-    if (this.earlyTicks-- % EARLY_TICKS_BETWEEN !== 0) return;
+    const tick = this.ticks++;
+    if (tick >= EARLY_TICKS || tick % EARLY_TICKS_BETWEEN !== 0) return;
     for (const replica of this.table.byRange.values())
       if (replica.raft.leader === NOBODY) this.inquire(replica, 0);
   }
@@ -193,17 +196,23 @@ export class Mailroom {
     const target = reader.number();
     const replica = this.table.byRange.get(range);
     if (!reader.isDone || replica === undefined || replica.id !== id) return;
-    if (target !== 0) {
-      // The target's replica here may still have to absorb this one: then it ends by that.
-      const absorber = this.table.byRange.get(target);
-      const boundary = replica.heldBoundary;
-      const isAwaited =
-        absorber !== undefined &&
-        boundary !== undefined &&
-        (absorber.descriptor === undefined || !covers(absorber.descriptor.boundary, boundary));
-      if (isAwaited) return;
-    }
-    this.host.doom(replica, target);
+    if (target === 0 || !this.isAwaited(replica, target)) this.host.doom(replica, target);
+  }
+
+  /**
+   * The target's replica here may still have to absorb this one: then it ends by that. But the target may have come past the merge
+   * by a state that does not name it any more, and have given the keys to a range that has no room here until this one goes.
+   */
+  private isAwaited(replica: Replica, target: number): boolean {
+    const absorber = this.table.byRange.get(target);
+    const boundary = replica.heldBoundary;
+    if (absorber === undefined || boundary === undefined) return false;
+    const { descriptor, raft, appliedIndex } = absorber;
+    if (descriptor !== undefined && covers(descriptor.boundary, boundary)) return false;
+    const isIdle = raft.leader !== NOBODY && appliedIndex === raft.commitIndex;
+    const since = (isIdle ? this.awaitedSince.get(replica) : undefined) ?? this.ticks;
+    this.awaitedSince.set(replica, since);
+    return this.ticks - since < AWAITED_TICKS;
   }
 
   // -- States --------------------------------------------------------------------------------------------------

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { ABSORBED_MAX, ROLE } from '../../../src/kv/replicated/descriptor.js';
 import { Cluster, type Host, put, registerKey } from './cluster.js';
 
 const RANGE = 5;
@@ -280,6 +281,36 @@ describe('a merge', () => {
     cluster.run(5000);
     expect([boundaryOf(host, RANGE), boundaryOf(host, later)]).toEqual(['a..n', 'n..z']);
     expect(cluster.held(host)).toHaveLength(6);
+  });
+
+  it('ends a source that was away for more merges than a state names', () => {
+    const cluster = new Cluster({ store: SMALL });
+    const child = pair(cluster);
+    const leaders = [RANGE, child].map(range => cluster.leaderOf(range));
+    const index = cluster.hosts.findIndex(one => !leaders.includes(one));
+    const host = cluster.hosts[index];
+    const place = (range, hosts) => {
+      const places = hosts.map(({ store }) => ({ store: store.id, role: ROLE.VOTER }));
+      cluster.leaderOf(range).store.configure(range, 1, ++cluster.sequence, places);
+      cluster.run(3000);
+    };
+    cluster.cut(index);
+    for (const range of [RANGE, child]) place(range, cluster.hosts.toSpliced(index, 1));
+    let upper = child;
+    for (let left = ABSORBED_MAX; left >= 0; left--) {
+      merge(cluster, upper, RANGE);
+      cluster.until(() => cluster.leaderOf(upper) === undefined);
+      upper = split(cluster, RANGE, 'm');
+    }
+    // Its source hears of the merge only when the target is back.
+    const { mailroom } = host.store;
+    mailroom.gone = () => undefined;
+    cluster.cuts.clear();
+    for (const range of [RANGE, upper]) place(range, cluster.hosts);
+    delete mailroom.gone;
+    cluster.run(30_000);
+    expect(host.store.replica(child)?.rangeId).toBeUndefined();
+    expect([boundaryOf(host, RANGE), boundaryOf(host, upper)]).toEqual(['a..m', 'm..z']);
   });
 
   it('costs a store that has given up the source its replica of the target, and no more', () => {

@@ -150,6 +150,7 @@ export abstract class Publisher implements Source {
       const publication = this.queue[this.next]!;
       const { topic } = publication;
       if (topic === null) {
+        if (this.lateCount > 0 && publication instanceof Step) break;
         this.next++; // refused, or a step
         if (publication instanceof Step) this.begin(publication);
         continue;
@@ -173,8 +174,10 @@ export abstract class Publisher implements Source {
   settle(publication: Publication): void {
     publication.waits--;
     if (publication.waits > 0) return;
-    if (this.lateCount > 0) this.insertLate();
-    if (!this.advancing) this.finish();
+    if (this.lateCount > 0) {
+      this.insertLate();
+      this.advance();
+    } else if (!this.advancing) this.finish();
   }
 
   /** Stored sessions get messages in their order, so one that still waits holds up those behind it. */

@@ -77,8 +77,8 @@ export class Router {
   private readonly found: Subscription[] = [];
   private readonly stale: Topic[] = [];
   /** Persistent members that shared groups chose for the message being dispatched. */
-  private chosen: InboxTarget[] = [];
-  private drawn: DrawnGroup[] = [];
+  private readonly chosen: InboxTarget[] = [];
+  private readonly drawn: DrawnGroup[] = [];
   /** To other nodes; null where there are none. */
   egress: Egress | null = null;
   private groupsMade = 0;
@@ -337,11 +337,6 @@ export class Router {
       else if (publication.isRemote) publication.refuse(STATUS.LIMIT);
       return;
     }
-    if (publication.onlyRetained) {
-      publication.dispatched = true;
-      this.setRetained(publication, publisher);
-      return;
-    }
     this.deliverLocals(publication, topic, publisher);
     if (topic.shards.length > 0) this.forward(publication, topic, publisher);
     if (publication.isRemote) {
@@ -352,10 +347,9 @@ export class Router {
     // The groups choose first: a QoS 2 message is inserted everywhere, and marked received, in one transaction.
     for (const group of topic.groups) this.shared.deliver(publication, group, publisher);
     publication.dispatched = true;
-    // Once it is marked it is not published again, so those who keep nothing have to have it before.
-    const isLate = publication.markInstance !== 0 && (publication.waits > 0 || publication.isBehind);
-    // RETAIN_SET before the mark, on the same ring.
     if (publication.retain) this.setRetained(publication, publisher);
+    // Once it is marked it is not published again: so it is retained before, and those who keep nothing have it.
+    const isLate = publication.isBehind || (publication.markInstance !== 0 && publication.waits > 0);
     if (publication.qos > 0 && !topic.isReserved) this.insertAll(publication, topic, publisher, isLate);
     if (publication.receivers === 0 && !topic.isReserved && !topic.isStored)
       this.counters.values[DROPS + DROP.NO_RECEIVER]! += publication.count;
@@ -391,9 +385,9 @@ export class Router {
     const mark = publication.markInstance;
     const { chosen, drawn } = this;
     if (!isStored && mark === 0 && chosen.length + drawn.length === 0) return;
-    if (chosen.length > 0) this.chosen = [];
-    if (drawn.length > 0) this.drawn = [];
-    const call = new InsertCall(this, publication, publisher, mark, isStored, chosen, drawn);
+    const targets = chosen.length > 0 ? chosen.splice(0) : undefined;
+    const groups = drawn.length > 0 ? drawn.splice(0) : undefined;
+    const call = new InsertCall(this, publication, publisher, mark, isStored, targets, groups);
     if (isLate) publication.late = call;
     else this.insert(call, publication);
   }

@@ -1,4 +1,6 @@
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
+import { STATUS } from '../../src/contract/contract.js';
+import { RetainService } from '../../src/retain/service.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
 let broker: Broker;
@@ -125,6 +127,26 @@ describe('when what is stored has no majority', () => {
       for (const publisher of publishers) publisher.peer.packets.length = 0;
     },
   );
+
+  it('a QoS 2 message that could not be retained reaches who subscribes before it is sent again', () => {
+    open();
+    const message = ['t', 'x', { qos: 2, retain: true, id: 7 }];
+    const lost = vi.spyOn(RetainService.prototype, 'handle').mockImplementation(function (peer, _, callId) {
+      this.reply(peer, callId, STATUS.UNAVAILABLE);
+    });
+    const first = broker.connect(KEEP);
+    first.sendPublish(...message);
+    broker.pump();
+    lost.mockRestore();
+    first.take('disconnect');
+    const reader = broker.connect();
+    reader.subscribe('t');
+    const second = broker.connect(KEEP);
+    second.sendPublish(...message);
+    broker.pump();
+    second.take('pubrec');
+    expect(reader.payloads()).toEqual(['x']);
+  });
 
   it('a CONNECT of a persistent session is refused, and others are served', () => {
     withhold();

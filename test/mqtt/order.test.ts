@@ -73,6 +73,29 @@ describe('packets of one connection take effect in the order in which they came 
     });
   }
 
+  it('also behind a QoS 2 message, which is retained before it is marked as received', () => {
+    open();
+    const client = broker.connect({ expiry: 100 });
+    client.subscribe('t', { qos: 1 });
+    client.sendPublish('t', 'first', { qos: 2, retain: true });
+    client.sendPublish('t', 'second', { qos: 1, retain: true });
+    client.sendUnsubscribe('t');
+    broker.pump();
+    expect(came(client)).toEqual(['first', 'second']);
+  });
+
+  it('a message that waits for its turn does not go to the shared group of the next', () => {
+    open();
+    const [client, member] = [broker.connect({ expiry: 100 }), broker.connect({ expiry: 100 })];
+    member.subscribe('$share/g/work', { qos: 1 });
+    for (const topic of ['other', 'work']) client.publish(topic, 'warm');
+    came(member);
+    client.sendPublish('other', 'not for the group', { qos: 2, retain: true });
+    client.sendPublish('work', 'job', { qos: 2 });
+    broker.pump();
+    expect(came(member)).toEqual(['job']);
+  });
+
   it('whatever they are: each message finds the subscription that stood when it was sent', () => {
     open();
     for (const expiry of [undefined, 100]) {

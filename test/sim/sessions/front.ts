@@ -43,11 +43,17 @@ class Served {
   readonly received = new Map<number, boolean>();
   readonly seqs = new Map<number, number>();
   readonly finished: number[] = [];
+  /** As `Publication.late`: QoS 2 is retained before it is marked. */
+  readonly late: { readonly isDue: boolean; run(): void }[] = [];
 
   constructor(link: Link, expiry: number, will: Will | undefined) {
     this.link = link;
     this.expiry = expiry;
     this.will = will;
+  }
+
+  insertDue(): void {
+    while (this.late[0]?.isDue === true) this.late.shift()!.run();
   }
 }
 
@@ -227,14 +233,7 @@ export class Front {
     const { link, received, attachment } = served;
     const pending = received.get(id);
     if (qos === 2 && pending !== undefined) {
-      if (pending) return;
-      const again = this.#orBreak(served, () => link.down({ kind: 'pubrec', id, isRefused: false }));
-      // Its node may have died before it was retained.
-      if (!retain) link.down({ kind: 'pubrec', id, isRefused: false });
-      else {
-        const message = this.#messageOf(topic, text, qos, retain);
-        this.#ask(OP.RETAIN_SET, again, writer => writeRetain(writer, TENANT, message));
-      }
+      if (!pending) link.down({ kind: 'pubrec', id, isRefused: false });
       return;
     }
     if (qos === 2) received.set(id, true);
@@ -250,8 +249,18 @@ export class Front {
       received.set(id, false);
       link.down({ kind: 'pubrec', id, isRefused });
     };
-    if (retain) this.#ask(OP.RETAIN_SET, settle, writer => writeRetain(writer, TENANT, message));
-    this.#insert(message, attachment, qos === 2 ? id : 0, settle);
+    const insertion = {
+      isDue: !retain || qos === 1,
+      run: () => this.#insert(message, attachment, qos === 2 ? id : 0, settle),
+    };
+    const retained = (status: number) => {
+      settle(status);
+      insertion.isDue ||= status === STATUS.OK;
+      served.insertDue();
+    };
+    if (retain) this.#ask(OP.RETAIN_SET, retained, writer => writeRetain(writer, TENANT, message));
+    served.late.push(insertion);
+    served.insertDue();
   }
 
   #release(served: Served, id: number): void {

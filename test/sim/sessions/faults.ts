@@ -78,6 +78,20 @@ export function parts(world: SessionWorld, forMs: number): void {
   if (shape !== 1) cut(others, some);
 }
 
+/** A node misses what becomes of its commands: at once, or when it is back for a moment after it was taken for gone. */
+export function fallBehind(world: SessionWorld): void {
+  const { random, stores, network, time } = world;
+  const store = random.pick(stores);
+  const [one, others] = [indexes([store]), indexes(stores.filter(other => other !== store))];
+  const { label } = store.node;
+  const deafen = (forMs: number) =>
+    time.after(forMs, network.addRule({ from: others, to: one, isCut: true }, `${label} is deaf`));
+  if (random.chance(0.3)) return void deafen(random.between(1000, 9000));
+  const muteMs = random.between(7000, 9000);
+  time.after(muteMs, network.addRule({ from: one, to: others, isCut: true }, `${label} is mute`));
+  time.after(muteMs, () => deafen(random.between(1000, 3000)));
+}
+
 /** Until all that waits is refused. */
 const refusedMs = ({ random }: SessionWorld) => random.between(11_000, 20_000);
 

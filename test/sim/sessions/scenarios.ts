@@ -9,6 +9,7 @@ import {
   crash,
   crashInWriting,
   type Fault,
+  fallBehind,
   freeze,
   freezeStore,
   join,
@@ -30,6 +31,8 @@ export interface SessionScenario {
   readonly isBirth?: true;
   /** Clients work for an eighth of the time. */
   readonly isBrief?: true;
+  /** Logs are so short that who misses a little is sent the whole state. */
+  readonly isForgetful?: true;
 }
 
 export const SESSION_SCENARIOS: readonly SessionScenario[] = [
@@ -65,6 +68,14 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
     everyMs: 10_000,
   },
   {
+    name: 'session-laggards',
+    about: 'nodes fall behind while they wait for answers, and are sent states instead',
+    faults: [fallBehind, fallBehind, fallBehind, freezeStore],
+    everyMs: 4_000,
+    isBrief: true,
+    isForgetful: true,
+  },
+  {
     name: 'session-chaos',
     about: 'all of it at once',
     faults: [crash, crashInWriting, blackout, freeze, freezeStore, join, parts, parts, weather],
@@ -93,16 +104,16 @@ export interface SessionPlay {
   readonly stores?: number;
 }
 
-function settingsOf({ seed, stores }: SessionPlay): SessionSettings {
+function settingsOf({ isForgetful }: SessionScenario, { seed, stores }: SessionPlay): SessionSettings {
   const random = new SeededRandom(seed).fork('settings');
-  const isSmall = random.chance(0.5);
+  const limits = random.chance(0.5) ? { logBytesMax: 20_000, tailBytesMax: 5000 } : {};
   return {
     stores: stores ?? random.pick([3, 3, 4, 5]),
     clients: 4 + random.below(5),
     rules: RULES,
     reshapeMs: random.pick([0, 400, 2000, 10_000]),
     tuning: {
-      limits: isSmall ? { logBytesMax: 20_000, tailBytesMax: 5000 } : {},
+      limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,
       snapshots: { chunkBytesMax: random.pick([5000, 100_000]) },
       shareSessions: random.pick([1, 2, 1000]),
     },
@@ -115,7 +126,7 @@ export function playSessions(
   play: SessionPlay,
   follow?: (line: string) => void,
 ): Outcome {
-  const world = new SessionWorld(play.seed, settingsOf(play));
+  const world = new SessionWorld(play.seed, settingsOf(scenario, play));
   world.time.trace.follow = follow;
   return played(world.time, () => live(world, scenario));
 }

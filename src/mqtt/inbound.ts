@@ -26,6 +26,11 @@ export class Inbound {
     return this.received?.has(packetId) ?? false;
   }
 
+  /** Such a message came by an earlier connection. */
+  isRestored(packetId: number): boolean {
+    return this.restored?.has(packetId) ?? false;
+  }
+
   /** Its PUBREC is still to come. */
   isPending(packetId: number): boolean {
     return this.pending?.has(packetId) ?? false;

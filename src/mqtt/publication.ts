@@ -64,6 +64,8 @@ export class Publication {
   isBehind = false;
   /** Brings it there, with the mark, when what it waits for is settled and nothing before it is late. */
   late: InsertCall | null = null;
+  /** It was published before, but may not be retained. */
+  onlyRetained = false;
   /** For this shared group alone: a message taken back from a member that went. */
   onlyGroup: string | null = null;
   /** Which of its members another node asks for, one of TAKE; -1 when it asks for none. */
@@ -126,7 +128,7 @@ export class Publication {
     this.dispatched = false;
     this.failure = 0;
     this.markInstance = 0;
-    this.isBehind = false;
+    this.isBehind = this.onlyRetained = false;
     this.late = null;
     this.onlyGroup = null;
     this.take = -1;

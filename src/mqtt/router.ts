@@ -337,6 +337,11 @@ export class Router {
       else if (publication.isRemote) publication.refuse(STATUS.LIMIT);
       return;
     }
+    if (publication.onlyRetained) {
+      publication.dispatched = true;
+      this.setRetained(publication, publisher);
+      return;
+    }
     this.deliverLocals(publication, topic, publisher);
     if (topic.shards.length > 0) this.forward(publication, topic, publisher);
     if (publication.isRemote) {

@@ -93,7 +93,7 @@ export class Session extends Publisher {
     const topic = this.topics.of(view);
     if (topic === null && !this.topics.beyondLimits) return;
     count(view, shard.counters);
-    if (view.qos > 0 && !this.admit(view)) return;
+    if (view.qos > 0 && !this.admit(view, topic)) return;
     if (topic === null) {
       shard.counters.values[DROPS + DROP.LIMIT]! += 1;
       return this.refusePublish(view, REASON.topicNameInvalid);
@@ -152,13 +152,15 @@ export class Session extends Publisher {
   }
 
   /** Packet id and Receive Maximum of a QoS 1 or 2 PUBLISH; false when it goes no further. */
-  private admit(view: PublishView): boolean {
+  private admit(view: PublishView, topic: Topic | null): boolean {
     const { packetId, qos } = view;
     this.inbound ??= new Inbound();
     const { inbound } = this;
     if (qos === 2 && inbound.hasReceived(packetId)) {
       // Sent again: it is answered, not published, until it is released [MQTT-4.3.3-10].
-      if (!inbound.isPending(packetId)) this.sendAck(PUBREC, packetId, 0);
+      if (inbound.isPending(packetId)) return false;
+      if (view.retain === 1 && topic !== null && inbound.isRestored(packetId)) this.retainAgain(view, topic);
+      else this.sendAck(PUBREC, packetId, 0);
       return false;
     }
     if (this.connection.version === 5 && inbound.open >= this.shard.limits.inflightInboundMax) {
@@ -168,6 +170,15 @@ export class Session extends Publisher {
     }
     inbound.begin(qos, packetId);
     return true;
+  }
+
+  /** An older one of QoS 1 may have been sent again just before it, and must not be what stays. */
+  private retainAgain(view: PublishView, topic: Topic): void {
+    const { shard } = this;
+    const publication = shard.fast;
+    fill(publication, view, topic, shard.wallMs());
+    publication.onlyRetained = true;
+    if (this.submit(publication)) shard.replaceFast();
   }
 
   private mayPublish(topic: Topic, qos: number, retain: boolean): boolean {

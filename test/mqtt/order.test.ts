@@ -96,6 +96,20 @@ describe('packets of one connection take effect in the order in which they came 
     expect(came(member)).toEqual(['job']);
   });
 
+  it('of retained messages that are sent again the last one stays, though it is not published again', () => {
+    open();
+    for (const dup of [false, true]) {
+      const client = broker.connect({ expiry: 100, clientId: 'same', clean: false });
+      client.sendPublish('t', 'old', { qos: 1, retain: true, id: 1, dup });
+      client.sendPublish('t', 'new', { qos: 2, retain: true, id: 2, dup });
+      broker.pump();
+      client.peer.cut();
+    }
+    const reader = broker.connect();
+    reader.subscribe('t');
+    expect(came(reader)).toEqual(['new (retained)']);
+  });
+
   it('whatever they are: each message finds the subscription that stood when it was sent', () => {
     open();
     for (const expiry of [undefined, 100]) {

@@ -71,7 +71,7 @@ export interface Descriptor {
 
 export const BOUNDARY_KEY_BYTES_MAX = 4096;
 export const MEMBERS_MAX = 64;
-/** A replica that slept through more merges into one range is not replaced by the range's state, see snapshot.ts. */
+/** A replica that slept through more merges into one range is not replaced by the range's state, see mailroom.ts. */
 export const ABSORBED_MAX = 64;
 
 /** Of a key space that begins here, with this store's replica alone. */

@@ -233,7 +233,13 @@ export class Front {
     const { link, received, attachment } = served;
     const pending = received.get(id);
     if (qos === 2 && pending !== undefined) {
-      if (!pending) link.down({ kind: 'pubrec', id, isRefused: false });
+      if (pending) return;
+      const again = this.#orBreak(served, () => link.down({ kind: 'pubrec', id, isRefused: false }));
+      if (!retain) link.down({ kind: 'pubrec', id, isRefused: false });
+      else {
+        const message = this.#messageOf(topic, text, qos, retain);
+        this.#ask(OP.RETAIN_SET, again, writer => writeRetain(writer, TENANT, message));
+      }
       return;
     }
     if (qos === 2) received.set(id, true);
@@ -243,7 +249,11 @@ export class Front {
     const settle = (status: number) => {
       // It may be kept all the same: a client that comes back and sends it again finds out, by its packet id.
       if (status === STATUS.NO_QUORUM && qos === 1) isRefused = true;
-      else if (status !== STATUS.OK) link.break();
+      else if (status !== STATUS.OK) {
+        link.break();
+        // It would come behind the DETACH, which the product sends at once.
+        served.late.length = 0;
+      }
       if (--waits > 0 || link.isBroken) return;
       if (qos === 1) return link.down({ kind: 'puback', id, isRefused });
       received.set(id, false);
@@ -259,7 +269,7 @@ export class Front {
       served.insertDue();
     };
     if (retain) this.#ask(OP.RETAIN_SET, retained, writer => writeRetain(writer, TENANT, message));
-    served.late.push(insertion);
+    if (!link.isBroken) served.late.push(insertion);
     served.insertDue();
   }
 

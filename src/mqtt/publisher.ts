@@ -1,3 +1,4 @@
+import { STATUS } from '../contract/contract.js';
 import { Publication } from './publication.js';
 import type { Router } from './router.js';
 import type { Topic } from './tenant.js';
@@ -16,6 +17,10 @@ export interface Source {
   settle(publication: Publication): void;
   /** A store died with a message of ours: whether it has it is unknown. */
   onStoreLost(): void;
+  /** Messages of its client are held back from stored sessions (`Publication.late`). */
+  readonly hasLate?: boolean;
+  /** They would overtake one that has failed, so they fail too. */
+  failLate?(): void;
 }
 
 /**
@@ -178,6 +183,17 @@ export abstract class Publisher implements Source {
       this.insertLate();
       this.advance();
     } else if (!this.advancing) this.finish();
+  }
+
+  /** Not once the client has gone: nobody would send its will again. */
+  get hasLate(): boolean {
+    return this.lateCount > 0 && this.attachment !== 0;
+  }
+
+  failLate(): void {
+    if (!this.hasLate) return;
+    for (const publication of this.queue)
+      if (publication.late !== null) publication.failure = STATUS.UNAVAILABLE;
   }
 
   /** Stored sessions get messages in their order, so one that still waits holds up those behind it. */

@@ -38,14 +38,19 @@ export abstract class AckCall implements Call {
     return this.publication.topic!.tenant;
   }
 
-  /** Between stored sessions: its packet id has to be remembered until it is known to be kept. */
-  protected get isExactlyOnce(): boolean {
-    return this.publication.qos === 2 && this.publisher.attachment !== 0;
+  /**
+   * QoS 2 between stored sessions may be kept all the same: only a client that comes back and sends it again finds out, by its
+   * packet id. That also keeps the order where others are held back.
+   */
+  protected endsConnection(status: number): boolean {
+    if (status === STATUS.OK) return false;
+    const { publication, publisher } = this;
+    if (status === STATUS.NO_QUORUM && publication.qos === 2 && publisher.attachment !== 0) return true;
+    return status !== STATUS.FULL && publisher.hasLate === true;
   }
 
   onReply(status: number, _body: ByteReader): void {
-    // It may be kept all the same. Only a client that comes back and sends it again finds out, by its packet id.
-    if (status === STATUS.NO_QUORUM && this.isExactlyOnce) return this.onLost();
+    if (this.endsConnection(status)) return this.onLost();
     // Whoever cannot be told that it is not kept waits until it is.
     if (status === STATUS.NO_QUORUM && !this.publisher.hearsReasons) return this.send();
     if (status !== STATUS.OK) this.refuse(status);
@@ -59,6 +64,7 @@ export abstract class AckCall implements Call {
 
   onLost(): void {
     this.refuse(STATUS.UNAVAILABLE);
+    this.publisher.failLate?.();
     this.publisher.onStoreLost();
     this.publisher.settle(this.publication);
   }
@@ -165,8 +171,8 @@ export class InsertCall extends AckCall {
   }
 
   override onReply(status: number, body: ByteReader): void {
-    const isEnd = this.publisher.hearsReasons && !this.isExactlyOnce;
-    if (status !== STATUS.NO_QUORUM || isEnd) this.settlePromises();
+    if (this.endsConnection(status)) return this.onLost();
+    if (status !== STATUS.NO_QUORUM || this.publisher.hearsReasons) this.settlePromises();
     if (status === STATUS.OK) {
       const { receivers, dropped, named } = readInserted(body);
       this.publication.receivers += receivers;

@@ -148,6 +148,26 @@ describe('when what is stored has no majority', () => {
     expect(reader.payloads()).toEqual(['x']);
   });
 
+  it('what is held back does not overtake a message that is refused', () => {
+    open();
+    const keeper = broker.connect(KEEP);
+    keeper.subscribe('t', { qos: 1 });
+    const publisher = broker.connect({ expiry: 100 });
+    vi.spyOn(broker.store.inbox, 'handle').mockImplementationOnce((peer, _, callId) =>
+      broker.store.inbox.reply(peer, callId, STATUS.NO_QUORUM),
+    );
+    const retain = vi.spyOn(broker.store.retain, 'handle').mockReturnValueOnce();
+    publisher.sendPublish('t', 'refused', { qos: 1 });
+    publisher.sendPublish('t', 'held', { qos: 2, retain: true });
+    publisher.sendPublish('t', 'behind', { qos: 1 });
+    broker.pump();
+    const [peer, , callId] = retain.mock.calls[0];
+    broker.store.retain.reply(peer, callId, STATUS.OK);
+    broker.advance(100);
+    expect(keeper.payloads()).toEqual([]);
+    publisher.take('disconnect');
+  });
+
   it('a CONNECT of a persistent session is refused, and others are served', () => {
     withhold();
     const socket = broker.socket();

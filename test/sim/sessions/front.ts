@@ -248,7 +248,7 @@ export class Front {
     let isRefused = false;
     const settle = (status: number) => {
       // It may be kept all the same: a client that comes back and sends it again finds out, by its packet id.
-      if (status === STATUS.NO_QUORUM && qos === 1) isRefused = true;
+      if (status === STATUS.NO_QUORUM && qos === 1 && served.late.length === 0) isRefused = true;
       else if (status !== STATUS.OK) {
         link.break();
         // It would come behind the DETACH, which the product sends at once.

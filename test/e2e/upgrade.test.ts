@@ -121,5 +121,6 @@ it('to a release with other commands and frames: they are used when all nodes kn
   await expect(a.broker.launch()).rejects.toThrow('this release follows up to');
   a.broker.cli = next;
   await a.broker.launch();
+  await expectWhole(hosts, RAISED_MS);
   await pass('of the next one again');
 });

@@ -64,7 +64,7 @@ export class Publication {
   isBehind = false;
   /** Brings it there, with the mark, when what it waits for is settled and nothing before it is late. */
   late: InsertCall | null = null;
-  /** It was published before, but may not be retained. */
+  /** It was published before, and is only retained again. */
   onlyRetained = false;
   /** For this shared group alone: a message taken back from a member that went. */
   onlyGroup: string | null = null;

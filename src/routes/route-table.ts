@@ -126,9 +126,10 @@ class FilterRoutes implements Standing {
 
   members(of: Route): number {
     if (this.one !== null) return sameGroup(this.one, of) ? this.one.members : 0;
+    if (this.many === null) return 0;
     if (this.groups === null) {
       this.groups = new Map();
-      for (const route of this.many!.values()) this.count(route, route.members);
+      for (const route of this.many.values()) this.count(route, route.members);
     }
     return this.groups.get(groupOf(of)) ?? 0;
   }

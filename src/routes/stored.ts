@@ -11,6 +11,8 @@ const STORE = { number: STORE_HOST, name: '' };
 /** What one store thread has told. */
 interface Told {
   filters: HostFilters;
+  /** What was whole last, until `filters` is: a shared group gets only what is known to be for it. */
+  former?: HostFilters | undefined;
   /** Nothing is missing. */
   isComplete: boolean;
   /** Of tenants that have been moved: whether it serves them. */
@@ -36,6 +38,7 @@ export class StoredSubscriptions {
     const part = body.u8();
     const isFirst = (part & STORED_PART.FIRST) !== 0;
     if (isFirst) {
+      told.former ??= told.filters;
       told.filters = new HostFilters(this.keys);
       told.isComplete = false;
       told.serves.clear();
@@ -54,7 +57,7 @@ export class StoredSubscriptions {
       else filters.push(want.filter);
     });
     const completes = (part & STORED_PART.COMPLETE) !== 0 && !told.isComplete;
-    if (completes) told.isComplete = true;
+    if (completes) Object.assign(told, { isComplete: true, former: undefined });
     return isFirst || completes || isMoved ? undefined : changed;
   }
 
@@ -80,6 +83,7 @@ export class StoredSubscriptions {
     if (isReserved(topic)) return;
     let isComplete = !this.isUnderWay(tenant);
     for (const told of this.byStore.values()) {
+      told.former?.match(tenant, topic, STORE, out);
       told.filters.match(tenant, topic, STORE, out);
       if (!told.isComplete) isComplete = false;
     }

@@ -3,6 +3,8 @@ import { describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { ROUTE_RESULT, writeRouteChange } from '../../src/contract/dist.js';
 import { WANTS } from '../../src/contract/interest.js';
+import { RouteTable } from '../../src/routes/route-table.js';
+import { hashKeys } from '../../src/topic/hash.js';
 import { filtersOf, MatchThread, shardRoute, TENANT } from './route-calls.js';
 
 /** The rules of MQTT 5 section 4.7, level by level. */
@@ -19,6 +21,14 @@ function matches(filter: string, topic: string): boolean {
 }
 
 describe('routes', () => {
+  it('take a shared group at a filter that has none left, and is still announced to other nodes', () => {
+    const table = new RouteTable(hashKeys(1));
+    const route = shardRoute('a', 0, { group: 'g', members: 1 });
+    table.add(route, 1);
+    table.remove(route, true);
+    expect(table.add(route, 1)).toEqual({ result: ROUTE_RESULT.OK, changed: true });
+  });
+
   it('are added, replaced, matched and removed', () => {
     const thread = new MatchThread();
     expect(thread.add(shardRoute('a/+', 0), shardRoute('a/#', 1), shardRoute('b', 1))).toEqual([0, 0, 0]);

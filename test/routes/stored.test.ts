@@ -53,6 +53,15 @@ describe('what stored sessions subscribe to', () => {
     expect(isStored('a')).toBe(false);
   });
 
+  it('keeps its shared groups while the store says all anew', () => {
+    const groups = () => thread.match('a').hosts.filter(({ group }) => group !== '');
+    thread.store(FIRST | COMPLETE, { filter: 'a', group: 'g' });
+    thread.store(FIRST);
+    expect(groups()).toHaveLength(1);
+    thread.store(COMPLETE);
+    expect(groups()).toEqual([]);
+  });
+
   it('may be every topic again when the store died, until its successor has said all', () => {
     thread.store(FIRST | COMPLETE, { filter: 'a' });
     thread.add(shardRoute('t', 0));

@@ -384,6 +384,7 @@ class Node {
       });
     }
     await this.launch(thread);
+    this.control.remote.tellAgain();
     if (thread.role === 'mqtt') await this.listen(thread);
     this.down.delete(thread.name);
     this.log.info({ thread: thread.name }, 'the thread runs again');

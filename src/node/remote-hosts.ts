@@ -147,6 +147,11 @@ export class RemoteHosts implements ClusterPart {
     return new Map(all.map(one => [one.id, namesOf(one.modules)]));
   }
 
+  /** For the successor of a thread: it waits for the list, which may not change for months. */
+  tellAgain(): void {
+    if (this.hasMet) this.tell(this.list);
+  }
+
   renewed(): void {
     this.tell({ kind: 'renew-links' });
   }

@@ -1,0 +1,44 @@
+/** A thread of one node of a cluster dies: its successor has to learn of the other nodes, though nothing about them changes. */
+import { beforeAll, expect, it } from 'vitest';
+import { threadBreaker } from './breakage.js';
+import { connect } from './client/client.js';
+import { ClusterHost, endAfterAll, eventually, expectWhole, NEWS_MS } from './cluster-host.js';
+
+const breaker = threadBreaker();
+const hosts: ClusterHost[] = [];
+
+beforeAll(async () => {
+  for (const name of 'abc')
+    hosts.push(await ClusterHost.make(name, hosts[0], {}, name === 'c' ? breaker.env : {}));
+  await Promise.all(hosts.map(({ broker }) => broker.start()));
+  await expectWhole(hosts, NEWS_MS);
+}, 60_000);
+endAfterAll(() => hosts);
+
+it.each([
+  ['mqtt', 1],
+  ['match', 2],
+  ['apply', 3],
+])(
+  'messages go both ways after the %s thread has died, also to a shared group that is offline',
+  { timeout: 60_000 },
+  async (name, thread) => {
+    const [near, , far] = hosts.map(({ broker }) => broker);
+    const member = { version: 5, clientId: name, clean: false, expiry: 600 };
+    const first = await connect(far, member);
+    await first.subscribe(`$share/g/${name}`, { qos: 2 });
+    await first.disconnect();
+    breaker.break(thread);
+    await eventually(NEWS_MS, async () => expect(far.log()).toMatch(new RegExp(`${name}-0.*runs again`)));
+    const clients = await Promise.all([near, far].map(broker => connect(broker, { version: 5 })));
+    for (const [at, client] of clients.entries()) {
+      const other = clients[1 - at];
+      await other.subscribe(`to/${at}`, { qos: 1 });
+      await client.publish(name, `${at}`, { qos: 2 });
+      await client.publish(`to/${at}`, 'x', { qos: 1 });
+      expect(await other.receiveTexts(1)).toEqual(['x']);
+    }
+    expect(await (await connect(far, member)).receiveTexts(2)).toEqual(['0', '1']);
+    expect(await far.metric('shoalmq_thread_restarts_total')).toBe(thread);
+  },
+);

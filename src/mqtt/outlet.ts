@@ -15,6 +15,7 @@ import { AWAITING, Window } from './window.js';
 
 /** Messages asked for ahead of the window, so that it never runs dry. */
 const CREDIT_AHEAD = 64;
+const NAMED_MS = 1000;
 
 /** A message of the inbox that waits for room in the window. */
 class Waiting {
@@ -50,6 +51,8 @@ export class Outlet {
   /** The thread that has the session. */
   readonly store: number;
   readonly window = new Window();
+  /** Of what is in it, by packet id: a queue may be longer than there are ids, and have gaps. Made when it is first needed. */
+  private seqs: Map<number, number> | null = null;
   /** Highest sequence number ever sent; what comes again up to here is a redelivery. */
   sentSeq: number;
   private readonly redeliverTo: number;
@@ -59,6 +62,9 @@ export class Outlet {
   private credit = 0;
   /** Messages of shared groups that the inbox was given for this session and has not answered for. */
   promised = 0;
+  /** Those that other threads are to store, and until when they are reckoned with. */
+  private named = 0;
+  private namedUntilMs = 0;
   private readonly creditMax: number;
   private readonly limit: number;
   /** Finished messages that the inbox has not been told of yet; told at the end of the turn. */
@@ -80,13 +86,20 @@ export class Outlet {
 
   /** Room also beside those messages of shared groups that are on their way into the inbox. */
   get hasRoomToPromise(): boolean {
-    return this.window.count + this.promised < this.limit;
+    if (this.named > 0 && this.session.shard.monotonicMs() > this.namedUntilMs) this.named = 0;
+    return this.window.count + this.promised + this.named < this.limit;
+  }
+
+  /** Another thread is told to store a message for this session; nobody will say if it does not. */
+  expectNamed(): void {
+    this.named++;
+    this.namedUntilMs = this.session.shard.monotonicMs() + NAMED_MS;
   }
 
   /** Resends the PUBRELs that are owed [MQTT-4.4.0-1] and asks for the queue from its beginning. */
   start(owed: readonly number[]): void {
     for (const seq of owed) {
-      this.window.take(idOf(seq), AWAITING.PUBCOMP);
+      this.take(seq, AWAITING.PUBCOMP);
       this.session.sendAck(PUBREL, idOf(seq), 0);
     }
     // A PULL from 0 would go on where the last push ended; the oldest sequence number there can be is 1.
@@ -103,6 +116,7 @@ export class Outlet {
 
   /** The messages of an INBOX_MESSAGES. */
   onMessages(push: PushReader, body: ByteReader): void {
+    if (this.named > 0) this.named = Math.max(0, this.named - push.count);
     for (let left = push.count; left > 0; left--) {
       push.next(body);
       const { seq, qos, retain, ids, message } = push;
@@ -119,15 +133,13 @@ export class Outlet {
       const next = waiting[this.head]!;
       const id = idOf(next.seq);
       const state = next.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC;
-      if (!this.window.take(id, state)) break; // 65,535 ahead of the oldest: wait for that one
+      if (!this.take(next.seq, state)) break; // 65,535 ahead of the oldest: wait for that one
       this.head++;
       const dup = next.seq <= this.redeliverTo ? 1 : 0;
       if (next.seq > this.sentSeq) this.sentSeq = next.seq;
       const isWanted = session.mayRead(next.publication);
-      if (!isWanted || !session.write(next.publication, next.qos, id, dup, next.retain, next.ids)) {
-        this.window.release(id);
-        this.finish(next.seq);
-      }
+      if (!isWanted || !session.write(next.publication, next.qos, id, dup, next.retain, next.ids))
+        this.finish(id);
     }
     if (this.head === waiting.length) waiting.length = this.head = 0;
     else if (this.head > 512) {
@@ -138,16 +150,16 @@ export class Outlet {
     if (this.credit <= this.creditMax >> 1 && backlog < CREDIT_AHEAD) this.pull(0);
   }
 
-  /** The sequence number of an id in flight: the newest that has it among those sent. */
-  private seqOf(id: number): number {
-    return this.sentSeq - ((idOf(this.sentSeq) - id + 65_535) % 65_535);
+  private take(seq: number, state: number): boolean {
+    const isFree = this.window.take(idOf(seq), state);
+    if (isFree) (this.seqs ??= new Map()).set(idOf(seq), seq);
+    return isFree;
   }
 
   onPuback(id: number): void {
     const state = this.window.stateOf(id);
     if (state !== AWAITING.PUBACK) return this.session.onStrayAck(state);
-    this.window.release(id);
-    this.finish(this.seqOf(id));
+    this.finish(id);
     this.pump();
   }
 
@@ -164,10 +176,8 @@ export class Outlet {
       this.session.onStrayAck(state);
       return true;
     }
-    const seq = this.seqOf(id);
     if (reasonCode >= 0x80) {
-      this.window.release(id);
-      this.finish(seq);
+      this.finish(id);
       this.pump();
       return true;
     }
@@ -177,7 +187,7 @@ export class Outlet {
       status => this.onPubrecStored(id, status),
       () => this.session.onStoreLost(),
     );
-    writeSeq(router.caller.begin(OP.INBOX_RECEIVED, call), this.attachment, seq);
+    writeSeq(router.caller.begin(OP.INBOX_RECEIVED, call), this.attachment, this.seqs!.get(id)!);
     router.caller.send(this.store);
     return true;
   }
@@ -195,8 +205,7 @@ export class Outlet {
   onPubcomp(id: number): void {
     const state = this.window.stateOf(id);
     if (state !== AWAITING.PUBCOMP) return this.session.onStrayAck(state);
-    this.window.release(id);
-    this.finish(this.seqOf(id));
+    this.finish(id);
     this.pump();
   }
 
@@ -208,9 +217,11 @@ export class Outlet {
     router.caller.send(this.store);
   }
 
-  private finish(seq: number): void {
+  private finish(id: number): void {
     if (this.finished.length === 0) this.session.shard.reportFinished(this);
-    this.finished.push(seq);
+    this.finished.push(this.seqs!.get(id)!);
+    this.seqs!.delete(id);
+    this.window.release(id);
   }
 
   /** Tells the inbox what is finished; at the turn's end, and before a detach. */

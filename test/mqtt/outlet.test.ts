@@ -34,6 +34,20 @@ describe('a persistent session', () => {
     expect(broker.connect(KEEP).messages()).toEqual([]);
   });
 
+  it('gets a queue longer than there are packet ids whole and once, after a crash', () => {
+    open({ limits: { queueMessagesMax: 100_000, queueBytesMax: 2 ** 30 } });
+    broker.connect({ ...KEEP, properties: { receiveMaximum: 1 } }).subscribe('t', { qos: 1 });
+    const publisher = broker.connect({ version: 4 });
+    const sent = Array.from({ length: 66_000 }, (_, at) => `${at}`);
+    for (const [at, text] of sent.entries()) {
+      publisher.sendPublish('t', text, { qos: 1, id: (at % 100) + 1 });
+      if (at % 100 === 99) broker.pump();
+    }
+    broker = broker.crashed();
+    const received = [1, 2].flatMap(() => broker.connect(KEEP).receive());
+    expect([received.length, received.findIndex((text, at) => text !== sent[at])]).toEqual([sent.length, -1]);
+  }, 60_000);
+
   it('owes PUBREL after a reconnect, and the id stays taken until PUBCOMP', () => {
     open();
     const first = broker.connect(KEEP);

@@ -131,4 +131,9 @@ export const STATUS = {
   FULL: 4,
   /** No majority of those who keep it has answered for ten seconds: it is not known to be done. */
   NO_QUORUM: 5,
+  /** Of an offer to a shared group: whoever asked is to store it for the member that follows (contract/remote.ts). */
+  NAMED: 6,
 } as const;
+
+/** Behind UNAVAILABLE: the disk is full, so it is no use to ask again soon. */
+export const NO_ROOM = 1;

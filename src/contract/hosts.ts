@@ -88,8 +88,9 @@ export function portOf(remote: RemoteHost, shard: number): number {
  * | from | |
  * | --- | --- |
  * | 2 | an answer to several messages for a shared group tells them apart (contract/remote.ts) |
+ * | 3 | wills have numbers, and an offer may ask for the name of a member (contract/remote.ts) |
  */
-export const FRAME_LEVEL = 2;
+export const FRAME_LEVEL = 3;
 
 /**
  * Another node is a peer as a thread of one's own node is: HOST_PEER + its number. Mesh peers are below.

@@ -5,7 +5,7 @@ import { Message, MessageHead, readMessage, writeMessage } from './message.js';
 
 /**
  * The frames of `inbox.ts` that carry messages and what becomes of them: INBOX_INSERT, INBOX_PULL, INBOX_MESSAGES,
- * INBOX_ACKED, INBOX_RECEIVED, INBOX_RELEASED. There are several to a message, so nothing here makes objects: readers are
+ * INBOX_ACKED, INBOX_RECEIVED, INBOX_RELEASED. There are several to a message, so only addressees become objects: readers are
  * reused, and names are only decoded when they are asked for.
  *
  * A target's part behind its client id, followed by the Message, is what lies in a queue and what is pushed from there, so
@@ -31,26 +31,59 @@ export function writeInsert(
   writeMessage(writer.u8(isForAll ? 1 : 0), message);
 }
 
-/** Where a count stands, for {@link endCount}; it is 0 until then. */
-export function beginCount(writer: ByteWriter): number {
-  const at = writer.length;
-  writer.u32(0);
-  return at;
+/** Whom a message is for besides the ordinary subscribers. */
+export interface Addressee {
+  /** '': a stored member of the group, whom `draw` draws. */
+  readonly clientId: string;
+  /** Key of the shared group for which it gets the message; '' for none. */
+  readonly group: string;
+  readonly draw: number;
+  readonly qos: number;
+  readonly retain: boolean;
+  /** Subscription identifiers, 255 at most. */
+  readonly ids: readonly number[];
 }
 
-export function endCount(writer: ByteWriter, at: number, count: number): void {
-  writer.bytes.writeUInt32LE(count, at);
+const NONE: readonly never[] = [];
+const ANY = { clientId: '', group: '', draw: 0, qos: 0, retain: false, ids: NONE };
+
+export function addressee(some: Partial<Addressee>): Addressee {
+  return { ...ANY, ...some };
 }
 
-/** `ids`: subscription identifiers, 255 at most. */
-export function writeTarget(
+/** It has no QoS before that. */
+export function isToBeDrawn({ clientId, qos }: Addressee): boolean {
+  return clientId === '' && qos === 0;
+}
+
+/** What follows {@link writeInsert}. `isFollowed`: more will be written behind it. */
+export function writeAddressees(
   writer: ByteWriter,
-  clientId: string,
-  qos: number,
-  retain: boolean,
-  ids: readonly number[],
+  all: readonly Addressee[],
+  will = 0,
+  isFollowed = false,
 ): void {
+  if (all.length === 0 && will === 0 && !isFollowed) return void writer.u32(0).u32(0);
+  const targets = all.filter(one => !isToBeDrawn(one));
+  writer.u32(targets.length);
+  for (const target of targets) writeTarget(writer, target);
+  writer.u32(all.length - targets.length);
+  for (const one of all) if (isToBeDrawn(one)) writer.text(one.group).u32(one.draw);
+  writer.u53(will);
+  for (const { group } of targets) writer.text(group);
+}
+
+export function writeTarget(writer: ByteWriter, { clientId, qos, retain, ids }: Addressee): void {
   writeTargetPart(writer.text(clientId), qos, retain, ids);
+}
+
+export function readTarget(reader: ByteReader) {
+  const clientId = reader.text();
+  const qos = reader.u8();
+  const retain = reader.u8() === 1;
+  const count = reader.u8();
+  const ids = count === 0 ? NONE : Array.from({ length: count }, () => reader.u32());
+  return { clientId, group: '', draw: 0, qos, retain, ids };
 }
 
 /** What stands in a queue before the message. */
@@ -68,11 +101,6 @@ export function writeTargetPart(
   return writer;
 }
 
-/** A shared group of which a stored member is to get it: `source` draws which. */
-export function writeGroupTarget(writer: ByteWriter, key: string, source: number): void {
-  writer.text(key).u32(source);
-}
-
 /** Reads them in place, one frame after the other. */
 export class InsertReader {
   source = 0;
@@ -82,16 +110,14 @@ export class InsertReader {
   /** Where the Message begins and ends. */
   messageAt = 0;
   messageEnd = 0;
-  /** Of the target at hand, where the part begins and ends that lies in a queue. */
-  targetAt = 0;
-  targetEnd = 0;
-  group = '';
+  addressees: readonly Addressee[] = NONE;
+  /** See contract/will.ts. */
+  will = 0;
   private reader!: ByteReader;
   private tenantAt = 0;
   private publisherAt = 0;
-  private clientAt = 0;
 
-  /** Up to the Message. */
+  /** Up to the end of the Message. */
   over(reader: ByteReader): this {
     this.reader = reader;
     this.tenantAt = reader.position;
@@ -123,39 +149,30 @@ export class InsertReader {
     return readUtf8(this.bytes, this.message.topicStart, this.message.topicEnd);
   }
 
-  /** Of the targets, and behind them of the groups. */
-  readCount(): number {
-    return this.reader.u32();
-  }
-
-  /** Targets and groups together; it stays behind the Message. */
-  countNamed(): number {
-    const targets = this.readCount();
-    for (let left = targets; left > 0; left--) this.nextTarget();
-    const groups = this.readCount();
-    this.reader.position = this.messageEnd;
-    return targets + groups;
-  }
-
-  nextTarget(): void {
+  /** Reads `addressees` and `will`. Requests of former releases end earlier; `isNew` false reads each as they do. */
+  readRest(isNew = true): this {
     const { reader } = this;
-    this.clientAt = reader.position;
-    skipText(reader);
-    this.targetAt = reader.position;
-    skipTarget(reader);
-    this.targetEnd = reader.position;
-  }
-
-  get clientId(): string {
-    return textAt(this.reader, this.clientAt);
-  }
-
-  /** Its `group`; gives the number that draws a member. */
-  nextGroup(): number {
-    this.group = this.reader.text();
-    return this.reader.u32();
+    this.addressees = NONE;
+    this.will = 0;
+    if (reader.remaining <= EMPTY_COUNTS_BYTES) {
+      reader.position = reader.end;
+      return this;
+    }
+    const targets: ReturnType<typeof readTarget>[] = [];
+    for (let left = reader.u32(); left > 0; left--) targets.push(readTarget(reader));
+    const all: Addressee[] = [...targets];
+    for (let left = reader.remaining > 0 ? reader.u32() : 0; left > 0; left--)
+      all.push(addressee({ group: reader.text(), draw: reader.u32() }));
+    this.addressees = all;
+    if (!isNew) reader.position = reader.end;
+    if (reader.remaining === 0) return this;
+    this.will = reader.u53();
+    for (const target of targets) target.group = reader.text();
+    return this;
   }
 }
+
+const EMPTY_COUNTS_BYTES = 8;
 
 /** Sessions that an answer names. */
 const NAMED_MAX = 16;
@@ -215,12 +232,10 @@ export function readInserted(reader: ByteReader): Inserted {
   const receivers = reader.u32();
   const dropped = reader.u32();
   const count = reader.u8();
-  if (count === 0) return { receivers, dropped, named: NOBODY };
+  if (count === 0) return { receivers, dropped, named: NONE };
   const named = Array.from({ length: count }, () => ({ clientId: reader.text(), result: reader.u8() }));
   return { receivers, dropped, named };
 }
-
-const NOBODY: Inserted['named'] = [];
 
 function skipText(reader: ByteReader): void {
   const count = reader.u32();

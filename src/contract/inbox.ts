@@ -30,13 +30,14 @@
  * INBOX_SUBSCRIBE    request: u53 attachment, u32 n, n × Subscription; reply: u8 STATUS
  * INBOX_UNSUBSCRIBE  request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…); reply: u8 STATUS
  * INBOX_INSERT       request: tenant, u53 source attachment (0 none), u16 source packet id (0 none), text publisher, u8 isForAll,
- *                             Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw)
+ *                             Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
+ *                             [u53 number of a will (contract/will.ts) or 0, n × text key of the Target's shared group]
  *                    reply:   u8 STATUS, then `Inserted`
  *                    It goes to all stored sessions whose ordinary subscriptions match (isForAll), to those that are named,
  *                    and to one stored member of each group.
  *                    With a source (a publisher with a persistent session) nothing is inserted once another connection has
  *                    that session: what its client sends again there is not to be overtaken. A packet id (of QoS 2) is
- *                    marked received in the same entry; if it was marked before, nothing is inserted.
+ *                    marked received when all have the message. Nobody gets such a message or a will twice, nor does a group.
  * INBOX_PULL         request (no reply): u53 attachment, u53 fromSeq (0: go on where the last push ended), u32 credit
  *                    grants `credit` more messages; pushes follow as INBOX_MESSAGES, now and when messages come.
  * INBOX_MESSAGES     push: u53 attachment, u32 n, n × Queued, in order. None: the session is not this connection's any more.

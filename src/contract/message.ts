@@ -53,6 +53,7 @@ export function readMessage(reader: ByteReader, into: Message): Message {
 export class MessageHead {
   qos = 0;
   retain = false;
+  publishedAtMs = 0;
   topicStart = 0;
   topicEnd = 0;
 
@@ -61,7 +62,8 @@ export class MessageHead {
     const flags = reader.u8();
     this.qos = flags & 3;
     this.retain = (flags & FLAG_RETAIN) !== 0;
-    reader.skip(flags & FLAG_EXPIRY ? 8 + 4 : 8);
+    this.publishedAtMs = reader.u53();
+    if (flags & FLAG_EXPIRY) reader.skip(4);
     this.topicStart = reader.skip(reader.u16());
     this.topicEnd = reader.position;
     reader.skip(reader.u32());

@@ -5,9 +5,9 @@ import { STATUS } from './contract.js';
  * HOST_PUBLISH, mqtt thread → mqtt thread of another node: a message for whoever subscribed there. Written and read here
  * alone.
  *
- * Behind `u8 op, u32 callId`: u8 flags, u32 source, u32 ageMs, [u32 expirySeconds], u16 tenant length, tenant, [u8 TAKE,
- * u16 length, key of a shared group], u16 topic length, topic, u32 property length, properties, payload to the end of the
- * frame.
+ * Behind `u8 op, u32 callId`: u8 flags, u32 source, u32 ageMs, [u32 expirySeconds], [u53 number of a will], u16 tenant length,
+ * tenant, [u8 TAKE, u16 length, key of a shared group], u16 topic length, topic, u32 property length, properties, payload to the
+ * end of the frame.
  *
  * Where a PUBLISH may go out there in the bytes in which it came here, there are packets to the end of the frame instead of
  * what is behind the tenant and the group: one, and all that its publisher sent to the same topic right behind it.
@@ -22,10 +22,17 @@ import { STATUS } from './contract.js';
  * none that `TAKE` allows. The answer has the last packet's status, and behind it (u16 place in the frame, u8 STATUS) of each
  * other packet that is not OK. So nodes below {@link STATUSES_LEVEL} get one packet in such a frame. Packets of MQTT 5 without a
  * group are answered alike: FULL where a session's queue had no room.
+ *
+ * An offer with {@link ASKS_NAME} has one message. If the member has a stored session nothing is stored there: the answer is
+ * STATUS.NAMED and a Target (contract/inbox.ts).
  */
 
 /** From this level of the link on (contract/hosts.ts) answers have a status for each packet. */
 export const STATUSES_LEVEL = 2;
+/** From this one on wills have their numbers (contract/will.ts), and names can be asked for. */
+export const NAMES_LEVEL = 3;
+/** Added to a {@link TAKE}. */
+export const ASKS_NAME = 8;
 
 /** What became of the packets of a frame before the last one, in their order. */
 export class FrameStatuses {
@@ -72,7 +79,7 @@ export const TAKE = {
 /** A shared group on another node that is offered messages. */
 export interface GroupOffer {
   readonly keyBytes: Uint8Array;
-  /** One of {@link TAKE}. */
+  /** One of {@link TAKE}, and maybe {@link ASKS_NAME}. */
   readonly take: number;
 }
 
@@ -101,6 +108,7 @@ const FLAG_EXPIRY = 8;
 const FLAG_GROUP = 16;
 const FLAG_PACKETS = 32;
 const FLAG_V5 = 64;
+const FLAG_WILL = 128;
 /** First half of a PUBLISH's first byte. */
 const PUBLISH = 3;
 /** Where the frame's head ends: op and callId. */
@@ -113,16 +121,18 @@ export function writeHostPublish(
   source: number,
   nowMs: number,
   message: OutgoingMessage,
-  group: GroupOffer | null = null,
+  group: GroupOffer | null,
+  will: number,
 ): void {
   const { expirySeconds, topicBytes, propertiesStart, propertiesEnd } = message;
   const passes = isPacket(message);
   const expires = expirySeconds >= 0;
   const form = passes ? FLAG_PACKETS | (message.passIsV5 ? FLAG_V5 : 0) : message.qos;
   const flags = (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0);
-  writer.u8(form | flags | (group !== null ? FLAG_GROUP : 0));
+  writer.u8(form | flags | (group !== null ? FLAG_GROUP : 0) | (will !== 0 ? FLAG_WILL : 0));
   writer.u32(source).u32(Math.max(0, Math.min(0xffff_ffff, nowMs - message.publishedAtMs)));
   if (expires) writer.u32(expirySeconds);
+  if (will !== 0) writer.u53(will);
   writer.u16(tenant.length).raw(tenant);
   if (group !== null) writer.u8(group.take).u16(group.keyBytes.length).raw(group.keyBytes);
   if (passes) {
@@ -149,11 +159,12 @@ export class HostPublish {
   source = 0;
   ageMs = 0;
   expirySeconds = -1;
+  will = 0;
   tenantStart = 0;
   tenantEnd = 0;
   topicStart = 0;
   topicEnd = 0;
-  /** One of {@link TAKE}; -1 when it is for no shared group. */
+  /** As that of a {@link GroupOffer}; -1 when it is for no shared group. */
   take = -1;
   groupStart = 0;
   groupEnd = 0;
@@ -179,6 +190,12 @@ export class HostPublish {
       if (end - at < 4) return false;
       this.expirySeconds = u32(bytes, at);
       at += 4;
+    }
+    this.will = 0;
+    if ((flags & FLAG_WILL) !== 0) {
+      if (end - at < 8) return false;
+      this.will = u32(bytes, at) + (u32(bytes, at + 4) & 0x1f_ffff) * 0x1_0000_0000;
+      at += 8;
     }
     if (end - at < 2) return false;
     this.tenantStart = at + 2;

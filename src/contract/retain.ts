@@ -1,11 +1,13 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
 import { type Message, writeMessage } from './message.js';
+import { writeWillNumber } from './will.js';
 
 /**
  * Retained messages, one per (tenant, topic).
  *
- * RETAIN_SET   request: tenant text, Message (contract/message; an empty payload clears, [MQTT-3.3.1-6])
+ * RETAIN_SET   request: tenant text, Message (contract/message; an empty payload clears, [MQTT-3.3.1-6]),
+ *                       [u53 number of a will (contract/will.ts), which is set once]
  *              reply:   u8 STATUS (OK when durable; LIMIT: retainedMessagesMax or retainedBytesMax reached)
  * RETAIN_LOOK  request: tenant text, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter ('' at first),
  *                       u32 f, f × filter text (at least one)
@@ -18,8 +20,9 @@ import { type Message, writeMessage } from './message.js';
  * [MQTT-4.7.2-1]. What is below `$SYS/` is kept by each node for itself: a look-up asks for that alone, or not at all.
  */
 
-export function writeRetain(writer: ByteWriter, tenant: string, message: Message): void {
+export function writeRetain(writer: ByteWriter, tenant: string, message: Message, will = 0): void {
   writeMessage(writer.text(tenant), message);
+  writeWillNumber(writer, will);
 }
 
 export interface LookRequest {

@@ -1,16 +1,18 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type Message, writeMessage } from './message.js';
+import { writeWillNumber } from './will.js';
 
 /**
  * Messages from one mqtt thread of a node to another, and from main:
  *
- * SHARD_PUBLISH, SHARD_ANNOUNCE   tenant, Message
+ * SHARD_PUBLISH, SHARD_ANNOUNCE   tenant, Message, [u53 number of a will]
  * SHARD_SHARED                    tenant, text key of the shared group, u8 TAKE (contract/remote.ts), u32 source, Message
  *
  * Readers stop before the Message.
  */
-export function writePublish(writer: ByteWriter, tenant: string, message: Message): void {
+export function writePublish(writer: ByteWriter, tenant: string, message: Message, will = 0): void {
   writeMessage(writer.text(tenant), message);
+  writeWillNumber(writer, will);
 }
 
 export function readPublishTenant(reader: ByteReader): string {

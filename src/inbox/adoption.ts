@@ -8,6 +8,7 @@ import type { KvWriter } from '../kv/engine.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { DATA } from './inbox-keys.js';
 import type { Queue } from './queue.js';
+import { bytesOf, type Reach, readReach } from './reach.js';
 import type { Session } from './session.js';
 import { REATTACH_GRACE_MS, type SessionLife } from './session-life.js';
 import type { Sessions } from './sessions.js';
@@ -34,6 +35,8 @@ export interface FormerSession {
   readonly owed: readonly number[];
   /** In their order; more may follow. */
   readonly queue: readonly QueuedEntry[];
+  /** Of a tenant that moves: QoS 2 messages of the client that only some have, by packet id. */
+  readonly begun?: ReadonlyMap<number, Reach>;
 }
 
 export interface FormerWill {
@@ -57,6 +60,7 @@ export function writeFormerSession(writer: ByteWriter, session: FormerSession): 
   writer.u32(owed.length);
   for (const seq of owed) writer.u53(seq);
   writeEntries(writer, session.queue);
+  for (const [packetId, reach] of session.begun ?? []) writer.u16(packetId).blob(bytesOf(reach));
 }
 
 /** What {@link writeFormerSession} wrote; the bytes in it are views. */
@@ -71,7 +75,9 @@ export function readFormerSession(input: ByteReader): FormerSession {
   const received = Array.from({ length: input.u32() }, () => input.u16());
   const owed = Array.from({ length: input.u32() }, () => input.u53());
   const queue = readEntries(input);
-  return { tenant, clientId, ...left, ...numbers, will, subscriptions, received, owed, queue };
+  const begun = new Map<number, Reach>();
+  while (input.remaining > 0) begun.set(input.u16(), readReach(input.blob()));
+  return { tenant, clientId, ...left, ...numbers, will, subscriptions, received, owed, queue, begun };
 }
 
 /** ADD_QUEUED, likewise: more of the queue of a session that was added. */
@@ -138,7 +144,7 @@ export class Adoption {
 
   private begin(
     session: Session,
-    { will, subscriptions, received, owed }: FormerSession,
+    { will, subscriptions, received, owed, begun }: FormerSession,
     writer: KvWriter,
   ): void {
     const { keys } = this.sessions;
@@ -148,6 +154,9 @@ export class Adoption {
       this.life.leaveWill(session, will.delaySeconds, dueMs, will.value, writer);
     }
     for (const subscription of subscriptions) this.subscribe(session, subscription, writer);
+    if (this.own.hasOnceLevel)
+      for (const [packetId, reach] of begun ?? [])
+        writer.put(keys.received(session, packetId), bytesOf(reach));
     for (const packetId of received) writer.put(keys.received(session, packetId), NO_BYTES);
     for (const seq of owed) writer.put(keys.seq(session, DATA.OWED, seq), NO_BYTES);
     this.life.schedule(session, writer);

@@ -8,6 +8,7 @@ import { INBOX_COMMAND } from './commands.js';
 import type { Household } from './household.js';
 import { KIND } from './inbox-keys.js';
 import { REKEYED_MAX } from './rekey.js';
+import { numberOfWill } from './session-life.js';
 import { type LeftWill, nameOf, type Sessions } from './sessions.js';
 import type { Territory } from './territory.js';
 
@@ -43,14 +44,15 @@ interface Asker {
 interface Call {
   readonly peer: number;
   /** Of the range that is led here; undefined when another store asks. */
-  readonly will?: LeftWill;
+  readonly will?: LeftWill & { readonly number: number };
   readonly asker?: Asker;
 }
 
 /**
  * What the leader of the first range sees to for all, about once a second: sessions that expire, what they leave, and wills,
- * which an mqtt thread publishes, of its own node if that has any. A new leader leaves the former one time to say which it has
- * published. Only if that dies or is cut off between the publishing and the entry that says so does a will come twice.
+ * which an mqtt thread publishes, of its own node if that has any. What a former leader has published is
+ * dropped where it comes again (contract/will.ts), except by shared groups of clean sessions: for their sake a new leader leaves
+ * the former one time to say what it has done.
  */
 export class Caretaker {
   private readonly mqttPeers: readonly number[];
@@ -145,7 +147,8 @@ export class Caretaker {
     this.underWay.set(idOf(will), Number.POSITIVE_INFINITY);
     const value = this.reader.over(stored);
     value.text();
-    this.begin({ will }, out).text(tenant).raw(value.bytes, value.position, value.end);
+    const call = { will: { ...will, number: numberOfWill(stored) } };
+    this.begin(call, out).text(tenant).raw(value.bytes, value.position, value.end);
     out.end();
   }
 
@@ -172,10 +175,12 @@ export class Caretaker {
     const status = body.u8();
     const { asker, will } = call;
     if (asker !== undefined) return out.reply(asker.peer, asker.callId, Uint8Array.of(status));
-    const { tenant, clientId, instance } = will!;
+    const { tenant, clientId, instance, number } = will!;
     // A receiver whose queue is full does not get it: that is not to be tried again.
     if (status === STATUS.OK || status === STATUS.FULL)
-      this.order(writer => writer.u8(INBOX_COMMAND.WILL_DONE).text(tenant).text(clientId).u53(instance));
+      this.order(writer =>
+        writer.u8(INBOX_COMMAND.WILL_DONE).text(tenant).text(clientId).u53(instance).u53(number),
+      );
     else this.underWay.set(idOf(will!), this.ticks + AGAIN_TICKS);
   }
 

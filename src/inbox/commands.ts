@@ -18,7 +18,7 @@ export const INBOX_COMMAND = {
   /** Both: u53 nowMs, u32 n, n × (tenant, blob key). */
   EXPIRE: 9,
   WILLS_DUE: 10,
-  /** Tenant, client id, u53 instance. */
+  /** Tenant, client id, u53 instance, [u53 number of the will]. */
   WILL_DONE: 11,
   /** u32 n, n × (tenant, blob key). */
   COLLECT: 12,
@@ -42,7 +42,7 @@ export const INBOX_COMMAND = {
   NUMBERS: 20,
   /** u53 attachment, then as ATTACH. */
   ATTACH_AS: 21,
-  /** Blob first key, blob end, Stamp, then as INSERT_SHARE without groups: for the clients between those keys. */
+  /** Blob first key, blob end, Stamp, then as INSERT_SHARE with all members drawn, [Reach]: for the clients between those keys. */
   INSERT_PART: 22,
   /** Stamp, u16 packet id [u8 STATUS]. */
   RELEASE_PART: 23,

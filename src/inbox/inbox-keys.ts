@@ -8,7 +8,7 @@ import type { Boundary } from '../kv/kv.js';
  *   d instance f filter      → u8 options, u32 subscription id
  *   d instance q seq         → u8 QoS, u8 flags, u8 s, s × u32 subscription ids, Message: waiting or in flight
  *   d instance o seq         → nothing: PUBREC came, PUBREL is owed
- *   d instance r packet id   → nothing: QoS 2 publish received, PUBREL not yet
+ *   d instance r packet id   → nothing: QoS 2 publish received, PUBREL not yet; or a Reach (reach.ts): only these have it so far
  *   w instance               → text client id, Message: the will
  *   l instance               → the same, of a will that is being published
  *   v due instance           → client id: when the will is due

@@ -19,6 +19,7 @@ import { Adoption } from './adoption.js';
 import { INBOX_COMMAND } from './commands.js';
 import { weigh } from './household.js';
 import { KIND } from './inbox-keys.js';
+import { Insertion } from './insertion.js';
 import { Publishers } from './publishers.js';
 import { Queue, type QueuedSink } from './queue.js';
 import { rekey } from './rekey.js';
@@ -36,6 +37,7 @@ import { Territory } from './territory.js';
  *   session.ts                   a session's record                 session-life.ts   how they begin, are left, and end; wills
  *   sessions.ts, household.ts    memory: of all, of a tenant        queue.ts          what waits, what was received
  *   subscribers.ts, dues.ts      who gets a message; what is due    publishers.ts     QoS 2 and order over several ranges
+ *   insertion.ts                 into whose queues it goes          reach.ts          who has it already
  *   service.ts                   requests of mqtt threads           routing.ts        which ranges are asked
  *   attendant.ts                 who is served here, and how far    spread.ts         messages for very many sessions
  *   caretaker.ts                 what nobody asks for               adoption.ts, rekey.ts   what older releases have stored
@@ -68,6 +70,7 @@ export class InboxCoprocessor implements Coprocessor {
   private readonly sessions: Sessions;
   private readonly life: SessionLife;
   private readonly queue: Queue;
+  private readonly insertion: Insertion;
   readonly adopted: Adopted;
   private readonly adoption: Adoption;
   private readonly witness: InboxWitness;
@@ -81,18 +84,19 @@ export class InboxCoprocessor implements Coprocessor {
     this.publishers = new Publishers(sessions, this.own);
     this.life = new SessionLife(sessions, this.own, attachment => witness.taken(attachment));
     this.queue = new Queue(sessions, this.own, this.publishers, witness.queued);
+    this.insertion = new Insertion(sessions, this.own, this.publishers, this.queue);
     this.adopted = new Adopted(SERVICE.SESSIONS, rangeId);
     this.adoption = new Adoption(sessions, this.own, this.life, this.queue, this.adopted);
   }
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const { queue, life } = this;
+    const { queue, insertion, life } = this;
     this.sessions.refresh(writer, writer);
     switch (input.u8()) {
       case INBOX_COMMAND.INSERT:
-        return queue.insert(input, writer, output);
+        return insertion.insert(input, writer, output);
       case INBOX_COMMAND.INSERT_SHARE:
-        return queue.insert(input, writer, output, { from: input.text(), to: input.text() });
+        return insertion.insert(input, writer, output, { from: input.text(), to: input.text() });
       case INBOX_COMMAND.ACKED:
         return queue.acked(input, writer);
       case INBOX_COMMAND.RECEIVED:
@@ -130,7 +134,7 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.ADD_QUEUED:
         return this.adoption.addQueued(input, writer);
       case INBOX_COMMAND.INSERT_PART:
-        return queue.insertPart(input, writer, output);
+        return insertion.insertPart(input, writer, output);
       case INBOX_COMMAND.RELEASE_PART:
         return this.publishers.releasePart(input, writer, output);
       case INBOX_COMMAND.MARK:

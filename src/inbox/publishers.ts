@@ -1,11 +1,10 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
-import { compareKeys, copyOf, localKey, prefixEnd, SERVICE } from '../kv/keys.js';
+import { compareKeys, localKey, prefixEnd, SERVICE } from '../kv/keys.js';
 import {
   type Boundary,
   contains,
-  covers,
   type Division,
   entriesIn,
   intersection,
@@ -13,6 +12,7 @@ import {
   overlap,
 } from '../kv/kv.js';
 import type { Client } from './inbox-keys.js';
+import { bytesOf, isNobody, join, NOBODY, type Reach, readReach } from './reach.js';
 import type { Sessions } from './sessions.js';
 import type { Territory } from './territory.js';
 
@@ -44,12 +44,6 @@ export function readStamp(reader: ByteReader): Stamp | undefined {
   };
 }
 
-/** Who has a message: all who subscribe among the clients of some keys, and some that it named. */
-export interface Reach {
-  readonly spans: readonly Boundary[];
-  readonly named: readonly string[];
-}
-
 const KIND_PUBLISHER = 0x70;
 /** A node proposes nothing for longer than ten seconds, unless it stands still. */
 const KNOWN_MS = 3_600_000;
@@ -61,9 +55,7 @@ const SWEPT_MAX = 512;
  *
  * Entries, behind `L s range 0x70`; the rest of the key is their name:
  *   text tenant, text client id             → u53 lastAttachment, u53 nowMs: what former connections still send is refused
- *   the same, u53 instance, u16 packet id   → u32 n, n × (blob, blob), text…: the Reach of a QoS 2 message that is not released
- *
- * A Reach is about keys, not ranges, so it stays true when they divide and merge. Each range has that of its own keys alone.
+ *   the same, u53 instance, u16 packet id   → the Reach of a QoS 2 message that is not released, among this range's keys
  */
 export class Publishers {
   private readonly sessions: Sessions;
@@ -111,9 +103,8 @@ export class Publishers {
     return lastOf(reader.get(this.keyOf(stamp).view())) > stamp.lastAttachment;
   }
 
-  reachOf(life: Life, packetId: number, reader: KvReader): Reach | undefined {
-    const value = this.mayHaveAny ? reader.get(this.reachKey(life, packetId)) : undefined;
-    return value && readReach(value);
+  reachOf(life: Life, packetId: number, reader: KvReader): Reach {
+    return this.mayHaveAny ? readReach(reader.get(this.reachKey(life, packetId))) : NOBODY;
   }
 
   /** The message has come to these as well. */
@@ -122,21 +113,12 @@ export class Publishers {
   }
 
   private widen(key: Uint8Array, more: Reach, writer: KvWriter): void {
-    const { spans, named } = readReach(writer.get(key) ?? NO_BYTES);
-    const others = more.spans.filter(span => !spans.some(known => covers(known, span)));
-    this.putReach(
-      key,
-      { spans: [...spans, ...others], named: [...new Set([...named, ...more.named])] },
-      writer,
-    );
+    this.putReach(key, join(readReach(writer.get(key)), more), writer);
   }
 
-  private putReach(key: Uint8Array, { spans, named }: Reach, writer: KvWriter): void {
-    if (spans.length + named.length === 0) return writer.remove(key);
-    const value = this.value.reset().u32(spans.length);
-    for (const { start, end } of spans) value.blob(start).blob(end);
-    for (const clientId of named) value.text(clientId);
-    writer.put(key, value.view());
+  private putReach(key: Uint8Array, reach: Reach, writer: KvWriter): void {
+    if (isNobody(reach)) writer.remove(key);
+    else writer.put(key, bytesOf(reach));
   }
 
   release(life: Life, packetId: number, writer: KvWriter): void {
@@ -205,6 +187,15 @@ export class Publishers {
   }
 }
 
+/** What a range has of the messages of a session. */
+export function reachesIn(range: number, { tenant, clientId, instance }: Life, reader: KvReader) {
+  const start = new ByteWriter(128).raw(spanOf(range).start).text(tenant).text(clientId).u53(instance).view();
+  return entriesIn(reader, { start, end: prefixEnd(start) }).map(([key, value]) => ({
+    packetId: new ByteReader(key, start.length).u16(),
+    reach: readReach(value),
+  }));
+}
+
 function spanOf(range: number): Boundary {
   const start = localKey(new ByteWriter(32), SERVICE.SESSIONS, range, KIND_PUBLISHER).view();
   return { start, end: prefixEnd(start) };
@@ -218,14 +209,4 @@ function readName(key: Uint8Array, at: number): Life {
 
 function lastOf(value: Uint8Array | undefined): number {
   return value === undefined ? 0 : new ByteReader(value).u53();
-}
-
-function readReach(value: Uint8Array): Reach {
-  const reader = new ByteReader(copyOf(value));
-  const spans: Boundary[] = [];
-  const named: string[] = [];
-  for (let left = value.length > 0 ? reader.u32() : 0; left > 0; left--)
-    spans.push({ start: reader.blob(), end: reader.blob() });
-  while (reader.remaining > 0) named.push(reader.text());
-  return { spans, named };
 }

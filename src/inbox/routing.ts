@@ -1,6 +1,13 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
-import { InsertReader, readInserted, writeInserted, writeTarget } from '../contract/inbox-messages.js';
+import {
+  type Addressee,
+  InsertReader,
+  isToBeDrawn,
+  readInserted,
+  writeAddressees,
+  writeInserted,
+} from '../contract/inbox-messages.js';
 import { STEP_END } from '../kv/adopted.js';
 import type { KvReader } from '../kv/engine.js';
 import { copyOf, SERVICE } from '../kv/keys.js';
@@ -10,17 +17,16 @@ import { isAwayInAny } from '../kv/residences.js';
 import { INBOX_COMMAND, INSERTED, OWNER_BYTES } from './commands.js';
 import type { InboxCoprocessor } from './inbox.js';
 import { type Client, InboxKeys } from './inbox-keys.js';
+import { withMembers } from './insertion.js';
 import { type Life, type Stamp, writeStamp } from './publishers.js';
+import { bytesOf, isNobody, join, NOBODY, type Reach, readReach, unserved } from './reach.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-import type { Share } from './subscribers.js';
+import { EVERYBODY, type Share } from './subscribers.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
-const EVERYBODY: Share = { from: '', to: '' };
 /** Attachments that are asked for at once. */
 const BLOCK = 1024;
-/** A count of 0. */
-const NO_TARGETS = new Uint8Array(4);
 const NOTHING: Wording = () => undefined;
 
 interface Ground {
@@ -34,6 +40,8 @@ interface Delivery {
   readonly tenant: string;
   readonly stamp: Stamp | undefined;
   readonly share: Share;
+  /** Whom it has reached while the tenant lay in one range, or in another group: only its publisher's session knows. */
+  readonly reached: Reach;
   /** Where the request's body begins in the command. */
   readonly bodyAt: number;
   /** What ranges have said so far. */
@@ -46,7 +54,7 @@ interface Delivery {
  * A message for a tenant that lies in several goes to all of them, since only a range knows in time who subscribes in it:
  *
  * 1. All put it into the queues of their subscribers. They refuse it if they know a later connection of its publisher, and pass
- *    over those whom a QoS 2 message has reached before (publishers.ts).
+ *    over those whom a QoS 2 message or a will has reached before (publishers.ts, reach.ts).
  * 2. The replicas here are as new as the message now, so members of shared groups are drawn here, and get it by name.
  * 3. The publisher's session notes a QoS 2 message as received. Until then a node takes it for new when it is sent again.
  *
@@ -270,38 +278,46 @@ export class Routing {
 
   private insert(errand: Errand, share: Share, bodyAt: number): void {
     const request = this.requestOf(errand, bodyAt);
-    const { tenant, source, packetId, isForAll, messageEnd } = request;
+    const { tenant, source, packetId, isForAll } = request;
     const span = this.spanOf(tenant);
     if (this.lanes.countIn(span) === 1) return this.lanes.pass(errand, span.start);
     const session = source === 0 ? undefined : this.attachedAs(source);
     if (source !== 0 && session === undefined) return this.end(errand, STATUS.GONE);
     if (isAwayInAny(this.lanes.coprocessors, tenant)) return this.end(errand, STATUS.NO_QUORUM);
     const stamp = session && this.stampOf(errand, session);
-    const delivery: Delivery = { errand, tenant, stamp, share, bodyAt, said: [] };
-    const isOnce = stamp !== undefined && packetId !== 0;
+    const isMarked = stamp !== undefined && packetId !== 0;
+    const reached = isMarked
+      ? readReach(this.ground.engine.get(this.keys.received(session!, packetId)))
+      : NOBODY;
+    const delivery: Delivery = { errand, tenant, stamp, share, reached, bodyAt, said: [] };
     const answer = () => this.lanes.finish(errand, this.sumOf(delivery.said));
-    const last = isOnce ? () => this.mark(errand, stamp, packetId, true, answer) : answer;
-    const named = share.from === '' ? request.countNamed() : 0;
-    if (named === 0) this.deliver(delivery, isForAll, NO_TARGETS, last);
+    const last =
+      isMarked && share.to === '' ? () => this.mark(errand, stamp, packetId, true, answer) : answer;
+    const { addressees, will } = request.readRest();
+    if (share.from !== '' || addressees.length === 0) this.deliver(delivery, isForAll, [], last);
     // Nothing has to be found out, and a retained message must not fall behind a newer one.
-    else if (!isOnce && named === request.readCount())
-      this.deliver(delivery, isForAll, errand.command.subarray(messageEnd), last);
-    else this.deliver(delivery, isForAll, NO_TARGETS, () => this.deliverNamed(delivery, last));
+    else if (!isMarked && will === 0 && !addressees.some(isToBeDrawn))
+      this.deliver(delivery, isForAll, addressees, last);
+    else this.deliver(delivery, isForAll, [], () => this.deliverNamed(delivery, last));
   }
 
-  private deliver(delivery: Delivery, isForAll: boolean, targets: Uint8Array, done: () => void): void {
-    const { errand, tenant, stamp, share, bodyAt, said } = delivery;
-    const { messageAt, messageEnd } = this.requestOf(errand, bodyAt);
+  private deliver(
+    delivery: Delivery,
+    isForAll: boolean,
+    targets: readonly Addressee[],
+    done: () => void,
+  ): void {
+    const { errand, tenant, stamp, share, reached, bodyAt, said } = delivery;
+    const { messageAt, messageEnd, will } = this.requestOf(errand, bodyAt).readRest();
     const write: Wording = (writer, { start, end }) => {
       writeStamp(writer.u8(INBOX_COMMAND.INSERT_PART).blob(start).blob(end), stamp);
       writer
         .text(share.from)
         .text(share.to)
         .raw(errand.command, bodyAt, messageAt - 1);
-      writer
-        .u8(isForAll ? 1 : 0)
-        .raw(errand.command, messageAt, messageEnd)
-        .raw(targets);
+      writer.u8(isForAll ? 1 : 0).raw(errand.command, messageAt, messageEnd);
+      writeAddressees(writer, targets, will, !isNobody(reached));
+      if (!isNobody(reached)) writer.raw(bytesOf(reached));
     };
     this.step(delivery, this.spanOf(tenant), write, outputs => {
       for (const output of outputs) said.push(output ?? INSERTED);
@@ -313,24 +329,17 @@ export class Routing {
     const { errand, tenant, stamp, bodyAt } = delivery;
     const { whole } = this;
     if (whole === undefined) return this.end(errand, STATUS.UNAVAILABLE);
-    const request = this.requestOf(errand, bodyAt);
-    const { packetId, message, messageEnd } = request;
-    const served = this.lanes.coprocessors.flatMap(
-      ({ publishers }) => (stamp && publishers.reachOf(stamp, packetId, this.ground.engine)?.named) ?? [],
+    const request = this.requestOf(errand, bodyAt).readRest();
+    const { packetId, will, addressees } = request;
+    const { engine } = this.ground;
+    const reaches = this.lanes.coprocessors.map(({ publishers, own }) =>
+      stamp === undefined
+        ? readReach(own.wills.get(will, engine))
+        : publishers.reachOf(stamp, packetId, engine),
     );
-    if (served.length >= request.countNamed()) return done();
-    const count = request.readCount();
-    for (let left = count; left > 0; left--) request.nextTarget();
-    const targets = this.scratch.reset().raw(errand.command, messageEnd, this.reader.position);
-    const groups = request.readCount();
-    targets.bytes.writeUInt32LE(count + groups);
-    for (let left = groups; left > 0; left--) {
-      const draw = request.nextGroup();
-      const { clientId, qos, retain, ids } =
-        whole.subscribersOf(tenant)?.pick(request.group, draw, message.qos, message.retain) ?? NO_MEMBER;
-      writeTarget(targets, clientId, qos, retain, ids);
-    }
-    this.deliver(delivery, false, targets.copy(), done);
+    const left = unserved(reaches.reduce(join, delivery.reached), addressees);
+    if (left.length === 0) done();
+    else this.deliver(delivery, false, withMembers(left, whole.subscribersOf(tenant), request), done);
   }
 
   /** Valid until the next call. */
@@ -357,6 +366,3 @@ export class Routing {
     }
   }
 }
-
-/** No session has an empty name: a range says that it is gone. */
-const NO_MEMBER = { clientId: '', qos: 0, retain: false, ids: [] };

@@ -16,6 +16,7 @@ import { stepsInAll } from '../kv/adopted.js';
 import type { SnapshotEngine } from '../kv/engine.js';
 import { FrameBatch, type FrameSender } from '../kv/frame-batch.js';
 import type { Boundary } from '../kv/kv.js';
+import { ONCE_LEVEL } from '../kv/replicated/books.js';
 import type { Errand, Lanes, LanesOwner } from '../kv/replicated/lanes.js';
 import type { Reads } from '../kv/replicated/reads.js';
 import { isAwayInAny, type Residences } from '../kv/residences.js';
@@ -129,6 +130,7 @@ export class InboxService implements LanesOwner, InboxWitness {
         this.lanes.begin(SELF, number).u8(INBOX_COMMAND.INSERT_SHARE).text(from).text(to).raw(body);
         this.lanes.end();
       },
+      notesShares: () => this.lanes.level >= ONCE_LEVEL,
       isAway: tenant => isAwayInAny(this.lanes.coprocessors, tenant),
       reply: (peer, callId, body) => this.replyWith(peer, callId, body),
     });

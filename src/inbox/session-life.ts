@@ -1,5 +1,4 @@
-import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { NO_BYTES } from '../base/bytes.js';
+import { ByteReader, type ByteWriter, NO_BYTES } from '../base/bytes.js';
 import { readUtf8 } from '../base/short-text.js';
 import { STATUS } from '../contract/contract.js';
 import {
@@ -11,7 +10,9 @@ import {
   WILL,
   writeAttached,
 } from '../contract/inbox.js';
+import { Message, readMessage } from '../contract/message.js';
 import { PHASE, readResidence } from '../contract/residence.js';
+import { readWillNumber } from '../contract/will.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../kv/keys.js';
 import { DATA, type Home, KIND } from './inbox-keys.js';
@@ -113,8 +114,8 @@ export class SessionLife {
     const owed: number[] = [];
     if (isPresent) {
       const marks = this.sessions.keys.data(session).u8(DATA.RECEIVED).copy();
-      reader.scan(marks, prefixEnd(marks), key => {
-        received.push((key[key.length - 2]! << 8) | key[key.length - 1]!);
+      reader.scan(marks, prefixEnd(marks), (key, reach) => {
+        if (reach.length === 0) received.push((key[key.length - 2]! << 8) | key[key.length - 1]!);
         return true;
       });
       const releases = this.sessions.keys.data(session).u8(DATA.OWED).copy();
@@ -311,7 +312,11 @@ export class SessionLife {
   willDone(input: ByteReader, writer: KvWriter): void {
     const will = this.sessions.leftWills.get(nameOf(input.text(), input.text()))?.get(input.u53());
     if (will === undefined) return;
-    writer.remove(this.willKey(KIND.LEFT_WILL, will));
+    const key = this.willKey(KIND.LEFT_WILL, will);
+    // A former leader may say so of an earlier will of the session.
+    const number = this.own.hasOnceLevel ? readWillNumber(input) : 0;
+    if (number !== 0 && number !== numberOfWill(writer.get(key)!)) return;
+    writer.remove(key);
     this.sessions.dropLeftWill(will);
   }
 
@@ -394,6 +399,13 @@ export class SessionLife {
     }
     return some.length < CLEARED_MAX;
   }
+}
+
+/** Of the value of a `w` or `l` entry. */
+export function numberOfWill(stored: Uint8Array): number {
+  const reader = new ByteReader(stored);
+  reader.text();
+  return readMessage(reader, new Message()).publishedAtMs;
 }
 
 function isSame(session: Session, owner: Pick<Session, 'store' | 'lane' | 'claim'>): boolean {

@@ -27,6 +27,8 @@ export interface SpreadOptions {
   readonly shareSessions: number | undefined;
   /** Gives the range the request for the clients from `from` to before `to`; '' for no end. `applied` or `late` follows. */
   readonly give: (number: number, from: string, to: string, body: Uint8Array) => void;
+  /** Whether ranges note how far a QoS 2 message has come. If not, it has to be one entry. */
+  readonly notesShares: () => boolean;
   readonly isAway: (tenant: string) => boolean;
   readonly reply: (peer: number, callId: number, body: Uint8Array) => void;
 }
@@ -88,8 +90,7 @@ export class Spread {
     if (waiting.length === 0 && !sessions?.subscribersOf(tenant)?.mayReach(this.shareSessions)) return false;
     if (this.options.isAway(tenant)) return false;
     const { topic } = insert;
-    // That a QoS 2 message has come and whom it reached is one entry, so that it comes once.
-    const isDivided = isForAll && packetId === 0;
+    const isDivided = isForAll && (packetId === 0 || this.options.notesShares());
     let bounds: readonly string[] | undefined = isDivided ? undefined : UNDIVIDED;
     if (!this.isUnderWay(tenant, topic)) {
       bounds = isDivided ? this.divide(tenant, topic, sessions) : UNDIVIDED;

@@ -130,11 +130,12 @@ export class Subscribers {
       // By a sample: to sort them all takes longer than a share.
       const step = Math.ceil(count / SAMPLES_A_SHARE);
       const sample: string[] = [];
-      for (let i = 0; i < matched.length; i += step) sample.push(clientOf(matched[i]!));
+      for (let i = 0; i < matched.length; i += step)
+        sample.push(clientOf(matched[i]!).replace(HIGH_REST, ''));
       sample.sort();
       const share = Math.ceil(count / step);
       for (let i = share; i < sample.length; i += share)
-        if (sample[i] !== bounds.at(-1)) bounds.push(sample[i]!);
+        if (sample[i] !== (bounds.at(-1) ?? '')) bounds.push(sample[i]!);
     }
     return bounds;
   }
@@ -181,11 +182,15 @@ export interface Share {
   readonly to: string;
 }
 
+export const EVERYBODY: Share = { from: '', to: '' };
+
 export function isWithin(clientId: string, { from, to }: Share): boolean {
   return clientId >= from && (to === '' || clientId < to);
 }
 
 const SAMPLES_A_SHARE = 32;
+/** Without it a bound parts ids by their code units just as it parts their keys by bytes, which a Reach goes by. */
+const HIGH_REST = /[\ud800-\uffff].*/s;
 
 /** What the stored sessions want of a filter is now this; valid during the call. */
 export type FilterSink = (tenant: string, want: Want) => void;

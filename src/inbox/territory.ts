@@ -2,8 +2,11 @@ import { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
 import { localKey, SERVICE } from '../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../kv/kv.js';
+import { ONCE_LEVEL } from '../kv/replicated/books.js';
 import { Residences } from '../kv/residences.js';
+import { SeenWills } from '../kv/seen-wills.js';
 import { type Client, InboxKeys } from './inbox-keys.js';
+import { bytesOf, join, readReach } from './reach.js';
 
 const KIND_BOOK = 0x6e;
 const ALL = wholeService(SERVICE.SESSIONS);
@@ -16,6 +19,8 @@ const ALL = wholeService(SERVICE.SESSIONS);
 export class Territory {
   readonly rangeId: number;
   readonly residences: Residences;
+  /** With the Reach of each. */
+  readonly wills: SeenWills;
   boundary = ALL;
   level = 0;
   /** The last number that was given. */
@@ -29,6 +34,11 @@ export class Territory {
   constructor(rangeId: number) {
     this.rangeId = rangeId;
     this.residences = new Residences(SERVICE.SESSIONS, rangeId);
+    this.wills = new SeenWills(SERVICE.SESSIONS, rangeId);
+  }
+
+  get hasOnceLevel(): boolean {
+    return this.level >= ONCE_LEVEL;
   }
 
   get isFirst(): boolean {
@@ -65,6 +75,7 @@ export class Territory {
   absorb(absorbed: number, writer: KvWriter): void {
     this.nextNumber(Math.max(0, this.newestOf(absorbed, writer) - this.newest));
     this.finish(writer);
+    this.wills.absorb(absorbed, writer, (own, other) => bytesOf(join(readReach(own), readReach(other))));
   }
 
   private newestOf(range: number, reader: KvReader): number {

@@ -1,7 +1,13 @@
-import type { Publication } from './publication.js';
+import type { ByteReader } from '../base/bytes.js';
+import { WILLS } from '../base/metrics.js';
+import { Message, readMessage } from '../contract/message.js';
+import { readPublishTenant } from '../contract/shard.js';
+import { Publication } from './publication.js';
 import { Publisher } from './publisher.js';
+import type { Router } from './router.js';
 import { statusOf } from './store-calls.js';
 import type { Tenant } from './tenant.js';
+import { Retaining } from './will.js';
 
 /**
  * Publishes for the broker itself: wills, `$SYS`, and messages that a member of a shared group left behind. A request
@@ -15,6 +21,7 @@ export class BrokerPublisher extends Publisher {
   publish(tenant: Tenant, publication: Publication): void {
     const bytes = publication.topicBytes;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
+    if (publication.will !== 0 && publication.retain) this.submitStep(new Retaining(publication, this));
     this.submit(publication);
   }
 
@@ -35,4 +42,17 @@ export class BrokerPublisher extends Publisher {
 
   /** The message counts as failed; whoever asked for it asks again. */
   onStoreLost(): void {}
+}
+
+/** INBOX_WILL: from a store, or from main for a clean session of a node that has died. Wills do not wait for each other. */
+export function publishLeftWill(router: Router, peer: number, callId: number, reader: ByteReader): void {
+  const tenant = router.tenant(readPublishTenant(reader));
+  const publication = Publication.of(readMessage(reader, new Message()));
+  if (peer !== router.links.main) publication.will = router.wills.ofStored(publication);
+  publication.publishedAtMs = router.wallMs();
+  publication.replyPeer = peer;
+  publication.replyLife = router.caller.lifeOf(peer);
+  publication.replyCall = callId;
+  router.counters.values[WILLS]! += 1;
+  new BrokerPublisher(router).publish(tenant, publication);
 }

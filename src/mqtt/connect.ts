@@ -17,7 +17,7 @@ import {
   writeDetach,
   writeWill,
 } from '../contract/inbox.js';
-import { Message, writeMessage } from '../contract/message.js';
+import { writeMessage } from '../contract/message.js';
 import { type Ownership, writeOwnership } from '../contract/session-dict.js';
 import type { Subscription as StoredSubscription } from '../contract/subscription.js';
 import { type AuthDecision, type AuthRequest, EXCHANGE_STEPS_MAX, type Identity } from '../plugin/plugin.js';
@@ -43,7 +43,7 @@ import { refusalKind } from './refusal-kind.js';
 import { narrow } from './rights.js';
 import { Session } from './session.js';
 import { addShardRoute, attach, drop } from './subscribing.js';
-import { willOf } from './will.js';
+import { keptWill, type Will } from './will.js';
 
 type Accepted = Extract<AuthDecision, { kind: 'accept' }>;
 
@@ -58,6 +58,8 @@ interface Stored extends StoredSubscription {
 export class Connect {
   private readonly connection: Connection;
   private packet: ConnectPacket | null = null;
+  /** If it is stored. */
+  private will: Will | null = null;
   private clientId = '';
   private accepted: Accepted | null = null;
   private exchange: object | null = null;
@@ -255,7 +257,7 @@ export class Connect {
     const { will } = this.packet!;
     // The inbox knows the will of a session that persists; another node is to know the others.
     if (will !== null && this.expirySeconds === 0 && shard.router.egress !== null)
-      writeMessage(writer, willOf(will, shard.wallMs()).toMessage(new Message()));
+      writeMessage(writer, keptWill(will));
     shard.caller.send(shard.links.main);
   }
 
@@ -308,13 +310,14 @@ export class Connect {
     );
     // The inbox needs the will only where it may have to outlive this thread.
     const hasWill = will !== null && expiry > 0;
+    if (hasWill) this.will = { ...will, number: shard.router.wills.next() };
     const nowMs = shard.wallMs();
     const writer = shard.caller.begin(OP.INBOX_ATTACH, call);
     writeAttach(writer, {
       ...{ tenant: identity.tenant, clientId: this.clientId, cleanStart, expirySeconds: expiry, nowMs },
       hasWill,
     });
-    if (hasWill) writeWill(writer, will.delaySeconds, willOf(will, nowMs).toMessage(new Message()));
+    if (hasWill) writeWill(writer, will.delaySeconds, keptWill(this.will!));
     shard.caller.send(store);
   }
 
@@ -337,7 +340,7 @@ export class Connect {
     const tenant = shard.router.tenant(identity.tenant);
     const session = new Session(shard, connection, tenant, identity, packet!.receiveMax);
     session.expirySeconds = this.expirySeconds;
-    session.will = packet!.will;
+    session.will = this.will ?? packet!.will;
     session.authMethod = packet!.authenticationMethod;
     session.restoreReceived(received);
     if (attachment !== 0) session.outlet = new Outlet(session, store, attachment, sentSeq, session.windowMax);

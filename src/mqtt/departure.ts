@@ -1,5 +1,5 @@
 import { DISCONNECTS, WILLS } from '../base/metrics.js';
-import { OP } from '../contract/contract.js';
+import { OP, STATUS } from '../contract/contract.js';
 import { WILL, writeDetach } from '../contract/inbox.js';
 import { callback } from './caller.js';
 import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from './codec/packet.js';
@@ -44,7 +44,7 @@ export function clampExpiry(seconds: number, secondsMax: number): number {
  * what a successor publishes comes after it.
  */
 export function depart(session: Session, farewell: Farewell, done: () => void): void {
-  const { shard, router, tenant, outlet, clientId } = session;
+  const { shard, tenant, outlet, clientId } = session;
   session.ended = true;
   if (tenant.sessions.get(clientId) === session) tenant.sessions.delete(clientId);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
@@ -55,23 +55,23 @@ export function depart(session: Session, farewell: Farewell, done: () => void): 
   const isDelayed = will !== null && (will.delaySeconds > 0 || isPutOff) && persists;
   // Nothing can wait for a client that keeps no session; what its will says for good is said now.
   const isDue = farewell === 'keep-will' || (isPutOff && will?.retain === true);
-  let waits = 1;
-  const left = () => {
-    if (--waits === 0) done();
-  };
-  if (will !== null && isDue && !isDelayed) {
-    shard.counters.values[WILLS]! += 1;
-    waits++;
-    session.publishWill(willOf(will, shard.wallMs()), left);
+  outlet?.flushFinished();
+  if (will === null || !isDue || isDelayed) {
+    const keep = isPutOff ? WILL.PUT_OFF : WILL.KEEP;
+    return leave(session, isDelayed && farewell !== 'drop-will' ? keep : WILL.DISCARD, done);
   }
-  if (outlet === null) return left();
-  outlet.flushFinished();
-  const keep = isPutOff ? WILL.PUT_OFF : WILL.KEEP;
-  const call = callback(left, left);
-  const { attachment, sentSeq } = outlet;
-  writeDetach(router.caller.begin(OP.INBOX_DETACH, call), {
-    ...{ attachment, expirySeconds: session.expirySeconds, sentSeq },
-    ...{ nowMs: shard.wallMs(), will: isDelayed && farewell !== 'drop-will' ? keep : WILL.DISCARD },
-  });
-  router.caller.send(outlet.store);
+  shard.counters.values[WILLS]! += 1;
+  const publication = willOf(will, shard.wallMs());
+  // The inbox keeps its copy until all have it: this node may die, or find no majority.
+  session.publishWill(publication, () =>
+    leave(session, publication.failure === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),
+  );
+}
+
+function leave({ shard, outlet, expirySeconds }: Session, will: number, done: () => void): void {
+  if (outlet === null) return done();
+  const { attachment, sentSeq, store } = outlet;
+  const writer = shard.caller.begin(OP.INBOX_DETACH, callback(done, done));
+  writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: shard.wallMs(), will });
+  shard.caller.send(store);
 }

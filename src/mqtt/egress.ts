@@ -2,7 +2,14 @@ import type { ByteReader } from '../base/bytes.js';
 import { type CounterBlock, HOST_HOPS, LINK_DROPS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { WANTS } from '../contract/interest.js';
-import { isPacket, readStatuses, STATUSES_LEVEL, writeHostPublish } from '../contract/remote.js';
+import {
+  ASKS_NAME,
+  isPacket,
+  NAMES_LEVEL,
+  readStatuses,
+  STATUSES_LEVEL,
+  writeHostPublish,
+} from '../contract/remote.js';
 import type { Call, Caller } from './caller.js';
 import type { Publication } from './publication.js';
 import type { Source } from './publisher.js';
@@ -112,8 +119,8 @@ export class Egress {
       if (this.follow(publication, source, peer, null, asks)) continue;
       const call = asks ? this.callFor(publication, source, target) : null;
       if (isWritten) this.caller.repeat(call);
-      else this.write(publication, source, null, call);
-      isWritten = true;
+      else this.write(publication, source, peer, null, call);
+      isWritten = publication.will === 0;
       this.send(publication, source, peer, null, call);
     }
   }
@@ -145,11 +152,24 @@ export class Egress {
     return true;
   }
 
-  private write(publication: Publication, source: Source, offer: Offer | null, call: Call | null): void {
+  private write(
+    publication: Publication,
+    source: Source,
+    peer: number,
+    offer: Offer | null,
+    call: Call | null,
+    asksName = false,
+  ): void {
     const writer = this.caller.begin(OP.HOST_PUBLISH, call);
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
-    writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, offer);
+    const group = asksName ? { keyBytes: offer!.keyBytes, take: offer!.take + ASKS_NAME } : offer;
+    const will = publication.will !== 0 && offer === null && this.knowsNames(peer) ? publication.will : 0;
+    writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, will);
+  }
+
+  knowsNames(peer: number): boolean {
+    return this.remote.levelOf(peer) >= NAMES_LEVEL;
   }
 
   /** What was written, to `peer`. */
@@ -183,13 +203,24 @@ export class Egress {
   }
 
   /** Offers a message to a shared group's members on another node; `call` is null where no answer is wanted. */
-  offer(publication: Publication, source: Source, peer: number, offer: Offer, call: FrameCall | null): void {
-    this.write(publication, source, offer, call);
-    if (call !== null) {
-      call.dueMs = this.monotonicMs() + PATIENCE_MS;
-      this.patient.push(call);
-    }
+  offer(
+    publication: Publication,
+    source: Source,
+    peer: number,
+    offer: Offer,
+    call: FrameCall | null,
+    asksName: boolean,
+  ): void {
+    this.write(publication, source, peer, offer, call, asksName);
+    if (call !== null) this.awaitAnswer(call);
     this.send(publication, source, peer, offer, call);
+    if (asksName) this.frames.get(peer)!.topic = null;
+  }
+
+  /** `expire` follows unless it is answered in time. */
+  awaitAnswer(call: FrameCall): void {
+    call.dueMs = this.monotonicMs() + PATIENCE_MS;
+    this.patient.push(call);
   }
 
   /** A QoS 0 message for a link that is full: false if it is dropped. */
@@ -229,7 +260,7 @@ export class Egress {
     const { peer } = target;
     if (this.follow(publication, source, peer, null, true)) return;
     const call = this.callFor(publication, source, target);
-    this.write(publication, source, null, call);
+    this.write(publication, source, peer, null, call);
     this.send(publication, source, peer, null, call);
   }
 

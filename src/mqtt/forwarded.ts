@@ -2,6 +2,7 @@ import type { ByteReader } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { readPackets, readPublishTenant } from '../contract/shard.js';
+import { readWillNumber } from '../contract/will.js';
 import type { Call } from './caller.js';
 import { tellFull } from './locals.js';
 import { Publication } from './publication.js';
@@ -54,6 +55,7 @@ export class Forwarded {
     const { router } = this;
     const tenant = router.tenant(readPublishTenant(reader));
     const publication = Publication.of(readMessage(reader, this.message));
+    publication.will = readWillNumber(reader);
     const { topicBytes } = publication;
     publication.topic = router.topicOf(tenant, topicBytes, 0, topicBytes.length);
     router.deliverLocals(publication, publication.topic, null);

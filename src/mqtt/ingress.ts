@@ -1,5 +1,6 @@
 import { NO_BYTES } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
+import { writeTarget } from '../contract/inbox-messages.js';
 import { FrameStatuses, HostPublish } from '../contract/remote.js';
 import type { Outbox } from './outbox.js';
 import { Publication } from './publication.js';
@@ -70,7 +71,8 @@ class Lane extends Publisher {
     const { caller } = this.router;
     if (caller.lifeOf(replyPeer) !== replyLife) return;
     const writer = caller.beginReply(replyCall, status);
-    if (replyStatuses !== null) replyStatuses.write(writer);
+    if (status === STATUS.NAMED) writeTarget(writer, publication.member!);
+    else if (replyStatuses !== null) replyStatuses.write(writer);
     caller.send(replyPeer);
   }
 
@@ -230,6 +232,7 @@ export class Ingress {
     publication.renew();
     publication.isRemote = true;
     publication.take = view.take;
+    publication.will = view.will;
     publication.source = view.source;
     publication.onlyGroup = from.group;
     publication.replyPeer = from.peer;

@@ -21,8 +21,8 @@
  *
  * Acknowledgement. No PUBACK or PUBREC before everything waited for has answered OK. A store that died with a message
  * leaves unknown whether it has it, so the publisher's connection is closed instead, and it sends again. QoS 2 of a
- * publisher whose session persists is marked received in the same transaction as the inserts; where other shards have
- * to be asked first (a shared group), the mark follows them, so a crash in between can repeat a message, never lose it.
+ * publisher whose session persists is marked received together with the inserts, and after those have it who keep nothing: a
+ * crash in between can repeat it for them, never lose it.
  *
  * Receivers. `Topic` remembers what dist answered (`routed`) and this shard's own subscriptions (`resolved`).
  * DIST_INVALIDATE clears `routed`; answers and invalidations share one ring, so an answer that is older than a change

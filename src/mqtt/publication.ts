@@ -1,4 +1,5 @@
 import { NO_BYTES } from '../base/bytes.js';
+import type { Addressee } from '../contract/inbox-messages.js';
 import type { Message } from '../contract/message.js';
 import type { FrameStatuses } from '../contract/remote.js';
 import type { Loans, ReceiveMemory } from './receive-memory.js';
@@ -68,8 +69,12 @@ export class Publication {
   onlyRetained = false;
   /** For this shared group alone: a message taken back from a member that went. */
   onlyGroup: string | null = null;
-  /** Which of its members another node asks for, one of TAKE; -1 when it asks for none. */
+  /** Which of its members another node or thread asks for, as `GroupOffer.take`; -1 when it asks for none. */
   take = -1;
+  /** The answer to that, with the failure NAMED. */
+  member: Addressee | null = null;
+  /** The number of a will that is stored (contract/will.ts); 0 for all other messages. */
+  will = 0;
   /** Of a message from another node: identifies who published it, as `Source.sourceKey` does. */
   source = 0;
   /** From another node: for the sessions of this one alone. */
@@ -114,9 +119,9 @@ export class Publication {
     else memory.keep();
   }
 
-  /** A store said no. */
+  /** A store said no. A full queue, which is a reason code, does not hide something worse. */
   refuse(status: number): void {
-    this.failure = status;
+    if (this.failure === 0 || status < 0x80) this.failure = status;
   }
 
   /** Forgets what is derived, when the object is filled anew. */

@@ -2,7 +2,6 @@ import { type ByteReader, NO_BYTES } from '../base/bytes.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { readPageCount, readPageEnd, writeLook } from '../contract/retain.js';
-import { OPTION } from '../contract/subscription.js';
 import { callback } from './caller.js';
 import { Publication } from './publication.js';
 import type { Source } from './publisher.js';
@@ -185,9 +184,8 @@ export class RetainedFeed implements Source {
     publication.topic = this.topic;
     publication.retain = true;
     const ids = subscription.ids ?? NO_IDS;
-    const options = subscription.options | OPTION.RETAIN_AS_PUBLISHED;
     const { clientId } = session;
-    session.router.insertOne(publication, this, { clientId, options, ids, outlet: null });
+    session.router.insertOne(publication, this, { clientId, group: '', draw: 0, qos, retain: true, ids });
     this.inserting += publication.waits;
   }
 

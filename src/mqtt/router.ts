@@ -19,18 +19,11 @@ import {
   writeMatch,
 } from '../contract/dist.js';
 import { HOST_PEER } from '../contract/hosts.js';
-import {
-  beginCount,
-  endCount,
-  writeGroupTarget,
-  writeInsert,
-  writeTarget,
-} from '../contract/inbox-messages.js';
+import { writeAddressees, writeInsert } from '../contract/inbox-messages.js';
 import { WANTS } from '../contract/interest.js';
 import { Message } from '../contract/message.js';
 import { writeRetain } from '../contract/retain.js';
 import { writePackets, writePublish } from '../contract/shard.js';
-import { OPTION } from '../contract/subscription.js';
 import type { HashKeys } from '../topic/hash.js';
 import { groupKey } from '../topic/topic.js';
 import { type Call, type Caller, callback } from './caller.js';
@@ -46,9 +39,10 @@ import { isPlain, RUN_BYTES_MAX, RunParts } from './run.js';
 import { TopicGroup } from './shared-group.js';
 import { SharedRouter } from './shared-router.js';
 import { Standstill } from './standstill.js';
-import { AckCall, type DrawnGroup, InsertCall, RetainCall, UnwaitedRetain } from './store-calls.js';
+import { AckCall, InsertCall, RetainCall, UnwaitedRetain } from './store-calls.js';
 import { HostTarget, type InboxTarget, type Subscription, Tenant, Topic } from './tenant.js';
 import type { Links, StorePeers } from './thread-peers.js';
+import type { WillNumbers } from './will.js';
 
 /**
  * From a publication to its receivers: finds the topic's receivers (asking dist once and remembering), and hands
@@ -63,6 +57,7 @@ export class Router {
   readonly routes: LocalRoutes;
   readonly shared: SharedRouter;
   readonly standstill: Standstill;
+  readonly wills: WillNumbers;
   readonly parts = new RunParts();
   readonly wallMs: () => number;
   private readonly keys: HashKeys;
@@ -78,7 +73,6 @@ export class Router {
   private readonly stale: Topic[] = [];
   /** Persistent members that shared groups chose for the message being dispatched. */
   private readonly chosen: InboxTarget[] = [];
-  private readonly drawn: DrawnGroup[] = [];
   /** To other nodes; null where there are none. */
   egress: Egress | null = null;
   private groupsMade = 0;
@@ -88,6 +82,7 @@ export class Router {
     caller: Caller,
     counters: CounterBlock,
     keys: HashKeys,
+    wills: WillNumbers,
     wallMs: () => number,
     { topicCacheEntriesMax, topicCacheBytesMax }: Pick<Limits, 'topicCacheEntriesMax' | 'topicCacheBytesMax'>,
   ) {
@@ -99,6 +94,7 @@ export class Router {
     this.counters = counters;
     this.unwaited = new UnwaitedRetain(counters);
     this.keys = keys;
+    this.wills = wills;
     this.cacheEntriesMax = topicCacheEntriesMax;
     this.cacheBytesMax = topicCacheBytesMax;
     this.routes = new LocalRoutes(caller, links.dist, links.shard);
@@ -352,7 +348,7 @@ export class Router {
     // The groups choose first: a QoS 2 message is inserted everywhere, and marked received, in one transaction.
     for (const group of topic.groups) this.shared.deliver(publication, group, publisher);
     publication.dispatched = true;
-    if (publication.retain) this.setRetained(publication, publisher);
+    if (publication.retain && publication.will === 0) this.setRetained(publication, publisher);
     // Once it is marked it is not published again: so it is retained before, and those who keep nothing have it.
     const isLate = publication.isBehind || (publication.markInstance !== 0 && publication.waits > 0);
     if (publication.qos > 0 && !topic.isReserved) this.insertAll(publication, topic, publisher, isLate);
@@ -364,6 +360,7 @@ export class Router {
   deliverLocals(publication: Publication, topic: Topic, publisher: Source | null): void {
     if (!topic.resolved) this.resolve(topic);
     publication.receivers += topic.locals.length;
+    if (publication.will !== 0 && this.wills.isRepeated(publication.will)) return;
     if (publication.count === 1) deliver(publication, topic.locals, publisher);
     else deliverRun(publication, topic.locals, publisher, this.parts);
   }
@@ -371,12 +368,18 @@ export class Router {
   private forward(publication: Publication, topic: Topic, publisher: Source): void {
     const { caller } = this;
     const { shards, tenant } = topic;
-    const { qos, passStart, passEnd } = publication;
+    const { qos, passStart, passEnd, will } = publication;
     const call = asksForRoom(publication, publisher) ? new ForwardCall(publication, publisher) : null;
     if (call !== null) publication.waits += shards.length;
     if (qos === 0 && isPlain(publication) && passEnd - passStart <= RUN_BYTES_MAX)
       writePackets(caller.begin(OP.SHARD_PACKETS, null), tenant.name, publication);
-    else writePublish(caller.begin(OP.SHARD_PUBLISH, call), tenant.name, publication.toMessage(this.message));
+    else
+      writePublish(
+        caller.begin(OP.SHARD_PUBLISH, call),
+        tenant.name,
+        publication.toMessage(this.message),
+        will,
+      );
     for (let i = 0; i < shards.length; i++) {
       if (i > 0) caller.repeat(call);
       caller.send(shards[i]!);
@@ -388,11 +391,10 @@ export class Router {
   /** To stored sessions: those that subscribe, and those that shared groups have chosen. */
   private insertAll(publication: Publication, { isStored }: Topic, publisher: Source, isLate: boolean): void {
     const mark = publication.markInstance;
-    const { chosen, drawn } = this;
-    if (!isStored && mark === 0 && chosen.length + drawn.length === 0) return;
-    const targets = chosen.length > 0 ? chosen.splice(0) : undefined;
-    const groups = drawn.length > 0 ? drawn.splice(0) : undefined;
-    const call = new InsertCall(this, publication, publisher, mark, isStored, targets, groups);
+    const { chosen } = this;
+    if (!isStored && mark === 0 && chosen.length === 0) return;
+    const call = new InsertCall(this, publication, publisher, mark, isStored);
+    while (chosen.length > 0) call.add(chosen.shift()!);
     if (isLate) publication.late = call;
     else this.insert(call, publication);
   }
@@ -405,36 +407,26 @@ export class Router {
   /** A shared group's choice. */
   insertShared(publication: Publication, publisher: Source, target: InboxTarget): void {
     if (publication.markInstance !== 0 && !publication.dispatched) this.chosen.push(target);
+    else if (publication.late !== null) publication.late.add(target);
     else this.insertOne(publication, publisher, target);
-  }
-
-  /** One stored member of a shared group is drawn by `source`. */
-  insertDrawn(publication: Publication, publisher: Source, key: string, source: number): void {
-    if (publication.markInstance !== 0 && !publication.dispatched) this.drawn.push({ key, source });
-    else
-      this.insert(
-        new InsertCall(this, publication, publisher, 0, false, undefined, [{ key, source }]),
-        publication,
-      );
   }
 
   /** All that had to come before a QoS 2 message is stored and marked is settled. */
   insertLate(publication: Publication, call: InsertCall): void {
     const { failure } = publication;
     publication.late = null;
-    // Whoever is told that it failed may use the packet id anew; who loses the connection for it sends all of it again.
-    if (failure >= 0x80) call.mark = publication.markInstance = 0;
+    // Whoever loses the connection for it sends all of it again.
     if (failure === 0 || failure >= 0x80) this.insert(call, publication);
     else call.drop();
   }
 
   /** One message into one inbox: a shared group's choice, or a retained message. */
   insertOne(publication: Publication, publisher: Source, target: InboxTarget): void {
-    this.insert(new InsertCall(this, publication, publisher, 0, false, [target]), publication);
+    this.insert(new InsertCall(this, publication, publisher, 0, false).add(target), publication);
   }
 
   sendInsert(publication: Publication, call: InsertCall): void {
-    const { mark, source: attachment, isForAll, targets, drawn, sourceName } = call;
+    const { mark, source: attachment, isForAll, targets, sourceName } = call;
     const writer = this.caller.begin(OP.INBOX_INSERT, call);
     const packetId = mark === 0 ? 0 : publication.packetId;
     const { name, store } = publication.topic!.tenant;
@@ -447,16 +439,7 @@ export class Router {
       isForAll,
       publication.toMessage(this.message),
     );
-    const targetsAt = beginCount(writer);
-    for (const { clientId, options, ids } of targets) {
-      const qos = Math.min(publication.qos, options & OPTION.QOS);
-      const isRetained = publication.retain && (options & OPTION.RETAIN_AS_PUBLISHED) !== 0;
-      writeTarget(writer, clientId, qos, isRetained, ids);
-    }
-    endCount(writer, targetsAt, targets.length);
-    const drawnAt = beginCount(writer);
-    for (const { key, source } of drawn) writeGroupTarget(writer, key, source);
-    endCount(writer, drawnAt, drawn.length);
+    writeAddressees(writer, targets, publication.will);
     this.caller.send(store);
   }
 
@@ -468,7 +451,12 @@ export class Router {
 
   sendRetained(publication: Publication, call: Call): void {
     const { name, store } = publication.topic!.tenant;
-    writeRetain(this.caller.begin(OP.RETAIN_SET, call), name, publication.toMessage(this.message));
+    writeRetain(
+      this.caller.begin(OP.RETAIN_SET, call),
+      name,
+      publication.toMessage(this.message),
+      publication.will,
+    );
     // Whoever hears next that this thread knows a new subscription may have the store look for retained messages.
     this.caller.sendAhead(store);
   }

@@ -2,7 +2,7 @@ import { ACL_DENIALS, DROP, DROPS } from '../base/metrics.js';
 import { STATUS } from '../contract/contract.js';
 import type { Identity } from '../plugin/plugin.js';
 import { Backlog, Queued, takeShared, type Unshared } from './backlog.js';
-import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON, type WillMessage } from './codec/packet.js';
+import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from './codec/packet.js';
 import type { PublishView } from './codec/publish-view.js';
 import type { Connection } from './connection.js';
 import { tellPublished } from './decisions.js';
@@ -21,6 +21,7 @@ import { renumber, takesRuns } from './run.js';
 import type { Shard } from './shard.js';
 import { SubscriptionSet } from './subscription-set.js';
 import type { Subscription, Tenant, Topic } from './tenant.js';
+import { Retaining, type Will } from './will.js';
 import { AWAITING, Window } from './window.js';
 
 /**
@@ -37,7 +38,7 @@ export class Session extends Publisher {
   identity: Identity;
   /** The authentication method of CONNECT; null when there was none. */
   authMethod: string | null = null;
-  will: WillMessage | null = null;
+  will: Will | null = null;
   /** Seconds that the session outlives its connection. */
   expirySeconds = 0;
   outlet: Outlet | null = null;
@@ -144,6 +145,7 @@ export class Session extends Publisher {
     will.packetId = 1; // wants an acknowledgement, whatever its QoS
     this.lastWill = will;
     this.onWillDone = done;
+    if (will.will !== 0 && will.retain) this.submitStep(new Retaining(will, this));
     this.submit(will);
   }
 
@@ -205,6 +207,8 @@ export class Session extends Publisher {
   /** MQTT 5 is told why; before MQTT 5 a message that is refused is acknowledged and dropped [MQTT-3.3.5-2]. */
   private refusePublish(view: PublishView, reasonCode: number): void {
     if (view.qos === 0) return;
+    // An earlier attempt may have reached some, who would be passed over when the packet id is used anew.
+    if (view.qos === 2 && view.dup === 1) this.outlet?.release(view.packetId, () => undefined);
     const publication = this.shard.fast;
     fillRefused(publication, view, reasonCode);
     if (this.submitRefused(publication)) this.shard.replaceFast();

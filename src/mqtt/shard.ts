@@ -8,7 +8,6 @@ import {
   SOCKET_WRITES,
   TAKEOVERS,
   TRANSPORT_INDEX,
-  WILLS,
 } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { readInvalidation } from '../contract/dist.js';
@@ -22,7 +21,7 @@ import type { StoredClients } from '../contract/stored-clients.js';
 import { type Authenticator, type Authorizer, type Observer, permitAll } from '../plugin/plugin.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import type { TopicLimits } from '../topic/topic.js';
-import { BrokerPublisher } from './broker-publisher.js';
+import { BrokerPublisher, publishLeftWill } from './broker-publisher.js';
 import { Caller, type Wire } from './caller.js';
 import { ClientLog } from './client-log.js';
 import { REASON } from './codec/packet.js';
@@ -46,6 +45,7 @@ import { Sender } from './sender.js';
 import type { Session } from './session.js';
 import type { Links, StorePeers } from './thread-peers.js';
 import type { Gatherer, Peer, PeerHandler } from './transport.js';
+import { WillNumbers } from './will.js';
 
 /** Each connection is looked at once in this many ticks. */
 const TICKS_PER_ROUND = 10;
@@ -138,7 +138,15 @@ export class Shard {
     this.sender = new Sender(this.outbox, counters);
     this.sender.nowMs = env.clock.wallMs();
     const wallMs = () => this.wallMs();
-    this.router = new Router(links, this.caller, counters, this.keys, wallMs, limits);
+    this.router = new Router(
+      links,
+      this.caller,
+      counters,
+      this.keys,
+      new WillNumbers(env.random),
+      wallMs,
+      limits,
+    );
     if (remote !== undefined) {
       this.egress = new Egress(remote, this.caller, counters, wallMs, () => this.monotonicMs());
       this.ingress = new Ingress(remote, this.router, this.outbox, wallMs, () => this.wire.congested);
@@ -366,7 +374,7 @@ export class Shard {
       case OP.DICT_KICK:
         return this.onKick(peer, callId, reader);
       case OP.INBOX_WILL:
-        return this.onWill(peer, callId, reader);
+        return publishLeftWill(this.router, peer, callId, reader);
       case OP.HOME_LOST:
         return this.homeLost(peer, callId, reader.u8());
       case OP.SHARD_ANNOUNCE:
@@ -406,17 +414,6 @@ export class Shard {
     if (why === KICK.HELD_FOR_DEAD) return connection.heldForDead();
     this.counters.values[TAKEOVERS]! += 1;
     connection.takenOver();
-  }
-
-  private onWill(peer: number, callId: number, reader: ByteReader): void {
-    const tenant = this.router.tenant(readPublishTenant(reader));
-    const publication = Publication.of(readMessage(reader, this.message));
-    publication.publishedAtMs = this.wallMs();
-    publication.replyPeer = peer;
-    publication.replyLife = this.caller.lifeOf(peer);
-    publication.replyCall = callId;
-    this.counters.values[WILLS]! += 1;
-    this.broker.publish(tenant, publication);
   }
 
   /** The thread behind a mesh peer died; its successor is in place already. */

@@ -2,8 +2,9 @@ import type { ByteReader } from '../base/bytes.js';
 import { DROP, DROPS, SHARD_HOPS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { isRemote } from '../contract/hosts.js';
+import { addressee, readTarget, writeTarget } from '../contract/inbox-messages.js';
 import { Message, readMessage } from '../contract/message.js';
-import { readStatuses, TAKE } from '../contract/remote.js';
+import { ASKS_NAME, readStatuses, TAKE } from '../contract/remote.js';
 import { OfferReader, writeOffer } from '../contract/shard.js';
 import type { Call } from './caller.js';
 import type { FrameCall } from './egress.js';
@@ -28,11 +29,14 @@ import type { InboxTarget, Subscription } from './tenant.js';
  * asked for an answer. For QoS 1 and 2 its answer is waited for, for 750 ms at most: the publisher is answered then, and
  * what that node refuses later, or had when it went, is offered anew. Until it answers it gets no more (`late`).
  *
+ * Where a group has persistent members, the publisher is not answered on trust: after three seconds others get the message. And
+ * what is to come once (QoS 2, a will) only the publisher's thread stores, with its mark: other places name their member.
+ *
  * In an ordered group (`$oshare`) the node is the one with the highest random weight for the client id and the nodes'
  * names, then the thread and the member: all nodes choose alike.
  */
 export class SharedRouter {
-  private readonly router: Router;
+  readonly router: Router;
   private readonly message = new Message();
   private readonly offered = new OfferReader();
   /** Other nodes that owe an answer for too long. */
@@ -45,7 +49,8 @@ export class SharedRouter {
   }
 
   deliver(publication: Publication, group: TopicGroup, publisher: Source): void {
-    const { isRemote, take } = publication;
+    const { isRemote } = publication;
+    const take = publication.take % ASKS_NAME;
     publication.receivers++;
     if (group.ordered) {
       const source = sourceOf(publication, group, publisher);
@@ -68,7 +73,14 @@ export class SharedRouter {
     const source = sourceOf(publication, group, publisher);
     if (peer !== links.shards[links.shard]) {
       const call = new OfferCall(this, publication, offer, publisher, peer);
-      this.sendOffer(publication, group.key, source, peer, take, call);
+      this.sendOffer(
+        publication,
+        group.key,
+        source,
+        peer,
+        asksName(publication, group) ? take + ASKS_NAME : take,
+        call,
+      );
       publication.waits++;
       return;
     }
@@ -83,9 +95,10 @@ export class SharedRouter {
     if (!egress.admits(peer, offer.isLast)) return this.refused(publication, offer.without(peer), publisher);
     const asks = publication.qos > 0;
     if (asks) publication.waits++;
-    if (egress.follow(publication, publisher, peer, offer, asks)) return;
-    const call = asks ? new HostOffer(this, publication, offer, publisher, peer) : null;
-    egress.offer(publication, publisher, peer, offer, call);
+    const names = asksName(publication, offer.group) && egress.knowsNames(peer);
+    if (!names && egress.follow(publication, publisher, peer, offer, asks)) return;
+    const call = asks ? new HostOffer(this, publication, offer, publisher, peer, names) : null;
+    egress.offer(publication, publisher, peer, offer, call, names);
   }
 
   private sendOffer(
@@ -108,8 +121,29 @@ export class SharedRouter {
   answered(publication: Publication, others: Offer, publisher: Source, status: number): void {
     // A member took it, but its store cannot: unlike a place without members this is not for another to mend.
     if (status === STATUS.UNAVAILABLE || status === STATUS.FULL) publication.refuse(failureOf(status));
+    else if (status === STATUS.NO_QUORUM) this.withoutMajority(publication, others.group, publisher);
     else if (status !== STATUS.OK) this.refused(publication, others, publisher);
     publisher.settle(publication);
+  }
+
+  /** Whoever cannot be told waits for the store here. */
+  private withoutMajority(publication: Publication, group: TopicGroup, publisher: Source): void {
+    if (publication.isRemote) publication.refuse(STATUS.NO_QUORUM);
+    else if (publisher.hearsReasons) publication.refuse(failureOf(STATUS.NO_QUORUM));
+    else this.deliverOffline(publication, group, publisher);
+  }
+
+  /** The answer was NAMED. */
+  named(publication: Publication, { key }: TopicGroup, publisher: Source, body: ByteReader): void {
+    this.store(publication, publisher, { ...readTarget(body), group: key });
+    publisher.settle(publication);
+  }
+
+  private store(publication: Publication, publisher: Source, member: InboxTarget): void {
+    if (publication.take < ASKS_NAME) return this.router.insertShared(publication, publisher, member);
+    member.outlet?.expectNamed();
+    publication.member = member;
+    publication.refuse(STATUS.NAMED);
   }
 
   /** A place had no member (with room): the next one is asked with `offer`, and in the end one that queues. */
@@ -129,7 +163,7 @@ export class SharedRouter {
     else if (group.isStored && publication.qos > 0) {
       const source = sourceOf(publication, group, publisher);
       const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
-      this.router.insertDrawn(publication, publisher, group.key, draw);
+      this.router.insertShared(publication, publisher, addressee({ group: group.key, draw }));
     } else this.router.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
   }
 
@@ -150,7 +184,8 @@ export class SharedRouter {
     const { session } = member;
     const effective = Math.min(publication.qos, member.qos);
     if (effective === 0) session.deliverQos0(publication, member);
-    else if (session.outlet !== null) this.router.insertShared(publication, publisher, inboxOf(member));
+    else if (session.outlet !== null)
+      this.store(publication, publisher, inboxOf(member, effective, publication.retain));
     else if (!session.deliver(publication, member, effective)) tellFull(publication, publisher);
   }
 
@@ -161,16 +196,21 @@ export class SharedRouter {
     const tenant = this.router.tenant(name);
     const publication = Publication.of(readMessage(reader, this.message));
     const group = tenant.groups.get(key);
-    const member = group === undefined ? undefined : this.pick(group, publication.qos, sourceKey, take);
+    const member =
+      group === undefined ? undefined : this.pick(group, publication.qos, sourceKey, take % ASKS_NAME);
     if (member === undefined) {
       this.reply(peer, life, callId, STATUS.LIMIT);
       return;
     }
     const bytes = publication.topicBytes;
+    publication.take = take;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
     const answer = new OfferAnswer(this, publication, peer, life, callId, sourceKey);
     this.give(publication, answer, member);
-    if (publication.waits === 0) this.reply(peer, life, callId, statusOf(publication));
+    if (publication.waits > 0) return;
+    const writer = this.router.caller.beginReply(callId, statusOf(publication));
+    if (publication.member !== null) writeTarget(writer, publication.member);
+    this.router.caller.send(peer);
   }
 
   reply(peer: number, life: number, callId: number, status: number): void {
@@ -195,10 +235,22 @@ const NOBODY: Source = {
   onStoreLost: () => undefined,
 };
 
-function inboxOf({ ids, options, session }: Subscription): InboxTarget {
-  return { clientId: session.clientId, options, ids: ids ?? NO_IDS, outlet: session.outlet };
+function asksName({ isRemote, take, qos, will }: Publication, { isStored }: TopicGroup): boolean {
+  return isRemote ? take >= ASKS_NAME : isStored && (qos === 2 || (qos === 1 && will !== 0));
 }
 
+function inboxOf(
+  { ids, session, group, retainAsPublished }: Subscription,
+  qos: number,
+  isRetained: boolean,
+): InboxTarget {
+  const { clientId, outlet } = session;
+  const retain = isRetained && retainAsPublished;
+  return { clientId, group: group!.key, draw: 0, qos, retain, ids: ids ?? NO_IDS, outlet: outlet! };
+}
+
+/** So many times the patience of egress.ts a node has to answer for a group with persistent members. */
+const STORED_ROUNDS = 4;
 const NO_IDS: readonly number[] = [];
 
 /** An offer to another shard. */
@@ -217,7 +269,9 @@ class OfferCall implements Call {
     this.peer = peer;
   }
 
-  onReply(status: number): void {
+  onReply(status: number, body?: ByteReader): void {
+    if (status === STATUS.NAMED)
+      return this.shared.named(this.publication, this.offer.group, this.publisher, body!);
     const others = status === STATUS.OK ? this.offer : this.offer.without(this.peer);
     this.shared.answered(this.publication, others, this.publisher, status);
   }
@@ -238,8 +292,18 @@ class HostOffer implements FrameCall {
   private readonly offer: Offer;
   readonly source: Source;
   private readonly peer: number;
+  private readonly asksName: boolean;
+  private rounds = 0;
 
-  constructor(shared: SharedRouter, publication: Publication, offer: Offer, source: Source, peer: number) {
+  constructor(
+    shared: SharedRouter,
+    publication: Publication,
+    offer: Offer,
+    source: Source,
+    peer: number,
+    asksName: boolean,
+  ) {
+    this.asksName = asksName;
     this.shared = shared;
     this.publications = [publication];
     this.offer = offer;
@@ -252,12 +316,21 @@ class HostOffer implements FrameCall {
   }
 
   onReply(status: number, body: ByteReader): void {
-    this.end(readStatuses(body, this.publications.length, status));
+    const { shared, offer, source, publications } = this;
+    if (status !== STATUS.NAMED) return this.end(readStatuses(body, publications.length, status));
+    const named = publications.splice(0);
+    this.end([]);
+    for (const publication of named) shared.named(publication, offer.group, source, body);
   }
 
-  /** A thread there died, or the node: at QoS 2 a message is not given to another, since a member may have it. */
+  /** A thread there died, or the node. */
   onLost(): void {
-    this.end(this.publications.map(({ qos }) => (qos < 2 ? STATUS.GONE : STATUS.OK)));
+    this.end(this.publications.map(publication => this.presume(publication)));
+  }
+
+  /** At QoS 2 a message is not given to another, since a member may have it; but a persistent one that was to be named has not. */
+  private presume({ qos }: Publication): number {
+    return qos < 2 || this.asksName ? STATUS.GONE : STATUS.OK;
   }
 
   private end(statuses: readonly number[]): void {
@@ -272,12 +345,22 @@ class HostOffer implements FrameCall {
     }
   }
 
-  /** The link has the messages, and that has to do. */
   expire(): void {
     if (this.isDone) return;
     this.shared.late.add(this.peer);
+    if (this.offer.group.isStored) return this.insist();
+    // The link has the messages, and that has to do.
     this.isDone = this.isExpired = true;
     for (const publication of this.publications) this.source.settle(publication);
+  }
+
+  private insist(): void {
+    const { shared, offer, source } = this;
+    if (++this.rounds < STORED_ROUNDS) return shared.router.egress!.awaitAnswer(this);
+    this.isDone = true;
+    const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
+    for (const publication of this.publications.splice(0))
+      shared.answered(publication, others, source, this.presume(publication));
   }
 }
 

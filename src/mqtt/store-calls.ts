@@ -1,6 +1,6 @@
 import type { ByteReader } from '../base/bytes.js';
 import { type CounterBlock, DROP, DROPS } from '../base/metrics.js';
-import { STATUS } from '../contract/contract.js';
+import { NO_ROOM, STATUS } from '../contract/contract.js';
 import { INSERT_RESULT } from '../contract/inbox.js';
 import { readInserted } from '../contract/inbox-messages.js';
 import type { Call } from './caller.js';
@@ -12,7 +12,7 @@ import type { InboxTarget, Tenant } from './tenant.js';
 
 /** How a publication ended, for whoever handed it to this thread. */
 export function statusOf({ failure }: Publication): number {
-  if (failure === 0) return STATUS.OK;
+  if (failure === 0 || failure === STATUS.NO_QUORUM || failure === STATUS.NAMED) return failure;
   return failure === REASON.quotaExceeded ? STATUS.FULL : STATUS.UNAVAILABLE;
 }
 
@@ -20,6 +20,14 @@ export function statusOf({ failure }: Publication): number {
 export function failureOf(status: number): number {
   if (status === STATUS.OK) return 0;
   return status === STATUS.FULL || status === STATUS.NO_QUORUM ? REASON.quotaExceeded : STATUS.UNAVAILABLE;
+}
+
+/**
+ * NO_QUORUM has a will tried again, and its client waits for that. Not so on a full disk: that client may be the one who empties
+ * the queues.
+ */
+export function failureOfWill(status: number, body: ByteReader): number {
+  return body.remaining > 0 && body.u8() === NO_ROOM ? status : STATUS.NO_QUORUM;
 }
 
 /** A store's answer that a publication waits for. */
@@ -49,21 +57,24 @@ export abstract class AckCall implements Call {
     return status !== STATUS.FULL && publisher.hasLate === true;
   }
 
-  onReply(status: number, _body: ByteReader): void {
+  onReply(status: number, body: ByteReader): void {
     if (this.endsConnection(status)) return this.onLost();
     // Whoever cannot be told that it is not kept waits until it is.
     if (status === STATUS.NO_QUORUM && !this.publisher.hearsReasons) return this.send();
-    if (status !== STATUS.OK) this.refuse(status);
+    if (status !== STATUS.OK) this.refuse(this.publication.will === 0 ? status : failureOfWill(status, body));
     this.publisher.settle(this.publication);
   }
 
   private refuse(status: number): void {
     countRefusal(this.router.counters, status);
-    this.publication.refuse(failureOf(status));
+    const { publication } = this;
+    // Whoever has handed it to this thread tries again, and must not take that for a full queue.
+    const isPassedOn = status === STATUS.NO_QUORUM && (publication.will !== 0 || publication.take >= 0);
+    publication.refuse(isPassedOn ? status : failureOf(status));
   }
 
   onLost(): void {
-    this.refuse(STATUS.UNAVAILABLE);
+    this.refuse(this.publication.will === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
     this.publisher.failLate?.();
     this.publisher.onStoreLost();
     this.publisher.settle(this.publication);
@@ -102,15 +113,8 @@ export class UnwaitedRetain implements Call {
   }
 }
 
-function countRefusal({ values }: CounterBlock, status: number): void {
+export function countRefusal({ values }: CounterBlock, status: number): void {
   values[DROPS + (status === STATUS.LIMIT ? DROP.LIMIT : DROP.STORE_UNAVAILABLE)]! += 1;
-}
-
-/** A shared group whose range draws one of its stored members. */
-export interface DrawnGroup {
-  readonly key: string;
-  /** What it is drawn by. */
-  readonly source: number;
 }
 
 const NO_TARGETS: readonly never[] = [];
@@ -118,27 +122,22 @@ const NO_TARGETS: readonly never[] = [];
 /** A message on its way into the queues of stored sessions. */
 export class InsertCall extends AckCall {
   /** The attachment whose packet id is marked; 0 none. */
-  mark: number;
+  readonly mark: number;
   /** For all whose ordinary subscriptions match. */
   readonly isForAll: boolean;
-  readonly targets: readonly InboxTarget[];
-  readonly drawn: readonly DrawnGroup[];
+  targets: readonly InboxTarget[] = NO_TARGETS;
 
-  constructor(
-    router: Router,
-    publication: Publication,
-    publisher: Source,
-    mark: number,
-    isForAll: boolean,
-    targets: readonly InboxTarget[] = NO_TARGETS,
-    drawn: readonly DrawnGroup[] = NO_TARGETS,
-  ) {
+  constructor(router: Router, publication: Publication, publisher: Source, mark: number, isForAll: boolean) {
     super(router, publication, publisher);
     this.mark = mark;
     this.isForAll = isForAll;
-    this.targets = targets;
-    this.drawn = drawn;
-    for (const { outlet } of targets) if (outlet !== null) outlet.promised++;
+  }
+
+  /** Before it is sent. */
+  add(target: InboxTarget): this {
+    this.targets = [...this.targets, target];
+    if (target.outlet !== undefined) target.outlet.promised++;
+    return this;
   }
 
   /** The connection that has to have its session still. */
@@ -157,7 +156,7 @@ export class InsertCall extends AckCall {
 
   /** The windows of chosen members count the message from now on, when the inbox pushes it. */
   private settlePromises(): void {
-    for (const { outlet } of this.targets) if (outlet !== null) outlet.promised--;
+    for (const { outlet } of this.targets) if (outlet !== undefined) outlet.promised--;
   }
 
   /** It is not sent. */

@@ -1,3 +1,4 @@
+import type { Addressee } from '../contract/inbox-messages.js';
 import { OPTION } from '../contract/subscription.js';
 import { TopicEntry, TopicTable } from '../topic/cache.js';
 import type { HashKeys } from '../topic/hash.js';
@@ -67,12 +68,9 @@ export function merge(parts: readonly Subscription[]): Subscription {
 }
 
 /** A persistent session that is to get a message by name: for one of its subscriptions, whoever else gets it. */
-export interface InboxTarget {
-  readonly clientId: string;
-  readonly options: number;
-  readonly ids: readonly number[];
-  /** Of the member that was chosen for its room, which the message takes from now on; else null. */
-  readonly outlet: Outlet | null;
+export interface InboxTarget extends Addressee {
+  /** Of the member that was chosen for its room, which the message takes from now on. */
+  readonly outlet?: Outlet;
 }
 
 /** Another node with subscribers of a topic; topics may share it. */

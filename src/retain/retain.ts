@@ -6,6 +6,7 @@ import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { PHASE, type Residence, readResidence } from '../contract/residence.js';
 import { beginPage, readLook } from '../contract/retain.js';
+import { readWillNumber } from '../contract/will.js';
 import { Adopted, peekSource } from '../kv/adopted.js';
 import type { KvReader, KvWriter } from '../kv/engine.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/key-sample.js';
@@ -30,8 +31,9 @@ import {
   type RangeHints,
   wholeService,
 } from '../kv/kv.js';
-import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL } from '../kv/replicated/books.js';
+import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL, ONCE_LEVEL } from '../kv/replicated/books.js';
 import { Residences } from '../kv/residences.js';
+import { SeenWills } from '../kv/seen-wills.js';
 import { Scan } from './scan.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 
@@ -46,7 +48,7 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *          `L t range 0x63` → u53 messages, u53 bytes: what the range holds, written once per transaction.
  *
  * Commands (u8 first; outcome in brackets)
- *   SET     u53 messagesMax, u53 bytesMax, tenant, Message   [u8 STATUS]: takes the place of what was there
+ *   SET     u53 messagesMax, u53 bytesMax, as RETAIN_SET     [u8 STATUS]: takes the place of what was there
  *   ADD     step (kv/adopted.ts), tenant, Message            [u8 STATUS]: stays out where there is a newer one; there is room for it
  *                                                            A range that does not have the topic gets the step alone.
  *   EXPIRE  u32 n, n × (text tenant, blob key of the `x` entry)   [nothing]
@@ -93,6 +95,7 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   readonly adopted: Adopted;
   readonly residences: Residences;
+  private readonly wills: SeenWills;
   messages = 0;
   bytes = 0;
   private countsDirty = false;
@@ -110,6 +113,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.rangeId = rangeId;
     this.adopted = new Adopted(SERVICE.RETAINED, rangeId);
     this.residences = new Residences(SERVICE.RETAINED, rangeId);
+    this.wills = new SeenWills(SERVICE.RETAINED, rangeId);
     this.clock = clock;
   }
 
@@ -136,6 +140,8 @@ export class RetainCoprocessor implements Coprocessor {
     const { message } = this;
     const messageAt = input.position;
     readMessage(input, message);
+    const messageEnd = input.position;
+    if (this.isRepeated(readWillNumber(input), message, writer)) return STATUS.OK;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
     const former = writer.get(key);
     if (
@@ -153,20 +159,28 @@ export class RetainCoprocessor implements Coprocessor {
       this.count(-1, -formerBytes);
       return STATUS.OK;
     }
-    const newBytes = key.length + (input.position - messageAt);
+    const newBytes = key.length + (messageEnd - messageAt);
     const grows = newBytes > formerBytes;
     const { messagesMax, bytesMax } = limits ?? NO_LIMITS;
     if (former === undefined && this.messages >= messagesMax) return STATUS.LIMIT;
     if (grows && this.bytes + newBytes - formerBytes > bytesMax) return STATUS.LIMIT;
     const formerDue = former === undefined ? -1 : this.dueOf(former);
     const due = dueOf(message);
-    this.value.reset().raw(input.bytes, messageAt, input.position);
+    this.value.reset().raw(input.bytes, messageAt, messageEnd);
     this.put(key, this.value.view(), writer);
     if (formerDue >= 0 && formerDue !== due)
       this.remove(this.dueKey(tenant, formerDue, message.topic), writer);
     if (due >= 0 && formerDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
     this.count(former === undefined ? 1 : 0, newBytes - formerBytes);
     return STATUS.OK;
+  }
+
+  /** Its client may be back, and have said so. */
+  private isRepeated(will: number, { publishedAtMs }: Message, writer: KvWriter): boolean {
+    if (will === 0 || this.level < ONCE_LEVEL) return false;
+    if (this.wills.get(will, writer) !== undefined) return true;
+    this.wills.put(will, publishedAtMs, NO_BYTES, writer);
+    return false;
   }
 
   /** This and `remove` leave alone what is another range's. */
@@ -299,6 +313,7 @@ export class RetainCoprocessor implements Coprocessor {
   absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {
     const { messages, bytes } = this.readCounts(absorbed, writer);
     this.count(messages, bytes);
+    this.wills.absorb(absorbed, writer);
     this.finish(writer);
   }
 

@@ -4,7 +4,7 @@ import type { Stores } from '../../src/admin/state-routes.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { StoreAccounts } from '../../src/kv/balance/store-accounts.js';
-import { EVERYWHERE } from '../../src/kv/keys.js';
+import { EVERYWHERE, SERVICE } from '../../src/kv/keys.js';
 import { StateDesk } from '../../src/node/stores/state-desk.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { hashKeys } from '../../src/topic/hash.js';
@@ -122,6 +122,33 @@ describe('a tenant that is moved', () => {
     expect(waiting(old, 'reader', 'other')).toEqual(['1:other']);
     expect([old.store.ranges.inbox.held, old.store.ranges.retain.held]).toEqual([1, 1]);
   });
+
+  it.each([false, true])(
+    'gets QoS 2 once that had come to one of its ranges; divided there too: %s',
+    async isDivided => {
+      const cluster = new Cluster();
+      const { old, young } = cluster;
+      for (const { store } of isDivided ? [old, young] : [old]) {
+        store.split(SERVICE.SESSIONS, `${TENANT}/m`);
+        store.pass(200);
+      }
+      for (const clientId of ['ann', 'zoe'])
+        subscribe(old.store, attach(old.store, { clientId }).attachment, to('t', 2));
+      const once = message('t', 'x', { qos: 2 });
+      const from = ({ store }: Group) => ({
+        source: attach(store, { clientId: 'pat' }).attachment,
+        packetId: 7,
+      });
+      const request = insertRequest(once, from(old));
+      old.store.ranges.inbox.lanes.ranges[1].proposeInOrder = () => undefined;
+      old.store.ask(1, OP.INBOX_INSERT, request);
+      old.restart();
+      await cluster.move('gold');
+      expect(attach(young.store, { clientId: 'pat' }).received).toEqual([]);
+      expect(insert(young.store, once, from(young)).receivers).toBe(1);
+      for (const clientId of ['ann', 'zoe']) expect(waiting(young, clientId)).toEqual(['1:x']);
+    },
+  );
 
   it('is refused where it was, also after a restart, until it comes back', async () => {
     const cluster = new Cluster();

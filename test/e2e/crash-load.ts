@@ -214,7 +214,7 @@ export class Subscriber {
     if (index <= highest) {
       if (qos === 2)
         this.faults.push(`${this.name}: "${publisher} ${index}" again or late, after ${highest}`);
-      else if (!list.includes(index))
+      else if (list[index] !== index && !list.includes(index))
         this.faults.push(`${this.name}: "${publisher} ${index}" after ${highest}`);
       return;
     }
@@ -236,8 +236,13 @@ export class Member extends Subscriber {
     this.group = group;
   }
 
-  protected override note(publisher: string, index: number): void {
+  override count(publisher: string): number {
+    return this.group.get(publisher)?.size ?? 0;
+  }
+
+  protected override note(publisher: string, index: number, qos: number): void {
     const got = this.group.get(publisher) ?? new Set();
+    if (qos === 2 && got.has(index)) this.faults.push(`${this.name}: "${publisher} ${index}" again`);
     this.group.set(publisher, got.add(index));
   }
 }

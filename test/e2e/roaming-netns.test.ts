@@ -1,13 +1,15 @@
 /**
  * Persistent sessions on three nodes in network namespaces, which are cut off from each other, die and freeze, while their
- * clients reach all of them and go from one to another: nothing acknowledged is lost, order holds, and QoS 2 comes once.
+ * clients reach all of them and go from one to another: nothing acknowledged is lost, order holds, and QoS 2 and wills come once.
  */
+
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { cutAllClients } from './client/client.js';
 import type { Target } from './client/wire.js';
+import { Mortals } from './mortals.js';
 import { ipOf, Network } from './netns/network.js';
 import { NetnsNode, Relay } from './netns/node.js';
 import { whatForbidsScenarios } from './netns/required.js';
@@ -96,6 +98,10 @@ describe.skipIf(forbidden !== undefined)('sessions on three nodes in network nam
   }, async () => {
     const wanderers = new Wanderers();
     for (const _ of [1, 2]) await wanderers.subscriber('flow', anyNode);
+    await wanderers.sharers('flow', anyNode);
+    const mortals = new Mortals();
+    await wanderers.add(mortals.mourner, 'wills', anyNode);
+    mortals.begin(anyNode);
     for (const qos of [1, 2, 1, 2] as const) wanderers.publisher('flow', qos, anyNode);
     const endMs = performance.now() + FAULTS_MS;
     let faults = 0;
@@ -110,11 +116,12 @@ describe.skipIf(forbidden !== undefined)('sessions on three nodes in network nam
       faults++;
       await sleep(random() * STAY_MS);
     } while (performance.now() < endMs);
-    expect(await wanderers.settle()).toEqual([]);
+    expect([...(await mortals.settle()), ...(await wanderers.settle())]).toEqual([]);
+    expect(nodes.flatMap(({ deaths }) => deaths)).toEqual([]);
     expect(wanderers.sent).toBeGreaterThan(faults * 100);
     const longestMs = Math.round(wanderers.absenceMs(100));
     console.log(
-      `roaming with cuts: seed ${SEED}, ${faults} faults, ${wanderers.sent} messages; no client was without a session for longer than ${longestMs} ms`,
+      `roaming with cuts: seed ${SEED}, ${faults} faults, ${wanderers.sent} messages, ${mortals.dead.length} wills; no client was without a session for longer than ${longestMs} ms`,
     );
   });
 });

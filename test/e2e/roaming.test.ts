@@ -1,19 +1,25 @@
 /**
  * Persistent sessions on three nodes that die, freeze and come back, while their clients go from one to another and
- * their ranges divide and merge: nothing acknowledged is lost, order holds, and QoS 2 comes once.
+ * their ranges divide and merge: nothing acknowledged is lost, order holds, and QoS 2 and wills come once.
  */
 
 import { beforeAll, expect, it } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';
 import { sleep } from './client/client.js';
 import { type ClusterHost, expectWhole, keepersOf, NEWS_MS, useCluster } from './cluster-host.js';
-import { eventually, Publisher, Subscriber } from './crash-load.js';
+import { eventually, Member, Publisher, Subscriber } from './crash-load.js';
+import { Mortals } from './mortals.js';
 import { seeded } from './seeded.js';
+import { percentile } from './wanderers.js';
 
 /** How often a node dies or freezes, and how long all go on between. */
 const FAULTS = Number(process.env.SHOALMQ_FAULTS ?? 2);
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_500);
 const SEED = Number(process.env.SHOALMQ_SEED ?? Math.floor(Math.random() * 2 ** 31));
+/** Of the faults; the others are freezes. */
+const KILL_SHARE = Number(process.env.SHOALMQ_KILL_SHARE ?? 0.7);
+/** Clients that get nothing, and only tell how long it takes to have a session again. */
+const IDLERS = 30;
 const FROZEN_MS = 3_000;
 const DRAIN_MS = 40_000;
 const STAY_MS = 4_000;
@@ -23,6 +29,9 @@ const random = seeded(SEED);
 const hosts = useCluster(QUEUE);
 /** Those that clients go to. */
 const serving = new Set<ClusterHost>();
+/** From the loss of a client's node to its next CONNACK. */
+const absencesMs: number[] = [];
+let faultMs = 0;
 let isOver = false;
 
 beforeAll(() => {
@@ -37,6 +46,7 @@ function anyHost(): ClusterHost {
 /** Connects somewhere, stays a while, and goes somewhere else, or has to. Gives the longest time without a connection. */
 async function roam(client: Publisher | Subscriber): Promise<number> {
   let longestMs = 0;
+  let lostMs: number | undefined;
   while (!isOver) {
     const sinceMs = performance.now();
     let host = anyHost();
@@ -50,10 +60,12 @@ async function roam(client: Publisher | Subscriber): Promise<number> {
       host = anyHost();
     }
     longestMs = Math.max(longestMs, performance.now() - sinceMs);
+    if (lostMs !== undefined) absencesMs.push(performance.now() - lostMs);
     if (client instanceof Publisher) client.run();
     const untilMs = performance.now() + random() * STAY_MS;
     while (!isOver && client.isConnected && serving.has(host) && performance.now() < untilMs) await sleep(20);
     if (isOver) break;
+    lostMs = serving.has(host) ? undefined : faultMs;
     if (client instanceof Publisher) client.pause();
     client.leave();
   }
@@ -100,15 +112,26 @@ it(`${FAULTS} faults: all that was acknowledged arrives, in order, QoS 2 once (s
 }, async () => {
   const publishers = [1, 2, 1, 2].map((qos, at) => new Publisher(`roam${at}`, qos as 1 | 2));
   const subscribers = ['near', 'far'].map(name => new Subscriber(name, 'crash/flow/+'));
-  for (const subscriber of subscribers) await subscriber.connect(anyHost().broker);
-  const roaming = [...publishers, ...subscribers].map(roam);
+  const shared = new Map();
+  subscribers.push(...['a', 'z'].map(name => new Member(name, '$share/g/crash/flow/+', shared)));
+  const mortals = new Mortals();
+  const others = [
+    mortals.mourner,
+    ...Array.from({ length: IDLERS }, (_, at) => new Subscriber(`idle${at}`, 'nothing')),
+  ];
+  for (const subscriber of [...subscribers, ...others]) await subscriber.connect(anyHost().broker);
+  const clients = [...publishers, ...subscribers, ...others];
+  const roaming = clients.map(roam);
+  mortals.begin(() => anyHost().broker);
   const reshaping = reshape();
   const victims = [...new Set([...hosts, ...keepersOf(hosts)])];
   for (let fault = 0; fault < FAULTS; fault++) {
     await sleep(BETWEEN_MS);
     const victim = victims[Math.floor(random() * victims.length)]!;
+    expect(await victim.broker.metric('shoalmq_thread_restarts_total')).toBe(0);
     serving.delete(victim);
-    await (random() < 0.7 ? kill(victim) : freeze(victim));
+    faultMs = performance.now();
+    await (random() < KILL_SHARE ? kill(victim) : freeze(victim));
     await expectWhole(hosts, NEWS_MS);
     if (hosts.includes(victim)) serving.add(victim);
   }
@@ -117,6 +140,7 @@ it(`${FAULTS} faults: all that was acknowledged arrives, in order, QoS 2 once (s
   const complete = () =>
     subscribers.every(subscriber => publishers.every(({ name, sent }) => subscriber.count(name) === sent));
   await eventually(complete, DRAIN_MS);
+  const wills = await mortals.settle();
   isOver = true;
   const withoutMs = Math.max(...(await Promise.all(roaming)));
   const owed = publishers.filter(publisher => !publisher.isIdle).map(publisher => publisher.owed);
@@ -125,13 +149,14 @@ it(`${FAULTS} faults: all that was acknowledged arrives, in order, QoS 2 once (s
       .filter(({ name, sent }) => subscriber.count(name) !== sent)
       .map(({ name, sent }) => `${subscriber.name} has ${subscriber.count(name)} of ${sent} from ${name}`),
   );
-  const faults = [...publishers, ...subscribers].flatMap(client => client.faults).slice(0, 20);
-  expect([...owed, ...missing, ...faults]).toEqual([]);
+  const faults = clients.flatMap(client => client.faults).slice(0, 20);
+  expect([...owed, ...missing, ...wills, ...faults]).toEqual([]);
   const total = publishers.reduce((sum, { sent }) => sum + sent, 0);
   expect(total).toBeGreaterThan(FAULTS * 100);
   const reshapes = await reshaping;
   expect(reshapes).toBeGreaterThan(0);
+  const [p50, p99] = [50, 99].map(percent => Math.round(percentile(absencesMs, percent)));
   console.log(
-    `roaming: seed ${SEED}, ${FAULTS} faults, ${reshapes} divisions and merges, ${total} messages; no client was without a session for longer than ${Math.round(withoutMs)} ms`,
+    `roaming: seed ${SEED}, ${FAULTS} faults, ${reshapes} divisions and merges, ${total} messages, ${mortals.dead.length} wills; ${absencesMs.length} lost their node and were served after ${p50} ms (p50), ${p99} ms (p99); no client was without a session for longer than ${Math.round(withoutMs)} ms`,
   );
 });

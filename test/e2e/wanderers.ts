@@ -5,7 +5,7 @@
  */
 import { connect, type Received, sleep, type TestClient } from './client/client.js';
 import type { Target } from './client/wire.js';
-import { eventually, Publisher, Subscriber } from './crash-load.js';
+import { eventually, Member, Publisher, Subscriber } from './crash-load.js';
 
 const LOOK_MS = 10;
 const DRAIN_MS = 30_000;
@@ -90,7 +90,17 @@ export class Wanderers {
 
   /** Persistent. Resolves when it has subscribed: to be awaited before there are publishers of its group. */
   async subscriber(group: string, where: Choice): Promise<void> {
-    const subscriber = new Subscriber(`reader-${group}-${this.subscribers.size}`, topicsOf(group));
+    await this.add(new Subscriber(`reader-${group}-${this.subscribers.size}`, topicsOf(group)), group, where);
+  }
+
+  /** The same for two that share a subscription. */
+  async sharers(group: string, where: Choice): Promise<void> {
+    const got = new Map();
+    for (const name of ['a', 'z'])
+      await this.add(new Member(`${name}-${group}`, `$share/g/${topicsOf(group)}`, got), group, where);
+  }
+
+  async add(subscriber: Subscriber, group: string, where: Choice): Promise<void> {
     await subscriber.connect(where());
     this.subscribers.set(subscriber, group);
     this.start(subscriber, where);
@@ -169,7 +179,10 @@ export class Wanderers {
 
   /** Of all absences, the one that so many percent are not longer than. */
   absenceMs(percent: number): number {
-    const sorted = this.absencesMs.toSorted((a, b) => a - b);
-    return sorted[Math.ceil((sorted.length * percent) / 100) - 1] ?? 0;
+    return percentile(this.absencesMs, percent);
   }
+}
+
+export function percentile(values: readonly number[], percent: number): number {
+  return values.toSorted((a, b) => a - b)[Math.ceil((values.length * percent) / 100) - 1] ?? 0;
 }

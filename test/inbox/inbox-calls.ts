@@ -12,17 +12,15 @@ import {
   writeWill,
 } from '../../src/contract/inbox.js';
 import {
-  beginCount,
-  endCount,
+  addressee,
   type Inserted,
   PushReader,
   readInserted,
-  writeGroupTarget,
+  writeAddressees,
   writeInsert,
   writePull,
   writeReleased,
   writeSeqs,
-  writeTarget,
 } from '../../src/contract/inbox-messages.js';
 import type { Message } from '../../src/contract/message.js';
 import { type Subscription, writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
@@ -92,9 +90,10 @@ export function to(filter: string, options = 1, subscriptionId = 0): Subscriptio
 
 /** For all whose subscriptions match, unless `targets` or `groups` are given. */
 export interface Insert {
-  readonly targets?: readonly { readonly clientId: string; readonly qos?: number }[];
+  readonly targets?: readonly { readonly clientId: string; readonly qos?: number; readonly group?: string }[];
   /** Keys, as `$share/group/filter`, and the number that draws a member. */
   readonly groups?: readonly (readonly [key: string, draw: number])[];
+  readonly will?: number;
   readonly source?: number;
   readonly packetId?: number;
   readonly publisher?: string;
@@ -106,10 +105,11 @@ export function insertRequest(inserted: Message, insert: Insert = {}): (writer: 
   const isForAll = insert.targets === undefined && insert.groups === undefined;
   return writer => {
     writeInsert(writer, tenant, source, packetId, publisher, isForAll, inserted);
-    endCount(writer, beginCount(writer), targets.length);
-    for (const { clientId, qos = 1 } of targets) writeTarget(writer, clientId, qos, false, []);
-    endCount(writer, beginCount(writer), groups.length);
-    for (const [key, draw] of groups) writeGroupTarget(writer, key, draw);
+    const all = [
+      ...targets.map(one => ({ qos: 1, ...one })),
+      ...groups.map(([group, draw]) => ({ group, draw })),
+    ];
+    writeAddressees(writer, all.map(addressee), insert.will);
   };
 }
 

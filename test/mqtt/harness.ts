@@ -11,7 +11,7 @@ import { ByteWriter } from '../../src/base/bytes.js';
 import { ShoalError } from '../../src/base/errors.js';
 import { CounterBlock } from '../../src/base/metrics.js';
 import { configSchema } from '../../src/config/schema.js';
-import { OP, STATUS } from '../../src/contract/contract.js';
+import { NO_ROOM, OP, STATUS } from '../../src/contract/contract.js';
 import {
   forgetStoredClients,
   StoredClients,
@@ -151,7 +151,7 @@ export class Broker {
     this.count = options.shards ?? 1;
     this.admission = admissionMemory(this.count);
     this.engine = options.left?.engine ?? new FillableEngine();
-    this.storeRandom = options.left?.random ?? 1;
+    this.random = this.storeRandom = options.left?.random ?? 1;
     this.limits = { ...DEFAULTS.limits, ...options.limits };
     this.mesh = new InlineMesh(this.count + 3, {
       handlerOf: peer => (from, bytes, start, end) => this.onFrame(peer, from, bytes, start, end),
@@ -327,7 +327,8 @@ export class Broker {
       const answer = new ByteWriter(8)
         .u8(OP.REPLY)
         .u32(bytes.readUInt32LE(start + 1))
-        .u8(STATUS.UNAVAILABLE);
+        .u8(STATUS.UNAVAILABLE)
+        .u8(NO_ROOM);
       this.sendOf(peer)(from, answer.bytes, 0, answer.length);
     }
   }

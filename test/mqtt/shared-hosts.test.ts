@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { WANTS } from '../../src/contract/interest.js';
-import { STATUSES_LEVEL } from '../../src/contract/remote.js';
+import { NAMES_LEVEL, STATUSES_LEVEL } from '../../src/contract/remote.js';
 import { TopicGroup } from '../../src/mqtt/shared-group.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import type { Broker, BrokerOptions } from './harness.js';
@@ -182,5 +182,47 @@ describe('a shared group with members on another node', () => {
       had.add(received.findIndex(({ length }) => length > 0));
     }
     expect(had.size).toBe(3);
+  });
+});
+
+describe('a persistent member on another node', () => {
+  const MEMBER = { clientId: 'member', expiry: 1000, clean: false };
+
+  /** The brokers have a store each, which shows who has stored a message. */
+  function openStored(shard = 0) {
+    const pair = open(1, LIVE, '$share/g/t', { b: { shards: 2 } });
+    const [here, member] = [pair.a.connect(MEMBER), pair.b.connect({ ...MEMBER, shard })];
+    for (const one of [here, member]) one.subscribe('$share/g/t', { qos: 2 });
+    here.cut();
+    pair.b.advance(100);
+    pair.announce();
+    return { ...pair, stored: () => ({ here: pair.a.connect(MEMBER).receive(), there: member.receive() }) };
+  }
+
+  it.each([0, 1])('is named by its thread %i for QoS 2, which the node of the publisher stores', shard => {
+    const { publisher, carry, stored } = openStored(shard);
+    for (const [n, qos] of [2, 1, 2, 2].entries()) publisher.sendPublish('t', `${n}`, { qos });
+    publisher.broker.pump();
+    carry();
+    expect(stored()).toEqual({ here: ['0', '2', '3'], there: ['1'] });
+  });
+
+  it('is given it by a node of a former release', () => {
+    const { publisher, there, carry, stored } = openStored();
+    there.level = NAMES_LEVEL - 1;
+    send(publisher, 2, 2);
+    carry();
+    expect(stored()).toEqual({ here: [], there: ['1', '2'] });
+  });
+
+  it.each([1, 2] as const)('has QoS %i stored before it is acknowledged, though that node is silent', qos => {
+    const { a, publisher, carry, stored } = openStored();
+    send(publisher, 1, qos);
+    a.advance(2000);
+    expect(publisher.peer.packets).toEqual([]);
+    a.advance(2000);
+    expect(publisher.peer.packets).toHaveLength(1);
+    carry();
+    expect(stored()).toEqual({ here: ['1'], there: qos === 1 ? ['1'] : [] });
   });
 });

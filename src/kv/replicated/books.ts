@@ -41,8 +41,10 @@ export const BOOKS_VERSION = 2;
  *   3  a message for very many sessions comes in shares (inbox/spread.ts)
  *   4  tenants come and leave (kv/residences.ts)
  *   5  sessions lie by client, and ranges of sessions and of retained messages divide (lanes.ts)
+ *   6  ranges know wills by number, and whom a QoS 2 message in shares has reached (inbox/reach.ts)
  */
-export const RANGE_LEVEL = 5;
+export const RANGE_LEVEL = 6;
+export const ONCE_LEVEL = 6;
 export const DIVISION_LEVEL = 5;
 export const BELOW_DIVISION_LEVEL = 'that takes all nodes to run this release';
 /** From here on tenants can be placed with the stores of another group. */

@@ -10,13 +10,7 @@ import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { readAttached, WILL, writeAttach, writeAttachment, writeDetach } from '../../contract/inbox.js';
-import {
-  beginCount,
-  endCount,
-  readInserted,
-  writeInsert,
-  writeTarget,
-} from '../../contract/inbox-messages.js';
+import { addressee, readInserted, writeAddressees, writeInsert } from '../../contract/inbox-messages.js';
 import type { Message } from '../../contract/message.js';
 import { writeRetain } from '../../contract/retain.js';
 import { type Subscription, writeSubscriptions } from '../../contract/subscription.js';
@@ -127,10 +121,7 @@ export class OfflineStore {
   private insert(tenant: string, clientId: string, { message, qos, retain }: Waiting): boolean {
     const answer = this.call(OP.INBOX_INSERT, writer => {
       writeInsert(writer, tenant, 0, 0, '', false, message);
-      const at = beginCount(writer);
-      writeTarget(writer, clientId, qos, retain, []);
-      endCount(writer, at, 1);
-      beginCount(writer);
+      writeAddressees(writer, [addressee({ clientId, qos, retain })]);
     });
     return answer.u8() === STATUS.OK && readInserted(answer).dropped === 0;
   }

@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { type CounterBlock, STORE_FULL } from '../../base/metrics.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { NO_ROOM, OP, STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { SnapshotEngine } from '../../kv/engine.js';
 import { reserveBytesOf } from '../../kv/io/disk.js';
@@ -66,7 +66,7 @@ export class RoomKeeper {
     if (!this.isFull || !this.brings(this.reader.over(bytes, start, end))) return false;
     const callId = this.reader.over(bytes, start + 1, end).u32();
     const { answer } = this;
-    answer.reset().u8(OP.REPLY).u32(callId).u8(STATUS.UNAVAILABLE);
+    answer.reset().u8(OP.REPLY).u32(callId).u8(STATUS.UNAVAILABLE).u8(NO_ROOM);
     this.wire.send(peer, answer.bytes, 0, answer.length);
     return true;
   }

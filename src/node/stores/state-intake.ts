@@ -86,9 +86,7 @@ export class StateIntake {
       assert(kind === RECORD.RETAINED, 'retained messages come by themselves');
       this.takeRetained(input, step);
     } else if (kind === RECORD.SESSION) {
-      const session = readFormerSession(input);
-      assert(input.remaining === 0, 'nothing is behind a session');
-      this.takeSession(session, step);
+      this.takeSession(readFormerSession(input), step);
     } else {
       assert(kind === RECORD.QUEUE, 'sessions come with their queues alone');
       const session = { tenant: input.text(), clientId: input.text() };

@@ -106,7 +106,8 @@ export class StateReading implements Closable {
       return undefined;
     }
     this.snapshot = snapshot;
-    return recordsOf(new StoredState(snapshot, PRESENT, wanted.leaving?.tenant), wanted.service);
+    const leaving = wanted.leaving && { tenant: wanted.leaving.tenant, ranges: own };
+    return recordsOf(new StoredState(snapshot, PRESENT, leaving), wanted.service);
   }
 
   /** A tenant is read while it stands still, and only then: each reading for a move has to give the same records. */

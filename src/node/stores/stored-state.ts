@@ -5,6 +5,8 @@ import type { Subscription } from '../../contract/subscription.js';
 import type { FormerSession, FormerWill, QueuedEntry } from '../../inbox/adoption.js';
 import { recordsByClient } from '../../inbox/client-walk.js';
 import { DATA, type Home, InboxKeys, KIND } from '../../inbox/inbox-keys.js';
+import { reachesIn } from '../../inbox/publishers.js';
+import { join, NOBODY, type Reach, readReach } from '../../inbox/reach.js';
 import { Session } from '../../inbox/session.js';
 import type { KvReader } from '../../kv/engine.js';
 import {
@@ -55,6 +57,14 @@ const PAGE_BYTES = 256 * 1024;
 const SEQ_BYTES = 7;
 const SYS = Buffer.from('$SYS/');
 
+/** A tenant that stands still on its way to another group, and the ids of the ranges here. */
+interface Leaving {
+  readonly tenant: string;
+  readonly ranges: readonly number[];
+}
+
+/** QoS 2 messages of a client by packet id, with those who have them unless all have. */
+type Marks = Map<number, Reach | undefined>;
 type Entry = readonly [key: Uint8Array, value: Uint8Array];
 
 /**
@@ -66,19 +76,19 @@ export class StoredState {
   private readonly layout: StateLayout;
   private readonly reader = new ByteReader();
   private readonly keys: InboxKeys;
-  private readonly tenant: string | undefined;
+  private readonly leaving: Leaving | undefined;
 
-  /** `tenant`: nothing of others. */
-  constructor(engine: KvReader, layout: StateLayout, tenant?: string) {
+  /** `leaving`: nothing of other tenants. */
+  constructor(engine: KvReader, layout: StateLayout, leaving?: Leaving) {
     this.engine = engine;
     this.layout = layout;
     this.keys = new InboxKeys(layout.sessions);
-    this.tenant = tenant;
+    this.leaving = leaving;
   }
 
   /** Of which something is stored, in the order of their bytes. */
   *tenants(service: number, after = ''): Generator<string> {
-    if (this.tenant !== undefined) return yield this.tenant;
+    if (this.leaving !== undefined) return yield this.leaving.tenant;
     const { start, end } = wholeService(service);
     for (let from = after === '' ? start : behind(start, after); ; ) {
       let tenant: string | undefined;
@@ -170,15 +180,29 @@ export class StoredState {
     const stored = this.layout.readSession(this.reader.over(value));
     const { instance, expirySeconds, detachedAtMs, nextSeq, sentSeq, isAttached, hasWill } = stored;
     const home = { tenant, clientId, isByClient, instance };
-    const { next, ...data } = this.dataOf(home);
+    const { next, marks, ...data } = this.dataOf(home);
     const session: FormerSession = {
       ...{ tenant, clientId, expirySeconds, nextSeq, ...data },
+      received: [...marks.keys()].filter(packetId => marks.get(packetId) === undefined),
+      ...(this.leaving && { begun: this.begunBy(home, marks, this.leaving) }),
       // Of one that was connected when the node went nobody knows what it has got.
       detachedAtMs: isAttached ? nowMs : detachedAtMs,
       sentSeq: isAttached ? nextSeq - 1 : sentSeq,
       will: hasWill ? this.willOf(home, stored) : undefined,
     };
     return { session, more: next === undefined ? [] : this.queueFrom(next) };
+  }
+
+  private begunBy(home: Home, marks: Marks, { ranges }: Leaving): Map<number, Reach> {
+    const begun = new Map<number, Reach>();
+    const add = (packetId: number, reach: Reach) =>
+      begun.set(packetId, join(begun.get(packetId) ?? NOBODY, reach));
+    for (const range of ranges)
+      for (const { packetId, reach } of reachesIn(range, home, this.engine)) add(packetId, reach);
+    for (const [packetId, reach] of marks)
+      if (reach === undefined) begun.delete(packetId);
+      else add(packetId, reach);
+    return begun;
   }
 
   private willOf(home: Home, { willDelaySeconds, willDueMs }: StoredSession): FormerWill | undefined {
@@ -191,7 +215,7 @@ export class StoredState {
   private dataOf(home: Home) {
     const { start, end } = this.keys.allData(home);
     const subscriptions: Subscription[] = [];
-    const received: number[] = [];
+    const marks: Marks = new Map();
     const owed: number[] = [];
     const queue: QueuedEntry[] = [];
     let bytes = 0;
@@ -202,7 +226,8 @@ export class StoredState {
       if (kind === DATA.FILTER) {
         const view = this.reader.over(value);
         subscriptions.push({ filter: readUtf8(key, at), options: view.u8(), subscriptionId: view.u32() });
-      } else if (kind === DATA.RECEIVED) received.push((key[at]! << 8) | key[at + 1]!);
+      } else if (kind === DATA.RECEIVED)
+        marks.set((key[at]! << 8) | key[at + 1]!, value.length === 0 ? undefined : readReach(value));
       else if (kind === DATA.OWED) owed.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);
       else if (kind === DATA.QUEUED) {
@@ -213,7 +238,7 @@ export class StoredState {
     };
     this.engine.scan(start, end, visit);
     if (next !== undefined) this.engine.scan(endOfQueue(next), end, visit);
-    return { subscriptions, received, owed, queue, next };
+    return { subscriptions, marks, owed, queue, next };
   }
 
   /** The rest of a queue in parts, each for one command. */

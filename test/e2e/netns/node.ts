@@ -42,6 +42,8 @@ export class NetnsNode {
   private readonly settings: readonly string[];
   private child: ChildProcess | undefined;
   private exited: Promise<void> = Promise.resolve();
+  /** Lines of all its lives that tell of a thread's death. */
+  readonly deaths: string[] = [];
   private lines: string[] = [];
   private rest = '';
 
@@ -140,6 +142,7 @@ export class NetnsNode {
   }
 
   private keep(text: string): void {
+    if (text.includes('a thread died')) this.deaths.push(text);
     this.lines.push(text.trimEnd());
     if (this.lines.length > LOG_LINES_MAX) this.lines = this.lines.slice(-LOG_LINES_MAX);
   }

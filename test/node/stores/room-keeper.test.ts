@@ -2,7 +2,7 @@ import { tmpdir } from 'node:os';
 import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { CounterBlock, STORE_FULL } from '../../../src/base/metrics.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
+import { NO_ROOM, OP, STATUS } from '../../../src/contract/contract.js';
 import { RoomKeeper } from '../../../src/node/stores/room-keeper.js';
 import { attachRequest, insertRequest, subscribeRequest, to } from '../../inbox/inbox-calls.js';
 import { message } from '../../kv/store-harness.js';
@@ -31,7 +31,9 @@ describe('a store with next to no room', () => {
       refuses(OP.INBOX_SUBSCRIBE, subscribeRequest(1, to('t'))),
     ];
     expect(asked()).toEqual([true, true, false, false, false]);
-    expect(answers).toEqual(Array.from({ length: 2 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE]));
+    expect(answers).toEqual(
+      Array.from({ length: 2 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE, NO_ROOM]),
+    );
     expect(counters.values[STORE_FULL]).toBe(1);
     roomBytes = 2 ** 50;
     // What has come in since the last look is much for the little that was left then.

@@ -177,7 +177,12 @@ export class Client {
       fate: FATE.OPEN,
       heirs: [],
     });
-    return { topic, text, delaySeconds: this.#random.pick([0, WILL_DELAY_SECONDS]) };
+    return {
+      topic,
+      text,
+      number: this.#world.truth.wills.size,
+      delaySeconds: this.#random.pick([0, WILL_DELAY_SECONDS]),
+    };
   }
 
   #connected(link: Link, isPresent: boolean): void {
@@ -220,9 +225,7 @@ export class Client {
     // A node that is cut off counts as gone before its clients notice.
     will.atMs = isCalm ? this.#nowMs : this.#ownMs;
     if (!isCalm) {
-      // What a node publishes itself when a connection ends is lost where it finds no majority.
-      const isKept = this.link!.isOrphan || delaySeconds > 0;
-      if (isKept && !this.#hasLeft) this.#owed = will;
+      if (!this.#hasLeft) this.#owed = will;
       for (const { text } of this.#ghosts) this.#mayBeReplaced(text);
       return this.#mayStayAway();
     }

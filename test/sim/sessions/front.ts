@@ -10,6 +10,7 @@ import {
 } from '../../../src/contract/inbox.js';
 import {
   PushReader,
+  writeAddressees,
   writeInsert,
   writePull,
   writeReleased,
@@ -19,6 +20,7 @@ import {
 import { Message, readMessage } from '../../../src/contract/message.js';
 import { readPageCount, readPageEnd, writeLook, writeRetain } from '../../../src/contract/retain.js';
 import { writeFilters, writeSubscriptions } from '../../../src/contract/subscription.js';
+import { WILL_NUMBER_MIN } from '../../../src/contract/will.js';
 import { fail } from '../underlay/checkers.js';
 import type { Link, Packet, Will } from './link.js';
 import type { StoreNode } from './node.js';
@@ -99,7 +101,7 @@ export class Front {
     if (op === OP.INBOX_WILL) {
       reader.text();
       const message = readMessage(reader, new Message());
-      this.#insert(message, 0, 0, status =>
+      this.#publishWill(message, status =>
         this.#tell(new ByteWriter(16).u8(OP.REPLY).u32(callId).u8(status).copy()),
       );
       return;
@@ -120,11 +122,25 @@ export class Front {
     return message;
   }
 
-  #insert(message: Message, source: number, packetId: number, done: (status: number) => void): void {
+  #insert(
+    message: Message,
+    source: number,
+    packetId: number,
+    done: (status: number) => void,
+    will = 0,
+  ): void {
     this.#ask(OP.INBOX_INSERT, done, writer => {
       writeInsert(writer, TENANT, source, packetId, '', true, message);
-      writer.u32(0).u32(0);
+      writeAddressees(writer, [], will);
     });
+  }
+
+  #keptWill({ topic, text, number }: Will): Message {
+    return Object.assign(this.#messageOf(topic, text, 2, false), { publishedAtMs: WILL_NUMBER_MIN + number });
+  }
+
+  #publishWill(kept: Message, done: (status: number) => void): void {
+    this.#insert({ ...kept, publishedAtMs: this.#at.node.clock.wallMs() }, 0, 0, done, kept.publishedAtMs);
   }
 
   // -- Clients -------------------------------------------------------------------------------------------------
@@ -199,7 +215,7 @@ export class Front {
     };
     this.#ask(OP.INBOX_ATTACH, attached, writer => {
       writeAttach(writer, { ...request, nowMs, hasWill });
-      if (hasWill) writeWill(writer, will.delaySeconds, this.#messageOf(will.topic, will.text, 2, false));
+      if (hasWill) writeWill(writer, will.delaySeconds, this.#keptWill(will));
     });
   }
 
@@ -211,10 +227,11 @@ export class Front {
     if (attachment === 0) return;
     this.#byAttachment.delete(attachment);
     const isDelayed = will !== undefined && will.delaySeconds > 0;
-    if (will !== undefined && isLost && !isDelayed)
-      this.#insert(this.#messageOf(will.topic, will.text, 2, false), 0, 0, () => undefined);
+    const leave = (isKept: boolean) =>
+      this.#detach(attachment, expiry, isKept ? WILL.KEEP : WILL.DISCARD, sentSeq);
     this.#flush(served);
-    this.#detach(attachment, expiry, isDelayed && isLost ? WILL.KEEP : WILL.DISCARD, sentSeq);
+    if (will === undefined || !isLost || isDelayed) leave(isDelayed && isLost);
+    else this.#publishWill(this.#keptWill(will), status => leave(status !== STATUS.OK));
   }
 
   #detach(attachment: number, expirySeconds: number, will: number, sentSeq: number): void {
@@ -251,7 +268,7 @@ export class Front {
       if (status === STATUS.NO_QUORUM && qos === 1 && served.late.length === 0) isRefused = true;
       else if (status !== STATUS.OK) {
         link.break();
-        // It would come behind the DETACH, which the product sends at once.
+        // As `Publisher.failLate`.
         served.late.length = 0;
       }
       if (--waits > 0 || link.isBroken) return;

@@ -5,6 +5,7 @@ import type { StoreNode } from './node.js';
 export interface Will {
   readonly topic: string;
   readonly text: string;
+  readonly number: number;
   readonly delaySeconds: number;
 }
 
@@ -46,8 +47,6 @@ export class Link {
   #upMs = 0;
   #downMs = 0;
   isBroken = false;
-  /** It broke since its node had died. */
-  isOrphan = false;
 
   constructor(client: Client, at: StoreNode, random: SeededRandom) {
     this.client = client;
@@ -84,12 +83,7 @@ export class Link {
   break(): void {
     if (this.isBroken) return;
     this.isBroken = true;
-    const {
-      world,
-      node: { life, isUp },
-    } = this.at;
-    this.isOrphan = life !== this.#life || !isUp;
-    const { time } = world;
+    const { time } = this.at.world;
     time.after(this.#random.between(0, 5), () => this.client.packet(this, { kind: 'closed' }));
     const lateMs = this.#random.chance(0.2) ? KEEP_ALIVE_MS : 1;
     time.after(lateMs, () => {

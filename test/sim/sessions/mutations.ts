@@ -24,11 +24,11 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'former-owner-heard',
     'QoS 1 of a connection that has lost its session is let in',
     'session-parts',
-    ['inbox/queue', 'if (source !== 0) {', 'if (source !== 0 && insert.packetId !== 0) {'],
+    ['inbox/insertion', 'if (source !== 0 &&', 'if (packetId !== 0 &&'],
   ),
   variant('mark-forgotten', 'that a QoS 2 message has come is not noted', 'session-crashes', [
-    'inbox/queue',
-    'writer.put(mark, NO_BYTES);',
+    'inbox/insertion',
+    'writer.put(keys.received(session, packetId), note);',
     '',
   ]),
   variant('own-settings', 'a replica numbers attachments by what its own node has drawn', 'session-peace', [
@@ -134,8 +134,19 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'reach-forgotten',
     'a range does not note whom a QoS 2 message from another one has reached',
     'session-parts',
-    ['inbox/queue', 'spans: isForAll ? [scope] : []', 'spans: []'],
+    ['inbox/insertion', 'publishers.reach(stamp, packetId,', 'void ('],
   ),
+  variant(
+    'shares-forgotten',
+    'a session does not note which shares its QoS 2 message has reached',
+    'session-parts',
+    ['inbox/insertion', 'join(readReach(mark),', 'join(NOBODY,'],
+  ),
+  variant('will-forgotten', 'a range does not note whom a will has reached', 'session-parts', [
+    'inbox/insertion',
+    'bytesOf(join(before, now))',
+    'bytesOf(before)',
+  ]),
   variant('reach-kept', 'only the range of the publisher releases a packet id', 'session-peace', [
     'inbox/publishers',
     'this.release(stamp, input.u16(), writer);',

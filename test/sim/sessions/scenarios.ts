@@ -1,4 +1,4 @@
-import { DIVISION_LEVEL } from '../../../src/kv/replicated/books.js';
+import { DIVISION_LEVEL, ONCE_LEVEL } from '../../../src/kv/replicated/books.js';
 import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
@@ -164,7 +164,8 @@ function live(world: SessionWorld, scenario: SessionScenario): readonly Figure[]
   const share = scenario.isBrief === true ? 1 / 8 : 1;
   if (scenario.faults.includes(join) && world.random.chance(0.5)) {
     const old = world.stores[0]!;
-    old.level = DIVISION_LEVEL - 1;
+    old.level = world.random.pick([DIVISION_LEVEL - 1, ONCE_LEVEL - 1]);
+    world.isMixed = true;
     time.after(BEGUN_MS + (share * WORK_MS) / 4, () => upgrade(old));
   }
   for (const store of world.stores) store.start();

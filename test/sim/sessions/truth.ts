@@ -29,7 +29,7 @@ export const FATE = {
   NEVER: 1,
   /** Once. */
   DUE: 2,
-  /** Once at least: something was broken then. */
+  /** Once, or more often among nodes of a former release: something was broken then. */
   OWED: 3,
 } as const;
 
@@ -94,11 +94,11 @@ export class Life {
     this.#last.set(topic, number);
   }
 
-  receivesWill({ text, fate }: LeftWill, qos: number): void {
+  receivesWill({ text, fate }: LeftWill, qos: number, isMixed: boolean): void {
     const count = (this.got.get(text) ?? 0) + 1;
     this.got.set(text, count);
     if (fate === FATE.NEVER) fail(`${this.client} gets ${text}, whose client has not gone for good`);
-    if (fate === FATE.DUE && count > 1 && qos === 2) fail(`${this.client} gets ${text} twice`);
+    if ((fate === FATE.DUE || !isMixed) && count > 1 && qos === 2) fail(`${this.client} gets ${text} twice`);
   }
 
   /** A will that was due and has not come. */

@@ -37,6 +37,8 @@ export class SessionWorld {
   isInTrouble = false;
   /** Nothing is broken any more, and all that was has been got over. */
   isCalm = false;
+  /** It has begun with a node of a former release. */
+  isMixed = false;
   deliveries = 0;
   leaderChanges = 0;
   readonly #leaders = new Map<string, string>();
@@ -107,7 +109,7 @@ export class SessionWorld {
     this.deliveries++;
     if (text.startsWith('will/')) {
       const will = this.truth.wills.get(text);
-      if (will !== undefined) client.life!.receivesWill(will, qos);
+      if (will !== undefined) client.life!.receivesWill(will, qos, this.isMixed);
       return;
     }
     const sent = this.truth.sent.get(text);

@@ -115,22 +115,27 @@ function diskBytes(directory: string): number {
 /** Publishes to a topic of all sessions, while another client keeps publishing to a stored session of its own. */
 async function measureWide(port: number, count: number): Promise<void> {
   await makeSessions(port, count + 1, device => (device < count ? 'all' : 'other'));
-  const [wide, other] = [new Client(port, 'wide', true), new Client(port, 'other', true)];
-  const timed = async (client: Client, topic: string) => {
+  const [wide, other] = [new Client(port, 'wide', false), new Client(port, 'other', true)];
+  const timed = async (client: Client, topic: string, qos: 1 | 2 = 1) => {
     const beganMs = performance.now();
-    client.send({ cmd: 'publish', topic, payload: PAYLOAD, qos: 1, messageId: 1, retain: false, dup: false });
+    client.send({ cmd: 'publish', topic, payload: PAYLOAD, qos, messageId: 1, retain: false, dup: false });
+    await client.atMost(0);
+    if (qos === 2) client.send({ cmd: 'pubrel', messageId: 1 });
     await client.atMost(0);
     return performance.now() - beganMs;
   };
   const rows: string[][] = [];
   while (rows.length < WIDE_ROUNDS) {
     let [wideMs, longestMs] = [0, 0];
-    void timed(wide, 'all').then(ms => (wideMs = ms));
+    const qos = rows.length % 2 === 0 ? 1 : 2;
+    void timed(wide, 'all', qos).then(ms => (wideMs = ms));
     while (wideMs === 0) longestMs = Math.max(longestMs, await timed(other, 'other'));
-    rows.push([wideMs, longestMs].map(formatNumber));
+    rows.push([qos, wideMs, longestMs].map(formatNumber));
   }
   for (const client of [wide, other]) client.end();
-  process.stdout.write(`${alignedTable(['ms until PUBACK', 'longest ms of the other'], [], rows)}\n`);
+  process.stdout.write(
+    `${alignedTable(['QoS', 'ms until acknowledged', 'longest ms of the other'], [], rows)}\n`,
+  );
 }
 
 export async function measureStored(args: readonly string[]): Promise<void> {

@@ -196,6 +196,7 @@ export class Egress {
    * take the message (`isLast`).
    */
   admits(peer: number, isLast: boolean): boolean {
+    if (!this.remote.has(peer)) return false;
     if (!this.remote.congested(peer)) return true;
     if (!isLast || this.remote.overfull(peer)) return false;
     this.isPressed = true;

@@ -73,14 +73,8 @@ export class SharedRouter {
     const source = sourceOf(publication, group, publisher);
     if (peer !== links.shards[links.shard]) {
       const call = new OfferCall(this, publication, offer, publisher, peer);
-      this.sendOffer(
-        publication,
-        group.key,
-        source,
-        peer,
-        asksName(publication, group) ? take + ASKS_NAME : take,
-        call,
-      );
+      const asked = asksName(publication, group) ? take + ASKS_NAME : take;
+      this.sendOffer(publication, group.key, source, peer, asked, call);
       publication.waits++;
       return;
     }
@@ -97,7 +91,7 @@ export class SharedRouter {
     if (asks) publication.waits++;
     const names = asksName(publication, offer.group) && egress.knowsNames(peer);
     if (!names && egress.follow(publication, publisher, peer, offer, asks)) return;
-    const call = asks ? new HostOffer(this, publication, offer, publisher, peer, names) : null;
+    const call = asks ? new HostOffer(this, publication, offer, publisher, peer) : null;
     egress.offer(publication, publisher, peer, offer, call, names);
   }
 
@@ -292,18 +286,9 @@ class HostOffer implements FrameCall {
   private readonly offer: Offer;
   readonly source: Source;
   private readonly peer: number;
-  private readonly asksName: boolean;
   private rounds = 0;
 
-  constructor(
-    shared: SharedRouter,
-    publication: Publication,
-    offer: Offer,
-    source: Source,
-    peer: number,
-    asksName: boolean,
-  ) {
-    this.asksName = asksName;
+  constructor(shared: SharedRouter, publication: Publication, offer: Offer, source: Source, peer: number) {
     this.shared = shared;
     this.publications = [publication];
     this.offer = offer;
@@ -328,9 +313,9 @@ class HostOffer implements FrameCall {
     this.end(this.publications.map(publication => this.presume(publication)));
   }
 
-  /** At QoS 2 a message is not given to another, since a member may have it; but a persistent one that was to be named has not. */
+  /** At QoS 2 a message is not given to another, since a member may have it; but a persistent one was only to be named. */
   private presume({ qos }: Publication): number {
-    return qos < 2 || this.asksName ? STATUS.GONE : STATUS.OK;
+    return qos < 2 || this.offer.group.isStored ? STATUS.GONE : STATUS.OK;
   }
 
   private end(statuses: readonly number[]): void {
@@ -360,7 +345,7 @@ class HostOffer implements FrameCall {
     this.isDone = true;
     const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
     for (const publication of this.publications.splice(0))
-      shared.answered(publication, others, source, this.presume(publication));
+      shared.answered(publication, others, source, STATUS.GONE);
   }
 }
 

@@ -2,6 +2,7 @@ import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { SUBSCRIBE_SECONDS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { type HostRoute, readMatch, writeMatchedHosts } from '../contract/dist.js';
+import type { HostList } from '../contract/hosts.js';
 import { FrameBatch, type FrameSender } from '../kv/frame-batch.js';
 import type { HashKeys } from '../topic/hash.js';
 import { CacheRounds, type ChangedFilters } from './cache-rounds.js';
@@ -56,7 +57,7 @@ export class DistService implements InterestCaches {
   /** Mqtt threads that have told all their routes. */
   private readonly told = new Set<number>();
   private parked: Question[] = [];
-  private readonly hosts: HostRoute[] = [];
+  private readonly matched: HostRoute[] = [];
   private readonly outcome = new ByteWriter(1024);
   private readonly reader = new ByteReader();
   private readonly out = new FrameBatch();
@@ -113,7 +114,7 @@ export class DistService implements InterestCaches {
   private answer(peer: number, op: number, callId: number, body: ByteReader): void {
     const reply = this.out.begin(peer, OP.REPLY, callId).u8(STATUS.OK);
     if (op === OP.DIST_MATCH) {
-      const { hosts } = this;
+      const { matched: hosts } = this;
       const { tenant, topic } = readMatch(body);
       this.routes.match(tenant, topic, reply);
       this.stored.match(tenant, topic, hosts);
@@ -206,6 +207,15 @@ export class DistService implements InterestCaches {
     if (cluster === undefined) return;
     const { env, counters } = cluster;
     counters.observe(SUBSCRIBE_SECONDS, (env.clock.monotonicMs() - sinceMs) / 1000);
+  }
+
+  /** The other nodes. One that has gone is to have no share in any shared group that a thread remembers. */
+  hosts(list: HostList): void {
+    const { interest } = this;
+    if (interest === null) return;
+    const before = [...interest.streams.keys()];
+    interest.hosts(list);
+    if (before.some(peer => !interest.streams.has(peer))) this.caches.tellAll();
   }
 
   /** About once a second. */

@@ -1,4 +1,4 @@
-/** A thread of one node of a cluster dies: its successor has to learn of the other nodes, though nothing about them changes. */
+/** A thread of one node of a cluster dies, or all of it, and no subscription changes that would set right what threads know. */
 import { beforeAll, expect, it } from 'vitest';
 import { threadBreaker } from './breakage.js';
 import { connect } from './client/client.js';
@@ -42,3 +42,29 @@ it.each([
     expect(await far.metric('shoalmq_thread_restarts_total')).toBe(thread);
   },
 );
+
+it('an ordered group keeps each publisher with one member after a node with others has died', {
+  timeout: 60_000,
+}, async () => {
+  const members = await Promise.all(hosts.map(({ broker }) => connect(broker, { version: 5 })));
+  const got = members.map(() => [] as string[]);
+  for (const [at, member] of members.entries()) {
+    await member.subscribe('$oshare/g/jobs', { qos: 0 });
+    member.handler = ({ payload }) => got[at].push(`${payload}`);
+  }
+  const publishers = await Promise.all(Array.from({ length: 20 }, () => connect(hosts[0].broker)));
+  const round = async () => {
+    for (const texts of got) texts.length = 0;
+    for (const [at, one] of publishers.entries()) for (const _ of 'abcd') one.post('jobs', `${at}`);
+    await eventually(NEWS_MS, async () => expect(got.flat()).toHaveLength(80));
+    expect(got.flatMap(texts => [...new Set(texts)])).toHaveLength(20);
+  };
+  await round();
+  const { broker } = hosts.pop();
+  await broker.kill9();
+  broker.removeFiles();
+  await eventually(2 * NEWS_MS, async () => expect(hosts[0].broker.log()).toContain('a host is lost'));
+  // The match thread answers behind what it has been told.
+  await publishers[0].subscribe('else');
+  await round();
+});

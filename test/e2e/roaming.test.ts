@@ -26,7 +26,7 @@ const STAY_MS = 4_000;
 const QUEUE = { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 };
 
 const random = seeded(SEED);
-const hosts = useCluster(QUEUE);
+const hosts = useCluster({ ...QUEUE, 'threads.mqtt': 2 });
 /** Those that clients go to. */
 const serving = new Set<ClusterHost>();
 /** From the loss of a client's node to its next CONNACK. */

@@ -99,6 +99,20 @@ describe('a shared group with members on another node', () => {
     },
   );
 
+  it.each([0, 1, 2] as const)(
+    'gives nothing of QoS %i to a node that has gone, though the topic still has it',
+    qos => {
+      const { a, there, publisher, announce } = open(1);
+      const member = a.connect();
+      member.subscribe('$share/g/t', { qos });
+      announce();
+      member.receive();
+      there.isGone = true;
+      send(publisher, 20, qos);
+      expect(member.receive()).toHaveLength(20);
+    },
+  );
+
   it('gives to a member here what that node has no room for', () => {
     const { a, b, publisher, announce, carry } = open(1);
     const full = b.connect({ properties: { receiveMaximum: 1 } });

@@ -182,7 +182,7 @@ class MatchWorker {
     if (control.kind === 'stop') return this.stop();
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.links?.onControl(control);
-      if (control.kind === 'hosts') this.dist.interest?.hosts(withMatchThread(control));
+      if (control.kind === 'hosts') this.dist.hosts(withMatchThread(control));
     } else {
       this.guard(() => this.dist.peerLost(control.peer))();
       if (control.kind === 'peer-replaced') this.mesh.replace(control.peer, control.link);

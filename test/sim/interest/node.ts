@@ -147,7 +147,7 @@ export class SimNode {
     const { match, list } = this;
     this.world.time.after(RING_MS, () =>
       match.thread.run('port', () => {
-        match.service.interest!.hosts(list);
+        match.service.hosts(list);
         this.world.listed(this, match);
       }),
     );

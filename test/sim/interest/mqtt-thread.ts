@@ -10,6 +10,7 @@ import { Publisher, type Source } from '../../../src/mqtt/publisher.js';
 import { Router } from '../../../src/mqtt/router.js';
 import type { Tenant } from '../../../src/mqtt/tenant.js';
 import type { Links } from '../../../src/mqtt/thread-peers.js';
+import { WillNumbers } from '../../../src/mqtt/will.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import type { SimMatch } from './match-thread.js';
 import type { SimNode } from './node.js';
@@ -85,7 +86,8 @@ export class SimMqtt {
       ...{ node: `${node.id}`, shard: peer - 1, shards: node.shardPeers },
       ...{ main: -1, dist: DIST, store: -1, places: new Map() },
     };
-    this.router = new SimRouter(links, this.caller, COUNTERS, KEYS, thread.nowMs, LIMITS);
+    const wills = new WillNumbers(node.random.fork('wills'));
+    this.router = new SimRouter(links, this.caller, COUNTERS, KEYS, wills, thread.nowMs, LIMITS);
     this.router.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
     this.tenant = this.router.tenant('acme');
     const { standstill } = this.router;

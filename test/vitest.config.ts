@@ -11,6 +11,8 @@ const COMMON = {
   hookTimeout: 20_000,
 } as const;
 
+const SIMULATIONS = 'test/sim/**/*.test.ts';
+
 /** They start programs that are part of the tests, and these have to be compiled. */
 const WITH_PROGRAMS = [
   'test/sim/mutations.test.ts',
@@ -33,7 +35,24 @@ export default defineConfig({
     maxWorkers: 3,
     sequence: { sequencer: LongestFirst },
     projects: [
-      { test: { ...COMMON, name: 'all', include: ['test/**/*.test.ts'], exclude: WITH_PROGRAMS } },
+      {
+        test: {
+          ...COMMON,
+          name: 'all',
+          include: ['test/**/*.test.ts'],
+          exclude: [SIMULATIONS, ...WITH_PROGRAMS],
+        },
+      },
+      // They wait for nothing, so how long they take tells of the machine alone.
+      {
+        test: {
+          ...COMMON,
+          name: 'sim',
+          include: [SIMULATIONS],
+          exclude: WITH_PROGRAMS,
+          testTimeout: 180_000,
+        },
+      },
       { test: { ...COMMON, name: 'programs', include: WITH_PROGRAMS, globalSetup: ['test/programs.ts'] } },
     ],
   },

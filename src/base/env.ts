@@ -7,8 +7,8 @@ export interface Env {
 
 export interface Clock {
   /**
-   * Milliseconds since 1970. Where sessions and messages are served it passes as time does, whatever the machine's clock
-   * is set to (io/steady-clock.ts); elsewhere it may jump.
+   * Milliseconds since 1970. Where sessions and messages are served it is the cluster's, and passes as time does whatever
+   * the machine's clock is set to (common-time.ts); elsewhere it may jump.
    */
   wallMs(): number;
   /** Monotonic milliseconds with a fraction. For keep-alive, latency, rates. */

@@ -52,7 +52,9 @@ export interface InboxServiceOptions {
   readonly isGone: (store: number) => boolean;
   /** Where mqtt threads see of whom nothing is stored; left out in a cluster. */
   readonly stored?: StoredClients | undefined;
+  /** The cluster's time, for what is stored; it may take a step when the node joins. Waits go by the other one. */
   readonly nowMs: () => number;
+  readonly monotonicMs: () => number;
   /** Sessions that one entry puts a message into; only tests have others than the default. */
   readonly shareSessions?: number | undefined;
 }
@@ -261,7 +263,7 @@ export class InboxService implements LanesOwner, InboxWitness {
     const { bytes, position, end } = output ?? this.routing.presume(kind, command);
     // The tenant is on its way to other stores, or is there.
     if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM)
-      this.refused.add(peer, callId, this.options.nowMs() + MOVING_MS_MAX);
+      this.refused.add(peer, callId, this.options.monotonicMs() + MOVING_MS_MAX);
     else this.out.reply(peer, callId, bytes, position, end);
   }
 
@@ -290,7 +292,7 @@ export class InboxService implements LanesOwner, InboxWitness {
     if (outcome === ATTACH.LATER) {
       const { tenant, clientId } = readAttach(command);
       const body = Buffer.from(command.bytes.subarray(at, command.end));
-      const dueMs = this.options.nowMs() + PARKED_MS;
+      const dueMs = this.options.monotonicMs() + PARKED_MS;
       if (peer !== SELF) this.parked.push({ name: nameOf(tenant, clientId), peer, callId, body, dueMs });
       return;
     }
@@ -359,7 +361,10 @@ export class InboxService implements LanesOwner, InboxWitness {
       this.attendant.settled(sessions, options.engine);
       if (this.lost.length > 0) this.attendant.tellLost(this.lost.splice(0), sessions);
       if (this.parked.length > 0) this.unpark(sessions);
-      if (this.caretaker.mayPublish(this.lanes.ranges[0]!, options.nowMs) && sessions.leftWills.size > 0)
+      if (
+        this.caretaker.mayPublish(this.lanes.ranges[0]!, options.monotonicMs) &&
+        sessions.leftWills.size > 0
+      )
         this.caretaker.publish(sessions, options.engine, out);
     }
     this.filters.flush(this.lanes.coprocessors[0]);
@@ -375,7 +380,7 @@ export class InboxService implements LanesOwner, InboxWitness {
 
   private complete(): void {
     this.isComplete = true;
-    this.formerUntilMs = this.options.nowMs() + FORMER_MS;
+    this.formerUntilMs = this.options.monotonicMs() + FORMER_MS;
     this.filters.complete();
     const { sessions } = this;
     this.options.stored?.complete();
@@ -407,7 +412,7 @@ export class InboxService implements LanesOwner, InboxWitness {
   private unpark(sessions: Sessions): void {
     const { parked } = this;
     this.parked = [];
-    const nowMs = this.options.nowMs();
+    const nowMs = this.options.monotonicMs();
     for (const one of parked) {
       if (!sessions.leftWills.has(one.name)) this.claim(one.peer, one.callId, one.body);
       else if (one.dueMs <= nowMs) this.reply(one.peer, one.callId, STATUS.UNAVAILABLE);
@@ -432,8 +437,8 @@ export class InboxService implements LanesOwner, InboxWitness {
     const { sessions, options } = this;
     const nowMs = options.nowMs();
     this.attendant.nowMs = nowMs;
-    this.refused.tick(nowMs);
-    if (nowMs < this.formerUntilMs) this.leaveFormer(false);
+    this.refused.tick(options.monotonicMs());
+    if (options.monotonicMs() < this.formerUntilMs) this.leaveFormer(false);
     if (sessions === undefined || !this.lanes.leadsFirst || this.lanes.isBehind) return;
     this.caretaker.tick(sessions, this.lanes.coprocessors[0]!.own, nowMs);
     this.routing.sweep();

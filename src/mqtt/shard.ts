@@ -153,7 +153,7 @@ export class Shard {
       this.router.egress = this.egress;
       this.router.standstill.watch(() => this.monotonicMs());
     }
-    this.router.dropLog = new DropLog(this.log, limits, wallMs);
+    this.router.dropLog = new DropLog(this.log, limits, () => this.monotonicMs());
     this.forwarded = new Forwarded(this.router, this.outbox.received);
     this.broker = new BrokerPublisher(this.router);
   }

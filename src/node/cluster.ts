@@ -45,6 +45,7 @@ import { overlayMetrics, rpcMetrics } from './metrics/rpc.js';
 import { RpcHost } from './rpc-host.js';
 import type { ClusterStores } from './stores/groups.js';
 import { KvStandings } from './stores/standing.js';
+import type { TimeKeeper } from './time-keeper.js';
 import { packageVersion } from './version.js';
 
 /** How busy this process is, for others. */
@@ -78,6 +79,7 @@ export async function makeCluster(config: Config, env: Env, options: ClusterOpti
 export interface ClusterOptions {
   /** Of this process; no other ever has it. */
   readonly id: HostId;
+  readonly time: TimeKeeper;
   readonly load: () => NodeLoad;
   readonly stores: ClusterStores;
   readonly links: () => Reaching;
@@ -127,7 +129,7 @@ export class Cluster implements Closable {
   constructor(
     config: Config,
     env: Env,
-    { id, keys, address, load, stores, links, modules, parts, evicted }: Prepared,
+    { id, keys, address, time, load, stores, links, modules, parts, evicted }: Prepared,
   ) {
     const { cluster, node } = config;
     const tls = readTls(config, 'cluster');
@@ -168,6 +170,7 @@ export class Cluster implements Closable {
         machine: this.machine,
         env,
         clock,
+        time,
         environment: cluster.env,
         sockets: { host: cluster.host, port: cluster.port, ...(tls === undefined ? {} : { tls }) },
         keys,

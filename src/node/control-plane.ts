@@ -22,6 +22,7 @@ import { type KvRelay, LONE_STANDING } from './stores/relay.js';
 import { RulesKeeper } from './stores/rules-keeper.js';
 import type { LinksControl } from './thread-links.js';
 import type { Thread } from './threads.js';
+import type { TimeKeeper } from './time-keeper.js';
 
 export interface ControlPlaneOptions {
   readonly config: Config;
@@ -115,7 +116,7 @@ export class ControlPlane implements Closable {
   };
 
   /** Takes up what the data directory remembers, and gets ready for a cluster; no port is open yet. */
-  async open(load: () => NodeLoad): Promise<void> {
+  async open(time: TimeKeeper, load: () => NodeLoad): Promise<void> {
     const { config, env, scope, groups, remote, clientIds, maintenance, placement } = this;
     for (const [at, relay] of groups.all.entries()) this.remember(relay, this.stores[at]!);
     if (!isClustered(config)) return;
@@ -124,6 +125,7 @@ export class ControlPlane implements Closable {
     this.cluster = scope.own(
       await makeCluster(config, env, {
         id,
+        time,
         load,
         stores: groups,
         links: () => ({ links: remote.broken(), laggards: remote.laggards }),

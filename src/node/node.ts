@@ -47,7 +47,6 @@ import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../admin/io/http.js';
 import type { Env, Log } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
-import { originOf } from '../base/io/steady-clock.js';
 import {
   CONNECTIONS,
   CONNECTIONS_MAX,
@@ -160,7 +159,7 @@ class Node {
   private stopping: Promise<void> | undefined;
   private cause: unknown;
   private readonly env: Env;
-  private origin = originOf(CLOCK.wallMs());
+  private time!: TimeKeeper;
 
   constructor(config: Config, log: Log, openPool: OpenPool) {
     this.openPool = openPool;
@@ -199,14 +198,14 @@ class Node {
   async start(): Promise<RunningNode> {
     const { config, scope, log, env, control } = this;
     this.watch.start();
-    await this.openData();
+    this.time = scope.own(new TimeKeeper(await this.openData(), log));
     // Read once here, so that a bad file is one error and not one per thread.
     if (this.plan.mqtt > 0) await (await openAuth(config, env)).close();
     const vitals = scope.own(startVitals(this.block));
     scope.own(watchDescriptors(log));
     const sampling = setInterval(() => sampleRings(control.mesh, this.block), SAMPLE_MS);
     scope.own({ close: () => clearInterval(sampling) });
-    await control.open(() => this.loadOf(vitals));
+    await control.open(this.time, () => this.loadOf(vitals));
     const { cluster } = control;
     const metrics = config.metrics.enabled ? scope.own(await this.openMetrics()) : undefined;
     this.open('mqtt', this.plan.mqtt, 1);
@@ -245,18 +244,21 @@ class Node {
     };
   }
 
-  /** Where no data is kept, there is no directory either, unless it is to tell operators how they reach the node. */
-  private async openData(): Promise<void> {
+  /**
+   * Gives the directory if data is kept in it. Where none is, there is no directory either, unless it is to tell operators how
+   * they reach the node.
+   */
+  private async openData(): Promise<string | undefined> {
     const { config, scope, log } = this;
     const { dataDir } = config.node;
     const isKept = config.storage.kind === 'disk';
-    if (!isKept && config.admin.enabled !== true) return;
+    if (!isKept && config.admin.enabled !== true) return undefined;
     const { DataDir } = await import('../kv/io/data-dir.js');
     scope.own(new DataDir(dataDir));
-    if (!isKept) return;
+    if (!isKept) return undefined;
     const blocks = () => this.with('apply').map(({ block }) => block);
     this.disk = scope.own(new DiskWatch(dataDir, log, () => total(blocks(), STORE_FULL) > 0));
-    this.origin = scope.own(new TimeKeeper(dataDir)).origin;
+    return dataDir;
   }
 
   /** Connections must run out before descriptors do; see `ListenerCounters.acceptErrors`. */
@@ -296,7 +298,8 @@ class Node {
   }
 
   private async launch(thread: Thread): Promise<void> {
-    const { admission, origin, control } = this;
+    const { admission, control } = this;
+    const { origin } = this.time;
     const { list } = control.remote;
     await thread.start(
       this.inputs.of(thread, { admission, origin, hosts: list, places: control.placement.peers }),

@@ -1,3 +1,4 @@
+import { TIME_MAX_MS, type ToldTime } from '../base/common-time.js';
 import type { CrdtMessage } from '../crdt/message.js';
 import { Alive } from '../schema/gen/alive.js';
 import { Answer } from '../schema/gen/answer.js';
@@ -58,7 +59,7 @@ const offsets: number[] = [];
 
 /**
  * Fresh bytes, the caller's own. Not more than {@link PACKET_MESSAGES_MAX} messages, or nobody reads it. `perf:micro
- * packet`, one shared core, Node.js 20: a ping of 112 bytes is written 1 million times a second and read 4 million
+ * packet`, one shared core, Node.js 20: a ping is written 1 million times a second and read 4 million
  * times; with 12 rumours of 139 bytes each 0.1 and 0.2 million.
  */
 export function encodePacket(packet: Packet): Uint8Array {
@@ -73,6 +74,8 @@ export function encodePacket(packet: Packet): Uint8Array {
   PacketTable.addFrom(builder, packet.from);
   PacketTable.addHlc(builder, packet.hlc);
   PacketTable.addWallMs(builder, packet.wallMs);
+  PacketTable.addTimeSinceMs(builder, packet.time?.sinceMs ?? 0);
+  PacketTable.addTimeNowMs(builder, packet.time?.nowMs ?? 0);
   PacketTable.addEnvironment(builder, packet.environment);
   PacketTable.addIncarnation(builder, incarnationOf(packet.incarnation));
   PacketTable.addMessages(builder, messageVector);
@@ -226,8 +229,16 @@ function readPacket(table: PacketTable): Packet | undefined {
     incarnation: checkedIncarnation(table.incarnation()),
     hlc: checkedInteger(table.hlc()),
     wallMs: checkedMs(table.wallMs()),
+    time: readTime(table),
     messages,
   };
+}
+
+function readTime(table: PacketTable): ToldTime | undefined {
+  const sinceMs = checkedInteger(table.timeSinceMs());
+  const nowMs = checkedInteger(table.timeNowMs());
+  if (sinceMs > nowMs || nowMs > TIME_MAX_MS) throw MALFORMED;
+  return nowMs === 0 ? undefined : { sinceMs, nowMs };
 }
 
 /** Undefined for a message that only a later release knows. */

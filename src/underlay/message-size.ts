@@ -8,7 +8,7 @@ import type { HostRecord, Message } from './message.js';
  */
 
 /** A packet without messages: header, seal, and the tables of field offsets, which messages of a kind share. */
-export const PACKET_BYTES = 150;
+export const PACKET_BYTES = 170;
 
 /** Type, offset in the vector, and the table's own head, alignment included. */
 const ENTRY_BYTES = 12;

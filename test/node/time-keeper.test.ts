@@ -9,8 +9,10 @@ import { FakeMachine } from '../base/io/fake-machine.js';
 const HOUR = 3_600_000;
 let dir: string;
 let machine: FakeMachine;
+let steps: number[];
 const open: TimeKeeper[] = [];
 beforeEach(() => {
+  steps = [];
   dir = mkdtempSync(join(tmpdir(), 'shoal-time-'));
   machine = new FakeMachine();
 });
@@ -20,7 +22,7 @@ afterEach(() => {
 });
 
 function start() {
-  const keeper = new TimeKeeper(dir, machine);
+  const keeper = new TimeKeeper(dir, { info: fields => steps.push(fields.seconds) }, machine);
   open.push(keeper);
   const clock = new SteadyClock(keeper.origin, machine);
   return { keeper, now: () => clock.nowMs() };
@@ -58,6 +60,15 @@ describe('time over a restart', () => {
     machine.pass(5000);
     after.keeper.keep();
     expect(start().now() - last).toBe(5000);
+  });
+
+  it('goes on from that of the cluster, in all threads and after a crash', () => {
+    const before = start();
+    const nowMs = machine.wall - HOUR;
+    before.keeper.hear({ sinceMs: nowMs - HOUR, nowMs });
+    expect([before.now(), steps]).toEqual([nowMs, [-3600]]);
+    machine.pass(5000);
+    expect(start().now()).toBe(nowMs + 5000);
   });
 
   it('begins with the clock where nothing is known, or nothing that can be read', () => {

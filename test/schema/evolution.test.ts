@@ -33,7 +33,7 @@ function packetOf(parts: readonly Part[], options: { protocol?: number; isNext?:
     parts.map(({ kind }) => kind),
   );
   const cluster = builder.createString('a field of the next release');
-  builder.startObject(10);
+  builder.startObject(12);
   Packet.addFrom(builder, header.from);
   Packet.addHlc(builder, header.hlc);
   Packet.addWallMs(builder, header.wallMs);
@@ -43,8 +43,8 @@ function packetOf(parts: readonly Part[], options: { protocol?: number; isNext?:
   Packet.addMessagesType(builder, kinds);
   Packet.addProtocol(builder, options.protocol ?? PROTOCOL);
   if (options.isNext) {
-    builder.addFieldOffset(8, cluster, 0);
-    builder.addFieldInt32(9, 1, 0);
+    builder.addFieldOffset(10, cluster, 0);
+    builder.addFieldInt32(11, 1, 0);
   }
   builder.finish(builder.endObject());
   return builder.asUint8Array();

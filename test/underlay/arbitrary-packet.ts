@@ -103,5 +103,9 @@ export const packet: fc.Arbitrary<Packet> = fc.record({
   incarnation,
   hlc: integer,
   wallMs: ms,
+  time: fc.option(
+    fc.tuple(u32, u32).map(([sinceMs, ageMs]) => ({ sinceMs, nowMs: sinceMs + ageMs + 1 })),
+    { nil: undefined },
+  ),
   messages: fc.array(message, { maxLength: 8 }),
 });

@@ -21,8 +21,8 @@ export const MACHINE: Readings = {
 
 /** Where the time of a process begins; the same for all of its threads, also for those that start later. */
 export interface TimeOrigin {
-  /** The time when `awakeMs` was 0. */
-  readonly zeroMs: number;
+  /** One number that all threads share: the time when `elapsedMs` was 0. A node sets it to its cluster's (common-time.ts). */
+  readonly zeroMs: Float64Array;
   /** What `uptimeMs` was ahead of `awakeMs`. */
   readonly aheadMs: number;
 }
@@ -30,7 +30,10 @@ export interface TimeOrigin {
 /** `nowMs`: what the time is to be now. */
 export function originOf(nowMs: number, readings = MACHINE): TimeOrigin {
   const awakeMs = readings.awakeMs();
-  return { zeroMs: nowMs - awakeMs, aheadMs: readings.uptimeMs() - awakeMs };
+  const zeroMs = new Float64Array(new SharedArrayBuffer(Float64Array.BYTES_PER_ELEMENT)).fill(
+    nowMs - awakeMs,
+  );
+  return { zeroMs, aheadMs: readings.uptimeMs() - awakeMs };
 }
 
 /** Two clocks that drift apart by so much have either been set, or slept through. */
@@ -75,8 +78,8 @@ export class SteadyClock {
     return awakeMs + this.sleptMs;
   }
 
-  /** Whole milliseconds since 1970, as the clock stood at the origin. */
+  /** Whole milliseconds since 1970, by the origin. */
   nowMs(): number {
-    return Math.floor(this.origin.zeroMs + this.elapsedMs());
+    return Math.floor(this.origin.zeroMs[0]! + this.elapsedMs());
   }
 }

@@ -106,6 +106,7 @@ export class StoreRanges {
       ...{ engine, mqttPeers, seed, send, congested, stored: options.stored, hashKeys: options.hashKeys },
       ...{ limits: limits.inbox, isGone: options.isGone, nowMs: options.nowMs },
       ...{ store: () => self.id, shareSessions: tuning?.shareSessions },
+      monotonicMs: () => env.clock.monotonicMs(),
     });
     if (matchPeer !== undefined) this.inbox.filters.join(matchPeer);
     this.retain = new RetainService({

@@ -78,8 +78,18 @@ messagesLength():number {
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
+timeSinceMs():number {
+  const offset = this.bb!.__offset(this.bb_pos, 20);
+  return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
+}
+
+timeNowMs():number {
+  const offset = this.bb!.__offset(this.bb_pos, 22);
+  return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
+}
+
 static startPacket(builder:flatbuffers.Builder) {
-  builder.startObject(8);
+  builder.startObject(10);
 }
 
 static addProtocol(builder:flatbuffers.Builder, protocol:number) {
@@ -138,6 +148,14 @@ static startMessagesVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(4, numElems, 4);
 }
 
+static addTimeSinceMs(builder:flatbuffers.Builder, timeSinceMs:number) {
+  builder.addFieldFloat64(8, timeSinceMs, 0.0);
+}
+
+static addTimeNowMs(builder:flatbuffers.Builder, timeNowMs:number) {
+  builder.addFieldFloat64(9, timeNowMs, 0.0);
+}
+
 static endPacket(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -151,7 +169,7 @@ static finishSizePrefixedPacketBuffer(builder:flatbuffers.Builder, offset:flatbu
   builder.finish(offset, undefined, true);
 }
 
-static createPacket(builder:flatbuffers.Builder, protocol:number, environment:number, from:number, incarnation:number, hlc:number, wallMs:number, messagesTypeOffset:flatbuffers.Offset, messagesOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createPacket(builder:flatbuffers.Builder, protocol:number, environment:number, from:number, incarnation:number, hlc:number, wallMs:number, messagesTypeOffset:flatbuffers.Offset, messagesOffset:flatbuffers.Offset, timeSinceMs:number, timeNowMs:number):flatbuffers.Offset {
   Packet.startPacket(builder);
   Packet.addProtocol(builder, protocol);
   Packet.addEnvironment(builder, environment);
@@ -161,6 +179,8 @@ static createPacket(builder:flatbuffers.Builder, protocol:number, environment:nu
   Packet.addWallMs(builder, wallMs);
   Packet.addMessagesType(builder, messagesTypeOffset);
   Packet.addMessages(builder, messagesOffset);
+  Packet.addTimeSinceMs(builder, timeSinceMs);
+  Packet.addTimeNowMs(builder, timeNowMs);
   return Packet.endPacket(builder);
 }
 }

@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import type { ToldTime } from '../../base/common-time.js';
 import type { Env } from '../../base/env.js';
 import { HybridClock } from '../../base/hlc.js';
 import type { CrdtMessage } from '../../crdt/message.js';
@@ -32,6 +33,8 @@ export interface DriverOptions {
   readonly seeds: readonly string[];
   /** Shared with the layers above, so that their stamps follow what was heard. */
   readonly clock?: HybridClock;
+  /** Goes with every packet, so that whoever knows of a host has heard a time. */
+  readonly time?: { tell(): ToldTime; hear(told: ToldTime): void };
 }
 
 /** May call `act`; what that brings is told after the call returns. */
@@ -211,7 +214,10 @@ export class UnderlayDriver {
       this.act(() => machine.receiveSealed(from, 'malformed'));
       return false;
     }
-    if (packet.environment === this.environment) this.clock.observe(packet.hlc, wallMs);
+    if (packet.environment === this.environment) {
+      this.clock.observe(packet.hlc, wallMs);
+      if (packet.time !== undefined) this.options.time?.hear(packet.time);
+    }
     machine.receive(packet, from, path);
     this.obey();
     return true;
@@ -308,6 +314,7 @@ export class UnderlayDriver {
       incarnation: this.machine.self.incarnation,
       hlc: this.clock.next(wallMs),
       wallMs,
+      time: this.options.time?.tell(),
       messages,
     };
     const encoded = encodePacket(packet);

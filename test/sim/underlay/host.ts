@@ -1,3 +1,4 @@
+import { CommonTime } from '../../../src/base/common-time.js';
 import type { Env } from '../../../src/base/env.js';
 import { HybridClock } from '../../../src/base/hlc.js';
 import { decodePacket, encodePacket } from '../../../src/underlay/codec.js';
@@ -43,6 +44,7 @@ export class SimHost implements Process {
   readonly replay: ViewReplay;
   readonly options: UnderlayOptions;
   readonly startedMs: number;
+  readonly time: CommonTime;
   /** World's time of the end of the last pause. */
   resumedMs = Number.NEGATIVE_INFINITY;
   packetsSent = 0;
@@ -72,13 +74,18 @@ export class SimHost implements Process {
     this.#upper = settings.upper;
     this.#environment = environmentHash(options.environment);
     this.startedMs = network.world.nowMs;
+    const { clock } = node;
+    this.time = new CommonTime(
+      () => clock.monotonicMs(),
+      Float64Array.of(clock.wallMs() - clock.monotonicMs()),
+    );
     const random = network.world.random.fork(`host ${options.id}`);
     const note = (level: string) => (fields: object, message: string) => {
       this.logLines += 1;
       network.world.trace.note('event', node.label, `${level}: ${message} ${JSON.stringify(fields)}`);
     };
     const log = { debug: () => {}, info: note('info'), warn: note('warn'), error: note('error') };
-    const env = { clock: node.clock, random, log };
+    const env = { clock, random, log };
     const underlay = new Underlay(options, env);
     this.machine = this.#upper?.wrap(underlay, env, this.#hybrid) ?? underlay;
     this.replay = new ViewReplay(node.label, options.id);
@@ -88,6 +95,7 @@ export class SimHost implements Process {
     const packet = this.#isEncoded ? decodePacket(payload as Uint8Array) : (payload as Packet);
     if (packet === undefined) return this.#sink.fault(this, 'a packet does not decode');
     this.#hybrid.observe(packet.hlc, this.node.clock.wallMs());
+    if (packet.environment === this.#environment) this.time.hear(packet.time!);
     this.machine.receive(packet, from, path);
     this.obey();
   }
@@ -144,6 +152,7 @@ export class SimHost implements Process {
       incarnation: this.machine.self.incarnation,
       hlc: this.#hybrid.next(this.node.clock.wallMs()),
       wallMs: this.node.clock.wallMs(),
+      time: this.time.tell(),
       messages,
     };
     const encoded = this.#isEncoded ? encodePacket(packet) : undefined;

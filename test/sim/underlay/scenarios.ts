@@ -14,6 +14,8 @@ export const SCENARIOS: readonly Scenario[] = [
   ...CHAOS_STORIES,
 ];
 
+const TIMES_APART_MS = 500;
+
 /** Plays one scenario to its end or its first failure, be it of a checker or an assertion in the machine. */
 export function play(
   scenario: Scenario,
@@ -34,6 +36,17 @@ function entriesMax(lives: number): number {
   return 16 * lives + 512;
 }
 
+/** Hosts that see each other have one time, but for the way of a packet and the drift since. */
+function checkTime(cluster: Cluster): void {
+  const hosts = cluster.seats.filter(seat => cluster.isExpected(seat)).map(({ host }) => host!);
+  for (const { machine, time, node } of hosts) {
+    const other = cluster.hostOf(machine.hosts().at(-1)!.record.id)!;
+    const apartMs = Math.abs(other.time.nowMs() - time.nowMs());
+    if (apartMs > TIMES_APART_MS)
+      fail(`${node.label}: its time is ${apartMs} ms from that of ${other.node.label}`);
+  }
+}
+
 /** What must hold at the end of every scenario, whatever its story was. */
 function checkEnd(cluster: Cluster): void {
   cluster.compareAll();
@@ -47,6 +60,7 @@ function checkEnd(cluster: Cluster): void {
     }
   }
   cluster.mustStayConverged(MINUTE_MS, 'after the end');
+  checkTime(cluster);
   const up = cluster.seats.filter(({ host }) => host !== undefined).length;
   const bytes = cluster.measureBytesPerSecond(MINUTE_MS / 2);
   const bytesMax = quietBytesMax(up);

@@ -17,8 +17,8 @@ export interface Source {
   settle(publication: Publication): void;
   /** A store died with a message of ours: whether it has it is unknown. */
   onStoreLost(): void;
-  /** Messages of its client are held back from stored sessions (`Publication.late`). */
-  readonly hasLate?: boolean;
+  /** Whether its client will send this one again if it fails, and has others held back from stored sessions (`Publication.late`). */
+  hasLateBeside?(publication: Publication): boolean;
   /** They would overtake one that has failed, so they fail too. */
   failLate?(): void;
 }
@@ -54,6 +54,8 @@ export abstract class Publisher implements Source {
   private lateCount = 0;
   /** Steps that have begun and not ended. */
   private stepsUnderWay = 0;
+  /** Of a client that has gone: it does not send this one again. */
+  protected lastWill: Publication | null = null;
   abstract readonly sourceKey: number;
   abstract readonly clientId: string;
   abstract readonly hearsReasons: boolean;
@@ -185,15 +187,15 @@ export abstract class Publisher implements Source {
     } else if (!this.advancing) this.finish();
   }
 
-  /** Not once the client has gone: nobody would send its will again. */
-  get hasLate(): boolean {
-    return this.lateCount > 0 && this.attachment !== 0;
+  hasLateBeside(publication: Publication): boolean {
+    return this.lateCount > 0 && publication !== this.lastWill;
   }
 
   failLate(): void {
-    if (!this.hasLate) return;
+    if (this.lateCount === 0) return;
     for (const publication of this.queue)
-      if (publication.late !== null) publication.failure = STATUS.UNAVAILABLE;
+      if (publication.late !== null && publication !== this.lastWill)
+        publication.failure = STATUS.UNAVAILABLE;
   }
 
   /** Stored sessions get messages in their order, so one that still waits holds up those behind it. */

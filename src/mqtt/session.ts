@@ -66,7 +66,6 @@ export class Session extends Publisher {
   reads: Reads | null = null;
   /** Messages of shared groups in flight, to be given to another member if this one goes. */
   private sharedInFlight: Map<number, Queued> | null = null;
-  private lastWill: Publication | null = null;
   private onWillDone: (() => void) | null = null;
 
   constructor(shard: Shard, connection: Connection, tenant: Tenant, identity: Identity, receiveMax: number) {
@@ -216,12 +215,12 @@ export class Session extends Publisher {
 
   /**
    * Whoever is told that a QoS 2 message was not taken may use its packet id anew, so first the store has to forget that
-   * it came [MQTT-4.3.3-4].
+   * it came [MQTT-4.3.3-4]. Who is not told sends it again, and then it must be known whom it has reached.
    */
   override settle(publication: Publication): void {
     const { markInstance } = publication;
     if (publication.failure !== REASON.quotaExceeded) return super.settle(publication);
-    if (this.connection.version < 5) publication.failure = 0; // cannot be told
+    if (this.connection.version < 5 || this.ended) publication.failure = 0;
     if (publication.failure === 0 || publication.waits > 1 || markInstance === 0 || publication.late !== null)
       return super.settle(publication);
     publication.markInstance = 0;

@@ -54,7 +54,7 @@ export abstract class AckCall implements Call {
     if (status === STATUS.OK) return false;
     const { publication, publisher } = this;
     if (status === STATUS.NO_QUORUM && publication.qos === 2 && publisher.attachment !== 0) return true;
-    return status !== STATUS.FULL && publisher.hasLate === true;
+    return status !== STATUS.FULL && publisher.hasLateBeside?.(publication) === true;
   }
 
   onReply(status: number, body: ByteReader): void {

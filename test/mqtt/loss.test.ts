@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { STATUS } from '../../src/contract/contract.js';
+import { OP, STATUS } from '../../src/contract/contract.js';
 import { RetainService } from '../../src/retain/service.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
@@ -148,24 +148,59 @@ describe('when what is stored has no majority', () => {
     expect(reader.payloads()).toEqual(['x']);
   });
 
-  it('what is held back does not overtake a message that is refused', () => {
+  it('a QoS 2 message that is refused when its client has gone stays known to whom it has reached', () => {
+    open();
+    const keeper = broker.connect(KEEP);
+    keeper.subscribe('t', { qos: 2 });
+    const device = { clientId: 'device', expiry: 100, clean: false };
+    const first = broker.connect(device);
+    const { inbox } = broker.store;
+    const handle = inbox.handle.bind(inbox);
+    // As when one range has it, and another has no leader: that one holds up the answer, and the end of the connection.
+    const spy = vi
+      .spyOn(inbox, 'handle')
+      .mockImplementation((peer, op, callId, body) =>
+        op === OP.INBOX_DETACH ? undefined : handle(peer, op, op === OP.INBOX_INSERT ? 0 : callId, body),
+      );
+    first.sendPublish('t', 'x', { qos: 2, id: 7 });
+    broker.pump();
+    first.cut();
+    const refuse = wanted => {
+      const [peer, , callId] = spy.mock.calls.find(([, op]) => op === wanted);
+      inbox.reply(peer, callId, STATUS.NO_QUORUM);
+      broker.advance(100);
+    };
+    for (const op of [OP.INBOX_INSERT, OP.INBOX_DETACH]) refuse(op);
+    spy.mockRestore();
+    const second = broker.connect(device);
+    second.sendPublish('t', 'x', { qos: 2, id: 7, dup: true });
+    broker.pump();
+    second.take('pubrec');
+    expect(keeper.receive()).toEqual(['x']);
+  });
+
+  it.each([false, true])('what is held back does not overtake what is refused (client gone: %s)', isGone => {
     open();
     const keeper = broker.connect(KEEP);
     keeper.subscribe('t', { qos: 1 });
-    const publisher = broker.connect({ expiry: 100 });
-    vi.spyOn(broker.store.inbox, 'handle').mockImplementationOnce((peer, _, callId) =>
-      broker.store.inbox.reply(peer, callId, STATUS.NO_QUORUM),
-    );
+    const publisher = broker.connect({ expiry: 100, will: { topic: 't', payload: 'will', qos: 1 } });
+    const inbox = vi.spyOn(broker.store.inbox, 'handle').mockReturnValueOnce();
     const retain = vi.spyOn(broker.store.retain, 'handle').mockReturnValueOnce();
     publisher.sendPublish('t', 'refused', { qos: 1 });
     publisher.sendPublish('t', 'held', { qos: 2, retain: true });
     publisher.sendPublish('t', 'behind', { qos: 1 });
     broker.pump();
-    const [peer, , callId] = retain.mock.calls[0];
-    broker.store.retain.reply(peer, callId, STATUS.OK);
-    broker.advance(100);
-    expect(keeper.payloads()).toEqual([]);
-    publisher.take('disconnect');
+    if (isGone) publisher.cut();
+    for (const [spy, service, status] of [
+      [inbox, broker.store.inbox, STATUS.NO_QUORUM],
+      [retain, broker.store.retain, STATUS.OK],
+    ]) {
+      const [peer, , callId] = spy.mock.calls[0];
+      service.reply(peer, callId, status);
+      broker.advance(100);
+    }
+    expect(keeper.payloads()).toEqual(isGone ? ['will'] : []);
+    if (!isGone) publisher.take('disconnect');
   });
 
   it('a CONNECT of a persistent session is refused, and others are served', () => {

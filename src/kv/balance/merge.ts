@@ -49,6 +49,8 @@ function intoLower(
   { account, replica }: Leadership,
 ): Decision | undefined {
   if (account.store !== sight.self || !sameStores(lower, replica)) return undefined;
+  // It needs every replica, and the upper range would wait in vain.
+  if (lower.silent.length + replica.silent.length > 0) return undefined;
   const wait = coldFrom(sight, lower, replica);
   if (wait === undefined) return undefined;
   if (wait > sight.nowMs) return { kind: 'later', atMs: wait };

@@ -136,6 +136,11 @@ function merge({ descriptor, members }: Subject, context: OrderContext): OrderAn
     return refused(
       `its neighbour ${upper} is led by ${storeWords(picture, account.store)}: "kv transfer ${upper} ${storeWords(picture, store.id)}" first`,
     );
+  const silent = replica.members.find(one => replica.silent.some(({ replica }) => replica === one.replica));
+  if (silent !== undefined)
+    return refused(
+      `${storeWords(picture, silent.store)} does not answer, and a merge needs all replicas: try again when it is back`,
+    );
   if (store.replica(range)?.terms !== store.replica(replica.range)?.terms)
     return refused(
       'an import or the move of a tenant has come further in one of the two: let it end, or repeat it',

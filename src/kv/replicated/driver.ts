@@ -20,9 +20,11 @@ export interface DriverTiming {
   readonly retryMs: number;
   /** A merge that is not committed after this long is given up. */
   readonly mergeTimeoutMs: number;
+  /** And after this long already while a replica lacks its preparation: the source serves nobody meanwhile, and that one may be dead. */
+  readonly gatherTimeoutMs: number;
 }
 
-export const DRIVER_TIMING: DriverTiming = { retryMs: 500, mergeTimeoutMs: 10_000 };
+export const DRIVER_TIMING: DriverTiming = { retryMs: 500, mergeTimeoutMs: 10_000, gatherTimeoutMs: 1000 };
 
 /** Entries that a learner may be behind when it is made a voter. */
 const CATCH_UP_ENTRIES_MAX = 100;
@@ -196,10 +198,11 @@ export class Driver {
     if (held.epoch < targetEpoch || held.membersAt < targetMembersAt) return;
     if (!this.hopeless.has(rangeId)) {
       const errand = this.errand(rangeId, `merge ${merging.at}`, nowMs);
-      const isLate = nowMs - errand.sinceMs >= this.timing.mergeTimeoutMs;
-      if (!errand.isHopeless && !isLate) {
-        if (storesOf(held) !== storesOf(descriptor) || !everyoneHas(source, merging.at)) return;
-        this.ask(errand, target, commitMergeCommand(descriptor, merging, source.terms), nowMs);
+      const isGathered = storesOf(held) === storesOf(descriptor) && everyoneHas(source, merging.at);
+      const timeoutMs = isGathered ? this.timing.mergeTimeoutMs : this.timing.gatherTimeoutMs;
+      if (!errand.isHopeless && nowMs - errand.sinceMs < timeoutMs) {
+        if (isGathered)
+          this.ask(errand, target, commitMergeCommand(descriptor, merging, source.terms), nowMs);
         return;
       }
       this.hopeless.add(rangeId);

@@ -371,6 +371,16 @@ describe('split and merge', () => {
     expect(model.ranges.map(({ boundary }) => boundary)).toEqual([between('a', 'b'), between('b', 'c')]);
   });
 
+  it('merges nothing while a replica does not answer', () => {
+    const model = new Model(3);
+    model.addRange('a', 'ag', [1, 2, 3]);
+    model.addRange('ag', 'b', [1, 2, 3]);
+    model.nowMs += DEFAULT_RULES.settleMs;
+    expect(merge.decide(model.sight(1)).kind).toBe('merge');
+    model.kill(3);
+    expect(merge.decide(model.sight(1))).toEqual({ kind: 'content' });
+  });
+
   it('leaves warm or young neighbours alone', () => {
     const model = new Model(1);
     model.addRange('a', 'ag', [1], { bytes: KIB });

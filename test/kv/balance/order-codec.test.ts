@@ -159,6 +159,21 @@ describe('an order', () => {
     expect(merge()).toMatch(/no range with a leader begins where/);
   });
 
+  it('to merge is refused while a replica does not answer', () => {
+    world.order(lead, { kind: 'split', range: RANGE, key: registerKey('m') });
+    world.cluster.until(() => world.cluster.epochOf(RANGE) === 2);
+    const child = [...world.cluster.hosts[lead]!.store.replicas].find(one => one.rangeId !== RANGE)!.rangeId;
+    world.cluster.until(() => world.leader(child) >= 0);
+    world.order(world.leader(child), { kind: 'transfer', range: child, to: world.idOf(lead) });
+    world.cluster.until(() => world.leader(child) === lead);
+    world.cluster.cut(other);
+    world.cluster.put(child, 'n', 'x');
+    world.look();
+    expect(world.why(lead, { kind: 'merge', range: RANGE })).toMatch(
+      new RegExp(`^apply-0@${'abc'[other]} does not answer`),
+    );
+  });
+
   it('to merge wants both at the same stores', () => {
     world.order(lead, { kind: 'split', range: RANGE, key: registerKey('m') });
     world.cluster.until(() => world.cluster.epochOf(RANGE) === 2);

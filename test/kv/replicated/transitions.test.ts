@@ -157,7 +157,7 @@ describe('a merge', () => {
     expect(cluster.held(host)).toContain('n0=x');
   });
 
-  it('waits for a store that is away, and is given up in time', () => {
+  it('waits for a store that is away, but only for a moment: its keys wait too', () => {
     const cluster = new Cluster();
     const child = pair(cluster);
     const index = cluster.hosts.findIndex(
@@ -165,9 +165,11 @@ describe('a merge', () => {
     );
     cluster.cut(index);
     expect(merge(cluster, child, RANGE)).toBe(OUTCOME.DONE);
-    cluster.run(3000);
-    expect(cluster.leaderOf(child)!.store.replica(child)!.descriptor!.merging).toBeDefined();
-    cluster.until(() => cluster.leaderOf(child)?.store.replica(child)?.descriptor?.merging === undefined);
+    const merging = () => cluster.leaderOf(child)!.store.replica(child)!.descriptor!.merging;
+    cluster.run(500);
+    expect(merging()).toBeDefined();
+    cluster.run(1000);
+    expect(merging()).toBeUndefined();
     expect(cluster.put(child, 'n1', 'x')).toBe('1');
     cluster.cuts.clear();
     cluster.run(5000);

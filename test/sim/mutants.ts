@@ -57,7 +57,15 @@ const SUITES: Readonly<Record<string, Mutable>> = {
   },
   sessions: {
     mutations: SESSION_MUTATIONS,
-    folders: ['test/sim/sessions', 'test/sim/ranges', 'src/kv', 'src/inbox', 'src/retain', 'src/node/stores'],
+    folders: [
+      'test/sim/sessions',
+      'test/sim/ranges',
+      'src/kv',
+      'src/inbox',
+      'src/retain',
+      'src/mqtt',
+      'src/node/stores',
+    ],
     chaos: 'session-chaos',
     load: async root => {
       const file = 'sessions/scenarios.js';

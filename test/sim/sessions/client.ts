@@ -89,6 +89,7 @@ export class Client {
   #givenUp: GivenUp[] = [];
   #hasLeft = false;
   #heardMs = 0;
+  #connectedMs = 0;
   /** The session was its own until then, at least. */
   #ownMs = 0;
 
@@ -123,8 +124,17 @@ export class Client {
     return this.#world.time.nowMs;
   }
 
+  /** For a CONNACK, or for the acknowledgement of a message. */
+  get #waitedMs(): number {
+    if (this.link === undefined) return this.#nowMs - (this.#trying?.atMs ?? this.#nowMs);
+    const oldest = this.#open.find(({ isReceived }) => !isReceived);
+    return oldest === undefined ? 0 : this.#nowMs - Math.max(oldest.sent.atMs, this.#connectedMs);
+  }
+
   #think(): void {
     const { link } = this;
+    if (this.#waitedMs > this.#world.settings.waitMsMax)
+      fail(`${this.id} has waited for ${this.#waitedMs.toFixed(0)} ms`);
     if (link === undefined) {
       if (this.isAway && !this.#world.isCalm) return;
       this.isAway = false;
@@ -180,7 +190,7 @@ export class Client {
     return {
       topic,
       text,
-      number: this.#world.truth.wills.size,
+      retain: this.#random.chance(0.3),
       delaySeconds: this.#random.pick([0, WILL_DELAY_SECONDS]),
     };
   }
@@ -191,7 +201,7 @@ export class Client {
     this.#world.note(this.id, words);
     this.#trying = undefined;
     this.link = link;
-    this.#heardMs = this.#ownMs = this.#nowMs;
+    this.#heardMs = this.#ownMs = this.#connectedMs = this.#nowMs;
     const isBackInTime = this.#nowMs - this.#leftMs < (WILL_DELAY_SECONDS - 1) * 1000;
     if (this.#delayed !== undefined && isBackInTime) this.#delayed.fate = FATE.NEVER;
     this.#delayed = this.#owed = undefined;

@@ -26,6 +26,18 @@ export function crash(world: SessionWorld, forMs: number): void {
   startAgain(world, store, world.random.chance(0.6) ? world.random.between(1, 500) : forMs);
 }
 
+/** For a node to have caught up, and for the votes to be where they belong. */
+const RECOVERY_MS = 10_000;
+
+/** One node at a time. */
+export function outage(world: SessionWorld, forMs: number): void {
+  if (world.time.nowMs < world.wholeMs) return;
+  world.wholeMs = world.time.nowMs + forMs + RECOVERY_MS;
+  const store = world.random.pick(world.stores);
+  store.crash();
+  startAgain(world, store, forMs);
+}
+
 /** Dies while it writes, and with it maybe what it writes. */
 export function crashInWriting(world: SessionWorld): void {
   world.random.pick(world.stores).disk.deadliness = world.random.pick([0.02, 1]);
@@ -159,7 +171,7 @@ export function reshape(world: SessionWorld): void {
   }
   const { id } = random.pick(world.clients);
   const within = `${TENANT}/${service === SERVICE.SESSIONS ? id : random.pick([`t/${id}/1`, `only/${id}`])}`;
-  const key = keyOf(service, random.chance(0.15) ? random.pick([TENANT, 'b']) : within);
+  const key = keyOf(service, random.chance(0.15) ? random.pick([TENANT, 'e']) : within);
   const range = ranges.find(({ heldBoundary }) => contains(heldBoundary!, key));
   if (range !== undefined) raft.split(range.rangeId, range.descriptor!.epoch, asker, 1, key);
 }

@@ -5,7 +5,7 @@ import type { StoreNode } from './node.js';
 export interface Will {
   readonly topic: string;
   readonly text: string;
-  readonly number: number;
+  readonly retain: boolean;
   readonly delaySeconds: number;
 }
 
@@ -47,6 +47,8 @@ export class Link {
   #upMs = 0;
   #downMs = 0;
   isBroken = false;
+  /** That came with its CONNECT. */
+  #will: Will | undefined;
 
   constructor(client: Client, at: StoreNode, random: SeededRandom) {
     this.client = client;
@@ -58,6 +60,7 @@ export class Link {
   /** To the node. */
   up(packet: Packet): void {
     const { time } = this.at.world;
+    if (packet.kind === 'connect') this.#will = packet.will;
     this.#upMs = Math.max(this.#upMs, time.nowMs + this.#random.between(0.1, DELAY_MS_MAX));
     time.after(this.#upMs - time.nowMs, () => {
       if (!this.isBroken) this.#arrive(packet);
@@ -77,6 +80,11 @@ export class Link {
     time.after(this.#downMs - time.nowMs, () => {
       if (!this.isBroken) this.client.packet(this, packet);
     });
+  }
+
+  /** The node ends it for reasons of its own, and gives the client a minute to come back. */
+  isSentAway(): void {
+    if (this.#will !== undefined) this.at.world.truth.wills.get(this.#will.text)!.isPutOff = true;
   }
 
   /** What is on its way is lost; both ends hear of it, the node sometimes late. */

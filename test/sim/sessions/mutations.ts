@@ -162,6 +162,17 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'this.own.absorb(absorbed, writer);',
     '',
   ]),
+  variant('merge-waits-for-dead', 'a merge holds up its keys for a node that is down', 'session-outages', [
+    'kv/replicated/driver',
+    'this.timing.gatherTimeoutMs;',
+    'this.timing.mergeTimeoutMs;',
+  ]),
+  variant(
+    'unheard-refusal-releases',
+    'whom a QoS 2 message has reached is forgotten, though its client has gone before the refusal',
+    'session-parts',
+    ['mqtt/session', ' || this.ended) publication.failure = 0;', ') publication.failure = 0;'],
+  ),
   variant('rekey-loses', 'a session is moved to its new keys without what it has', 'session-crashes', [
     'inbox/rekey',
     'writer.put(moved(key), value);',

@@ -13,7 +13,7 @@ import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 import { Gossip, type GossipEntry } from '../ranges/gossip.js';
 import { Killed, NodeDisk } from './disk.js';
-import { Front } from './front.js';
+import { Front, PEER } from './front.js';
 import type { Link, Packet } from './link.js';
 import type { SessionWorld } from './world.js';
 
@@ -28,12 +28,9 @@ export type Parcel =
 const TICK_MS = 100;
 const MANAGER_MS = 500;
 const SERVICES = [...EVERYWHERE];
-/** Of the mesh. */
-const FRONT = 1;
-const MATCH = 2;
 const FRAME_BYTES_MAX = 1200;
 
-/** A node of the cluster: its store thread, which is the product's, and one mqtt thread (front.ts). */
+/** A node of the cluster: its store thread and one mqtt thread (front.ts), both the product's. */
 export class StoreNode implements Process {
   readonly world: SessionWorld;
   readonly node: SimNode;
@@ -49,8 +46,8 @@ export class StoreNode implements Process {
   /** Its store thread does nothing, while the mqtt thread goes on. */
   isStill = false;
   /** Rings between the threads. */
-  #toStore: Uint8Array[] = [];
-  #toFront: Uint8Array[] = [];
+  #toStore: [from: number, frame: Buffer][] = [];
+  #toFront: [to: number, frame: Buffer][] = [];
   readonly #rings = { polls: 0, more: false, pollsMax: 1 };
   #peers = new Set<number>();
   /** As src/node/stores/begun.ts: it outlives a crash. */
@@ -100,9 +97,9 @@ export class StoreNode implements Process {
       nowMs: () => node.clock.wallMs(),
       limits: { inbox: this.limits, retain: { messagesMax: 1_000_000, bytesMax: 2 ** 40 } },
       hashKeys: hashKeys(random.u32()),
-      ...{ mqttPeers: [FRONT], matchPeer: MATCH },
+      ...{ mqttPeers: [PEER.MQTT], matchPeer: PEER.MATCH },
       send: (peer, bytes, start, end) => {
-        if (peer === FRONT) this.#toFront.push(Uint8Array.from(bytes.subarray(start, end)));
+        if (peer !== PEER.MATCH) this.#toFront.push([peer, Buffer.from(bytes.subarray(start, end))]);
         return true;
       },
       congested: () => false,
@@ -145,7 +142,7 @@ export class StoreNode implements Process {
     this.manager.rules = world.settings.rules;
     this.manager.isSettled = node.index < world.settings.stores;
     this.gossip.onEntry = (key, bytes) => this.manager.accounts.hear(key, bytes);
-    this.front = new Front(this, frame => this.#toStore.push(frame));
+    this.front = new Front(this, env, (from, frame) => this.#toStore.push([from, frame]));
     this.#nextTickMs = env.clock.monotonicMs() + random.between(0, TICK_MS);
     this.#nextManagerMs = this.#nextTickMs;
     node.start(this);
@@ -243,6 +240,7 @@ export class StoreNode implements Process {
   #run(work: () => void): void {
     try {
       work();
+      this.front.turn();
       if (!this.isStill) this.#turns();
     } catch (error) {
       if (!(error instanceof Killed)) throw error;
@@ -257,11 +255,12 @@ export class StoreNode implements Process {
       this.#rings.polls++;
       const frames = this.#toStore;
       this.#toStore = [];
-      for (const frame of frames) this.ranges.handle(FRONT, frame, 0, frame.length);
+      for (const [from, frame] of frames) this.ranges.handle(from, frame, 0, frame.length);
       this.ranges.turn();
       const answers = this.#toFront;
       this.#toFront = [];
-      for (const answer of answers) this.front.frame(answer);
+      for (const [to, answer] of answers) this.front.frame(to, answer);
+      this.front.turn();
     } while (this.ranges.pending || this.#toStore.length > 0);
   }
 

@@ -13,6 +13,7 @@ import {
   freeze,
   freezeStore,
   join,
+  outage,
   parts,
   reshape,
   stall,
@@ -33,6 +34,8 @@ export interface SessionScenario {
   readonly isBrief?: true;
   /** Logs are so short that who misses a little is sent the whole state. */
   readonly isForgetful?: true;
+  /** A majority is always there, so nobody may wait for long. */
+  readonly waitMsMax?: number;
 }
 
 export const SESSION_SCENARIOS: readonly SessionScenario[] = [
@@ -48,6 +51,13 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
     faults: [parts, parts, crash, blackout, freeze],
     everyMs: 1500,
     isBirth: true,
+  },
+  {
+    name: 'session-outages',
+    about: 'one node at a time is down, and nobody waits for longer than five seconds',
+    faults: [outage],
+    everyMs: 3_000,
+    waitMsMax: 5_000,
   },
   {
     name: 'session-crashes',
@@ -104,13 +114,17 @@ export interface SessionPlay {
   readonly stores?: number;
 }
 
-function settingsOf({ isForgetful }: SessionScenario, { seed, stores }: SessionPlay): SessionSettings {
+function settingsOf(
+  { isForgetful, waitMsMax = Number.POSITIVE_INFINITY }: SessionScenario,
+  { seed, stores }: SessionPlay,
+): SessionSettings {
   const random = new SeededRandom(seed).fork('settings');
   const limits = random.chance(0.5) ? { logBytesMax: 20_000, tailBytesMax: 5000 } : {};
   return {
     stores: stores ?? random.pick([3, 3, 4, 5]),
     clients: 4 + random.below(5),
     rules: RULES,
+    waitMsMax,
     reshapeMs: random.pick([0, 400, 2000, 10_000]),
     tuning: {
       limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,

@@ -39,6 +39,8 @@ export interface LeftWill {
   /** It has not gone before; never, while the connection stands. */
   atMs: number;
   fate: number;
+  /** For longer than its client stays away. */
+  isPutOff?: true;
   /** Wills with which its client has tried to come back: one of them may stand for it. */
   readonly heirs: string[];
 }
@@ -102,10 +104,12 @@ export class Life {
   }
 
   /** A will that was due and has not come. */
-  missingWill(wills: Iterable<LeftWill>): LeftWill | undefined {
-    for (const will of wills) {
+  missingWill(wills: ReadonlyMap<string, LeftWill>): LeftWill | undefined {
+    for (const will of wills.values()) {
       const isDue = will.fate === FATE.DUE || will.fate === FATE.OWED;
-      const hasCome = [will.text, ...will.heirs].some(text => this.got.has(text));
+      const hasCome = [will.text, ...will.heirs].some(
+        text => this.got.has(text) || wills.get(text)!.isPutOff,
+      );
       if (isDue && !hasCome && this.#wants(will.topic, will.atMs, NEVER)) return will;
     }
     return undefined;

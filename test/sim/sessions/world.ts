@@ -20,6 +20,8 @@ export interface SessionSettings {
   /** Between two divisions or merges, in the mean; 0: there are none. */
   readonly reshapeMs: number;
   readonly tuning: StoreTuning;
+  /** How long a client may have to wait for an answer. */
+  readonly waitMsMax: number;
 }
 
 export const RULES: Rules = { ...DEFAULT_RULES, bootstrapAfterMs: 3000, deadAfterMs: 5000 };
@@ -39,6 +41,8 @@ export class SessionWorld {
   isCalm = false;
   /** It has begun with a node of a former release. */
   isMixed = false;
+  /** From then on the last outage is got over. */
+  wholeMs = 0;
   deliveries = 0;
   leaderChanges = 0;
   readonly #leaders = new Map<string, string>();
@@ -158,7 +162,7 @@ export class SessionWorld {
     for (const client of this.clients) {
       if (!client.isIdle) return `${client.id} waits`;
       const missing = client.life!.missing(this.truth);
-      const will = client.life!.missingWill(this.truth.wills.values());
+      const will = client.life!.missingWill(this.truth.wills);
       if (will !== undefined) return `${client.id} has not got ${will.text}`;
       if (missing !== undefined)
         return `${client.id} has not got ${missing.text}, acknowledged at ${missing.ackedMs.toFixed(0)} ms`;

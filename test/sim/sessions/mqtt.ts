@@ -1,0 +1,32 @@
+/** What model clients say and hear, as packets of mqtt-packet. */
+import type { AnyPacket } from '../../mqtt/fake-peer.js';
+import type { Packet } from './link.js';
+
+const RECEIVE_MAX = 20;
+/** Retained messages are looked for apart. */
+const NO_RETAINED = 2;
+
+export function toMqtt(clientId: string, packet: Packet): AnyPacket {
+  const { kind: cmd, id: messageId, qos, filter } = packet;
+  if (cmd === 'connect') {
+    const properties = { sessionExpiryInterval: packet.expiry, receiveMaximum: RECEIVE_MAX };
+    const will = packet.will && {
+      ...{ topic: packet.will.topic, payload: packet.will.text, qos: 2, retain: packet.will.retain },
+      properties: { willDelayInterval: packet.will.delaySeconds },
+    };
+    return { cmd, protocolVersion: 5, clientId, clean: packet.clean, keepalive: 0, properties, will };
+  }
+  if (cmd === 'publish')
+    return { cmd, messageId, qos, topic: packet.topic, payload: packet.text, retain: packet.retain };
+  if (cmd === 'subscribe')
+    return { cmd, messageId, subscriptions: [{ topic: filter, qos, rh: NO_RETAINED }] };
+  if (cmd === 'unsubscribe') return { cmd, messageId, unsubscriptions: [filter] };
+  return { cmd, messageId, reasonCode: 0 };
+}
+
+export function fromMqtt(packet: AnyPacket): Packet {
+  const { cmd: kind, messageId: id, reasonCode, qos, topic, retain } = packet;
+  if (kind === 'connack') return { kind, ok: reasonCode === 0, present: packet.sessionPresent };
+  if (kind === 'publish') return { kind, id, qos, topic, text: `${packet.payload}`, retain };
+  return { kind, id, isRefused: reasonCode >= 0x80 };
+}

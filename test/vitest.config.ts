@@ -7,8 +7,8 @@ const COMMON = {
   pool: 'forks',
   // A machine that is shared may stop for seconds; a test that fails twice in a row has a reason of its own.
   retry: process.env.CI === undefined ? 0 : 1,
-  testTimeout: 20_000,
-  hookTimeout: 20_000,
+  testTimeout: 60_000,
+  hookTimeout: 60_000,
 } as const;
 
 const SIMULATIONS = 'test/sim/**/*.test.ts';

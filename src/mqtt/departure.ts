@@ -58,7 +58,8 @@ export function depart(session: Session, farewell: Farewell, done: () => void): 
   outlet?.flushFinished();
   if (will === null || !isDue || isDelayed) {
     const keep = isPutOff ? WILL.PUT_OFF : WILL.KEEP;
-    return leave(session, isDelayed && farewell !== 'drop-will' ? keep : WILL.DISCARD, done);
+    const fate = isDelayed && farewell !== 'drop-will' ? keep : WILL.DISCARD;
+    return session.whenPublished(() => leave(session, fate, done));
   }
   shard.counters.values[WILLS]! += 1;
   const publication = willOf(will, shard.wallMs());

@@ -73,6 +73,8 @@ export class Publication {
   take = -1;
   /** The answer to that, with the failure NAMED. */
   member: Addressee | null = null;
+  /** The last of a connection: nobody sends it again, and it is let in whoever has the session by then. */
+  isWill = false;
   /** The number of a will that is stored (contract/will.ts); 0 for all other messages. */
   will = 0;
   /** Of a message from another node: identifies who published it, as `Source.sourceKey` does. */

@@ -9,7 +9,7 @@ export interface Source {
   readonly sourceKey: number;
   /** The client's, for no local; '' for the broker itself. */
   readonly clientId: string;
-  /** Its own, while it has a stored session; 0: none. */
+  /** Of the connection that has, or had, a stored session; 0: none. */
   readonly attachment: number;
   /** It can be told why a message is not kept; if not, it waits until it is. */
   readonly hearsReasons: boolean;
@@ -17,10 +17,10 @@ export interface Source {
   settle(publication: Publication): void;
   /** A store died with a message of ours: whether it has it is unknown. */
   onStoreLost(): void;
-  /** Whether its client will send this one again if it fails, and has others held back from stored sessions (`Publication.late`). */
-  hasLateBeside?(publication: Publication): boolean;
-  /** They would overtake one that has failed, so they fail too. */
-  failLate?(): void;
+  /** Whether a refusal has to end it, with all that the store has not been given yet. */
+  readonly endsByRefusal?: boolean;
+  /** A message has failed that its client will send again. What is held back would overtake it, so that fails too. */
+  failHeld?(): void;
 }
 
 /**
@@ -54,8 +54,6 @@ export abstract class Publisher implements Source {
   private lateCount = 0;
   /** Steps that have begun and not ended. */
   private stepsUnderWay = 0;
-  /** Of a client that has gone: it does not send this one again. */
-  protected lastWill: Publication | null = null;
   abstract readonly sourceKey: number;
   abstract readonly clientId: string;
   abstract readonly hearsReasons: boolean;
@@ -187,15 +185,25 @@ export abstract class Publisher implements Source {
     } else if (!this.advancing) this.finish();
   }
 
-  hasLateBeside(publication: Publication): boolean {
-    return this.lateCount > 0 && publication !== this.lastWill;
+  /** Some messages have not been given to the store yet. */
+  protected get holdsBack(): boolean {
+    return this.lateCount > 0 || this.next < this.queue.length;
   }
 
-  failLate(): void {
-    if (this.lateCount === 0) return;
-    for (const publication of this.queue)
-      if (publication.late !== null && publication !== this.lastWill)
-        publication.failure = STATUS.UNAVAILABLE;
+  failHeld(): void {
+    if (this.attachment === 0) return;
+    for (let at = this.head; at < this.queue.length; at++) {
+      const publication = this.queue[at]!;
+      const isHeld = at >= this.next || publication.late !== null;
+      if (!isHeld || publication.qos === 0 || publication.isWill) continue;
+      publication.failure = STATUS.UNAVAILABLE;
+      if (at >= this.next) publication.topic = null;
+    }
+  }
+
+  /** The last message that wants an acknowledgement and has none yet. */
+  protected get lastUnanswered(): Publication | undefined {
+    return this.queue.findLast((publication, at) => at >= this.head && publication.packetId !== 0);
   }
 
   /** Stored sessions get messages in their order, so one that still waits holds up those behind it. */

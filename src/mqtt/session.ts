@@ -66,7 +66,8 @@ export class Session extends Publisher {
   reads: Reads | null = null;
   /** Messages of shared groups in flight, to be given to another member if this one goes. */
   private sharedInFlight: Map<number, Queued> | null = null;
-  private onWillDone: (() => void) | null = null;
+  /** Once it has ended: its last message, and who waits for that. */
+  private last: { readonly publication: Publication; readonly done: () => void } | null = null;
 
   constructor(shard: Shard, connection: Connection, tenant: Tenant, identity: Identity, receiveMax: number) {
     super(shard.router);
@@ -142,10 +143,16 @@ export class Session extends Publisher {
     const { topicBytes } = will;
     will.topic = this.router.topicOf(this.tenant, topicBytes, 0, topicBytes.length);
     will.packetId = 1; // wants an acknowledgement, whatever its QoS
-    this.lastWill = will;
-    this.onWillDone = done;
+    this.last = { publication: will, done };
     if (will.will !== 0 && will.retain) this.submitStep(new Retaining(will, this));
     this.submit(will);
+  }
+
+  /** Without a will. The store refuses what a connection sends after it has left its session, so that has to wait. */
+  whenPublished(done: () => void): void {
+    const publication = this.outlet === null ? undefined : this.lastUnanswered;
+    if (publication === undefined) done();
+    else this.last = { publication, done };
   }
 
   get topics(): PublishedTopics {
@@ -198,9 +205,12 @@ export class Session extends Publisher {
     this.refusePublish(view, REASON.notAuthorized);
   }
 
-  /** What it has sent before its end is let in, whoever has the session then. */
   override get attachment(): number {
-    return this.ended ? 0 : (this.outlet?.attachment ?? 0);
+    return this.outlet?.attachment ?? 0;
+  }
+
+  get endsByRefusal(): boolean {
+    return this.outlet !== null && (this.ended || this.holdsBack);
   }
 
   /** MQTT 5 is told why; before MQTT 5 a message that is refused is acknowledged and dropped [MQTT-3.3.5-2]. */
@@ -234,7 +244,7 @@ export class Session extends Publisher {
     const { packetId, failure } = publication;
     if (packetId === 0) return;
     if (this.ended) {
-      if (publication === this.lastWill) this.onWillDone!();
+      if (publication === this.last?.publication) this.last.done();
       return;
     }
     if (failure !== 0 && failure < 0x80) {
@@ -258,7 +268,7 @@ export class Session extends Publisher {
 
   protected override onKept(publication: Publication): void {
     // The will has no packet identifier of the client's.
-    if (publication.qos === 2 && publication !== this.lastWill) this.inbound!.wait(publication.packetId);
+    if (publication.qos === 2 && !publication.isWill) this.inbound!.wait(publication.packetId);
   }
 
   protected onRoom(): void {

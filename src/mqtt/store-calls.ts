@@ -51,10 +51,10 @@ export abstract class AckCall implements Call {
    * packet id. That also keeps the order where others are held back.
    */
   protected endsConnection(status: number): boolean {
-    if (status === STATUS.OK) return false;
     const { publication, publisher } = this;
+    if (status === STATUS.OK || publication.isWill) return false;
     if (status === STATUS.NO_QUORUM && publication.qos === 2 && publisher.attachment !== 0) return true;
-    return status !== STATUS.FULL && publisher.hasLateBeside?.(publication) === true;
+    return status !== STATUS.FULL && publisher.endsByRefusal === true;
   }
 
   onReply(status: number, body: ByteReader): void {
@@ -75,7 +75,7 @@ export abstract class AckCall implements Call {
 
   onLost(): void {
     this.refuse(this.publication.will === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
-    this.publisher.failLate?.();
+    this.publisher.failHeld?.();
     this.publisher.onStoreLost();
     this.publisher.settle(this.publication);
   }
@@ -142,7 +142,7 @@ export class InsertCall extends AckCall {
 
   /** The connection that has to have its session still. */
   get source(): number {
-    return this.mark === 0 ? this.publisher.attachment : this.mark;
+    return this.publication.isWill ? 0 : this.publisher.attachment;
   }
 
   /** The client that is not to get its own messages where it has said so. */

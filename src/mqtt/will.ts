@@ -76,6 +76,7 @@ export class Retaining extends Step {
 /** The will as the message that it becomes. */
 export function willOf(will: Will, nowMs: number): Publication {
   const publication = new Publication();
+  publication.isWill = true;
   publication.will = will.number ?? 0;
   publication.topicBytes = Buffer.from(will.topic, 'utf8');
   publication.qos = will.qos;

@@ -270,7 +270,10 @@ describe('a QoS 2 message between stored sessions that another node has to have,
     const { a, reader, sender, announce, carry } = openStored();
     publishOnly(sender, 't', 'x', { qos: 2, id: 5 });
     sender.cut();
-    const again = a.connect(PUBLISHER);
+    const again = a.socket();
+    again.sendConnect(PUBLISHER);
+    a.advance(1000);
+    again.take('connack');
     announce();
     publishOnly(again, 't', 'x', { qos: 2, id: 5, dup: true });
     carry();

@@ -203,6 +203,29 @@ describe('when what is stored has no majority', () => {
     if (!isGone) publisher.take('disconnect');
   });
 
+  it.each([false, true])(
+    'what waits for its receivers does not overtake either (client gone: %s)',
+    isGone => {
+      open();
+      const keeper = broker.connect(KEEP);
+      keeper.subscribe(['t', 'new'], { qos: 1 });
+      const publisher = broker.connect({ expiry: 100 });
+      publisher.publish('t', 'known', { qos: 1 });
+      const inbox = vi.spyOn(broker.store.inbox, 'handle').mockReturnValueOnce();
+      broker.hold(broker.matchPeer);
+      for (const topic of ['t', 'new', 't']) publisher.sendPublish(topic, 'x', { qos: 1 });
+      broker.pump();
+      if (isGone) publisher.cut();
+      const [peer, , callId] = inbox.mock.calls[0];
+      broker.store.inbox.reply(peer, callId, STATUS.NO_QUORUM);
+      broker.advance(100);
+      broker.release(broker.matchPeer);
+      broker.pump();
+      expect(keeper.receive()).toEqual(['known']);
+      if (!isGone) publisher.take('disconnect');
+    },
+  );
+
   it('a CONNECT of a persistent session is refused, and others are served', () => {
     withhold();
     const socket = broker.socket();
@@ -226,6 +249,21 @@ describe('when what is stored has no majority', () => {
     keeper.take('disconnect', { reasonCode: 0x89 });
     keeper.expectNothing();
     giveBack();
+  });
+});
+
+describe('when a persistent publisher goes while its messages wait', () => {
+  it('they are all stored, in their order', () => {
+    open();
+    const keeper = broker.connect(KEEP);
+    keeper.subscribe('t', { qos: 1 });
+    const publisher = broker.connect({ expiry: 100 });
+    broker.hold(broker.matchPeer);
+    for (const qos of [2, 1]) publisher.sendPublish('t', `${qos}`, { qos });
+    publisher.cut();
+    broker.release(broker.matchPeer);
+    broker.pump();
+    expect(keeper.receive()).toEqual(['2', '1']);
   });
 });
 

@@ -22,7 +22,9 @@
  * Acknowledgement. No PUBACK or PUBREC before everything waited for has answered OK. A store that died with a message
  * leaves unknown whether it has it, so the publisher's connection is closed instead, and it sends again. QoS 2 of a
  * publisher whose session persists is marked received together with the inserts, and after those have it who keep nothing: a
- * crash in between can repeat it for them, never lose it.
+ * crash in between can repeat it for them, never lose it. All messages of such a publisher but its will count only while it has
+ * its session, which it leaves behind the last; and when one fails, so do those that are held back: what it sends again is not
+ * overtaken.
  *
  * Receivers. `Topic` remembers what dist answered (`routed`) and this shard's own subscriptions (`resolved`).
  * DIST_INVALIDATE clears `routed`; answers and invalidations share one ring, so an answer that is older than a change

@@ -173,6 +173,16 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'session-parts',
     ['mqtt/session', ' || this.ended) publication.failure = 0;', ') publication.failure = 0;'],
   ),
+  variant(
+    'gone-is-unfenced',
+    'what waits when its connection ends is let in, whoever has the session',
+    'session-squall',
+    [
+      'mqtt/store-calls',
+      'this.publication.isWill ? 0',
+      'this.publication.isWill || (this.publisher.ended && this.mark === 0) ? 0',
+    ],
+  ),
   variant('rekey-loses', 'a session is moved to its new keys without what it has', 'session-crashes', [
     'inbox/rekey',
     'writer.put(moved(key), value);',

@@ -39,7 +39,7 @@ import { Territory } from './territory.js';
  *   subscribers.ts, dues.ts      who gets a message; what is due    publishers.ts     QoS 2 and order over several ranges
  *   insertion.ts                 into whose queues it goes          reach.ts          who has it already
  *   service.ts                   requests of mqtt threads           routing.ts        which ranges are asked
- *   attendant.ts                 who is served here, and how far    spread.ts         messages for very many sessions
+ *   attendant.ts                 who is served here, and how far    spread.ts, audience.ts   messages for very many sessions
  *   caretaker.ts                 what nobody asks for               adoption.ts, rekey.ts   what older releases have stored
  *
  * Invariants

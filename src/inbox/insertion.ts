@@ -5,12 +5,13 @@ import { type Addressee, InsertOutcome, InsertReader, isToBeDrawn } from '../con
 import type { KvWriter } from '../kv/engine.js';
 import { copyOf } from '../kv/keys.js';
 import { type Boundary, contains, intersection, overlap } from '../kv/kv.js';
+import { EVERYBODY, type Share } from './audience.js';
 import { type Publishers, readStamp } from './publishers.js';
 import type { Queue } from './queue.js';
 import { bytesOf, hasServed, join, memberName, NOBODY, type Reach, readReach, unserved } from './reach.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-import { EVERYBODY, isWithin, type Share, type Subscribers } from './subscribers.js';
+import type { Subscribers } from './subscribers.js';
 import type { Territory } from './territory.js';
 
 /** Into whose queues a message goes: all who want it, but not those whom it has reached before (reach.ts). */
@@ -59,7 +60,7 @@ export class Insertion {
   /** Gives the addressees that were served. */
   private deliver(tenant: string, share: Share, reached: Reach, writer: KvWriter): readonly Addressee[] {
     const { request } = this;
-    if (request.isForAll) this.toSubscribers(tenant, this.among(tenant, share, reached), writer);
+    if (request.isForAll) this.toSubscribers(tenant, share, this.among(tenant, reached), writer);
     if (share.from !== '' || request.addressees.length === 0) return NONE;
     const served = withMembers(
       unserved(reached, request.addressees),
@@ -86,7 +87,7 @@ export class Insertion {
     const reached = isMarked
       ? join(publishers.reachOf(stamp, packetId, writer), readReach(input.raw(input.remaining)))
       : readReach(will === 0 ? undefined : own.wills.get(will, writer));
-    if (isForAll) this.toSubscribers(tenant, this.among(tenant, share, reached, scope), writer);
+    if (isForAll) this.toSubscribers(tenant, share, this.among(tenant, reached, scope), writer);
     const served = addressees.filter(
       one => contains(scope, sessions.keys.client(tenant, one.clientId)) && !hasServed(reached, one),
     );
@@ -96,19 +97,18 @@ export class Insertion {
     outcome.end(STATUS.OK);
   }
 
-  /** Which clients are meant; undefined for all. */
-  private among(tenant: string, share: Share, { spans }: Reach, scope?: Boundary): Among {
-    if (share === EVERYBODY && scope === undefined && spans.length === 0) return undefined;
+  /** Which clients of a share are meant; undefined for all. */
+  private among(tenant: string, { spans }: Reach, scope?: Boundary): Among {
+    if (scope === undefined && spans.length === 0) return undefined;
     return clientId => {
-      if (!isWithin(clientId, share)) return false;
       const key = this.sessions.keys.client(tenant, clientId);
       return (scope === undefined || contains(scope, key)) && !spans.some(span => contains(span, key));
     };
   }
 
-  private toSubscribers(tenant: string, among: Among, writer: KvWriter): void {
+  private toSubscribers(tenant: string, share: Share, among: Among, writer: KvWriter): void {
     const { request } = this;
-    for (const wanted of this.sessions.subscribersOf(tenant)?.match(request, among) ?? NONE) {
+    for (const wanted of this.sessions.subscribersOf(tenant)?.match(request, share, among) ?? NONE) {
       const result = this.queue.enqueue(tenant, wanted, request, writer);
       if (result !== INSERT_RESULT.GONE) this.outcome.add(wanted.clientId, result);
     }

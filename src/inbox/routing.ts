@@ -14,6 +14,7 @@ import { copyOf, SERVICE } from '../kv/keys.js';
 import { type Boundary, contains, onlyKey, wholeService } from '../kv/kv.js';
 import type { Errand, Lanes, Outputs, Wording } from '../kv/replicated/lanes.js';
 import { isAwayInAny } from '../kv/residences.js';
+import { EVERYBODY, type Share } from './audience.js';
 import { INBOX_COMMAND, INSERTED, OWNER_BYTES } from './commands.js';
 import type { InboxCoprocessor } from './inbox.js';
 import { type Client, InboxKeys } from './inbox-keys.js';
@@ -22,7 +23,6 @@ import { type Life, type Stamp, writeStamp } from './publishers.js';
 import { bytesOf, isNobody, join, NOBODY, type Reach, readReach, unserved } from './reach.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-import { EVERYBODY, type Share } from './subscribers.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 /** Attachments that are asked for at once. */

@@ -3,8 +3,9 @@ import type { InsertReader } from '../contract/inbox-messages.js';
 import { WANTS, type Want } from '../contract/interest.js';
 import { OPTION, type Subscription } from '../contract/subscription.js';
 import type { HashKeys } from '../topic/hash.js';
-import { groupKey, type ParsedFilter, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
+import { groupKey, matches, type ParsedFilter, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { TopicTrie } from '../topic/trie.js';
+import { Audience, type Share } from './audience.js';
 
 /** Who of a shared group has a persistent session. */
 interface Group {
@@ -47,6 +48,8 @@ export class Subscribers {
   private readonly tenant: string;
   private readonly trie: TopicTrie<string>;
   private readonly groups = new Map<string, Group>();
+  /** By topic, from the first share of a message to its last. */
+  private audiences: Map<string, Audience> | undefined;
   private readonly changed: FilterSink;
   private readonly want: Want;
 
@@ -68,7 +71,8 @@ export class Subscribers {
     const text = textOf(clientId, subscription);
     if (parsed.kind === 'shared') return this.join(parsed, clientId, text);
     const { sizeFilters } = this.trie;
-    this.trie.add(parsed.filter, text);
+    if (this.trie.add(parsed.filter, text))
+      for (const audience of this.audiencesOf(parsed.filter)) audience.add(text);
     if (this.trie.sizeFilters > sizeFilters) this.tell(parsed.filter, WANTS.STORED);
   }
 
@@ -78,8 +82,15 @@ export class Subscribers {
     if (parsed.kind === 'invalid') return;
     if (parsed.kind === 'shared') return this.leave(parsed, clientId);
     const { sizeFilters } = this.trie;
-    this.trie.remove(parsed.filter, textOf(clientId, subscription));
+    const text = textOf(clientId, subscription);
+    if (this.trie.remove(parsed.filter, text))
+      for (const audience of this.audiencesOf(parsed.filter)) audience.remove(text);
     if (this.trie.sizeFilters < sizeFilters) this.tell(parsed.filter, 0);
+  }
+
+  private audiencesOf(filter: string): readonly Audience[] {
+    if (this.audiences === undefined) return NOBODY;
+    return [...this.audiences].filter(([topic]) => matches(filter, topic)).map(([, audience]) => audience);
   }
 
   private join(shared: Shared, clientId: string, text: string): void {
@@ -125,26 +136,16 @@ export class Subscribers {
   divide(topic: string, count: number): readonly string[] {
     const matched: string[] = [];
     this.trie.match(topic, matched);
-    const bounds: string[] = [];
-    if (matched.length >= 2 * count) {
-      // By a sample: to sort them all takes longer than a share.
-      const step = Math.ceil(count / SAMPLES_A_SHARE);
-      const sample: string[] = [];
-      for (let i = 0; i < matched.length; i += step)
-        sample.push(clientOf(matched[i]!).replace(HIGH_REST, ''));
-      sample.sort();
-      const share = Math.ceil(count / step);
-      for (let i = share; i < sample.length; i += share)
-        if (sample[i] !== (bounds.at(-1) ?? '')) bounds.push(sample[i]!);
-    }
-    return bounds;
+    return boundsOf(matched, count);
   }
 
   /** Each session once that wants the message, of those that ordinary subscriptions lead to. */
-  match(insert: InsertReader, isMeant?: (clientId: string) => boolean): readonly Wanted[] {
+  match(insert: InsertReader, share: Share, isMeant?: (clientId: string) => boolean): readonly Wanted[] {
     const { qos, retain: isRetained, topicStart, topicEnd } = insert.message;
     let matched: string[] = [];
-    this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched);
+    if (share.from === '' && share.to === '')
+      this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched);
+    else matched = this.matchShare(insert.topic, share);
     if (isMeant !== undefined) matched = matched.filter(text => isMeant(clientOf(text)));
     if (matched.length === 0) return NOBODY;
     if (matched.length === 1) {
@@ -157,6 +158,25 @@ export class Subscribers {
       if (wanted !== undefined) byClient.set(wanted.clientId, wanted);
     }
     return [...byClient.values()].filter(wanted => wanted.qos > 0);
+  }
+
+  private matchShare(topic: string, share: Share): string[] {
+    const audiences = (this.audiences ??= new Map());
+    const audience = audiences.get(topic) ?? this.gather(topic);
+    // The rest of some may never come.
+    if (audiences.size > AUDIENCES_MAX) audiences.clear();
+    if (share.to !== '') audiences.set(topic, audience);
+    else audiences.delete(topic);
+    if (audiences.size === 0) this.audiences = undefined;
+    return audience.within(share);
+  }
+
+  private gather(topic: string): Audience {
+    const matched: string[] = [];
+    this.trie.match(topic, matched);
+    const audience = new Audience(boundsOf(matched, SECTION_SUBSCRIPTIONS), clientOf);
+    for (const text of matched) audience.add(text);
+    return audience;
   }
 
   /** One member of a group; of all that have equal chances the one that `source` draws. */
@@ -176,28 +196,33 @@ export class Subscribers {
   }
 }
 
-/** Clients from `from` to before `to`, by the code units of their ids; '' for no end. */
-export interface Share {
-  readonly from: string;
-  readonly to: string;
-}
-
-export const EVERYBODY: Share = { from: '', to: '' };
-
-export function isWithin(clientId: string, { from, to }: Share): boolean {
-  return clientId >= from && (to === '' || clientId < to);
-}
-
+/** Topics whose messages go in shares at the same time: each node has one under way. */
+const AUDIENCES_MAX = 16;
+const SECTION_SUBSCRIPTIONS = 1000;
 const SAMPLES_A_SHARE = 32;
 /** Without it a bound parts ids by their code units just as it parts their keys by bytes, which a Reach goes by. */
 const HIGH_REST = /[\ud800-\uffff].*/s;
+
+function boundsOf(texts: readonly string[], count: number): readonly string[] {
+  if (texts.length < 2 * count) return [];
+  // By a sample: to sort them all takes longer than a share.
+  const step = Math.ceil(count / SAMPLES_A_SHARE);
+  const sample: string[] = [];
+  for (let i = 0; i < texts.length; i += step) sample.push(clientOf(texts[i]!).replace(HIGH_REST, ''));
+  sample.sort();
+  const bounds: string[] = [];
+  const share = Math.ceil(count / step);
+  for (let i = share; i < sample.length; i += share)
+    if (sample[i] !== (bounds.at(-1) ?? '')) bounds.push(sample[i]!);
+  return bounds;
+}
 
 /** What the stored sessions want of a filter is now this; valid during the call. */
 export type FilterSink = (tenant: string, want: Want) => void;
 
 type Shared = Extract<ParsedFilter, { kind: 'shared' }>;
 
-const NOBODY: readonly Wanted[] = [];
+const NOBODY: readonly never[] = [];
 
 /** Options have four bits; the letters behind `@` stand for them. */
 const OPTIONS_AT = 0x40;

@@ -171,7 +171,7 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'unheard-refusal-releases',
     'whom a QoS 2 message has reached is forgotten, though its client has gone before the refusal',
     'session-parts',
-    ['mqtt/session', ' || this.ended) publication.failure = 0;', ') publication.failure = 0;'],
+    ['mqtt/session', 'version < 5 || this.ended)', 'version < 5)'],
   ),
   variant(
     'gone-is-unfenced',

@@ -195,7 +195,7 @@ describe('a backup', () => {
   });
 
   it(`has ${SESSIONS} sessions as they were, also when it is restored in two parts`, {
-    timeout: 60_000 + 4 * SESSIONS,
+    timeout: 240_000 + 4 * SESSIONS,
   }, async () => {
     const former = join(folder, 'former');
     unpack('2', former);

@@ -19,8 +19,6 @@ export interface Source {
   onStoreLost(): void;
   /** Whether a refusal has to end it, with all that the store has not been given yet. */
   readonly endsByRefusal?: boolean;
-  /** A message has failed that its client will send again. What is held back would overtake it, so that fails too. */
-  failHeld?(): void;
 }
 
 /**
@@ -190,8 +188,8 @@ export abstract class Publisher implements Source {
     return this.lateCount > 0 || this.next < this.queue.length;
   }
 
-  failHeld(): void {
-    if (this.attachment === 0) return;
+  /** They would overtake what has failed, and is sent again. */
+  protected failHeld(): void {
     for (let at = this.head; at < this.queue.length; at++) {
       const publication = this.queue[at]!;
       const isHeld = at >= this.next || publication.late !== null;

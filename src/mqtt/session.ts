@@ -282,6 +282,7 @@ export class Session extends Publisher {
 
   /** Nothing that is not known to be stored may be acknowledged: the client comes back and sends it again. */
   onStoreLost(): void {
+    if (this.outlet !== null) this.failHeld();
     // It is not the client that died.
     const farewell = this.outlet === null ? 'keep-will' : 'put-off-will';
     if (!this.ended) this.connection.fail(REASON.serverBusy, '4.13', 'its store was restarted', farewell);

@@ -75,7 +75,6 @@ export abstract class AckCall implements Call {
 
   onLost(): void {
     this.refuse(this.publication.will === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
-    this.publisher.failHeld?.();
     this.publisher.onStoreLost();
     this.publisher.settle(this.publication);
   }

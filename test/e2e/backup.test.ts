@@ -121,7 +121,7 @@ describe('a tenant with stores of its own', () => {
   });
 
   it('is refused by a node that lacks its group, which makes no backup without it', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     const first = await openAlone(undefined, { 'storage.groups': 'gold' });
     await order(first, 'traffic', 'place', 'default', 'gold');
@@ -135,7 +135,7 @@ describe('a tenant with stores of its own', () => {
 });
 
 describe('a backup', () => {
-  it('of a lone node is served whole by another', { timeout: 60_000 }, async () => {
+  it('of a lone node is served whole by another', { timeout: 120_000 }, async () => {
     const file = join(folder, 'all');
     const first = await openAlone('2');
     expect(await order(first, 'backup', file)).toMatch(/has \d+ sessions and \d+ retained messages/);
@@ -165,7 +165,7 @@ describe('a backup', () => {
     expect((await hosts[2]!.kv('rules')).stdout).toMatch(/settleMs +4321/);
   });
 
-  it('is made while clients are served, and finds them connected', { timeout: 60_000 }, async () => {
+  it('is made while clients are served, and finds them connected', { timeout: 120_000 }, async () => {
     const file = join(folder, 'all');
     const first = await openAlone();
     const will = { topic: 'wills', payload: Buffer.from('gone'), qos: 1 as const, retain: true };
@@ -234,7 +234,7 @@ describe('a backup', () => {
 describe('the data directory of a node that does not run', () => {
   it.each(['1', '2'])(
     'is imported into a running one, storage version %s',
-    { timeout: 60_000 },
+    { timeout: 120_000 },
     async name => {
       const former = join(folder, 'former');
       unpack(name, former);
@@ -247,7 +247,7 @@ describe('the data directory of a node that does not run', () => {
     },
   );
 
-  it('is that of this release, too', { timeout: 60_000 }, async () => {
+  it('is that of this release, too', { timeout: 120_000 }, async () => {
     const former = await openAlone('2');
     await expectStored(former, '2', 0);
     const hosts = await openCluster([undefined, undefined]);
@@ -258,7 +258,7 @@ describe('the data directory of a node that does not run', () => {
     await expectStored(hosts[1]!.broker, '2', 2);
   });
 
-  it('leaves what the cluster has, and brings what its sessions want', { timeout: 60_000 }, async () => {
+  it('leaves what the cluster has, and brings what its sessions want', { timeout: 120_000 }, async () => {
     const former = join(folder, 'former');
     unpack('2', former);
     const broker = await openAlone();

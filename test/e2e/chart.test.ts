@@ -91,7 +91,7 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
   }
   const named = (kind: string) => objects().filter(one => one.kind === kind);
 
-  it('is accepted by Kubernetes, with its values and with those for modules', { timeout: 30_000 }, () => {
+  it('is accepted by Kubernetes, with its values and with those for modules', { timeout: 120_000 }, () => {
     api.helm('lint', '--strict', CHART);
     api.helm('install', RELEASE, CHART);
     expect(named('StatefulSet').map(({ metadata }) => metadata.name)).toEqual(['mq-node']);

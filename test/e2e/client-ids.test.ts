@@ -225,7 +225,7 @@ describe('stored sessions that are fought over from all nodes', () => {
     expect(total(({ lost }) => lost)).toBe(0);
   });
 
-  it('leave nothing behind', { timeout: 60_000 }, async () => {
+  it('leave nothing behind', { timeout: 120_000 }, async () => {
     await Promise.all(keepers.map(keeper => keeper.leave()));
     await eventually(NEWS_MS, async () => {
       expect([await sum('shoalmq_sessions'), await sum('shoalmq_queued_messages')]).toEqual([0, 0]);

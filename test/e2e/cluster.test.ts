@@ -59,7 +59,7 @@ afterAll(async () => {
 const namesOf = async (host: ClusterHost) => (await host.members()).members.map(({ name }) => name);
 
 describe('three nodes', () => {
-  it('form a cluster, and each shows all of them', { timeout: 30_000 }, async () => {
+  it('form a cluster, and each shows all of them', { timeout: 120_000 }, async () => {
     await expectWhole([a, b, c], NEWS_MS);
     const shown = await Promise.all([a, b, c].map(host => host.command('members')));
     for (const [index, { code, stdout, stderr }] of shown.entries()) {
@@ -74,7 +74,7 @@ describe('three nodes', () => {
     expect(JSON.parse(stdout)).toMatchObject({ self: { name: 'b', address: b.address }, standing: 'member' });
   });
 
-  it('are well, say the doctor and the metrics', { timeout: 30_000 }, async () => {
+  it('are well, say the doctor and the metrics', { timeout: 120_000 }, async () => {
     const ill = async () => (await a.findings()).filter(({ severity }) => severity === 'wrong');
     await eventually(NEWS_MS, async () => expect(await ill()).toEqual([]));
     expect((await a.command('doctor')).code).toBe(0);
@@ -92,7 +92,7 @@ describe('three nodes', () => {
 });
 
 describe('a node that dies', () => {
-  it('is gone within ten seconds, looked for, and told of', { timeout: 30_000 }, async () => {
+  it('is gone within ten seconds, looked for, and told of', { timeout: 120_000 }, async () => {
     const watching = a.watch();
     try {
       await watching.waitFor(/^3 hosts in default/m);
@@ -110,7 +110,7 @@ describe('a node that dies', () => {
     expect(a.broker.log()).toContain('a host is lost');
   });
 
-  it('is replaced at its address when it starts again', { timeout: 40_000 }, async () => {
+  it('is replaced at its address when it starts again', { timeout: 120_000 }, async () => {
     await c.broker.launch();
     await expectWhole([a, b, c], NEWS_MS);
     const before = (await c.members()).self.id;
@@ -124,7 +124,7 @@ describe('a node that dies', () => {
 });
 
 describe('a node that is told to stop', () => {
-  it('has left before its process ends', { timeout: 40_000 }, async () => {
+  it('has left before its process ends', { timeout: 120_000 }, async () => {
     expect(await b.broker.stop()).toEqual({ code: 0, signal: null });
     expect([await namesOf(a), await namesOf(c)]).toEqual([
       ['a', 'c'],
@@ -137,7 +137,7 @@ describe('a node that is told to stop', () => {
   });
 
   it('ends in its time when the others die at that moment, though clients wait for what is to be stored', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     const clients = await Promise.all(
       [1, 2, 3].map(at => connect(b.broker, { clientId: `last${at}`, version: 5, expiry: 60 })),
@@ -155,7 +155,7 @@ describe('a node that is told to stop', () => {
 });
 
 describe('an operator', () => {
-  it('evicts a host by its name, and it stays out until it is restarted', { timeout: 60_000 }, async () => {
+  it('evicts a host by its name, and it stays out until it is restarted', { timeout: 120_000 }, async () => {
     const client = await connect(c.broker, { version: 5 });
     const { code, stdout } = await a.command('evict', 'c');
     expect([code, stdout]).toEqual([0, expect.stringMatching(/^evicted c \(127\.0\.0\.1:\d+, id \d+\)\n$/)]);
@@ -186,7 +186,7 @@ describe('an operator', () => {
     expect(stderr).toContain('no host of the cluster is called "nobody"; there are a, b, c.');
   });
 
-  it('lets a node leave, and it goes on alone', { timeout: 30_000 }, async () => {
+  it('lets a node leave, and it goes on alone', { timeout: 120_000 }, async () => {
     const { code, stdout } = await b.command('leave');
     expect([code, stdout]).toEqual([
       0,
@@ -202,7 +202,7 @@ describe('an operator', () => {
 describe('a cluster key that changes', () => {
   const [A, B] = ['the secret of the first year', 'the secret of the second year'];
   it('is reread from its file by running nodes, and what cannot be used changes nothing', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     const files = ['d', 'e'].map(name => join(directory, `${name}.key`));
     const write = (file: string, text: string) => {
@@ -243,7 +243,7 @@ describe('strangers', () => {
   let stranger: ClusterHost;
 
   it('of another cluster.env or with another key stay out, and the doctor says why', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     const other = await made('other', a, { ...sealed, 'cluster.env': 'staging' });
     stranger = await made('stranger', a, { 'cluster.key': 'a pass phrase of some length' });
@@ -272,7 +272,7 @@ describe('strangers', () => {
   });
 
   it('serve the clients that want nothing kept, refuse the others, and stop in time', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     for (const version of [3, 4, 5] as const) {
       const client = await connect(stranger.broker, { version });

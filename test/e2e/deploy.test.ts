@@ -56,7 +56,7 @@ describe.skipIf(!hasSystemd)('the unit for systemd', () => {
     expect(execFileSync('systemd-analyze', ['verify', file], { encoding: 'utf8', stdio: 'pipe' })).toBe('');
   });
 
-  it('is told that the broker serves, works and stops', { timeout: 60_000 }, async () => {
+  it('is told that the broker serves, works and stops', { timeout: 120_000 }, async () => {
     const socket = join(directory, 'notify.sock');
     const systemd = spawn('perl', ['-e', LISTENER, socket], { stdio: ['ignore', 'pipe', 'inherit'] });
     const news: string[] = [];

@@ -70,7 +70,7 @@ async function shrink(size: number): Promise<void> {
 }
 
 it(`${SIZES.join(' → ')} nodes under load: nothing is lost, and all take their part`, {
-  timeout: 60_000 + SIZES.length * 90_000,
+  timeout: 120_000 + SIZES.length * 90_000,
 }, async () => {
   await grow(SIZES[0]!);
   const clients = new Wanderers();

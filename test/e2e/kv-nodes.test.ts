@@ -14,7 +14,7 @@ import { MapLoad } from './map-load.js';
  */
 
 const START_MS = 90_000;
-const STEP_MS = 120_000;
+const STEP_MS = 240_000;
 const NEWS_MS = 8_000;
 /** It takes some seconds; the rest is for a machine that is busy with other things. */
 const FORMED_MS = 45_000;

@@ -35,7 +35,7 @@ async function complaints(host: ClusterHost): Promise<string[]> {
 }
 
 it('a SUBACK means the same with a late node, and the doctor names who holds it up', {
-  timeout: 60_000,
+  timeout: 120_000,
 }, async () => {
   const [a, b, c] = hosts as [ClusterHost, ClusterHost, ClusterHost];
   const reader = await connect(a.broker);

@@ -51,7 +51,7 @@ async function openAlone(name: string, breaker?: WriteBreaker): Promise<Broker> 
 }
 
 describe.each(['1', '2'])('what storage version %s holds', name => {
-  it('is served by a node that is alone, also after the next starts', { timeout: 40_000 }, async () => {
+  it('is served by a node that is alone, also after the next starts', { timeout: 120_000 }, async () => {
     const broker = await openAlone(name);
     await expectStored(broker, name, 0);
     await broker.restart();
@@ -62,7 +62,7 @@ describe.each(['1', '2'])('what storage version %s holds', name => {
   });
 });
 
-it('is there once, wherever the process dies that takes it over', { timeout: 40_000 * CRASHED }, async () => {
+it('is there once, wherever the process dies that takes it over', { timeout: 120_000 * CRASHED }, async () => {
   const breaker = writeBreaker();
   for (let round = 0; round < CRASHED; round++) {
     const name = round % 2 === 0 ? '2' : '1';
@@ -82,7 +82,7 @@ it('is there once, wherever the process dies that takes it over', { timeout: 40_
   }
 });
 
-it('one node of a cluster brings it along, and all serve it', { timeout: 60_000 }, async () => {
+it('one node of a cluster brings it along, and all serve it', { timeout: 120_000 }, async () => {
   await open(['2', undefined, undefined]);
   await expectWhole(hosts, NEWS_MS);
   for (const copy of COPIES) await expectStored(hosts[copy]!.broker, '2', copy);

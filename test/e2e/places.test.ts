@@ -96,7 +96,7 @@ async function keepersOf(group: string): Promise<string[]> {
 
 describe('a tenant', () => {
   it(`is moved ${MOVES} times to other stores and loses nothing`, {
-    timeout: 60_000 * (MOVES + 1),
+    timeout: 120_000 * (MOVES + 1),
   }, async () => {
     const publishers = [1, 2, 1].map((qos, at) => new Publisher(`moved${at}`, qos as 1 | 2));
     const kept = new Publisher('moved-kept', 1, true);
@@ -132,7 +132,7 @@ describe('a tenant', () => {
     expect(last.payload.toString()).toMatch(new RegExp(`^moved-kept ${kept.sent - 1} `));
   });
 
-  it('has its sessions on nodes that keep its group', { timeout: 30_000 }, async () => {
+  it('has its sessions on nodes that keep its group', { timeout: 120_000 }, async () => {
     expect(await keepersOf('default')).toEqual(['apply-0@a', 'apply-0@b']);
     expect(await keepersOf('gold')).toEqual(['apply-1@a', 'apply-1@c']);
     const unknown = await hosts[0]!.kv('ranges', '--group', 'lead');

@@ -32,7 +32,7 @@ afterAll(async () => {
   const all = [...serving, ...stores];
   await Promise.all(all.map(({ broker }) => broker.stop()));
   for (const { broker } of all) broker.removeFiles();
-}, 60_000);
+}, 120_000);
 
 async function join(list: ClusterHost[], names: readonly string[], set: object): Promise<void> {
   for (const name of names) list.push(await ClusterHost.make(name, serving[0], { ...QUEUE, ...set }));

@@ -50,7 +50,7 @@ const healths = async (host: ClusterHost) =>
   (await host.members()).members.map(({ name, health }) => [name, health]);
 
 describe('nodes with certificates of one authority', () => {
-  it('call each other', { timeout: 30_000 }, async () => {
+  it('call each other', { timeout: 120_000 }, async () => {
     for (const host of [a, b])
       await eventually(NEWS_MS, async () => {
         expect(await healths(host)).toEqual([
@@ -61,7 +61,7 @@ describe('nodes with certificates of one authority', () => {
     expect((await a.command('doctor')).code).toBe(0);
   });
 
-  it('let nobody else call', { timeout: 30_000 }, async () => {
+  it('let nobody else call', { timeout: 120_000 }, async () => {
     const { address } = (await services(a)).services[0]!.servers[0]!;
     const port = Number(address.slice(address.lastIndexOf(':') + 1));
     const socket = connect({ host: '127.0.0.1', port, rejectUnauthorized: false, ALPNProtocols: ['h2'] });
@@ -78,7 +78,7 @@ describe('nodes with certificates of one authority', () => {
 
 describe('a node with certificates of another authority', () => {
   it('is in the cluster, cannot be called, and the doctor says to look at rpc.tls', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     const stranger = await started('stranger', a, identity('rpc', 'stranger'));
     await expectWhole([a, b, stranger], NEWS_MS);

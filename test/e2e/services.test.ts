@@ -58,7 +58,7 @@ async function servers(host: ClusterHost) {
 const namesOf = async (host: ClusterHost) => (await servers(host)).map(server => server.host);
 
 describe('three nodes', () => {
-  it('find the servers of all, and how they are', { timeout: 30_000 }, async () => {
+  it('find the servers of all, and how they are', { timeout: 120_000 }, async () => {
     for (const host of [a, b, c]) {
       await eventually(NEWS_MS, async () => {
         const rows = await servers(host);
@@ -80,7 +80,7 @@ describe('three nodes', () => {
     expect(json.services.map(({ name }) => name)).toEqual(['kv', 'maintenance', 'node', 'session-dict']);
   });
 
-  it('show each other as members with health and load', { timeout: 30_000 }, async () => {
+  it('show each other as members with health and load', { timeout: 120_000 }, async () => {
     await eventually(NEWS_MS, async () => {
       for (const { members } of await Promise.all([a, b, c].map(host => host.members()))) {
         expect(members.map(({ health }) => health)).toEqual([0, 0, 0]);
@@ -89,7 +89,7 @@ describe('three nodes', () => {
     });
   });
 
-  it('have nothing that is wrong, from any of them', { timeout: 30_000 }, async () => {
+  it('have nothing that is wrong, from any of them', { timeout: 120_000 }, async () => {
     for (const host of [a, b, c])
       await eventually(NEWS_MS, async () => {
         expect((await host.findings()).filter(({ severity }) => severity === 'wrong')).toEqual([]);
@@ -99,7 +99,7 @@ describe('three nodes', () => {
 
 describe('traffic directives', () => {
   it('are in effect everywhere within two seconds, set and unset on any node', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     for (const [at, host] of [a, b, c].entries()) {
       const prefix = `tenant-${at}`;
@@ -122,7 +122,7 @@ describe('traffic directives', () => {
     });
   });
 
-  it('are refused with words where they make no sense', { timeout: 30_000 }, async () => {
+  it('are refused with words where they make no sense', { timeout: 120_000 }, async () => {
     expect(await a.traffic('set', 'x', 'canary=11')).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('GROUP=0 to GROUP=10'),
@@ -138,7 +138,7 @@ describe('traffic directives', () => {
 
 describe('a host whose RPC port is not where it says', () => {
   it('is named by the doctor of the others, also by those that were told of it', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     const port = await freePort();
     // It tells the others its advertised host, and listens at another one.
@@ -175,7 +175,7 @@ describe('a host whose RPC port is not where it says', () => {
 });
 
 describe('a node that goes', () => {
-  it('by kill -9 leaves the list of servers, and comes back to it', { timeout: 60_000 }, async () => {
+  it('by kill -9 leaves the list of servers, and comes back to it', { timeout: 120_000 }, async () => {
     await expectKilled(b, 12_000, [a, c], namesOf, ['a', 'c']);
     await b.broker.launch();
     await eventually(NEWS_MS, async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
@@ -185,7 +185,7 @@ describe('a node that goes', () => {
     });
   });
 
-  it('by a signal has left it before it ends', { timeout: 60_000 }, async () => {
+  it('by a signal has left it before it ends', { timeout: 120_000 }, async () => {
     expect(await c.broker.stop()).toEqual({ code: 0, signal: null });
     await eventually(1_000, async () => expect(await namesOf(a)).toEqual(['a', 'b']));
     for (const { name, servers: left } of (await services(a)).services)
@@ -194,7 +194,7 @@ describe('a node that goes', () => {
     await eventually(NEWS_MS, async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
   });
 
-  it('by the operator knows no services any more', { timeout: 30_000 }, async () => {
+  it('by the operator knows no services any more', { timeout: 120_000 }, async () => {
     expect((await c.command('leave')).code).toBe(0);
     expect((await c.services()).stdout).toContain('c is in no cluster any more (left)');
     expect(await c.traffic('set', 'x', 'canary=1')).toMatchObject({

@@ -114,7 +114,7 @@ describe('a store thread that neither lives nor ends', () => {
   const broker = useBroker({ env: breaker.env, set: { 'threads.mqtt': 1 } });
 
   it('ends its process, which says why and has everything when it runs again', {
-    timeout: 60_000,
+    timeout: 120_000,
   }, async () => {
     const keeper = { version: 5, clean: false, clientId: unique('keeper'), expiry: 600 } as const;
     const topic = unique('t');

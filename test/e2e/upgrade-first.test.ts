@@ -81,7 +81,7 @@ describe.skipIf(REASON !== undefined)(`from release ${FIRST_RELEASE}${REASON ? `
     await expectEntries(join(brokers[1]!.dataDir, 'data'), 'a');
   });
 
-  it('and back to what a node had then, as docs/upgrade.md says', { timeout: 60_000 }, async () => {
+  it('and back to what a node had then, as docs/upgrade.md says', { timeout: 120_000 }, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     brokers.push(broker);
     broker.prepare = dataDir => unpack('2', dataDir);

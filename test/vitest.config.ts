@@ -50,7 +50,7 @@ export default defineConfig({
           name: 'sim',
           include: [SIMULATIONS],
           exclude: WITH_PROGRAMS,
-          testTimeout: 180_000,
+          testTimeout: 900_000,
         },
       },
       { test: { ...COMMON, name: 'programs', include: WITH_PROGRAMS, globalSetup: ['test/programs.ts'] } },

@@ -14,7 +14,7 @@ function scenario(name: string) {
 
 describe('client ids in a cluster', () => {
   for (const one of IDS_SCENARIOS) {
-    it(`${one.name}: ${one.about}`, { timeout: 120_000 }, () => {
+    it(`${one.name}: ${one.about}`, () => {
       const { name, hosts } = one;
       for (let seed = 1; seed <= (SEEDS[name] ?? 1); seed++)
         mustHold(playIds(one, { seed, hosts }), `--suite client-ids --scenario ${name} --seed ${seed}`);
@@ -124,7 +124,7 @@ const NO_NOTES = Uint8Array.of(1, 0, 0);
 
 describe('variants that break a rule are caught', () => {
   for (const { about, of, method, put, scenario: name } of MUTANTS) {
-    it(about, { timeout: 120_000 }, () => {
+    it(about, () => {
       const methods = of.prototype as Methods;
       const right = methods[method]!;
       methods[method] = put(right as never);

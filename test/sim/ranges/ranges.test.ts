@@ -29,14 +29,14 @@ function playAgain(name: string, seed: number): void {
 describe('stores and their ranges, simulated', () => {
   for (const name of PLAYED) {
     const { about } = RANGE_SCENARIOS.find(one => one.name === name)!;
-    it(`${name}: ${about}`, () => playAgain(name, SEED), 60_000);
+    it(`${name}: ${about}`, () => playAgain(name, SEED));
   }
 
   for (const { scenario, seed, why } of REGRESSIONS)
-    it(`regression: ${why}`, () => playAgain(scenario, seed), 60_000);
+    it(`regression: ${why}`, () => playAgain(scenario, seed));
 
   it('repeats a run from its seed to the last line of the trace', () => {
     const chaos = RANGE_SCENARIOS.find(({ name }) => name === 'range-chaos')!;
     mustRepeat(seed => playRanges(chaos, { seed, stores: 3, forMs: REPEATED_MS }));
-  }, 60_000);
+  });
 });

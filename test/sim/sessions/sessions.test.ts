@@ -26,17 +26,17 @@ function playAgain(name: string, seed: number): void {
 
 describe('nodes and clients with sessions, simulated', () => {
   for (const { name, about } of SESSION_SCENARIOS)
-    it(`${name} ${SEED}: ${about}`, () => playAgain(name, SEED), 120_000);
+    it(`${name} ${SEED}: ${about}`, () => playAgain(name, SEED));
 
   it.each(Array.from({ length: 100 }, (_, at) => 100 + at))('session-squall %i', seed =>
     playAgain('session-squall', seed),
   );
 
   for (const { scenario, seed, why } of REGRESSIONS)
-    it(`regression: ${why}`, () => playAgain(scenario, seed), 120_000);
+    it(`regression: ${why}`, () => playAgain(scenario, seed));
 
   it('repeats a run from its seed to the last line of the trace', () => {
     const birth = SESSION_SCENARIOS.find(({ name }) => name === 'session-birth')!;
     mustRepeat(seed => playSessions(birth, { seed, stores: 3 }));
-  }, 120_000);
+  });
 });

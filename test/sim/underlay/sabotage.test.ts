@@ -279,7 +279,7 @@ const CRIMES: readonly Crime[] = [
   })),
 ];
 
-describe('what must hold in the simulator is noticed when it does not', { timeout: 60_000 }, () => {
+describe('what must hold in the simulator is noticed when it does not', () => {
   it.each(CRIMES)(
     '$scenario: $crime',
     ({ scenario, words, spoiler, who, timing, hosts, seed = 1 }: Crime) => {

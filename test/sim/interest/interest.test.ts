@@ -5,10 +5,7 @@ import { playWide } from './wide.js';
 const SEEDS = 200;
 const FOR_MS = 12_000;
 
-/** Real time, on a machine that is shared. */
-const TIMEOUT_MS = 300_000;
-
-describe('filters that nodes announce to each other, simulated', { timeout: TIMEOUT_MS }, () => {
+describe('filters that nodes announce to each other, simulated', () => {
   it('reach every publisher before their SUBACK, and hold nobody for another node', () => {
     for (let seed = 1; seed <= SEEDS; seed += 1) {
       const scenario = INTEREST_SCENARIOS[seed % INTEREST_SCENARIOS.length]!;

@@ -15,15 +15,12 @@ const REGRESSIONS: readonly { readonly scenario: string; readonly seed: number; 
 const SEEDS: Readonly<Record<string, number>> = { calm: 2, chaos: 30 };
 const SEEDS_OTHERWISE = 6;
 
-/** Real time, on a machine that is shared. */
-const TIMEOUT_MS = 300_000;
-
 function playAgain(name: string, seed: number): void {
   const scenario = KV_SCENARIOS.find(one => one.name === name)!;
   mustHold(playKv(scenario, { seed }), `--suite kv --scenario ${name} --seed ${seed}`);
 }
 
-describe('Raft groups, simulated', { timeout: TIMEOUT_MS }, () => {
+describe('Raft groups, simulated', () => {
   for (const { name, about } of KV_SCENARIOS) {
     it(`${name}: ${about}`, () => {
       const seeds = SEEDS[name] ?? SEEDS_OTHERWISE;

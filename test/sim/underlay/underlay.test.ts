@@ -34,10 +34,7 @@ function playAgain(name: string, hosts: number, seed: number): void {
   mustHold(play(scenario, { hosts, seed }), `--scenario ${name} --hosts ${hosts} --seed ${seed}`);
 }
 
-/** Real time, on a machine that is shared; alone none of them takes five seconds. */
-const TIMEOUT_MS = 120_000;
-
-describe('the underlay, simulated', { timeout: TIMEOUT_MS }, () => {
+describe('the underlay, simulated', () => {
   for (const { name, about, hosts, hostsMin } of SCENARIOS) {
     it(`${name}: ${about}`, () => {
       const seeds = SEEDS[name] ?? SEEDS_OTHERWISE;

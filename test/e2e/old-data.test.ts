@@ -62,7 +62,9 @@ describe.each(['1', '2'])('what storage version %s holds', name => {
   });
 });
 
-it('is there once, wherever the process dies that takes it over', { timeout: 120_000 * CRASHED }, async () => {
+it('is there once, wherever the process dies that takes it over', {
+  timeout: 120_000 * CRASHED,
+}, async () => {
   const breaker = writeBreaker();
   for (let round = 0; round < CRASHED; round++) {
     const name = round % 2 === 0 ? '2' : '1';

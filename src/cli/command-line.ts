@@ -1,12 +1,12 @@
 import { performance } from 'node:perf_hooks';
 import { Command, Option } from 'commander';
-import { stringify } from 'yaml';
 import { ShoalError } from '../base/errors.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../config/cluster.js';
 import { type Config, loadConfig, withoutSecrets } from '../config/config.js';
 import { contradictions } from '../config/contradictions.js';
 import { configTable } from '../config/keys.js';
 import { assertSecure } from '../config/security.js';
+import { yaml } from '../config/sources.js';
 import { createLog } from '../node/log.js';
 import { ServiceManager } from '../node/service-manager.js';
 import { packageVersion } from '../node/version.js';
@@ -97,7 +97,7 @@ async function start(options: ConfigOptions): Promise<void> {
 
 async function checkConfig(options: ConfigOptions): Promise<void> {
   const config = configOf(options);
-  process.stdout.write(stringify(withoutSecrets(config)));
+  process.stdout.write(yaml().stringify(withoutSecrets(config)));
   for (const text of contradictions(config)) process.stderr.write(`warning: ${text}\n`);
   assertSecure(config);
   assertSecureCluster(config);

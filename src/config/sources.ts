@@ -17,8 +17,8 @@ export interface Given {
   readonly source: string;
 }
 
-/** Loaded when there is text to read: programs that give values start sooner without. */
-const yaml = (): typeof import('yaml') => createRequire(import.meta.url)('yaml');
+/** Loaded when there is text to read or write: who has none starts sooner. */
+export const yaml = (): typeof import('yaml') => createRequire(import.meta.url)('yaml');
 
 const ENV_PREFIX = 'SHOALMQ_';
 const DEPTH_MAX = 8;

@@ -1,6 +1,6 @@
 /**
  * Room `embed`: a whole broker within another Node.js program, for its tests, its gateway, its desktop application. This
- * file is what `import { startBroker } from 'shoalmq'` loads, in the form that `bundle.js` gives it.
+ * file is what `import { startBroker } from 'shoalmq'` loads, in the form that `node/bundle.js` gives it.
  *
  *   broker.ts          everything the program can say and hear; types alone
  *   embedded-broker.ts what answers it

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 
-const PARENTS_MAX = 4;
+const PARENTS_MAX = 5;
 
 /** The version in package.json, the same from the sources, from `dist/` and from an installed package. */
 export function packageVersion(): string {

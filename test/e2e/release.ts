@@ -77,5 +77,6 @@ export function commandOfNext(): string {
     if (raised === text) throw new Error(`${file} has no ${name}`);
     writeFileSync(file, raised);
   }
+  execFileSync(process.execPath, [resolve('src/node/bundle.js')], { cwd: folder });
   return join(folder, 'dist/cli.js');
 }

@@ -1,13 +1,13 @@
 import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Command } from 'commander';
-import { stringify } from 'yaml';
 import type { AdminPort } from '../../admin/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { readWrittenSync } from '../../base/io/written-file.js';
 import { UNREAD_REMEDY, writtenText } from '../../base/written-text.js';
 import { type Config, loadConfig, nest } from '../../config/config.js';
 import { readDirectives, type Translation, translate } from '../../config/mosquitto.js';
+import { yaml } from '../../config/sources.js';
 import { createLog } from '../../node/log.js';
 import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/stores/mosquitto-db.js';
 import { parseAcl } from '../../plugin/acl-file.js';
@@ -146,7 +146,7 @@ function examineUsers(settings: Translation['settings']): string[] {
 function yamlOf(file: string, settings: ReadonlyMap<string, unknown>, remarks: readonly string[]): string {
   const values = new Map([...settings].map(([key, value]) => [key, { value }] as const));
   const head = [`Made from ${resolve(file)} by "shoalmq import".`, ...remarks.map(remark => `- ${remark}`)];
-  return `${head.map(line => `# ${line}\n`).join('')}\n${stringify(nest(values))}`;
+  return `${head.map(line => `# ${line}\n`).join('')}\n${yaml().stringify(nest(values))}`;
 }
 
 /** Undefined, and a remark, where the node would not start with it. */

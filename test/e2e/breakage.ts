@@ -102,7 +102,7 @@ export interface WriteBreaker {
 export function writeBreaker(): WriteBreaker {
   let order = '';
   const engine = pathToFileURL(
-    resolve(dirname(process.env.SHOALMQ_CLI ?? 'dist/cli.js'), 'bundle/src/parts/lmdb-engine.js'),
+    resolve(dirname(process.env.SHOALMQ_CLI ?? 'dist/cli.js'), 'bundle/workers/lmdb-engine.js'),
   );
   const hook = writtenFile('die.mjs', folder => {
     order = join(folder, 'order');

@@ -18,8 +18,8 @@ export function deliver(
       if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
       if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
     }
-    if (retain && session.feed !== null) session.feed.saw(publication.topic!.name, publication.publishedAtMs);
     const effective = qos < subscription.qos ? qos : subscription.qos;
+    if (retain && (effective === 0 || session.outlet === null)) session.feed?.saw(publication);
     if (effective === 0) session.deliverQos0(publication, subscription);
     else if (session.outlet === null && !session.deliver(publication, subscription, effective))
       tellFull(publication, publisher);

@@ -137,7 +137,9 @@ export class Outlet {
       this.head++;
       const dup = next.seq <= this.redeliverTo ? 1 : 0;
       if (next.seq > this.sentSeq) this.sentSeq = next.seq;
-      const isWanted = session.mayRead(next.publication);
+      // What the client may have begun to receive is completed.
+      const isOld = session.feed?.lets(next.publication, next.retain) === false && dup === 0;
+      const isWanted = !isOld && session.mayRead(next.publication);
       if (!isWanted || !session.write(next.publication, next.qos, id, dup, next.retain, next.ids))
         this.finish(id);
     }

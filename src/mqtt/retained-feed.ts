@@ -2,6 +2,7 @@ import { type ByteReader, NO_BYTES } from '../base/bytes.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { readPageCount, readPageEnd, writeLook } from '../contract/retain.js';
+import { hashBytes, hashKeys } from '../topic/hash.js';
 import { callback } from './caller.js';
 import { Publication } from './publication.js';
 import type { Source } from './publisher.js';
@@ -18,6 +19,8 @@ const FILTERS_MAX = 1024;
 const FILTER_LENGTH_MAX = 64 * 1024;
 /** Topics of which it is remembered that something newer came. */
 const SEEN_MAX = 4096;
+/** Payloads are compared only to tell two messages of one millisecond apart. */
+const KEYS = hashKeys(0);
 
 /**
  * Retained messages on their way to a session that subscribed. One page at a time is asked of the store, for many
@@ -27,8 +30,11 @@ const SEEN_MAX = 4096;
  * two pages of retained messages at most.
  *
  * Nothing is looked up for a subscription that has ended or was made anew, so no more wait than the session has
- * subscriptions. A message that is published while pages are on their way may overtake them: a page that has an older
- * one of that topic is not to have the last word, so that one is passed over.
+ * subscriptions.
+ *
+ * A message that is published meanwhile may overtake an older one of its topic, in a page or in the session's queue, and that
+ * is not to have the last word. So the feed notes what goes past it from the SUBSCRIBE on until its last message is sent, and
+ * passes over what is older. In a queue its messages are those that are sent with RETAIN and do not have it themselves.
  */
 export class RetainedFeed implements Source {
   readonly sourceKey = 0;
@@ -45,8 +51,12 @@ export class RetainedFeed implements Source {
   private asked = false;
   /** Messages on their way into the inbox. */
   private inserting = 0;
-  /** When what came past this feed was published, by topic. */
-  private readonly seen = new Map<string, number>();
+  /** Given to the inbox and not back from there. If it has dropped one, the feed lasts as long as the connection. */
+  private inInbox = 0;
+  /** SUBSCRIBEs that are not answered yet. */
+  subscribing = 0;
+  /** The last that went past this feed, by topic. */
+  private readonly seen = new Map<string, { readonly atMs: number; readonly hash: number }>();
   private readonly message = new Message();
   /** Stands for all topics: were each remembered, those that are published to would be forgotten. */
   private readonly topic: Topic;
@@ -70,11 +80,29 @@ export class RetainedFeed implements Source {
   }
 
   /** A message with RETAIN went to the session as it was published. */
-  saw(topic: string, publishedAtMs: number): void {
+  saw(publication: Publication): void {
     const { seen } = this;
+    const topic = publication.topicBytes.toString('utf8');
     seen.delete(topic);
-    seen.set(topic, publishedAtMs);
+    seen.set(topic, { atMs: publication.publishedAtMs, hash: hashOf(publication) });
     if (seen.size > SEEN_MAX) for (const oldest of seen.keys()) return void seen.delete(oldest);
+  }
+
+  /** The session has had a newer one of its topic. */
+  private isOld(publication: Publication): boolean {
+    if (this.seen.size === 0) return false;
+    const seen = this.seen.get(publication.topicBytes.toString('utf8'));
+    if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
+    return publication.publishedAtMs < seen.atMs || hashOf(publication) !== seen.hash;
+  }
+
+  /** Whether a message that has waited in the session's queue is still to be sent; `retain`: with that flag. */
+  lets(publication: Publication, retain: number): boolean {
+    const isInbox = this.session.outlet !== null;
+    if (isInbox && publication.retain) this.saw(publication);
+    if (publication.retain || retain === 0) return true;
+    if (isInbox && this.inInbox > 0) this.inInbox--;
+    return !this.isOld(publication);
   }
 
   private isLive(subscription: Subscription): boolean {
@@ -102,7 +130,7 @@ export class RetainedFeed implements Source {
     if (this.current.length === 0) this.current = this.takeFilters();
     const { current } = this;
     if (current.length === 0) {
-      session.feed = null;
+      if (this.subscribing + this.inInbox + session.queuedCount === 0) session.feed = null;
       return;
     }
     if (!session.hasRoom(current[0]!.qos)) return;
@@ -171,18 +199,13 @@ export class RetainedFeed implements Source {
     return readPageEnd(body);
   }
 
-  private isOld({ topicBytes, publishedAtMs }: Publication): boolean {
-    if (this.seen.size === 0) return false;
-    const seenMs = this.seen.get(topicBytes.toString('utf8'));
-    return seenMs !== undefined && publishedAtMs <= seenMs;
-  }
-
   private give(publication: Publication, subscription: Subscription): void {
     const { session } = this;
     const qos = Math.min(publication.qos, subscription.qos);
+    publication.retain = false;
     if (qos === 0 || session.outlet === null) return session.deliverRetained(publication, subscription, qos);
     publication.topic = this.topic;
-    publication.retain = true;
+    this.inInbox++;
     const ids = subscription.ids ?? NO_IDS;
     const { clientId } = session;
     session.router.insertOne(publication, this, { clientId, group: '', draw: 0, qos, retain: true, ids });
@@ -203,6 +226,10 @@ export class RetainedFeed implements Source {
 function isLike(one: Subscription, other: Subscription): boolean {
   const isOfNode = ({ filter }: Subscription) => filter.startsWith('$SYS/');
   return (one.qos === 0) === (other.qos === 0) && isOfNode(one) === isOfNode(other);
+}
+
+function hashOf({ buffer, payloadStart, payloadEnd }: Publication): number {
+  return hashBytes(KEYS, buffer, payloadStart, payloadEnd);
 }
 
 const NO_IDS: readonly number[] = [];

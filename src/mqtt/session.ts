@@ -462,7 +462,8 @@ export class Session extends Publisher {
     if (this.outlet !== null) this.outlet.pump();
     while (this.queuedCount > 0 && this.window.count < this.windowMax && this.canWrite()) {
       const { publication, subscription, qos, retain } = this.backlog!.shift();
-      if (this.mayRead(publication)) this.transmit(publication, subscription, qos, retain);
+      const isWanted = this.feed?.lets(publication, retain) !== false && this.mayRead(publication);
+      if (isWanted) this.transmit(publication, subscription, qos, retain);
     }
     if (this.feed !== null) this.feed.pump();
   }

@@ -103,6 +103,7 @@ export class Subscribing extends Control {
 
   override begin(): void {
     const { session, packet } = this;
+    (session.feed ??= new RetainedFeed(session)).subscribing++;
     const answers = decideFilters(session.shard, session.identity, packet.subscriptions);
     whenDecided(session.shard, answers, decided => {
       this.decided = decided;
@@ -304,15 +305,15 @@ export function addShardRoute(change: RouteChange, filter: Filter, isNew: boolea
 
 /** Retained messages for what was subscribed, by retain handling [MQTT-3.3.1-9..11]; none for shared ones [4.8.2]. */
 function sendRetained(session: Session, granted: readonly Granted[]): void {
+  const feed = session.feed!;
   for (const { request, filter, isNew } of granted) {
     if (filter.kind === 'shared' || request.retainHandling === 2) continue;
     if (request.retainHandling === 1 && !isNew) continue;
     const subscription = session.subscriptions.get(request.filter);
-    if (subscription === undefined) continue;
-    session.feed ??= new RetainedFeed(session);
-    session.feed.add(subscription);
+    if (subscription !== undefined) feed.add(subscription);
   }
-  session.feed?.pump();
+  feed.subscribing--;
+  feed.pump();
 }
 
 /** UNSUBSCRIBE. UNSUBACK leaves when neither the inbox nor dist has the subscriptions any more. */

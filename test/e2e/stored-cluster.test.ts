@@ -40,7 +40,8 @@ describe('a retained message', () => {
 
   it('is never older in the end than the last one published', { timeout: SCENARIO_MS }, async () => {
     const writers = await Promise.all([0, 1, 2].map(at => client(at)));
-    const readers = await Promise.all([0, 1, 2].map(at => client(at)));
+    const stored = () => ({ clientId: unique('reader'), clean: false, expiry: 60 });
+    const readers = await Promise.all([0, 1, 2].flatMap(at => [client(at), client(at, stored())]));
     for (const qos of [0, 1] as const) expect(await raceRetained(writers, readers, TRIALS, qos)).toEqual([]);
   });
 });

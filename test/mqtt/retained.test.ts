@@ -4,6 +4,7 @@ import { DROP, DROPS } from '../../src/base/metrics.js';
 import { OP } from '../../src/contract/contract.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { setRequest } from '../retain/retain-calls.js';
+import { SeededRandom } from '../sim/random.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
 let broker: Broker;
@@ -146,22 +147,54 @@ describe('retained messages', () => {
   });
 
   for (const expiry of [undefined, 100]) {
-    it(`do not come behind a newer one that was published meanwhile (expiry ${expiry})`, () => {
-      open({ shards: 2 });
-      const publisher = broker.connect({ shard: 1 });
-      publisher.publish('r', 'old', { qos: 1, retain: true });
-      for (let turns = 0; turns < 12; turns++) {
+    it(`do not come behind a newer one, however the threads take turns (expiry ${expiry})`, () => {
+      const publisher = open({ shards: 2, pollFramesMax: 1 }).connect({ shard: 1 });
+      for (let seed = 1; seed <= 400; seed++) {
+        const random = new SeededRandom(seed);
+        const topic = `r/${seed}`;
+        const someTurns = () => {
+          for (let left = random.below(40); left > 0; left--) broker.turn(random.pick(broker.peers));
+        };
+        publisher.publish(topic, 'old', { qos: random.below(2), retain: true });
+        broker.wallMs += random.below(2);
         const client = broker.connect({ expiry });
-        client.sendSubscribe('r', { qos: 1 });
-        for (let i = 0; i < turns; i++) broker.turn([1, 3, 4][i % 3]!);
-        broker.advance(1);
-        publisher.publish('r', `new ${turns}`, { qos: 1, retain: true });
-        client.take('suback');
-        expect(client.receive().at(-1), `after ${turns} turns`).toBe(`new ${turns}`);
+        client.sendSubscribe(topic, { qos: 1 });
+        someTurns();
+        publisher.sendPublish(topic, 'new', { qos: random.below(2), retain: true });
+        someTurns();
+        broker.pump();
+        const got = client.peer.packets.filter(({ cmd }) => cmd === 'publish');
+        expect(`${got.at(-1)?.payload}`, `seed ${seed}`).toBe('new');
+        publisher.peer.packets.length = 0;
         client.cut();
       }
     });
   }
+
+  it('do not come behind a newer one that the store has not heard of', () => {
+    const publisher = open({ shards: 2 }).connect({ shard: 1 });
+    publisher.publish('r', 'old', { retain: true });
+    const client = broker.connect();
+    client.subscribe('#', { rh: 2 });
+    publisher.publish('r', 'for the route');
+    broker.hold(broker.matchPeer);
+    client.sendSubscribe('+');
+    broker.pump();
+    broker.hasRoom = false;
+    publisher.publish('r', 'new', { retain: true });
+    broker.release(broker.matchPeer);
+    broker.pump();
+    expect(client.payloads()).toEqual(['for the route', 'new']);
+  });
+
+  it('that wait for room in the window are passed over when a newer one has overtaken them', () => {
+    const publisher = open().connect();
+    for (const topic of ['r/1', 'r/2']) publisher.publish(topic, 'old', { qos: 1, retain: true });
+    const client = broker.connect({ properties: { receiveMaximum: 1 } });
+    client.subscribe('r/+', { qos: 1 });
+    publisher.publish('r/2', 'new', { retain: true });
+    expect(client.receive()).toEqual(['old', 'new']);
+  });
 
   it('follow Retain Handling and Retain As Published [MQTT-3.3.1-9] [MQTT-3.3.1-10] [MQTT-3.3.1-11]', () => {
     open({ shards: 2 });

@@ -80,7 +80,8 @@ export class Joins {
     if (nowMs >= this.seeds.nextMs) {
       const isInView = (address: Address, host: HostId) =>
         members.at(address) !== undefined || members.get(host) !== undefined || host === this.own.id;
-      for (const { address, path } of this.seeds.due(nowMs, isInView)) this.join(address, 0, true, path);
+      for (const { address, path } of this.seeds.due(nowMs, this.view.hosts, isInView))
+        this.join(address, 0, true, path);
     }
     const lost = this.healer.due(nowMs, this.view.hosts);
     if (lost !== undefined) this.join(lost.address, lost.id, true, 'datagram');

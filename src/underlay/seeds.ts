@@ -51,9 +51,15 @@ export class Seeds {
     this.plan();
   }
 
-  /** Seeds that are to be asked now. `isInView`: whether a seed at that address, or that host, is in the view. */
-  due(nowMs: number, isInView: (address: Address, host: HostId) => boolean): SeedTry[] {
+  /**
+   * Seeds that are to be asked now. `hosts`: size of the view; `isInView`: whether a seed at that address, or that host, is in it.
+   *
+   * A seed that comes back may know nobody, and is alone until it is asked. So pauses grow no further than all hosts together ask
+   * about once in the first of them, and this one as well with all its seeds.
+   */
+  due(nowMs: number, hosts: number, isInView: (address: Address, host: HostId) => boolean): SeedTry[] {
     const { seedRetryMs, seedRetryMaxMs } = this.timing;
+    const pauseMsMax = Math.min(seedRetryMaxMs, seedRetryMs * Math.max(hosts, this.byAddress.size, 2));
     const ask: SeedTry[] = [];
     for (const seed of this.byAddress.values()) {
       if (seed.dueMs > nowMs) continue;
@@ -64,7 +70,7 @@ export class Seeds {
       }
       seed.tries += 1;
       seed.dueMs = nowMs + jittered(this.random, seed.pauseMs);
-      seed.pauseMs = Math.min(seedRetryMaxMs, seed.pauseMs * 2);
+      seed.pauseMs = Math.min(pauseMsMax, seed.pauseMs * 2);
       ask.push({ address: seed.address, path: seed.tries % STREAM_EVERY === 0 ? 'stream' : 'datagram' });
     }
     this.plan();

@@ -95,7 +95,7 @@ export interface UnderlayTiming {
   readonly probeTimeoutMs: number;
   readonly gossipIntervalMs: number;
   readonly healIntervalMs: number;
-  /** First pause between two joins to a seed that does not answer; grows to `seedRetryMaxMs`, never given up. */
+  /** First pause between two joins to a seed that does not answer; grows to `seedRetryMaxMs` at most, never given up. */
   readonly seedRetryMs: number;
   readonly seedRetryMaxMs: number;
 }

@@ -12,6 +12,8 @@ const LOOK_MS = 50;
 const START_MS = 60_000;
 /** For news to reach all nodes. */
 export const NEWS_MS = 10_000;
+/** For nodes of former releases to find a seed that was away. */
+export const SEED_MS = 60_000;
 
 type Environment = Readonly<Record<string, string>>;
 

@@ -20,7 +20,7 @@ export async function raceRetained(
     reader.handler = packet => {
       if (packet.cmd !== 'publish') return;
       if (packet.qos === 1) reader.send({ cmd: 'puback', messageId: packet.messageId! });
-      byTopic.get(packet.topic)?.[at]!.push(`${packet.payload} (${packet.retain ? 'retained' : 'live'})`);
+      byTopic.get(packet.topic)?.[at]?.push(`${packet.payload} (${packet.retain ? 'retained' : 'live'})`);
     };
   for (let trial = 0; trial < trials; trial++) {
     const writer = writers[trial % writers.length]!;

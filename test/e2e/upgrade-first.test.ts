@@ -10,7 +10,7 @@ import { packageVersion } from '../../src/node/version.js';
 import { writeBreaker } from './breakage.js';
 import { Broker, useBrokers } from './broker.js';
 import { sleep } from './client/client.js';
-import { ClusterHost, eventually, expectWhole, NEWS_MS } from './cluster-host.js';
+import { ClusterHost, eventually, expectWhole, NEWS_MS, SEED_MS } from './cluster-host.js';
 import { BUILD_MS, commandOf, FIRST_RELEASE, missing } from './release.js';
 import { settings, unpack } from './stored/data.js';
 import { expectEntries, expectStored, store, storeEntries } from './stored/holdings.js';
@@ -48,7 +48,7 @@ describe.skipIf(REASON !== undefined)(`from release ${FIRST_RELEASE}${REASON ? `
     const current = brokers[0]!.cli;
     for (const broker of brokers) broker.cli = former;
     await Promise.all(brokers.map(broker => broker.start()));
-    await expectWhole(hosts, NEWS_MS);
+    await expectWhole(hosts, SEED_MS);
     await Promise.all(hosts.map(({ broker, name }) => store(broker, name)));
     await storeEntries(join(brokers[0]!.dataDir, 'data'), 'a');
     await sleep(BRIEF_MS);
@@ -72,7 +72,7 @@ describe.skipIf(REASON !== undefined)(`from release ${FIRST_RELEASE}${REASON ? `
       await broker.launch();
       if (name === 'a') await expectToldOf(hosts);
     }
-    await expectWhole(hosts, NEWS_MS);
+    await expectWhole(hosts, SEED_MS);
     await eventually(NEWS_MS, async () => expect(await hosts[0]!.findings()).toEqual([]));
     clients.move(() => brokers[Math.floor(Math.random() * brokers.length)]!);
     await sleep(BETWEEN_MS);

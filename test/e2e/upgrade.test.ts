@@ -8,7 +8,7 @@ import type { RangesReport } from '../../src/admin/ranges.js';
 import { RANGE_LEVEL } from '../../src/kv/replicated/books.js';
 import { useBrokers } from './broker.js';
 import { connect, sleep } from './client/client.js';
-import { ClusterHost, eventually, expectWhole, NEWS_MS } from './cluster-host.js';
+import { ClusterHost, eventually, expectWhole, NEWS_MS, SEED_MS } from './cluster-host.js';
 import { BUILD_MS, commandOf, commandOfNext, LAST_RELEASE, missing } from './release.js';
 import { Wanderers } from './wanderers.js';
 
@@ -52,7 +52,7 @@ describe.skipIf(REASON !== undefined)(`from release ${LAST_RELEASE}${REASON ? `:
     const current = hosts[0]!.broker.cli;
     for (const { broker } of hosts) broker.cli = former;
     await Promise.all(hosts.map(({ broker }) => broker.start()));
-    await expectWhole(hosts, NEWS_MS);
+    await expectWhole(hosts, SEED_MS);
 
     const clients = new Wanderers();
     const anywhere = () => hosts[Math.floor(Math.random() * hosts.length)]!.broker;
@@ -72,7 +72,7 @@ describe.skipIf(REASON !== undefined)(`from release ${LAST_RELEASE}${REASON ? `:
       await broker.stop();
       broker.cli = cli;
       await broker.launch();
-      await expectWhole(hosts, NEWS_MS);
+      await expectWhole(hosts, SEED_MS);
     };
     for (let round = 0; round < ROUNDS; round++)
       for (const cli of [current, former]) await replace(hosts[round % hosts.length]!, cli);

@@ -3,6 +3,7 @@
  * connection ends. What persistent publishers send, persistent subscribers have to get whole, in order, and once at QoS 2
  * (crash-load.ts). Listeners keep nothing: they have to get all that is published while their connection stands.
  */
+import { onTestFinished } from 'vitest';
 import { connect, type Received, sleep, type TestClient } from './client/client.js';
 import type { Target } from './client/wire.js';
 import { eventually, Member, Publisher, Subscriber } from './crash-load.js';
@@ -80,6 +81,14 @@ export class Wanderers {
   private readonly choices = new Map<Wanderer, Choice>();
   private readonly runs: Promise<void>[] = [];
   private isOver = false;
+
+  /** Within a test: if that fails, they stop as well. */
+  constructor() {
+    onTestFinished(() => {
+      this.isOver = true;
+      for (const publisher of this.publishers) publisher.end();
+    });
+  }
 
   /** Persistent; its name begins with that of the group whose subscribers get what it sends. */
   publisher(group: string, qos: 1 | 2, where: Choice): void {

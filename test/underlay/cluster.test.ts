@@ -21,7 +21,7 @@ describe('a cluster', () => {
     for (let at = 1; at < 5; at++) loop.start(`h${at}`, {}, ['h0:4800']);
     loop.runFor(2 * 3_600_000);
     loop.start('h0');
-    loop.runUntil(() => seeEachOther(loop.hosts), 60_000);
+    loop.runUntil(() => seeEachOther(loop.hosts), 5_000);
     expect(seeEachOther(loop.hosts)).toBe(true);
   });
 

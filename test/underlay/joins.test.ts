@@ -2,6 +2,9 @@ import { describe, expect, it } from 'vitest';
 import { meshNeighbours } from '../../src/crdt/mesh.js';
 import { environmentHash } from '../../src/underlay/environment.js';
 import type { GoneReason, Message } from '../../src/underlay/message.js';
+import { Seeds } from '../../src/underlay/seeds.js';
+import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
+import { SeededRandom } from '../sim/random.js';
 import { Desk, record } from './desk.js';
 
 const B = record('b').id;
@@ -99,14 +102,32 @@ describe('seeds', () => {
     expect(desk.take()).toEqual(['s -> join a@0 to anybody, reply']);
     desk.run(60_000);
     const inFirstMinute = desk.take();
-    expect(inFirstMinute.length).toBeGreaterThan(4);
-    expect(inFirstMinute.length).toBeLessThan(9);
+    expect(inFirstMinute.length).toBeGreaterThan(25);
+    expect(inFirstMinute.length).toBeLessThan(35);
     expect(inFirstMinute).toContain('s => join a@0 to anybody, reply');
     desk.run(24 * 3_600_000).take();
     desk.run(60_000);
     expect(desk.take().length).toBeGreaterThanOrEqual(1);
     expect(desk.machine.seedStates()).toMatchObject([{ address: 's:4800', answeredMs: 0 }]);
   });
+
+  it.each([
+    [1, 25, 35],
+    [100, 1, 4],
+  ])(
+    'that have long been away are asked the less often the more hosts ask (%i others)',
+    (others, least, most) => {
+      const away = new Seeds(new SeededRandom(1), DEFAULT_TIMING);
+      away.set(['seed:1'], 'a:1', 0);
+      let inLastMinute = 0;
+      while (away.nextMs < 600_000) {
+        if (away.nextMs > 540_000) inLastMinute++;
+        expect(away.due(away.nextMs, 1 + others, () => false)).toHaveLength(1);
+      }
+      expect(inLastMinute).toBeGreaterThanOrEqual(least);
+      expect(inLastMinute).toBeLessThanOrEqual(most);
+    },
+  );
 
   it('are left in peace while they are in the view, also under another name, and asked again when they are not', () => {
     const desk = new Desk();

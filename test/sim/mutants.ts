@@ -66,7 +66,7 @@ const SUITES: Readonly<Record<string, Mutable>> = {
       'src/mqtt',
       'src/node/stores',
     ],
-    chaos: 'session-chaos',
+    chaos: 'session-squall',
     load: async root => {
       const file = 'sessions/scenarios.js';
       const { SESSION_SCENARIOS, playSessions } = await load<typeof SessionScenarios>(root, file);

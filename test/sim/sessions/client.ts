@@ -1,6 +1,7 @@
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
-import { Link, type Packet, type Will } from './link.js';
+import { ambushPublisher } from './ambushes.js';
+import { Link, type Packet, type Publish, type Will } from './link.js';
 import { FATE, type LeftWill, Life, matches, type Sent } from './truth.js';
 import type { SessionWorld } from './world.js';
 
@@ -90,6 +91,9 @@ export class Client {
   #hasLeft = false;
   #heardMs = 0;
   #connectedMs = 0;
+  #connections = 0;
+  /** What ranges have called its last connection. */
+  #lastAttachment = 0;
   /** The session was its own until then, at least. */
   #ownMs = 0;
 
@@ -201,6 +205,7 @@ export class Client {
     this.#world.note(this.id, words);
     this.#trying = undefined;
     this.link = link;
+    this.#count(link);
     this.#heardMs = this.#ownMs = this.#connectedMs = this.#nowMs;
     const isBackInTime = this.#nowMs - this.#leftMs < (WILL_DELAY_SECONDS - 1) * 1000;
     if (this.#delayed !== undefined && isBackInTime) this.#delayed.fate = FATE.NEVER;
@@ -219,6 +224,16 @@ export class Client {
     for (const { id, sent, isReceived } of this.#open)
       if (isReceived) link.up({ kind: 'pubrel', id });
       else this.#send(link, id, sent);
+  }
+
+  /** Ranges tell a former connection from a later one by its number alone. */
+  #count({ at }: Link): void {
+    this.#connections++;
+    const sessions = [...at.ranges.inbox.memory.attached.values()];
+    const number = sessions.find(({ clientId }) => clientId === this.id)?.lastAttachment;
+    if (number === undefined) return;
+    if (number <= this.#lastAttachment) fail(`connections of ${this.id} are numbered backwards`);
+    this.#lastAttachment = number;
   }
 
   /** A new session: what was under way is given up. */
@@ -318,6 +333,7 @@ export class Client {
       this.#open.push({ id, sent, isReceived: false });
       this.#send(link, id, sent);
     }
+    if (this.#world.isAmbushed) ambushPublisher(this.#world, this);
   }
 
   /** Of these topics there are few messages, so that nothing later hides which of them is retained. */
@@ -333,7 +349,7 @@ export class Client {
   }
 
   #send(link: Link, id: number, { qos, topic, text, retain }: Sent): void {
-    link.up({ kind: 'publish', id, qos, topic, text, retain });
+    link.up({ kind: 'publish', id, qos, topic, text, retain, via: this.#connections });
   }
 
   #ask(done: () => void): number {
@@ -428,10 +444,11 @@ export class Client {
     this.#looks.delete(id);
   }
 
-  #receive(link: Link, { id, qos, text }: Extract<Packet, { kind: 'publish' }>): void {
+  #receive(link: Link, packet: Publish): void {
+    const { id, qos } = packet;
     const isNew = qos === 1 || !this.#received.has(id);
     if (qos === 2) this.#received.add(id);
-    if (isNew) this.#world.received(this, text, qos);
+    if (isNew) this.#world.received(this, packet);
     link.up(qos === 1 ? { kind: 'puback', id, isRefused: false } : { kind: 'pubrec', id, isRefused: false });
   }
 

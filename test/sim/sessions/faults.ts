@@ -13,7 +13,7 @@ export type Fault = (world: SessionWorld, forMs: number) => void;
 const names = (some: readonly StoreNode[]) => some.map(({ node }) => node.label).join(' ');
 const indexes = (some: readonly StoreNode[]) => new Set(some.map(({ node }) => node.index));
 
-function startAgain(world: SessionWorld, store: StoreNode, afterMs: number): void {
+export function startAgain(world: SessionWorld, store: StoreNode, afterMs: number): void {
   world.time.after(afterMs, () => {
     if (!store.node.isUp) store.start();
   });
@@ -90,18 +90,21 @@ export function parts(world: SessionWorld, forMs: number): void {
   if (shape !== 1) cut(others, some);
 }
 
+/** From all others, in one direction. */
+export function cutOff(world: SessionWorld, store: StoreNode, how: 'mute' | 'deaf', forMs: number): void {
+  const [one, others] = [indexes([store]), indexes(world.stores.filter(other => other !== store))];
+  const way = how === 'mute' ? { from: one, to: others } : { from: others, to: one };
+  world.time.after(forMs, world.network.addRule({ ...way, isCut: true }, `${store.node.label} is ${how}`));
+}
+
 /** A node misses what becomes of its commands: at once, or when it is back for a moment after it was taken for gone. */
 export function fallBehind(world: SessionWorld): void {
-  const { random, stores, network, time } = world;
+  const { random, stores, time } = world;
   const store = random.pick(stores);
-  const [one, others] = [indexes([store]), indexes(stores.filter(other => other !== store))];
-  const { label } = store.node;
-  const deafen = (forMs: number) =>
-    time.after(forMs, network.addRule({ from: others, to: one, isCut: true }, `${label} is deaf`));
-  if (random.chance(0.3)) return void deafen(random.between(1000, 9000));
+  if (random.chance(0.3)) return cutOff(world, store, 'deaf', random.between(1000, 9000));
   const muteMs = random.between(7000, 9000);
-  time.after(muteMs, network.addRule({ from: one, to: others, isCut: true }, `${label} is mute`));
-  time.after(muteMs, () => deafen(random.between(1000, 3000)));
+  cutOff(world, store, 'mute', muteMs);
+  time.after(muteMs, () => cutOff(world, store, 'deaf', random.between(1000, 3000)));
 }
 
 /** Until all that waits is refused. */
@@ -121,11 +124,7 @@ function loseClient({ clients, random }: SessionWorld): StoreNode | undefined {
 export function apart(world: SessionWorld): void {
   const forMs = refusedMs(world);
   loseClient(world);
-  for (const store of world.stores) {
-    const others = indexes(world.stores.filter(other => other !== store));
-    const rule = { from: indexes([store]), to: others, isCut: true };
-    world.time.after(forMs, world.network.addRule(rule, `${store.node.label} cannot send to anybody`));
-  }
+  for (const store of world.stores) cutOff(world, store, 'mute', forMs);
 }
 
 /** Most store threads stand still, as with disks that hang: nobody has a majority, and nobody counts as gone. */

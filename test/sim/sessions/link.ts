@@ -20,6 +20,9 @@ export type Packet =
       readonly topic: string;
       readonly text: string;
       readonly retain: boolean;
+      /** Counts the connections of its publisher: the one on which this copy was sent. */
+      readonly via: number;
+      readonly dup?: boolean;
     }
   /** `isRefused`: not kept, as far as anybody knows. */
   | { readonly kind: 'puback' | 'pubrec'; readonly id: number; readonly isRefused: boolean }
@@ -32,6 +35,8 @@ export type Packet =
   | { readonly kind: 'disconnect' }
   /** The connection is gone, and this end has noticed. */
   | { readonly kind: 'closed' };
+
+export type Publish = Extract<Packet, { kind: 'publish' }>;
 
 const DELAY_MS_MAX = 1.5;
 /** Until a server notices that a client is gone whose end never came. */

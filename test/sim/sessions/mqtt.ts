@@ -16,8 +16,10 @@ export function toMqtt(clientId: string, packet: Packet): AnyPacket {
     };
     return { cmd, protocolVersion: 5, clientId, clean: packet.clean, keepalive: 0, properties, will };
   }
-  if (cmd === 'publish')
-    return { cmd, messageId, qos, topic: packet.topic, payload: packet.text, retain: packet.retain };
+  if (cmd === 'publish') {
+    const { topic, text: payload, retain, via } = packet;
+    return { cmd, messageId, qos, topic, payload, retain, properties: { contentType: `${via}` } };
+  }
   if (cmd === 'subscribe')
     return { cmd, messageId, subscriptions: [{ topic: filter, qos, rh: NO_RETAINED }] };
   if (cmd === 'unsubscribe') return { cmd, messageId, unsubscriptions: [filter] };
@@ -25,8 +27,18 @@ export function toMqtt(clientId: string, packet: Packet): AnyPacket {
 }
 
 export function fromMqtt(packet: AnyPacket): Packet {
-  const { cmd: kind, messageId: id, reasonCode, qos, topic, retain } = packet;
+  const { cmd: kind, messageId: id, reasonCode, qos, topic, retain, dup } = packet;
   if (kind === 'connack') return { kind, ok: reasonCode === 0, present: packet.sessionPresent };
-  if (kind === 'publish') return { kind, id, qos, topic, text: `${packet.payload}`, retain };
+  if (kind === 'publish')
+    return {
+      kind,
+      id,
+      qos,
+      topic,
+      text: `${packet.payload}`,
+      retain,
+      dup,
+      via: Number(packet.properties?.contentType),
+    };
   return { kind, id, isRefused: reasonCode >= 0x80 };
 }

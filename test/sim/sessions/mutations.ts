@@ -23,7 +23,7 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
   variant(
     'former-owner-heard',
     'QoS 1 of a connection that has lost its session is let in',
-    'session-parts',
+    'session-ambushes',
     ['inbox/insertion', 'if (source !== 0 &&', 'if (packetId !== 0 &&'],
   ),
   variant('mark-forgotten', 'that a QoS 2 message has come is not noted', 'session-crashes', [
@@ -121,28 +121,28 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
   variant(
     'ended-lane-repeated',
     'what a range had applied before it was divided is given to its halves again',
-    'session-chaos',
+    'session-ambushes',
     ['kv/replicated/lane', 'sessions.look(session, sequence) === KNOWN.NEW', 'true'],
   ),
   variant(
     'piece-widened',
     'what one half had not applied is given to all of the merged range',
-    'session-peace',
+    'session-ambushes',
     ['kv/replicated/lanes', 'const scope = intersection(boundary, span);', 'const scope = boundary;'],
   ),
   variant(
     'reach-forgotten',
     'a range does not note whom a QoS 2 message from another one has reached',
-    'session-parts',
+    'session-ambushes',
     ['inbox/insertion', 'publishers.reach(stamp, packetId,', 'void ('],
   ),
   variant(
     'shares-forgotten',
     'a session does not note which shares its QoS 2 message has reached',
-    'session-parts',
+    'session-ambushes',
     ['inbox/insertion', 'join(readReach(mark),', 'join(NOBODY,'],
   ),
-  variant('will-forgotten', 'a range does not note whom a will has reached', 'session-parts', [
+  variant('will-forgotten', 'a range does not note whom a will has reached', 'session-ambushes', [
     'inbox/insertion',
     'bytesOf(join(before, now))',
     'bytesOf(before)',
@@ -157,11 +157,12 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'given ?? lastAttachment',
     'lastAttachment',
   ]),
-  variant('merge-counts-back', 'a merged range goes on with the numbers of its lower half', 'session-peace', [
-    'inbox/inbox',
-    'this.own.absorb(absorbed, writer);',
-    '',
-  ]),
+  variant(
+    'merge-counts-back',
+    'a merged range goes on with the numbers of its lower half',
+    'session-ambushes',
+    ['inbox/inbox', 'this.own.absorb(absorbed, writer);', ''],
+  ),
   variant('merge-waits-for-dead', 'a merge holds up its keys for a node that is down', 'session-outages', [
     'kv/replicated/driver',
     'this.timing.gatherTimeoutMs;',
@@ -170,13 +171,13 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
   variant(
     'unheard-refusal-releases',
     'whom a QoS 2 message has reached is forgotten, though its client has gone before the refusal',
-    'session-parts',
+    'session-ambushes',
     ['mqtt/session', 'version < 5 || this.ended)', 'version < 5)'],
   ),
   variant(
     'gone-is-unfenced',
     'what waits when its connection ends is let in, whoever has the session',
-    'session-squall',
+    'session-ambushes',
     [
       'mqtt/store-calls',
       'this.publication.isWill ? 0',

@@ -34,6 +34,8 @@ export interface SessionScenario {
   readonly isBrief?: true;
   /** Logs are so short that who misses a little is sent the whole state. */
   readonly isForgetful?: true;
+  /** Faults come when messages and wills are half done (ambushes.ts). */
+  readonly hasAmbushes?: true;
   /** A majority is always there, so nobody may wait for long. */
   readonly waitMsMax?: number;
 }
@@ -86,6 +88,15 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
     isForgetful: true,
   },
   {
+    name: 'session-ambushes',
+    about: 'connections break, nodes fail and ranges change just when a message or a will is half done',
+    faults: [],
+    everyMs: 10_000,
+    isBrief: true,
+    isForgetful: true,
+    hasAmbushes: true,
+  },
+  {
     name: 'session-chaos',
     about: 'all of it at once',
     faults: [crash, crashInWriting, blackout, freeze, freezeStore, join, parts, parts, weather],
@@ -115,7 +126,7 @@ export interface SessionPlay {
 }
 
 function settingsOf(
-  { isForgetful, waitMsMax = Number.POSITIVE_INFINITY }: SessionScenario,
+  { isForgetful, hasAmbushes, waitMsMax = Number.POSITIVE_INFINITY }: SessionScenario,
   { seed, stores }: SessionPlay,
 ): SessionSettings {
   const random = new SeededRandom(seed).fork('settings');
@@ -125,6 +136,7 @@ function settingsOf(
     clients: 4 + random.below(5),
     rules: RULES,
     waitMsMax,
+    hasAmbushes: hasAmbushes === true,
     reshapeMs: random.pick([0, 400, 2000, 10_000]),
     tuning: {
       limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,

@@ -1,4 +1,5 @@
 import { fail } from '../underlay/checkers.js';
+import type { Publish } from './link.js';
 
 /** One publication, whatever it took to bring it to the cluster. */
 export interface Sent {
@@ -65,6 +66,9 @@ export class Life {
   readonly wanted: Wanted[] = [];
   readonly got = new Map<string, number>();
   readonly #last = new Map<string, number>();
+  /** By publisher, the newest of its connections that something has come from. */
+  readonly #newest = new Map<string, number>();
+  readonly #copies = new Set<string>();
 
   constructor(client: string) {
     this.client = client;
@@ -94,6 +98,18 @@ export class Life {
     const last = this.#last.get(topic) ?? 0;
     if (number <= last) fail(`${this.client} gets ${text} behind number ${last}, at ${nowMs.toFixed(0)} ms`);
     this.#last.set(topic, number);
+  }
+
+  /** Each PUBLISH is queued once, at QoS 1 too; what a former connection of its publisher still sends is refused. */
+  receivesCopy({ text, topic }: Sent, { via, dup }: Publish): void {
+    const publisher = topic.split('/')[1]!;
+    const newest = this.#newest.get(publisher) ?? 0;
+    const isKnown = this.#copies.has(`${text} ${via}`);
+    if (isKnown && !dup) fail(`${this.client} gets ${text} twice from one PUBLISH`);
+    if (via < newest && !isKnown)
+      fail(`${this.client} gets ${text} from a former connection of ${publisher}`);
+    this.#copies.add(`${text} ${via}`);
+    this.#newest.set(publisher, Math.max(via, newest));
   }
 
   receivesWill({ text, fate }: LeftWill, qos: number, isMixed: boolean): void {

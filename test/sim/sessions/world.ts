@@ -8,8 +8,10 @@ import { NodeClock, type SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { World } from '../world.js';
+import { ambushWill } from './ambushes.js';
 import { Client } from './client.js';
 import { TENANT } from './front.js';
+import type { Publish } from './link.js';
 import { StoreNode } from './node.js';
 import { Truth } from './truth.js';
 
@@ -22,6 +24,7 @@ export interface SessionSettings {
   readonly tuning: StoreTuning;
   /** How long a client may have to wait for an answer. */
   readonly waitMsMax: number;
+  readonly hasAmbushes: boolean;
 }
 
 export const RULES: Rules = { ...DEFAULT_RULES, bootstrapAfterMs: 3000, deadAfterMs: 5000 };
@@ -79,6 +82,10 @@ export class SessionWorld {
     return this.isInTrouble && this.clients.filter(({ isAway }) => isAway).length < this.clients.length / 4;
   }
 
+  get isAmbushed(): boolean {
+    return this.isInTrouble && this.settings.hasAmbushes;
+  }
+
   note(who: string, words: string): void {
     this.time.trace.note('event', who, words);
   }
@@ -109,16 +116,19 @@ export class SessionWorld {
     });
   }
 
-  received(client: Client, text: string, qos: number): void {
+  received(client: Client, packet: Publish): void {
+    const { text, qos } = packet;
     this.deliveries++;
     if (text.startsWith('will/')) {
       const will = this.truth.wills.get(text);
       if (will !== undefined) client.life!.receivesWill(will, qos, this.isMixed);
+      if (this.isAmbushed) ambushWill(this);
       return;
     }
     const sent = this.truth.sent.get(text);
     if (sent === undefined) fail(`${client.id} gets "${text}", which nobody has published`);
     client.life!.receives(sent, qos, this.time.nowMs);
+    client.life!.receivesCopy(sent, packet);
   }
 
   // -- When all is quiet ---------------------------------------------------------------------------------------

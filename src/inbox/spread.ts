@@ -100,7 +100,8 @@ export class Spread {
     const wide = { number: ++this.lastNumber, peer, callId, body: Buffer.from(bytes), tenant, topic, bounds };
     waiting.push({ ...wide, sharesDone: 0, receivers: 0, dropped: 0, named: [] });
     this.heldBytes += bytes.length;
-    if (waiting.length === 1) this.give(sessions);
+    // To divide it was enough for this turn.
+    if (waiting.length === 1) this.pauseTurns = PAUSE_TURNS;
     return true;
   }
 

@@ -212,7 +212,8 @@ function boundsOf(texts: readonly string[], count: number): readonly string[] {
   sample.sort();
   const bounds: string[] = [];
   const share = Math.ceil(count / step);
-  for (let i = share; i < sample.length; i += share)
+  // The first is small: with it each replica gathers the audience.
+  for (let i = 1; i < sample.length; i += share)
     if (sample[i] !== (bounds.at(-1) ?? '')) bounds.push(sample[i]!);
   return bounds;
 }

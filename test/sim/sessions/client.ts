@@ -308,7 +308,7 @@ export class Client {
 
   /** In good order. */
   #leave(link: Link): void {
-    if (this.#open.length > 0) return;
+    if (this.#open.length > 0 || link.isBroken) return;
     link.up({ kind: 'disconnect' });
     this.#hasLeft = true;
     this.#world.time.after(3, () => link.break());

@@ -9,6 +9,7 @@ import type { HttpListener } from '../../src/admin/io/http.js';
 import { openAdminServer } from '../../src/admin/io/server.js';
 import { announceUrl } from '../../src/admin/io/token.js';
 import { member, report } from '../admin/member-rows.js';
+import { freePort } from '../e2e/broker.js';
 import { COMMAND, type Outcome, RunningCommand } from './command.js';
 
 const SECRET = 'correct horse battery staple';
@@ -75,12 +76,13 @@ describe('shoalmq cluster', () => {
 
   it('takes the address and the token of a node outright, and says what is wrong with them', async () => {
     const token = join(directory, 'token');
-    const at = ['--url', 'http://127.0.0.1:1', '--token-file', token];
+    const url = `http://127.0.0.1:${await freePort()}`;
+    const at = ['--url', url, '--token-file', token];
     expect((await run('cluster', 'members', ...at)).stderr).toContain(`cannot read the token in ${token}`);
     writeFileSync(token, 'short');
     expect((await run('cluster', 'members', ...at)).stderr).toContain(`${token} does not hold a token`);
     writeFileSync(token, 'x'.repeat(43));
-    expect((await run('cluster', 'members', ...at)).stderr).toContain('no answer from http://127.0.0.1:1 (');
+    expect((await run('cluster', 'members', ...at)).stderr).toContain(`no answer from ${url} (`);
   });
 });
 

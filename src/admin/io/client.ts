@@ -1,3 +1,5 @@
+import type { IncomingMessage } from 'node:http';
+import { text as textOf } from 'node:stream/consumers';
 import { ShoalError } from '../../base/errors.js';
 import type { Config } from '../../config/config.js';
 import { announcedUrl, readToken, tokenFile } from './token.js';
@@ -40,19 +42,23 @@ export async function askAdmin<T>(
   path: string,
   body?: object,
 ): Promise<T> {
-  let status: number;
+  const signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS);
+  let status: number | undefined;
   let text: string;
   try {
-    const response = await fetch(new URL(scope + path, url), {
-      method,
-      headers: { Authorization: `Bearer ${token}` },
-      signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS),
-      ...(body === undefined ? {} : { body: JSON.stringify(body) }),
+    const target = new URL(scope + path, url);
+    // Not `fetch`: it refuses ports that browsers keep away from, and loading it takes as long as the rest of a command.
+    const { request } = await (target.protocol === 'https:' ? import('node:https') : import('node:http'));
+    const options = { method, headers: { Authorization: `Bearer ${token}` }, agent: false, signal };
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      request(target, options, resolve).on('error', reject).end(JSON.stringify(body));
     });
-    status = response.status;
-    text = await response.text();
+    status = response.statusCode;
+    text = await textOf(response);
   } catch (cause) {
-    throw new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${url} (${reasonOf(cause)})`, { cause });
+    const { code, message } = cause as NodeJS.ErrnoException;
+    const reason = signal.aborted ? `within ${ANSWER_TIMEOUT_MS / 1_000} s` : (code ?? message);
+    throw new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${url} (${reason})`, { cause });
   }
   const answer = parsed(text);
   if (status === 200 && answer !== undefined) return answer as T;
@@ -67,10 +73,4 @@ function parsed(text: string): { readonly error?: unknown } | undefined {
   } catch {
     return undefined;
   }
-}
-
-function reasonOf(error: unknown): string {
-  const { name, message, cause } = error as Error;
-  const code = (cause as NodeJS.ErrnoException | undefined)?.code;
-  return code ?? (name === 'TimeoutError' ? `within ${ANSWER_TIMEOUT_MS / 1_000} s` : message);
 }

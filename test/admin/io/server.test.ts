@@ -11,13 +11,14 @@ import {
 import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import type { Route, Routes } from '../../../src/admin/admin.js';
 import { askAdmin, findAdmin } from '../../../src/admin/io/client.js';
 import type { HttpListener } from '../../../src/admin/io/http.js';
 import { openAdminServer } from '../../../src/admin/io/server.js';
 import { announcedUrl, announceUrl, readToken, renewToken, tokenFile } from '../../../src/admin/io/token.js';
 import { loadConfig } from '../../../src/config/config.js';
+import { freePort } from '../../e2e/broker.js';
 
 const TOKEN = 'a'.repeat(43);
 const bodies: unknown[] = [];
@@ -200,7 +201,22 @@ describe('the token', () => {
     await expect(askAdmin({ url, token: TOKEN }, 'GET', '/fails')).rejects.toMatchObject(
       refused('status 500'),
     );
-    const nowhere = askAdmin({ url: 'http://127.0.0.1:9', token: TOKEN }, 'GET', '/thing');
-    await expect(nowhere).rejects.toMatchObject({ code: 'SHOAL_ADMIN_UNREACHABLE' });
+    for (const [url, reason] of [
+      [`http://127.0.0.1:${await freePort()}`, 'ECONNREFUSED'],
+      ['127.0.0.1', 'ERR_INVALID_URL'],
+      [`localhost:${server.port}`, 'ERR_INVALID_URL'],
+      [`ftp://127.0.0.1:${server.port}`, 'ERR_INVALID_PROTOCOL'],
+    ])
+      await expect(askAdmin({ url, token: TOKEN }, 'GET', '/thing')).rejects.toMatchObject({
+        code: 'SHOAL_ADMIN_UNREACHABLE',
+        message: expect.stringContaining(`no answer from ${url} (${reason})`),
+      });
+  });
+
+  it('reaches a node on a port that browsers keep away from', async () => {
+    const other = await openAdminServer({ host: '127.0.0.1', port: 6566, token: TOKEN, routes });
+    onTestFinished(() => other.close());
+    const port = { url: `http://127.0.0.1:${other.port}`, token: TOKEN };
+    expect(await askAdmin(port, 'GET', '/thing')).toEqual({ thing: 1 });
   });
 });

@@ -87,7 +87,9 @@ export class ByteClient {
 /** Takes server frames apart: data frames' bytes come out, a close frame is remembered and answered. */
 class WsFrames {
   readonly #socket: Socket;
-  #rest: Buffer = Buffer.alloc(0);
+  /** Joined only when a frame is whole: one of many megabytes comes in thousands of chunks. */
+  #chunks: Buffer[] = [];
+  #missingBytes = 0;
   closeCode: number | undefined = undefined;
 
   constructor(socket: Socket) {
@@ -95,11 +97,12 @@ class WsFrames {
   }
 
   push(chunk: Buffer): Buffer {
-    this.#rest = this.#rest.length === 0 ? chunk : Buffer.concat([this.#rest, chunk]);
+    this.#chunks.push(chunk);
+    this.#missingBytes -= chunk.length;
+    if (this.#missingBytes > 0) return Buffer.alloc(0);
+    let bytes = Buffer.concat(this.#chunks);
     const out: Buffer[] = [];
-    for (;;) {
-      const bytes = this.#rest;
-      if (bytes.length < 2) break;
+    while (bytes.length >= 2) {
       let head = 2;
       let length = bytes[1]! & 127;
       if (length === 126 && bytes.length >= 4) length = bytes.readUInt16BE(2);
@@ -107,7 +110,8 @@ class WsFrames {
       else if (length >= 126) break;
       if ((bytes[1]! & 127) === 126) head = 4;
       if ((bytes[1]! & 127) === 127) head = 10;
-      if (bytes.length < head + length) break;
+      this.#missingBytes = head + length - bytes.length;
+      if (this.#missingBytes > 0) break;
       const payload = bytes.subarray(head, head + length);
       const opcode = bytes[0]! & 15;
       if (opcode === 2) out.push(payload);
@@ -115,8 +119,9 @@ class WsFrames {
         this.closeCode = payload.length >= 2 ? payload.readUInt16BE(0) : 1005;
         this.#socket.end(frame(8, payload));
       }
-      this.#rest = bytes.subarray(head + length);
+      bytes = bytes.subarray(head + length);
     }
+    this.#chunks = [bytes];
     return out.length === 1 ? out[0]! : Buffer.concat(out);
   }
 }

@@ -1,5 +1,6 @@
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
+import { HUNG_MS } from './hung.js';
 
 const COMMON = {
   root: new URL('..', import.meta.url).pathname,
@@ -11,7 +12,9 @@ const COMMON = {
   hookTimeout: 60_000,
 } as const;
 
-const SIMULATIONS = 'test/sim/**/*.test.ts';
+/** Whole clusters, real or simulated. */
+const LARGE = 'test/{e2e,sim}/**/*.test.ts';
+const PATIENT = { ...COMMON, testTimeout: HUNG_MS, hookTimeout: HUNG_MS } as const;
 
 /** They start programs that are part of the tests, and these have to be compiled. */
 const WITH_PROGRAMS = [
@@ -35,25 +38,9 @@ export default defineConfig({
     maxWorkers: 3,
     sequence: { sequencer: LongestFirst },
     projects: [
-      {
-        test: {
-          ...COMMON,
-          name: 'all',
-          include: ['test/**/*.test.ts'],
-          exclude: [SIMULATIONS, ...WITH_PROGRAMS],
-        },
-      },
-      // They wait for nothing, so how long they take tells of the machine alone.
-      {
-        test: {
-          ...COMMON,
-          name: 'sim',
-          include: [SIMULATIONS],
-          exclude: WITH_PROGRAMS,
-          testTimeout: 900_000,
-        },
-      },
-      { test: { ...COMMON, name: 'programs', include: WITH_PROGRAMS, globalSetup: ['test/programs.ts'] } },
+      { test: { ...COMMON, name: 'small', include: ['test/**/*.test.ts'], exclude: [LARGE] } },
+      { test: { ...PATIENT, name: 'large', include: [LARGE], exclude: WITH_PROGRAMS } },
+      { test: { ...PATIENT, name: 'programs', include: WITH_PROGRAMS, globalSetup: ['test/programs.ts'] } },
     ],
   },
 });

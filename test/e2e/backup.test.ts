@@ -10,6 +10,7 @@ import { checkBackup, readBackup } from '../../src/cli/state/backup-file.js';
 import { bring } from '../../src/cli/state/cluster-state.js';
 import { loadConfig } from '../../src/config/config.js';
 import { RECORD, type StateRecord } from '../../src/contract/state.js';
+import { HUNG_MS } from '../hung.js';
 import { Broker, runCli, type Settings, useBrokers } from './broker.js';
 import { connect } from './client/client.js';
 import { ClusterHost, eventually, expectWhole } from './cluster-host.js';
@@ -103,9 +104,7 @@ async function timed(broker: Broker, what: string, work: () => Promise<string>):
 }
 
 describe('a tenant with stores of its own', () => {
-  it('is in a backup and in its directory, and is brought to where the next cluster has it', {
-    timeout: 120_000,
-  }, async () => {
+  it('is in a backup and in its directory, and is brought to where the next cluster has it', async () => {
     const file = join(folder, 'all');
     const first = await openAlone('2', { 'storage.groups': 'gold' });
     await order(first, 'traffic', 'place', 'default', 'gold');
@@ -120,9 +119,7 @@ describe('a tenant with stores of its own', () => {
     await expectStored(third, '2', 0);
   });
 
-  it('is refused by a node that lacks its group, which makes no backup without it', {
-    timeout: 120_000,
-  }, async () => {
+  it('is refused by a node that lacks its group, which makes no backup without it', async () => {
     const first = await openAlone(undefined, { 'storage.groups': 'gold' });
     await order(first, 'traffic', 'place', 'default', 'gold');
     await eventually(NEWS_MS, async () => expect(first.log()).toContain('a tenant has been moved'));
@@ -135,7 +132,7 @@ describe('a tenant with stores of its own', () => {
 });
 
 describe('a backup', () => {
-  it('of a lone node is served whole by another', { timeout: 120_000 }, async () => {
+  it('of a lone node is served whole by another', async () => {
     const file = join(folder, 'all');
     const first = await openAlone('2');
     expect(await order(first, 'backup', file)).toMatch(/has \d+ sessions and \d+ retained messages/);
@@ -149,9 +146,7 @@ describe('a backup', () => {
     expect(readdirSync(folder)).toEqual(['all']);
   });
 
-  it('of a cluster is made at one node and restored at another, with the map and the rules', {
-    timeout: 120_000,
-  }, async () => {
+  it('of a cluster is made at one node and restored at another, with the map and the rules', async () => {
     const file = join(folder, 'all');
     const [first] = await openCluster(['2', undefined]);
     expect((await first!.kv('rules', 'set', 'settleMs=4321')).code).toBe(0);
@@ -165,7 +160,7 @@ describe('a backup', () => {
     expect((await hosts[2]!.kv('rules')).stdout).toMatch(/settleMs +4321/);
   });
 
-  it('is made while clients are served, and finds them connected', { timeout: 120_000 }, async () => {
+  it('is made while clients are served, and finds them connected', async () => {
     const file = join(folder, 'all');
     const first = await openAlone();
     const will = { topic: 'wills', payload: Buffer.from('gone'), qos: 1 as const, retain: true };
@@ -195,7 +190,7 @@ describe('a backup', () => {
   });
 
   it(`has ${SESSIONS} sessions as they were, also when it is restored in two parts`, {
-    timeout: 240_000 + 4 * SESSIONS,
+    timeout: HUNG_MS + 4 * SESSIONS,
   }, async () => {
     const former = join(folder, 'former');
     unpack('2', former);
@@ -232,22 +227,18 @@ describe('a backup', () => {
 });
 
 describe('the data directory of a node that does not run', () => {
-  it.each(['1', '2'])(
-    'is imported into a running one, storage version %s',
-    { timeout: 120_000 },
-    async name => {
-      const former = join(folder, 'former');
-      unpack(name, former);
-      const broker = await openAlone();
-      await order(broker, 'import', former);
-      await expectStored(broker, name, 0);
-      // All of it is there already.
-      await order(broker, 'import', former);
-      await expectStored(broker, name, 1);
-    },
-  );
+  it.each(['1', '2'])('is imported into a running one, storage version %s', async name => {
+    const former = join(folder, 'former');
+    unpack(name, former);
+    const broker = await openAlone();
+    await order(broker, 'import', former);
+    await expectStored(broker, name, 0);
+    // All of it is there already.
+    await order(broker, 'import', former);
+    await expectStored(broker, name, 1);
+  });
 
-  it('is that of this release, too', { timeout: 120_000 }, async () => {
+  it('is that of this release, too', async () => {
     const former = await openAlone('2');
     await expectStored(former, '2', 0);
     const hosts = await openCluster([undefined, undefined]);
@@ -258,7 +249,7 @@ describe('the data directory of a node that does not run', () => {
     await expectStored(hosts[1]!.broker, '2', 2);
   });
 
-  it('leaves what the cluster has, and brings what its sessions want', { timeout: 120_000 }, async () => {
+  it('leaves what the cluster has, and brings what its sessions want', async () => {
     const former = join(folder, 'former');
     unpack('2', former);
     const broker = await openAlone();

@@ -8,13 +8,12 @@ import { packageVersion } from '../../src/node/version.js';
 import { imageOf, quoted } from './image.js';
 import { findKubernetes, KubernetesApi } from './kubernetes.js';
 import { whatForbidsScenarios } from './netns/required.js';
-import { MACHINES, PAGE_MS, paste } from './shell.js';
+import { MACHINES, paste } from './shell.js';
 
 const CHART = resolve('docs/deploy/helm');
 /** Short: the link of a machine is named for it. */
 const RELEASE = 'mq';
 const IMAGE = imageOf(readFileSync('docs/deploy/Dockerfile', 'utf8'));
-const START_MS = 90_000;
 const found = findKubernetes();
 const missing = typeof found === 'string' ? found : undefined;
 const forbidden = await whatForbidsScenarios();
@@ -78,7 +77,7 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
   beforeAll(async () => {
     folder = mkdtempSync(join(tmpdir(), 'shoalmq-chart-'));
     await api.start();
-  }, START_MS);
+  });
   afterAll(async () => {
     rmSync(folder, { recursive: true });
     await api.stop();
@@ -91,7 +90,7 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
   }
   const named = (kind: string) => objects().filter(one => one.kind === kind);
 
-  it('is accepted by Kubernetes, with its values and with those for modules', { timeout: 120_000 }, () => {
+  it('is accepted by Kubernetes, with its values and with those for modules', () => {
     api.helm('lint', '--strict', CHART);
     api.helm('install', RELEASE, CHART);
     expect(named('StatefulSet').map(({ metadata }) => metadata.name)).toEqual(['mq-node']);
@@ -133,7 +132,6 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
 
   it.skipIf(forbidden !== undefined)(
     'has pods that are one broker for who has a password, and are drained before they stop',
-    { timeout: PAGE_MS },
     async () => {
       api.helm('install', RELEASE, CHART);
       const all = objects();

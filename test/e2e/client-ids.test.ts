@@ -38,7 +38,7 @@ beforeAll(async () => {
     await client(1, { clientId });
     await first.ended(500);
   });
-}, 2 * NEWS_MS);
+});
 
 describe('a client that comes to another node', () => {
   it('takes its id with it: the old connection is closed first [MQTT-3.1.4-3]', async () => {
@@ -89,7 +89,7 @@ describe('a client that comes to another node', () => {
 });
 
 describe('ids that are fought over from all nodes', () => {
-  it('have one connection each when the fight is over', { timeout: 120_000 }, async () => {
+  it('have one connection each when the fight is over', async () => {
     const untilMs = performance.now() + FIGHT_MS;
     const ids = Array.from({ length: FIGHTERS }, () => unique('fighter'));
     const all = new Map(ids.map(clientId => [clientId, [] as TestClient[]]));
@@ -204,7 +204,7 @@ describe('stored sessions that are fought over from all nodes', () => {
     await Promise.all(Array.from({ length: PUBLISHED_TOGETHER }, one));
   }
 
-  it('have one connection each at every quiet moment, and every message', { timeout: 600_000 }, async () => {
+  it('have one connection each at every quiet moment, and every message', async () => {
     await Promise.all(keepers.map(keeper => keeper.subscribe()));
     const publishers = await Promise.all(hosts.map((_, at) => client(at)));
     for (let round = 1; round <= ROUNDS; round++) {
@@ -225,7 +225,7 @@ describe('stored sessions that are fought over from all nodes', () => {
     expect(total(({ lost }) => lost)).toBe(0);
   });
 
-  it('leave nothing behind', { timeout: 120_000 }, async () => {
+  it('leave nothing behind', async () => {
     await Promise.all(keepers.map(keeper => keeper.leave()));
     await eventually(NEWS_MS, async () => {
       expect([await sum('shoalmq_sessions'), await sum('shoalmq_queued_messages')]).toEqual([0, 0]);

@@ -9,7 +9,6 @@ import { Broker, freePort, runCli, type Settings } from './broker.js';
 import { cutAllClients, sleep } from './client/client.js';
 
 const LOOK_MS = 50;
-const START_MS = 60_000;
 /** For news to reach all nodes. */
 export const NEWS_MS = 10_000;
 /** For nodes of former releases to find a seed that was away. */
@@ -164,7 +163,7 @@ export function useCluster(set: Settings = {}): readonly ClusterHost[] {
       hosts.push(await ClusterHost.make(name, all()[0], { ...set, ...more }));
     await Promise.all(all().map(({ broker }) => broker.start()));
     await expectWhole(hosts, NEWS_MS);
-  }, START_MS);
+  });
   endAfterAll(all);
   return hosts;
 }
@@ -183,7 +182,7 @@ export function endAfterAll(all: () => readonly ClusterHost[]): void {
       broker.removeFiles();
     }
     expect(exits).toEqual(all().map(() => ({ code: 0, signal: null })));
-  }, START_MS);
+  });
 }
 
 /** Its process is killed: each of `hosts` names just `names` by `look`, before `withinMs` have passed. */

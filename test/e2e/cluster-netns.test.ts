@@ -33,7 +33,6 @@ const DOCTOR_MS = 60_000;
 const STAYS_OUT_MS = 4_000;
 
 const START_MS = 90_000;
-const SCENARIO_MS = 180_000;
 
 const forbidden = await whatForbidsScenarios();
 
@@ -47,7 +46,7 @@ const span = (times: readonly number[]) => `first ${seconds(times[0]!)}, last ${
 /** `act` yields what it has measured. */
 function scenario(name: string, act: () => Promise<string>): void {
   scenarios += 1;
-  it(name, { timeout: SCENARIO_MS }, async () => {
+  it(name, async () => {
     const beganMs = performance.now();
     const result = await act();
     measured.push(`${name}: ${result} (took ${seconds(performance.now() - beganMs)})`);
@@ -60,7 +59,7 @@ const others = (...without: NetnsNode[]) => fleet.nodes.filter(node => !without.
 describe.skipIf(forbidden !== undefined)('five nodes in network namespaces', () => {
   beforeAll(async () => {
     fleet = await Fleet.make();
-  }, START_MS);
+  });
   afterEach(context => {
     if (context.task.result?.state !== 'fail') return;
     for (const node of fleet.nodes) console.error(`log of ${node.name}:\n${node.log()}`);
@@ -69,7 +68,7 @@ describe.skipIf(forbidden !== undefined)('five nodes in network namespaces', () 
     await fleet.close();
     const rows = measured.map(row => `\n  ${row}`).join('');
     console.log(`network namespaces: ${measured.length} of ${scenarios} scenarios ran and hold${rows}`);
-  }, START_MS);
+  });
 
   scenario('all start at once', async () => {
     await Promise.all(fleet.nodes.map(node => node.kill9()));

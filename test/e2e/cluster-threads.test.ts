@@ -12,7 +12,7 @@ beforeAll(async () => {
     hosts.push(await ClusterHost.make(name, hosts[0], {}, name === 'c' ? breaker.env : {}));
   await Promise.all(hosts.map(({ broker }) => broker.start()));
   await expectWhole(hosts, NEWS_MS);
-}, 120_000);
+});
 endAfterAll(() => hosts);
 
 it.each([
@@ -21,7 +21,6 @@ it.each([
   ['apply', 3],
 ])(
   'messages go both ways after the %s thread has died, also to a shared group that is offline',
-  { timeout: 120_000 },
   async (name, thread) => {
     const [near, , far] = hosts.map(({ broker }) => broker);
     const member = { version: 5, clientId: name, clean: false, expiry: 600 };
@@ -43,9 +42,7 @@ it.each([
   },
 );
 
-it('an ordered group keeps each publisher with one member after a node with others has died', {
-  timeout: 120_000,
-}, async () => {
+it('an ordered group keeps each publisher with one member after a node with others has died', async () => {
   const members = await Promise.all(hosts.map(({ broker }) => connect(broker, { version: 5 })));
   const got = members.map(() => [] as string[]);
   for (const [at, member] of members.entries()) {

@@ -20,7 +20,7 @@ beforeAll(async () => {
     broker.prepare = dataDir => beOff(dataDir, (at - 1) * HOUR_MS);
   await Promise.all(hosts.map(({ broker }) => broker.start()));
   await expectWhole(hosts, NEWS_MS);
-}, 120_000);
+});
 endAfterAll(() => hosts);
 
 const device = (clientId: string) => ({ version: 5, clientId, clean: false, expiry: 600 });
@@ -67,7 +67,7 @@ it('wills come after their delay, wherever they were left', async () => {
   expect([first, ...(await watcher.receiveTexts(2, NEWS_MS))].sort()).toEqual(['a', 'b', 'c']);
 });
 
-it('a node that comes back with a wrong clock ends nothing', { timeout: 120_000 }, async () => {
+it('a node that comes back with a wrong clock ends nothing', async () => {
   const [near, , far] = hosts;
   await leave(near, 'before');
   await far.broker.kill9();

@@ -6,7 +6,6 @@ import { eventually, expectWhole, NEWS_MS, useCluster } from './cluster-host.js'
 const DEVICES = 24;
 /** Another node has a will soon after its client has come. */
 const TOLD_MS = 500;
-const SCENARIO_MS = 120_000;
 /** Until the others hold a dead node for dead, and its clients have had their time to come back. */
 const NOTICED_MS = 30_000;
 
@@ -31,9 +30,7 @@ function devices(root: string, count: number): Device[] {
   });
 }
 
-it('who was connected to a node that is killed is offline for all, but for those who have come back', {
-  timeout: SCENARIO_MS,
-}, async () => {
+it('who was connected to a node that is killed is offline for all, but for those who have come back', async () => {
   const root = unique('state');
   const [lost, back, left, elsewhere] = [DEVICES, DEVICES, 3, 6].map(count => devices(root, count));
   const living: TestClient[] = [];

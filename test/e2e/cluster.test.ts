@@ -9,7 +9,6 @@ import { ClusterHost, eventually, expectKilled, expectWhole } from './cluster-ho
 
 /** One story, told in order: three processes on one machine, and what an operator does to them. */
 
-const START_MS = 40_000;
 /** To join, or to hear news: about a second; the rest is for a machine that is busy with other things. */
 const NEWS_MS = 8_000;
 /** A node that stays alone says so after ten seconds. */
@@ -43,7 +42,7 @@ beforeAll(async () => {
   // The seed last: whoever comes first waits for it.
   await Promise.all([b, c].map(({ broker }) => broker.start()));
   await a.broker.start();
-}, START_MS);
+});
 afterEach(context => {
   cutAllClients();
   if (context.task.result?.state !== 'fail') return;
@@ -54,12 +53,12 @@ afterAll(async () => {
   for (const { broker } of all) broker.removeFiles();
   rmSync(directory, { recursive: true });
   expect(exits).toEqual(all.map(() => ({ code: 0, signal: null })));
-}, START_MS);
+});
 
 const namesOf = async (host: ClusterHost) => (await host.members()).members.map(({ name }) => name);
 
 describe('three nodes', () => {
-  it('form a cluster, and each shows all of them', { timeout: 120_000 }, async () => {
+  it('form a cluster, and each shows all of them', async () => {
     await expectWhole([a, b, c], NEWS_MS);
     const shown = await Promise.all([a, b, c].map(host => host.command('members')));
     for (const [index, { code, stdout, stderr }] of shown.entries()) {
@@ -74,7 +73,7 @@ describe('three nodes', () => {
     expect(JSON.parse(stdout)).toMatchObject({ self: { name: 'b', address: b.address }, standing: 'member' });
   });
 
-  it('are well, say the doctor and the metrics', { timeout: 120_000 }, async () => {
+  it('are well, say the doctor and the metrics', async () => {
     const ill = async () => (await a.findings()).filter(({ severity }) => severity === 'wrong');
     await eventually(NEWS_MS, async () => expect(await ill()).toEqual([]));
     expect((await a.command('doctor')).code).toBe(0);
@@ -92,7 +91,7 @@ describe('three nodes', () => {
 });
 
 describe('a node that dies', () => {
-  it('is gone within ten seconds, looked for, and told of', { timeout: 120_000 }, async () => {
+  it('is gone within ten seconds, looked for, and told of', async () => {
     const watching = a.watch();
     try {
       await watching.waitFor(/^3 hosts in default/m);
@@ -110,7 +109,7 @@ describe('a node that dies', () => {
     expect(a.broker.log()).toContain('a host is lost');
   });
 
-  it('is replaced at its address when it starts again', { timeout: 120_000 }, async () => {
+  it('is replaced at its address when it starts again', async () => {
     await c.broker.launch();
     await expectWhole([a, b, c], NEWS_MS);
     const before = (await c.members()).self.id;
@@ -124,7 +123,7 @@ describe('a node that dies', () => {
 });
 
 describe('a node that is told to stop', () => {
-  it('has left before its process ends', { timeout: 120_000 }, async () => {
+  it('has left before its process ends', async () => {
     expect(await b.broker.stop()).toEqual({ code: 0, signal: null });
     expect([await namesOf(a), await namesOf(c)]).toEqual([
       ['a', 'c'],
@@ -136,9 +135,7 @@ describe('a node that is told to stop', () => {
     await expectWhole([a, b, c], NEWS_MS);
   });
 
-  it('ends in its time when the others die at that moment, though clients wait for what is to be stored', {
-    timeout: 120_000,
-  }, async () => {
+  it('ends in its time when the others die at that moment, though clients wait for what is to be stored', async () => {
     const clients = await Promise.all(
       [1, 2, 3].map(at => connect(b.broker, { clientId: `last${at}`, version: 5, expiry: 60 })),
     );
@@ -155,7 +152,7 @@ describe('a node that is told to stop', () => {
 });
 
 describe('an operator', () => {
-  it('evicts a host by its name, and it stays out until it is restarted', { timeout: 120_000 }, async () => {
+  it('evicts a host by its name, and it stays out until it is restarted', async () => {
     const client = await connect(c.broker, { version: 5 });
     const { code, stdout } = await a.command('evict', 'c');
     expect([code, stdout]).toEqual([0, expect.stringMatching(/^evicted c \(127\.0\.0\.1:\d+, id \d+\)\n$/)]);
@@ -186,7 +183,7 @@ describe('an operator', () => {
     expect(stderr).toContain('no host of the cluster is called "nobody"; there are a, b, c.');
   });
 
-  it('lets a node leave, and it goes on alone', { timeout: 120_000 }, async () => {
+  it('lets a node leave, and it goes on alone', async () => {
     const { code, stdout } = await b.command('leave');
     expect([code, stdout]).toEqual([
       0,
@@ -201,9 +198,7 @@ describe('an operator', () => {
 
 describe('a cluster key that changes', () => {
   const [A, B] = ['the secret of the first year', 'the secret of the second year'];
-  it('is reread from its file by running nodes, and what cannot be used changes nothing', {
-    timeout: 120_000,
-  }, async () => {
+  it('is reread from its file by running nodes, and what cannot be used changes nothing', async () => {
     const files = ['d', 'e'].map(name => join(directory, `${name}.key`));
     const write = (file: string, text: string) => {
       writeFileSync(`${file}.new`, text);
@@ -242,9 +237,7 @@ describe('a cluster key that changes', () => {
 describe('strangers', () => {
   let stranger: ClusterHost;
 
-  it('of another cluster.env or with another key stay out, and the doctor says why', {
-    timeout: 120_000,
-  }, async () => {
+  it('of another cluster.env or with another key stay out, and the doctor says why', async () => {
     const other = await made('other', a, { ...sealed, 'cluster.env': 'staging' });
     stranger = await made('stranger', a, { 'cluster.key': 'a pass phrase of some length' });
     await Promise.all([other, stranger].map(({ broker }) => broker.start()));
@@ -271,9 +264,7 @@ describe('strangers', () => {
     });
   });
 
-  it('serve the clients that want nothing kept, refuse the others, and stop in time', {
-    timeout: 120_000,
-  }, async () => {
+  it('serve the clients that want nothing kept, refuse the others, and stop in time', async () => {
     for (const version of [3, 4, 5] as const) {
       const client = await connect(stranger.broker, { version });
       await client.subscribe('lone/#');

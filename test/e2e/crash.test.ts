@@ -71,9 +71,7 @@ describe('kill -9', () => {
     set: { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 },
   });
 
-  it(`${ROUNDS} times: nothing acknowledged is lost, order holds, QoS 2 comes once (seed ${SEED})`, {
-    timeout: 280_000,
-  }, async () => {
+  it(`${ROUNDS} times: nothing acknowledged is lost, order holds, QoS 2 comes once (seed ${SEED})`, async () => {
     const random = seeded(SEED);
     const group = new Map<string, Set<number>>();
     const load: Load = {

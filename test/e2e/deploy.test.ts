@@ -14,9 +14,8 @@ import { sleep } from './client/client.js';
 import { eventually, NEWS_MS } from './cluster-host.js';
 import { imageOf, quoted } from './image.js';
 import { whatForbidsScenarios } from './netns/required.js';
-import { MACHINES, PAGE_MS, paste } from './shell.js';
+import { MACHINES, paste } from './shell.js';
 
-const BUILD_MS = 240_000;
 const SIGN = 'WATCHDOG=1';
 const WATCHDOG_MS = 400;
 const DATA_DIR = '/var/lib/shoalmq';
@@ -56,7 +55,7 @@ describe.skipIf(!hasSystemd)('the unit for systemd', () => {
     expect(execFileSync('systemd-analyze', ['verify', file], { encoding: 'utf8', stdio: 'pipe' })).toBe('');
   });
 
-  it('is told that the broker serves, works and stops', { timeout: 120_000 }, async () => {
+  it('is told that the broker serves, works and stops', async () => {
     const socket = join(directory, 'notify.sock');
     const systemd = spawn('perl', ['-e', LISTENER, socket], { stdio: ['ignore', 'pipe', 'inherit'] });
     const news: string[] = [];
@@ -101,7 +100,7 @@ interface Container {
   readonly environment: Readonly<Record<string, string>>;
 }
 
-it('the image is built by its commands from a checkout', { timeout: BUILD_MS }, () => {
+it('the image is built by its commands from a checkout', () => {
   const run = (cwd: string, script: string) =>
     execFileSync('sh', ['-c', script], { cwd, encoding: 'utf8', stdio: 'pipe' });
   run(directory, `git clone --quiet --depth 1 "file://${resolve('.')}" build`);
@@ -131,25 +130,21 @@ describe.skipIf(forbidden !== undefined)('the containers', () => {
     return `${MACHINES}\n${lines.join('\n')}\nfor name in ${names}; do on $name up; done`;
   }
 
-  it.each(['compose.yaml', 'compose.modules.yaml'])(
-    'of %s are one broker, and healthy',
-    { timeout: PAGE_MS },
-    async file => {
-      const services: Container[] = Object.values(parse(deployed(file), { merge: true }).services);
-      const names = services.map(({ hostname }) => hostname);
-      const takeClients = services.filter(one => one.environment.SHOALMQ_LISTENERS__TCP__HOST !== undefined);
-      const [first, second] = takeClients.map(({ hostname }) => hostname);
-      const output = await paste(
-        `${containers(services)}
+  it.each(['compose.yaml', 'compose.modules.yaml'])('of %s are one broker, and healthy', async file => {
+    const services: Container[] = Object.values(parse(deployed(file), { merge: true }).services);
+    const names = services.map(({ hostname }) => hostname);
+    const takeClients = services.filter(one => one.environment.SHOALMQ_LISTENERS__TCP__HOST !== undefined);
+    const [first, second] = takeClients.map(({ hostname }) => hostname);
+    const output = await paste(
+      `${containers(services)}
       until on ${first} 'npx shoalmq cluster members --set node.dataDir=${first}/data' | grep '^${names.length} hosts'
       do command sleep 0.2; done
       for name in ${names.join(' ')}; do on $name ${quoted(health.map(quoted).join(' '))} && echo $name is healthy; done
       on ${first} 'mosquitto_pub -h ${second} -q 1 -r -t news -m "from another container"'
       on ${second} 'mosquitto_sub -h ${first} -t news -C 1'`,
-        directory,
-      );
-      for (const name of names) expect(output).toContain(`${name} is healthy`);
-      expect(output).toMatch(/^from another container$/m);
-    },
-  );
+      directory,
+    );
+    for (const name of names) expect(output).toContain(`${name} is healthy`);
+    expect(output).toMatch(/^from another container$/m);
+  });
 });

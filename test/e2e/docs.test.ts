@@ -7,7 +7,7 @@ import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { packageVersion } from '../../src/node/version.js';
 import { whatForbidsScenarios } from './netns/required.js';
-import { MACHINES, PAGE_MS, paste as runPasted } from './shell.js';
+import { MACHINES, paste as runPasted } from './shell.js';
 
 const START_PAUSE = 'sleep 15';
 /** Instead of the page's seconds for three nodes to start and find each other: a busy machine takes longer. */
@@ -33,7 +33,7 @@ afterEach(() => {
 });
 
 describe.skipIf(forbidden !== undefined)('commands of the documentation', () => {
-  it('README and tour: a broker, and clients that talk to each other', { timeout: PAGE_MS }, async () => {
+  it('README and tour: a broker, and clients that talk to each other', async () => {
     const [start, ...talk] = blocks('README.md');
     expect(start).toContain('npm start');
     const tour = [...talk, ...blocks('docs/tour.md')].join('\nsleep 0.5\n');
@@ -43,9 +43,7 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).toMatch(/^shoalmq_deliveries/m);
   });
 
-  it('cluster, maintenance, storage: three nodes are one broker, one is emptied, and all are looked at', {
-    timeout: PAGE_MS,
-  }, async () => {
+  it('cluster, maintenance, storage: three nodes are one broker, one is emptied, and all are looked at', async () => {
     const [nodes, steer] = blocks('docs/cluster.md') as [string, string];
     expect(nodes).toContain(START_PAUSE);
     const stored = blocks('docs/storage.md', 'console')[0]!.match(/(?<=^\$ ).*/gm)!;
@@ -68,9 +66,7 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).toContain('Nothing looks wrong from a');
   });
 
-  it('cluster: two machines with a secret and certificates are one broker', {
-    timeout: PAGE_MS,
-  }, async () => {
+  it('cluster: two machines with a secret and certificates are one broker', async () => {
     const [, , secrets, start] = blocks('docs/cluster.md');
     const output = await paste(`${MACHINES}
       ${secrets}
@@ -86,7 +82,7 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).toMatch(/^from the other machine$/m);
   });
 
-  it('deployments: a session is kept by a node that serves no clients', { timeout: PAGE_MS }, async () => {
+  it('deployments: a session is kept by a node that serves no clients', async () => {
     const [nodes] = blocks('docs/deployments.md');
     const found = JOINED.replace('1884', '1882').replace('data/a', 'data/left');
     const output = await paste(nodes!.replace('sleep 15', found));
@@ -95,7 +91,7 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).toMatch(/^\W*store .* inbox retain api$/m);
   });
 
-  it('backup: what one node had another one serves', { timeout: PAGE_MS }, async () => {
+  it('backup: what one node had another one serves', async () => {
     const open =
       'until (: </dev/tcp/localhost/1883 && : </dev/tcp/localhost/1884) 2>/dev/null; do command sleep 0.2; done';
     const output = await paste(blocks('docs/backup.md')[0]!.replace('sleep 5', open));
@@ -104,12 +100,12 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).toMatch(/^on$/m);
   });
 
-  it('tenants: one is moved to a group of stores with what it has', { timeout: PAGE_MS }, async () => {
+  it('tenants: one is moved to a group of stores with what it has', async () => {
     const output = await paste(blocks('docs/tenants.md')[0]!.replace('sleep 5', 'up'));
     expect(output).toMatch(/^default +gold +kept there\non$/m);
   });
 
-  it('security: who has a password does what the rules say', { timeout: PAGE_MS }, async () => {
+  it('security: who has a password does what the rules say', async () => {
     writeFileSync(join(directory, 'acl'), blocks('docs/security.md', '')[0]!);
     const output = await paste(`(${blocks('docs/security.md')[0]}) >broker.log 2>&1 &
       up
@@ -123,7 +119,7 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).toMatch(/Connection error: .*(?:not authori[sz]ed|bad user)/i);
   });
 
-  it('security: a listener asks for certificates of an authority', { timeout: PAGE_MS }, async () => {
+  it('security: a listener asks for certificates of an authority', async () => {
     writeFileSync(join(directory, 'tls.yaml'), blocks('docs/security.md', 'yaml')[0]!);
     const output = await paste(`
       new="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
@@ -140,7 +136,7 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).toMatch(/^refused\nwith a certificate$/m);
   });
 
-  it('configuration: the file of the example serves other machines', { timeout: PAGE_MS }, async () => {
+  it('configuration: the file of the example serves other machines', async () => {
     const file = blocks('docs/configuration.md', 'yaml')[0]!;
     const ours = file.replace(/\/(?:etc|var\/lib)\/shoalmq/g, directory).replace('10.0.0.1', '127.0.0.1');
     writeFileSync(join(directory, 'shoalmq.yaml'), ours);
@@ -159,7 +155,7 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).not.toMatch(/^(?:tcp|ws) /m);
   });
 
-  it('from mosquitto: what it had retained is there', { timeout: PAGE_MS }, async () => {
+  it('from mosquitto: what it had retained is there', async () => {
     const [move] = blocks('docs/from-mosquitto.md');
     const output = await paste(`mkdir db
       printf '%s\\n' 'listener 1883' 'allow_anonymous true' 'user root' 'persistence true' "persistence_location $PWD/db/" >mosquitto.conf

@@ -161,7 +161,7 @@ describe('Maximum Packet Size of the client', () => {
 });
 
 describe.each(TRANSPORTS)('a consumer that does not read, over %s', transport => {
-  it('loses QoS 0 beyond its buffer, and nobody else notices', { timeout: 120_000 }, async () => {
+  it('loses QoS 0 beyond its buffer, and nobody else notices', async () => {
     const slow = await connect(broker, { transport });
     const lively = await connect(broker, { transport });
     const publisher = await connect(broker);
@@ -186,7 +186,7 @@ describe.each(TRANSPORTS)('a consumer that does not read, over %s', transport =>
     await slow.receive({ payload: 'after' });
   });
 
-  it('keeps QoS 1 in order and whole', { timeout: 120_000 }, async () => {
+  it('keeps QoS 1 in order and whole', async () => {
     const slow = await connect(broker, { transport });
     const publisher = await connect(broker);
     const topic = unique('t');
@@ -204,7 +204,7 @@ describe.each(TRANSPORTS)('a consumer that does not read, over %s', transport =>
 });
 
 describe('a publisher that outruns everything', () => {
-  it('is slowed down, and no QoS 1 message is lost', { timeout: 120_000 }, async () => {
+  it('is slowed down, and no QoS 1 message is lost', async () => {
     const subscriber = await connect(broker);
     const publisher = await connect(broker);
     const topic = unique('t');

@@ -6,6 +6,7 @@
 import { expect, it } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
+import { HUNG_MS } from '../hung.js';
 import { useBrokers } from './broker.js';
 import { connect, sleep } from './client/client.js';
 import { ClusterHost, eventually, expectWhole, NEWS_MS } from './cluster-host.js';
@@ -70,7 +71,7 @@ async function shrink(size: number): Promise<void> {
 }
 
 it(`${SIZES.join(' → ')} nodes under load: nothing is lost, and all take their part`, {
-  timeout: 120_000 + SIZES.length * 90_000,
+  timeout: HUNG_MS + SIZES.length * 90_000,
 }, async () => {
   await grow(SIZES[0]!);
   const clients = new Wanderers();

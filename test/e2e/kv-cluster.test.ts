@@ -13,8 +13,6 @@ import { KvProcess } from './kv-process.js';
  * its three voters by themselves, and go on when the one that leads is killed. The bounds are the issue's.
  */
 
-const START_MS = 60_000;
-const SCENARIO_MS = 120_000;
 const FORMED_MS = 30_000;
 const BACK_MS = 5_000;
 const KILLS = 3;
@@ -39,7 +37,7 @@ beforeAll(async () => {
   for (const [at, name] of ['a', 'b', 'c'].entries()) stores.push(await make(name, ports[at]!, true));
   fleet = new KvFleet(stores, [await make('caller', ports[3]!, false)]);
   await Promise.all(fleet.all.map(one => one.start()));
-}, START_MS);
+});
 afterEach(context => {
   if (context.task.result?.state !== 'fail') return;
   for (const one of fleet.all) console.error(`log of ${one.name}:\n${one.words()}`);
@@ -48,17 +46,15 @@ afterAll(async () => {
   await fleet.close();
   rmSync(directory, { recursive: true, force: true });
   console.log(`the replicated storage in three processes:${measured.map(row => `\n  ${row}`).join('')}`);
-}, START_MS);
+});
 
 describe('three stores in three processes', () => {
-  it('make one range with three voters by themselves', { timeout: SCENARIO_MS }, async () => {
+  it('make one range with three voters by themselves', async () => {
     const tookMs = await fleet.formed(3, FORMED_MS);
     measured.push(`one range with three voters after ${seconds(tookMs)}`);
   });
 
-  it('lose nothing when the leader is killed, and are back within 5 s', {
-    timeout: SCENARIO_MS,
-  }, async () => {
+  it('lose nothing when the leader is killed, and are back within 5 s', async () => {
     await fleet.load(fleet.all, LOAD);
     await fleet.backSince(sharedMs(), fleet.all);
     for (let kill = 0; kill < KILLS; kill++) {

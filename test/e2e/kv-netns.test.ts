@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
+import { HUNG_MS } from '../hung.js';
 import { SeededRandom } from '../sim/random.js';
 import { befall, mend, type Scene } from './kv-faults.js';
 import { KvFleet, seconds } from './kv-fleet.js';
@@ -25,7 +26,6 @@ const RPC_PORT = 4_900;
 const CALLERS = 2;
 const FORMED_MS = 60_000;
 const BACK_MS = 5_000;
-const REST_MS = 30_000;
 const TRIED_MS = 1_000 * Number(process.env.SHOALMQ_KV_SECONDS ?? 20);
 const SEED = Number(process.env.SHOALMQ_KV_SEED ?? Date.now() % 1_000_000);
 const LOAD = { registers: 20, workers: 3, pauseMs: 40, deadlineMs: 2_000, padding: 200 };
@@ -100,12 +100,12 @@ afterEach(async context => {
   for (const disk of scene.disks.values()) disk.close();
   await scene.network.close();
   scene = undefined;
-}, REST_MS);
+});
 
 describe.skipIf(forbidden !== undefined)('registers in network namespaces', () => {
   it.each([3, 5])(
     'on %i stores that are killed, stopped, cut off, deafened and full',
-    { timeout: FORMED_MS + 2 * TRIED_MS + 4 * REST_MS },
+    { timeout: HUNG_MS + 2 * TRIED_MS },
     async stores => {
       const random = new SeededRandom(SEED).fork(String(stores));
       story = [`registers on ${stores} stores, SHOALMQ_KV_SEED=${SEED}:`];

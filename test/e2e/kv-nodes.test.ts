@@ -13,8 +13,6 @@ import { MapLoad } from './map-load.js';
  * threads die, and all of them are restarted in turn.
  */
 
-const START_MS = 90_000;
-const STEP_MS = 240_000;
 const NEWS_MS = 8_000;
 /** It takes some seconds; the rest is for a machine that is busy with other things. */
 const FORMED_MS = 45_000;
@@ -66,7 +64,7 @@ beforeAll(async () => {
   for (const name of NAMES) hosts.push(await ClusterHost.make(name, hosts[0], {}, breakers.get(name)!.env));
   await Promise.all(hosts.map(({ broker }) => broker.start()));
   await expectWhole(hosts, NEWS_MS);
-}, START_MS);
+});
 afterEach(context => {
   if (context.task.result?.state !== 'fail') return;
   for (const { name, broker } of hosts) console.error(`log of ${name}:\n${broker.log()}`);
@@ -77,10 +75,10 @@ afterAll(async () => {
   for (const { broker } of hosts) broker.removeFiles();
   console.log(`the replicated storage in three nodes:${measured.map(row => `\n  ${row}`).join('')}`);
   expect(exits).toEqual(hosts.map(() => ({ code: 0, signal: null })));
-}, START_MS);
+});
 
 describe('three nodes', () => {
-  it('make one range for the map, with three voters, by themselves', { timeout: STEP_MS }, async () => {
+  it('make one range for the map, with three voters, by themselves', async () => {
     const beganMs = performance.now();
     await expectFormed(FORMED_MS);
     measured.push(`one range with three voters after ${seconds(performance.now() - beganMs)}`);
@@ -93,7 +91,7 @@ describe('three nodes', () => {
     }
   });
 
-  it('divide sessions and retained messages where an operator says', { timeout: STEP_MS }, async () => {
+  it('divide sessions and retained messages where an operator says', async () => {
     for (const service of ['sessions', 'retained']) {
       const found = async () => (await ranges(hosts[0]!)).ranges.filter(range => range.service === service);
       await eventually(FORMED_MS, async () => {
@@ -106,7 +104,7 @@ describe('three nodes', () => {
     }
   });
 
-  it('give through one what was kept through another', { timeout: STEP_MS }, async () => {
+  it('give through one what was kept through another', async () => {
     for (const [at, host] of hosts.entries()) {
       expect((await host.kv('put', 'greeting', `hello ${at}`)).code).toBe(0);
       for (const other of hosts)
@@ -118,7 +116,7 @@ describe('three nodes', () => {
 });
 
 describe('under load', () => {
-  it('a leader that is killed is replaced, and comes back with its data', { timeout: STEP_MS }, async () => {
+  it('a leader that is killed is replaced, and comes back with its data', async () => {
     load = new MapLoad(hosts, LOAD);
     await load.backSince(performance.now(), hosts, BACK_MS);
     await sleep(1_000);
@@ -138,7 +136,7 @@ describe('under load', () => {
     expect(id).toBe(before.id);
   });
 
-  it('a store thread that dies comes back, and the node goes on', { timeout: STEP_MS }, async () => {
+  it('a store thread that dies comes back, and the node goes on', async () => {
     const victim = await leader();
     // Threads of a process in the order of their start: mqtt-0, match-0, apply-0.
     breakers.get(victim.name)!.break(3);
@@ -159,7 +157,7 @@ describe('under load', () => {
     await load.backSince(performance.now(), hosts, BACK_MS);
   });
 
-  it('all are restarted in turn, and hand over what they lead', { timeout: STEP_MS }, async () => {
+  it('all are restarted in turn, and hand over what they lead', async () => {
     for (const host of [...hosts]) {
       const others = hosts.filter(other => other !== host);
       const wasLeader = (await leader()) === host;
@@ -178,7 +176,7 @@ describe('under load', () => {
     }
   });
 
-  it('nothing was lost, and nothing old was read', { timeout: STEP_MS }, async () => {
+  it('nothing was lost, and nothing old was read', async () => {
     await load.rest();
     expect(await load.reread(hosts[0]!)).toBe(true);
     const wrong = checkByKey(load.operations, 0);
@@ -188,7 +186,7 @@ describe('under load', () => {
 });
 
 describe('a node that is put out', () => {
-  it('keeps its stores to itself, and the others go on', { timeout: STEP_MS }, async () => {
+  it('keeps its stores to itself, and the others go on', async () => {
     const [a, b, c] = hosts as [ClusterHost, ClusterHost, ClusterHost];
     expect((await b.command('evict', 'c')).code).toBe(0);
     await eventually(NEWS_MS, async () => {

@@ -34,9 +34,7 @@ async function complaints(host: ClusterHost): Promise<string[]> {
   return findings.map(({ what }) => what).filter(what => /\bc\b.* has not confirmed/.test(what));
 }
 
-it('a SUBACK means the same with a late node, and the doctor names who holds it up', {
-  timeout: 120_000,
-}, async () => {
+it('a SUBACK means the same with a late node, and the doctor names who holds it up', async () => {
   const [a, b, c] = hosts as [ClusterHost, ClusterHost, ClusterHost];
   const reader = await connect(a.broker);
   const writers = [await connect(b.broker), await connect(c.broker)];

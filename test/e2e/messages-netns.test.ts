@@ -11,8 +11,6 @@ import { type Flows, Traffic } from './netns/traffic.js';
  * flow at QoS 1, while nodes freeze and die and the network is cut. Clients reconnect by themselves.
  */
 
-const START_MS = 120_000;
-const SCENARIO_MS = 120_000;
 const CALM_MS = 60_000;
 /** Everybody hears everybody so soon after healing. */
 const HEALED_MS = 5_000;
@@ -64,14 +62,14 @@ describe.skipIf(forbidden !== undefined)('messages between three nodes in networ
       nodes.push(new NetnsNode(network, `n${number}`, place, [ipOf(1), ipOf(2)], open));
     }
     await Promise.all(nodes.map(node => node.start()));
-  }, START_MS);
+  });
   beforeEach(async () => {
     traffic = await Traffic.begin(
       network,
       nodes.map(({ place }) => place.ip),
     );
     await flowing(CALM_MS);
-  }, CALM_MS + 10_000);
+  });
   afterEach(async context => {
     await traffic.end();
     await network.heal();
@@ -83,11 +81,9 @@ describe.skipIf(forbidden !== undefined)('messages between three nodes in networ
     await Promise.all(nodes.map(node => node.stop()));
     await network.close();
     console.log(`messages in network namespaces:${measured.map(row => `\n  ${row}`).join('')}`);
-  }, START_MS);
+  });
 
-  it('a node that freezes holds up only what goes to it, and nothing is lost', {
-    timeout: SCENARIO_MS,
-  }, async () => {
+  it('a node that freezes holds up only what goes to it, and nothing is lost', async () => {
     nodes[2]!.signal('SIGSTOP');
     await sleep(FREEZE_MS);
     const others = between(await traffic.report(), [0, 1]);
@@ -101,7 +97,7 @@ describe.skipIf(forbidden !== undefined)('messages between three nodes in networ
     expect(pauseMs).toBeLessThan(PAUSE_MS + BUSY_MS);
   });
 
-  it('a node that is killed holds up nobody else', { timeout: SCENARIO_MS }, async () => {
+  it('a node that is killed holds up nobody else', async () => {
     await nodes[2]!.kill9();
     await sleep(FREEZE_MS);
     const others = between(await traffic.report(), [0, 1]);
@@ -112,9 +108,7 @@ describe.skipIf(forbidden !== undefined)('messages between three nodes in networ
     await nodes[2]!.start();
   });
 
-  it('a cut leaves each part working, and all hear each other after it', {
-    timeout: SCENARIO_MS,
-  }, async () => {
+  it('a cut leaves each part working, and all hear each other after it', async () => {
     const [one, two, three] = nodes.map(({ place }) => place);
     await network.cut([one!, two!], [three!]);
     await sleep(CUT_MS);

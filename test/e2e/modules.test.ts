@@ -6,9 +6,7 @@ import { get } from './broker.js';
 import { type ConnectOptions, connect, type TestClient, unique } from './client/client.js';
 import { ClusterHost, endAfterAll, eventually, expectWhole } from './cluster-host.js';
 
-const START_MS = 60_000;
 const NEWS_MS = 10_000;
-const SCENARIO_MS = 120_000;
 const TAKEN_OVER = 0x8e;
 
 const FRONT = { 'services.inbox.enabled': false, 'services.retain.enabled': false };
@@ -36,7 +34,7 @@ beforeAll(async () => {
   for (const name of ['f1', 'f2']) fronts.push(await ClusterHost.make(name, stores[0], FRONT));
   await Promise.all(all().map(({ broker }) => broker.start()));
   await expectWhole(all(), NEWS_MS);
-}, START_MS);
+});
 endAfterAll(all);
 
 describe('nodes with a part of the modules', () => {
@@ -111,7 +109,7 @@ describe('what other nodes keep', () => {
   });
 });
 
-describe('a death', { timeout: SCENARIO_MS }, () => {
+describe('a death', () => {
   it('of a node that keeps sessions loses nothing acknowledged', async () => {
     const topic = unique('store-dies/');
     const keepers = fronts.map((_, at) => ({ at, clientId: unique('keeper'), clean: false, expiry: 600 }));

@@ -4,6 +4,7 @@
  */
 import { join } from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
+import { HUNG_MS } from '../hung.js';
 import { type WriteBreaker, writeBreaker } from './breakage.js';
 import { Broker, useBrokers } from './broker.js';
 import { connect } from './client/client.js';
@@ -51,7 +52,7 @@ async function openAlone(name: string, breaker?: WriteBreaker): Promise<Broker> 
 }
 
 describe.each(['1', '2'])('what storage version %s holds', name => {
-  it('is served by a node that is alone, also after the next starts', { timeout: 120_000 }, async () => {
+  it('is served by a node that is alone, also after the next starts', async () => {
     const broker = await openAlone(name);
     await expectStored(broker, name, 0);
     await broker.restart();
@@ -63,7 +64,7 @@ describe.each(['1', '2'])('what storage version %s holds', name => {
 });
 
 it('is there once, wherever the process dies that takes it over', {
-  timeout: 120_000 * CRASHED,
+  timeout: HUNG_MS + 120_000 * CRASHED,
 }, async () => {
   const breaker = writeBreaker();
   for (let round = 0; round < CRASHED; round++) {
@@ -84,7 +85,7 @@ it('is there once, wherever the process dies that takes it over', {
   }
 });
 
-it('one node of a cluster brings it along, and all serve it', { timeout: 120_000 }, async () => {
+it('one node of a cluster brings it along, and all serve it', async () => {
   await open(['2', undefined, undefined]);
   await expectWhole(hosts, NEWS_MS);
   for (const copy of COPIES) await expectStored(hosts[copy]!.broker, '2', copy);
@@ -95,9 +96,7 @@ it('one node of a cluster brings it along, and all serve it', { timeout: 120_000
  * A client that was at several nodes has one session from now on. It has all subscriptions, and gets what waited anywhere.
  * Of retained messages of one topic one stays.
  */
-it('each node of a cluster has its own, with the same client at all, and one dies meanwhile', {
-  timeout: 120_000,
-}, async () => {
+it('each node of a cluster has its own, with the same client at all, and one dies meanwhile', async () => {
   const names = ['1', '2', '2b'];
   const breaker = writeBreaker();
   const [first, ...others] = CLUSTER_WRITES;

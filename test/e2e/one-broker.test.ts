@@ -11,7 +11,6 @@ import {
 } from './client/client.js';
 import { eventually, useCluster } from './cluster-host.js';
 
-const TRIAL_MS = 180_000;
 /** Each is a filter nobody had before, a SUBACK, and a publish on another node right behind it. */
 const TRIALS = Number(process.env.SHOALMQ_TRIALS ?? 2_000);
 const TRIALS_AT_A_TIME = 8;
@@ -110,7 +109,7 @@ describe('a SUBACK', () => {
     return changes;
   }
 
-  it('means that every later publish on every node is heard', { timeout: TRIAL_MS }, async () => {
+  it('means that every later publish on every node is heard', async () => {
     let left = TRIALS;
     let lost = 0;
     const beganMs = performance.now();

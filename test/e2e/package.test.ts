@@ -1,13 +1,12 @@
 /** The package as its users get it: packed, or from a git URL, in an empty folder. It is made of the last commit. */
 import { execFile } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { RunningCommand } from '../cli/command.js';
 
-const INSTALL_MS = 240_000;
 const INSTALLED_MB_MAX = 120;
 const FREE_PORTS = ['listeners.tcp.port=0', 'listeners.ws.port=0', 'metrics.port=0'];
 
@@ -29,9 +28,9 @@ async function run(cwd: string, file: string, ...args: string[]): Promise<string
 }
 
 /** An empty folder but for what a lock file says of other packages, so that npm finds them in its cache. */
-function emptyFolder(name: string): string {
-  const folder = join(directory, name);
-  mkdirSync(folder);
+function emptyFolder(): string {
+  const name = 'user';
+  const folder = mkdtempSync(join(directory, `${name}-`));
   const lock = JSON.parse(readFileSync('package-lock.json', 'utf8'));
   const others = Object.entries<{ dev?: true }>(lock.packages).filter(
     ([path, { dev }]) => path !== '' && !dev,
@@ -47,8 +46,8 @@ beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'shoalmq-package-'));
   checkout = join(directory, 'checkout');
   await run('.', 'git', 'clone', '--quiet', `file://${resolve('.')}`, checkout);
-}, INSTALL_MS);
-afterAll(() => rmSync(directory, { recursive: true, force: true }), INSTALL_MS);
+});
+afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
 async function pack(): Promise<string> {
   await run('.', 'cp', '-a', 'node_modules', checkout);
@@ -75,12 +74,9 @@ async function startAndStop(folder: string): Promise<void> {
   expect((await command.outcome()).stderr).toMatch(/"msg":"stopped"/);
 }
 
-it.concurrent.each([
-  ['a git URL', async () => `git+file://${checkout}`],
-  ['a packed file', pack],
-])('serves and is imported when installed from %s', { timeout: INSTALL_MS }, async (name, specOf) => {
-  const folder = emptyFolder(name.replaceAll(' ', '-'));
-  await run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', await specOf());
+async function installAndUse(spec: string): Promise<void> {
+  const folder = emptyFolder();
+  await run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', spec);
   const [megabytes] = (await run(folder, 'du', '-sm', '.')).split('\t');
   expect(Number(megabytes)).toBeLessThan(INSTALLED_MB_MAX);
 
@@ -98,4 +94,9 @@ it.concurrent.each([
     'program.ts',
   );
   expect(await run(folder, 'node', 'program.js')).toBe('heard 1\n');
+}
+
+describe('serves and is imported when installed', () => {
+  it('from a packed file', async () => installAndUse(await pack()));
+  it('from a git URL', () => installAndUse(`git+file://${checkout}`));
 });

@@ -9,6 +9,7 @@ import type { PlacesReport } from '../../src/admin/places.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
 import { ofGroup } from '../../src/cli/asking.js';
 import { RANGE_LEVEL } from '../../src/kv/replicated/books.js';
+import { HUNG_MS } from '../hung.js';
 import { connect, sleep } from './client/client.js';
 import { ClusterHost, endAfterAll, eventually, expectWhole, NEWS_MS } from './cluster-host.js';
 import { Publisher, Subscriber } from './crash-load.js';
@@ -34,7 +35,7 @@ beforeAll(async () => {
     await broker.restart();
     await expectWhole(hosts, NEWS_MS);
   }
-}, 3 * START_MS);
+});
 endAfterAll(() => hosts);
 
 /** Comes back as soon as it is gone, to any node. */
@@ -96,7 +97,7 @@ async function keepersOf(group: string): Promise<string[]> {
 
 describe('a tenant', () => {
   it(`is moved ${MOVES} times to other stores and loses nothing`, {
-    timeout: 120_000 * (MOVES + 1),
+    timeout: HUNG_MS + 120_000 * MOVES,
   }, async () => {
     const publishers = [1, 2, 1].map((qos, at) => new Publisher(`moved${at}`, qos as 1 | 2));
     const kept = new Publisher('moved-kept', 1, true);
@@ -132,7 +133,7 @@ describe('a tenant', () => {
     expect(last.payload.toString()).toMatch(new RegExp(`^moved-kept ${kept.sent - 1} `));
   });
 
-  it('has its sessions on nodes that keep its group', { timeout: 120_000 }, async () => {
+  it('has its sessions on nodes that keep its group', async () => {
     expect(await keepersOf('default')).toEqual(['apply-0@a', 'apply-0@b']);
     expect(await keepersOf('gold')).toEqual(['apply-1@a', 'apply-1@c']);
     const unknown = await hosts[0]!.kv('ranges', '--group', 'lead');
@@ -142,9 +143,7 @@ describe('a tenant', () => {
     });
   });
 
-  it('follows a directive, and is found there after all nodes were killed', {
-    timeout: 120_000,
-  }, async () => {
+  it('follows a directive, and is found there after all nodes were killed', async () => {
     const writer = await connect(hosts[1]!.broker);
     await writer.publish('directed', 'kept', { qos: 1, retain: true });
     expect(await hosts[2]!.traffic('set', 'def', 'gold=1', '--service', 'kv')).toMatchObject({ code: 0 });

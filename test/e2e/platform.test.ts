@@ -73,7 +73,7 @@ describe(`Node.js ${process.version}, ${process.platform} ${process.arch}`, asyn
     const late = await connect(broker, alice);
     await late.subscribe(topic);
     await late.receive({ payload: 'kept', retain: true });
-  }, 120_000);
+  });
 
   it('says nothing that worries', async () => {
     await sleep(100);

@@ -9,7 +9,6 @@ import { cutAllClients, sleep } from './client/client.js';
 import { eventually as becomes, ClusterHost, expectWhole } from './cluster-host.js';
 import { eventually, Publisher, Subscriber } from './crash-load.js';
 
-const SCENARIO_MS = 400_000;
 const NEWS_MS = 15_000;
 const MOVED_MS = 60_000;
 const QUIET_MS = 40_000;
@@ -32,7 +31,7 @@ afterAll(async () => {
   const all = [...serving, ...stores];
   await Promise.all(all.map(({ broker }) => broker.stop()));
   for (const { broker } of all) broker.removeFiles();
-}, 120_000);
+});
 
 async function join(list: ClusterHost[], names: readonly string[], set: object): Promise<void> {
   for (const name of names) list.push(await ClusterHost.make(name, serving[0], { ...QUEUE, ...set }));
@@ -73,9 +72,7 @@ async function voters(): Promise<string[]> {
   return [...new Set(members.map(({ name }) => name.replace(/^.*@/, '')))].sort();
 }
 
-it('nothing acknowledged is lost on the way to the other deployment and back', {
-  timeout: SCENARIO_MS,
-}, async () => {
+it('nothing acknowledged is lost on the way to the other deployment and back', async () => {
   await join(serving, ['a', 'b', 'c'], {});
   for (const host of serving) open.add(host);
   const publishers = [1, 2].map(qos => new Publisher(`move${qos}`, qos as 1 | 2));

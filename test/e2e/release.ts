@@ -24,7 +24,6 @@ export const FIRST_RELEASE = '3897a07';
 export const LAST_RELEASE = '2d5348c';
 
 const FOLDER = resolve(process.env.SHOALMQ_RELEASES ?? join(tmpdir(), 'shoalmq-releases'));
-export const BUILD_MS = 300_000;
 
 /** Why there can be no build of it here; undefined: there can. */
 export function missing(commit: string): string | undefined {

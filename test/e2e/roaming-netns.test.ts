@@ -7,6 +7,7 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { HUNG_MS } from '../hung.js';
 import { cutAllClients } from './client/client.js';
 import type { Target } from './client/wire.js';
 import { Mortals } from './mortals.js';
@@ -19,7 +20,6 @@ import { Wanderers } from './wanderers.js';
 /** For so long something is broken again and again. */
 const FAULTS_MS = Number(process.env.SHOALMQ_FAULTS_SECONDS ?? 6) * 1000;
 const SEED = Number(process.env.SHOALMQ_SEED ?? Math.floor(Math.random() * 2 ** 31));
-const START_MS = 120_000;
 /** A node refuses after ten seconds what has no majority: clients go elsewhere before. */
 const BROKEN_MS_MAX = 8_000;
 const STAY_MS = 3_000;
@@ -80,7 +80,7 @@ describe.skipIf(forbidden !== undefined)('sessions on three nodes in network nam
       nodes.map(({ place }) => place.ip),
       MQTT_PORT,
     );
-  }, START_MS);
+  });
   afterEach(context => {
     cutAllClients();
     if (context.task.result?.state !== 'fail') return;
@@ -91,10 +91,10 @@ describe.skipIf(forbidden !== undefined)('sessions on three nodes in network nam
     await Promise.all(nodes.map(node => node.stop()));
     await relay.close();
     await network.close();
-  }, START_MS);
+  });
 
   it(`${FAULTS_MS / 1000} s of faults: all that was acknowledged arrives, in order, QoS 2 once (seed ${SEED})`, {
-    timeout: 180_000 + 2 * FAULTS_MS,
+    timeout: HUNG_MS + 2 * FAULTS_MS,
   }, async () => {
     const wanderers = new Wanderers();
     for (const _ of [1, 2]) await wanderers.subscriber('flow', anyNode);

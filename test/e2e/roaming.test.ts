@@ -5,6 +5,7 @@
 
 import { beforeAll, expect, it } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';
+import { HUNG_MS } from '../hung.js';
 import { sleep } from './client/client.js';
 import { type ClusterHost, expectWhole, keepersOf, NEWS_MS, useCluster } from './cluster-host.js';
 import { eventually, Member, Publisher, Subscriber } from './crash-load.js';
@@ -108,7 +109,7 @@ async function freeze(victim: ClusterHost): Promise<void> {
 }
 
 it(`${FAULTS} faults: all that was acknowledged arrives, in order, QoS 2 once (seed ${SEED})`, {
-  timeout: 120_000 + FAULTS * (BETWEEN_MS * 2 + 20_000),
+  timeout: HUNG_MS + FAULTS * (BETWEEN_MS * 2 + 20_000),
 }, async () => {
   const publishers = [1, 2, 1, 2].map((qos, at) => new Publisher(`roam${at}`, qos as 1 | 2));
   const subscribers = ['near', 'far'].map(name => new Subscriber(name, 'crash/flow/+'));

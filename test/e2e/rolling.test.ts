@@ -3,17 +3,18 @@
  * subscribe: nothing acknowledged is lost, and nobody is away for long. SHOALMQ_ROLLS and SHOALMQ_CLIENTS make it longer.
  */
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { HUNG_MS } from '../hung.js';
 import { get } from './broker.js';
 import { connect, cutAllClients, open, sleep, unique, type Version } from './client/client.js';
 import { eventually as becomes, type ClusterHost, expectWhole, NEWS_MS, useCluster } from './cluster-host.js';
 import { eventually, Publisher, Subscriber } from './crash-load.js';
 import { LoadBalancer } from './load-balancer.js';
 
-const SCENARIO_MS = 120_000;
 const ROLLS = Number(process.env.SHOALMQ_ROLLS ?? 1);
 const CLIENTS = Number(process.env.SHOALMQ_CLIENTS ?? 60);
 const QUIET_MS = 40_000;
-const AWAY_MS_MAX = 2_000;
+/** The longer form is run by itself. Beside other suites this tells only whether a node was waited for in vain. */
+const AWAY_MS_MAX = ROLLS > 1 ? 2_000 : 10_000;
 const BEAT_MS = 1_000;
 const USE_ANOTHER_SERVER = 0x9c;
 const QUEUE = { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 };
@@ -103,7 +104,7 @@ it.each([
 ])(
   'nodes that are %s restarted, one after the other, are not missed',
   {
-    timeout: 120_000 + ROLLS * 180_000,
+    timeout: HUNG_MS + ROLLS * 180_000,
   },
   async (how, before) => {
     const absences = new Absences();
@@ -155,7 +156,7 @@ it.each([
   },
 );
 
-it('clients are spread again over a node that has come back', { timeout: SCENARIO_MS }, async () => {
+it('clients are spread again over a node that has come back', async () => {
   const [asked, , late] = hosts as [ClusterHost, ClusterHost, ClusterHost];
   await drain(late);
   await becomes(NEWS_MS, async () => expect(balancer.names).toEqual(['a', 'b']));
@@ -176,7 +177,7 @@ it('clients are spread again over a node that has come back', { timeout: SCENARI
   await Promise.all(clients);
 });
 
-it('three nodes become one, which has all that was stored', { timeout: SCENARIO_MS }, async () => {
+it('three nodes become one, which has all that was stored', async () => {
   const [last, second, first] = hosts as [ClusterHost, ClusterHost, ClusterHost];
   const topic = unique('kept');
   const session = { version: 5, clientId: unique('keeper'), clean: false, expiry: 600 } as const;

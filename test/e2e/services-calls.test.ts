@@ -13,8 +13,6 @@ import { EchoProcess } from './echo/echo-process.js';
  * when a server dies, freezes or is restarted. What was measured is printed beside the bounds, which are the issue's.
  */
 
-const START_MS = 60_000;
-const SCENARIO_MS = 180_000;
 /** What is promised of a broken connection, and of a frozen host: the underlay's detection time. */
 const BROKEN_MS = 1_000;
 const DETECTED_MS = 10_000;
@@ -43,17 +41,17 @@ beforeAll(async () => {
   b = await make('b', ports[1]!);
   c = await make('c', ports[2]!);
   fleet = new EchoFleet([a, b, c], PAUSE_MS);
-}, START_MS);
+});
 afterEach(async context => {
   if (context.task.result?.state === 'fail')
     for (const one of fleet.all) console.error(`log of ${one.name}:\n${one.words()}`);
   expect(await fleet.untruths()).toEqual([]);
-}, START_MS);
+});
 afterAll(async () => {
   await fleet.close();
   rmSync(directory, { recursive: true, force: true });
   console.log(`calls between three processes:${measured.map(row => `\n  ${row}`).join('')}`);
-}, START_MS);
+});
 
 /** How many of `ASKED` calls of each process came to which server. */
 async function shares(one: EchoProcess, method: 'any' | 'turn'): Promise<Record<string, number>> {
@@ -65,7 +63,7 @@ async function shares(one: EchoProcess, method: 'any' | 'turn'): Promise<Record<
 }
 
 describe('a service on two of three processes', () => {
-  it('is found from all three, and each mode spreads as it should', { timeout: SCENARIO_MS }, async () => {
+  it('is found from all three, and each mode spreads as it should', async () => {
     await fleet.settle([a, b]);
     for (const one of fleet.all) {
       const { [a.serverId]: atA = 0, [b.serverId]: atB = 0, ...others } = await shares(one, 'any');
@@ -79,9 +77,7 @@ describe('a service on two of three processes', () => {
     expect(await shares(c, 'turn')).toEqual({ [a.serverId]: ASKED / 2, [b.serverId]: ASKED / 2 });
   });
 
-  it('is the same server for a key, whoever asks; and the one that is named', {
-    timeout: SCENARIO_MS,
-  }, async () => {
+  it('is the same server for a key, whoever asks; and the one that is named', async () => {
     await fleet.settle([a, b]);
     const ids = [a.serverId, b.serverId];
     const requests = Array.from({ length: 50 }, (_, at) => `key ${at}`);
@@ -98,29 +94,21 @@ describe('a service on two of three processes', () => {
 });
 
 describe('a server that dies by kill -9 under load', () => {
-  it.each([1, 2, 3])(
-    'is noticed by no idempotent call, and nobody waits for a second (%i)',
-    {
-      timeout: SCENARIO_MS,
-    },
-    async round => {
-      await fleet.settle([a, b]);
-      const victim = round % 2 === 1 ? b : a;
-      const callers = fleet.all.filter(one => one !== victim);
-      expect(serversOf(await fleet.load(callers))).toEqual([a.serverId, b.serverId]);
-      await victim.kill9();
-      await sleep(2_000);
-      const seen = unnoticed(await fleet.rested(callers));
-      measured.push(`kill -9: ${seen.words}`);
-      expect(seen.longestMs).toBeLessThan(BROKEN_MS);
-    },
-  );
+  it.each([1, 2, 3])('is noticed by no idempotent call, and nobody waits for a second (%i)', async round => {
+    await fleet.settle([a, b]);
+    const victim = round % 2 === 1 ? b : a;
+    const callers = fleet.all.filter(one => one !== victim);
+    expect(serversOf(await fleet.load(callers))).toEqual([a.serverId, b.serverId]);
+    await victim.kill9();
+    await sleep(2_000);
+    const seen = unnoticed(await fleet.rested(callers));
+    measured.push(`kill -9: ${seen.words}`);
+    expect(seen.longestMs).toBeLessThan(BROKEN_MS);
+  });
 });
 
 describe('a host that freezes under load', () => {
-  it('is noticed by no idempotent call, and nobody waits for longer than the underlay', {
-    timeout: SCENARIO_MS,
-  }, async () => {
+  it('is noticed by no idempotent call, and nobody waits for longer than the underlay', async () => {
     await fleet.settle([a, b]);
     const callers = [a, c];
     expect(serversOf(await fleet.load(callers))).toEqual([a.serverId, b.serverId]);
@@ -148,9 +136,6 @@ describe('a host that freezes under load', () => {
 describe('a caller that freezes itself', () => {
   it.each([2_000, FROZEN_MS])(
     'goes on where it was after %i ms, and fails no idempotent call',
-    {
-      timeout: SCENARIO_MS,
-    },
     async frozenMs => {
       await fleet.settle([a, b]);
       await fleet.load(fleet.all);
@@ -171,7 +156,7 @@ describe('a caller that freezes itself', () => {
 });
 
 describe('all three, restarted one after another under load', () => {
-  it('fail not one idempotent call', { timeout: SCENARIO_MS }, async () => {
+  it('fail not one idempotent call', async () => {
     await fleet.settle(fleet.all);
     const laps: Laps[] = await fleet.load(fleet.all);
     for (const one of fleet.all) {

@@ -30,9 +30,6 @@ const RECONNECTED_MS = 15_000;
 const LOSS_MS = 15_000;
 const LOSS_SHARE = 0.1;
 
-const START_MS = 90_000;
-const SCENARIO_MS = 180_000;
-
 const forbidden = await whatForbidsScenarios();
 const measured: string[] = [];
 const places = new Map<EchoProcess, Place>();
@@ -74,29 +71,29 @@ async function openFleet(): Promise<void> {
 
 /** Yields what it has measured. */
 function scenario(name: string, act: () => Promise<string>): void {
-  it(name, { timeout: SCENARIO_MS }, async () => {
+  it(name, async () => {
     measured.push(`${name}: ${await act()}`);
   });
 }
 
 describe.skipIf(forbidden !== undefined)('a service on two of five processes in network namespaces', () => {
-  beforeAll(openFleet, START_MS);
+  beforeAll(openFleet);
   beforeEach(async () => {
     await network.heal();
     await network.plugIn(placeOf(s1));
     await fleet.settle([s1, s2]);
     expect(serversOf(await fleet.load(fleet.all))).toEqual([s1.serverId, s2.serverId].sort());
-  }, START_MS);
+  });
   afterEach(async context => {
     if (context.task.result?.state === 'fail')
       for (const one of fleet.all) console.error(`log of ${one.name}:\n${one.words()}`);
     expect(await fleet.untruths()).toEqual([]);
-  }, START_MS);
+  });
   afterAll(async () => {
     await fleet.close();
     await network.close();
     console.log(`calls in network namespaces:${measured.map(row => `\n  ${row}`).join('')}`);
-  }, START_MS);
+  });
 
   scenario('cut into 2 and 3, a server on each side', cutInTwo);
   scenario('one without a server is cut off', cutOff);

@@ -9,7 +9,6 @@ import { ClusterHost, eventually, expectWhole } from './cluster-host.js';
 
 /** Calls between nodes under an authority of the cluster's own, and a node that has certificates of another. */
 
-const START_MS = 60_000;
 const NEWS_MS = 8_000;
 
 let certificates: Certificates;
@@ -37,20 +36,20 @@ beforeAll(async () => {
   a = await started('a', undefined, {});
   b = await started('b', a, {});
   await expectWhole([a, b], NEWS_MS);
-}, START_MS);
+});
 afterAll(async () => {
   const exits = await Promise.all(all.map(({ broker }) => broker.stop()));
   for (const { broker } of all) broker.removeFiles();
   removeCertificates(certificates);
   expect(exits).toEqual(all.map(() => ({ code: 0, signal: null })));
-}, START_MS);
+});
 
 const services = (host: ClusterHost) => askAdmin<ServicesReport>(host.port, 'GET', '/services');
 const healths = async (host: ClusterHost) =>
   (await host.members()).members.map(({ name, health }) => [name, health]);
 
 describe('nodes with certificates of one authority', () => {
-  it('call each other', { timeout: 120_000 }, async () => {
+  it('call each other', async () => {
     for (const host of [a, b])
       await eventually(NEWS_MS, async () => {
         expect(await healths(host)).toEqual([
@@ -61,7 +60,7 @@ describe('nodes with certificates of one authority', () => {
     expect((await a.command('doctor')).code).toBe(0);
   });
 
-  it('let nobody else call', { timeout: 120_000 }, async () => {
+  it('let nobody else call', async () => {
     const { address } = (await services(a)).services[0]!.servers[0]!;
     const port = Number(address.slice(address.lastIndexOf(':') + 1));
     const socket = connect({ host: '127.0.0.1', port, rejectUnauthorized: false, ALPNProtocols: ['h2'] });
@@ -77,9 +76,7 @@ describe('nodes with certificates of one authority', () => {
 });
 
 describe('a node with certificates of another authority', () => {
-  it('is in the cluster, cannot be called, and the doctor says to look at rpc.tls', {
-    timeout: 120_000,
-  }, async () => {
+  it('is in the cluster, cannot be called, and the doctor says to look at rpc.tls', async () => {
     const stranger = await started('stranger', a, identity('rpc', 'stranger'));
     await expectWhole([a, b, stranger], NEWS_MS);
     await eventually(NEWS_MS, async () => {

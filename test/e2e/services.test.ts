@@ -7,7 +7,6 @@ import { ClusterHost, eventually, expectKilled, expectWhole } from './cluster-ho
 
 /** One story, told in order: three processes that call each other, and what an operator sees of that. */
 
-const START_MS = 40_000;
 /** News of a member takes about a second; the rest is for a machine that is busy with other things. */
 const NEWS_MS = 8_000;
 /** In which directives are in effect everywhere. */
@@ -31,7 +30,7 @@ beforeAll(async () => {
   c = await made('c', a, { 'rpc.groups': 'canary' });
   await Promise.all([a, b, c].map(({ broker }) => broker.start()));
   await expectWhole([a, b, c], NEWS_MS);
-}, START_MS);
+});
 afterEach(context => {
   if (context.task.result?.state !== 'fail') return;
   for (const { name, broker } of all) console.error(`log of ${name}:\n${broker.log()}`);
@@ -40,7 +39,7 @@ afterAll(async () => {
   const exits = await Promise.all(all.map(({ broker }) => broker.stop()));
   for (const { broker } of all) broker.removeFiles();
   expect(exits).toEqual(all.map(() => ({ code: 0, signal: null })));
-}, START_MS);
+});
 
 const services = (host: ClusterHost) => askAdmin<ServicesReport>(host.port, 'GET', '/services');
 
@@ -58,7 +57,7 @@ async function servers(host: ClusterHost) {
 const namesOf = async (host: ClusterHost) => (await servers(host)).map(server => server.host);
 
 describe('three nodes', () => {
-  it('find the servers of all, and how they are', { timeout: 120_000 }, async () => {
+  it('find the servers of all, and how they are', async () => {
     for (const host of [a, b, c]) {
       await eventually(NEWS_MS, async () => {
         const rows = await servers(host);
@@ -80,7 +79,7 @@ describe('three nodes', () => {
     expect(json.services.map(({ name }) => name)).toEqual(['kv', 'maintenance', 'node', 'session-dict']);
   });
 
-  it('show each other as members with health and load', { timeout: 120_000 }, async () => {
+  it('show each other as members with health and load', async () => {
     await eventually(NEWS_MS, async () => {
       for (const { members } of await Promise.all([a, b, c].map(host => host.members()))) {
         expect(members.map(({ health }) => health)).toEqual([0, 0, 0]);
@@ -89,7 +88,7 @@ describe('three nodes', () => {
     });
   });
 
-  it('have nothing that is wrong, from any of them', { timeout: 120_000 }, async () => {
+  it('have nothing that is wrong, from any of them', async () => {
     for (const host of [a, b, c])
       await eventually(NEWS_MS, async () => {
         expect((await host.findings()).filter(({ severity }) => severity === 'wrong')).toEqual([]);
@@ -98,9 +97,7 @@ describe('three nodes', () => {
 });
 
 describe('traffic directives', () => {
-  it('are in effect everywhere within two seconds, set and unset on any node', {
-    timeout: 120_000,
-  }, async () => {
+  it('are in effect everywhere within two seconds, set and unset on any node', async () => {
     for (const [at, host] of [a, b, c].entries()) {
       const prefix = `tenant-${at}`;
       expect(await host.traffic('set', prefix, 'canary=7', '=3')).toMatchObject({
@@ -122,7 +119,7 @@ describe('traffic directives', () => {
     });
   });
 
-  it('are refused with words where they make no sense', { timeout: 120_000 }, async () => {
+  it('are refused with words where they make no sense', async () => {
     expect(await a.traffic('set', 'x', 'canary=11')).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('GROUP=0 to GROUP=10'),
@@ -137,9 +134,7 @@ describe('traffic directives', () => {
 });
 
 describe('a host whose RPC port is not where it says', () => {
-  it('is named by the doctor of the others, also by those that were told of it', {
-    timeout: 120_000,
-  }, async () => {
+  it('is named by the doctor of the others, also by those that were told of it', async () => {
     const port = await freePort();
     // It tells the others its advertised host, and listens at another one.
     const planted = { 'cluster.advertise': '127.0.0.1', 'rpc.host': '127.0.0.2', 'rpc.port': port };
@@ -175,7 +170,7 @@ describe('a host whose RPC port is not where it says', () => {
 });
 
 describe('a node that goes', () => {
-  it('by kill -9 leaves the list of servers, and comes back to it', { timeout: 120_000 }, async () => {
+  it('by kill -9 leaves the list of servers, and comes back to it', async () => {
     await expectKilled(b, 12_000, [a, c], namesOf, ['a', 'c']);
     await b.broker.launch();
     await eventually(NEWS_MS, async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
@@ -185,7 +180,7 @@ describe('a node that goes', () => {
     });
   });
 
-  it('by a signal has left it before it ends', { timeout: 120_000 }, async () => {
+  it('by a signal has left it before it ends', async () => {
     expect(await c.broker.stop()).toEqual({ code: 0, signal: null });
     await eventually(1_000, async () => expect(await namesOf(a)).toEqual(['a', 'b']));
     for (const { name, servers: left } of (await services(a)).services)
@@ -194,7 +189,7 @@ describe('a node that goes', () => {
     await eventually(NEWS_MS, async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
   });
 
-  it('by the operator knows no services any more', { timeout: 120_000 }, async () => {
+  it('by the operator knows no services any more', async () => {
     expect((await c.command('leave')).code).toBe(0);
     expect((await c.services()).stdout).toContain('c is in no cluster any more (left)');
     expect(await c.traffic('set', 'x', 'canary=1')).toMatchObject({

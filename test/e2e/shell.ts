@@ -4,10 +4,10 @@
  */
 import { execFile } from 'node:child_process';
 import { resolve } from 'node:path';
+import { HUNG_MS } from '../hung.js';
 
-export const PAGE_MS = 180_000;
 /** Before the test itself is given up, so that nothing of it is left. */
-const PASTE_MS = PAGE_MS - 5_000;
+const PASTE_MS = HUNG_MS - 5_000;
 const CLI = resolve('dist/cli.js');
 
 /** Installing and building was done; whatever is started ends with the shell. */

@@ -5,7 +5,6 @@ import { type ConnectOptions, connect, open, type TestClient, unique } from './c
 import { eventually, expectWhole, keepersOf, NEWS_MS, useCluster } from './cluster-host.js';
 import { raceRetained } from './retained-race.js';
 
-const SCENARIO_MS = 120_000;
 const TRIALS = Number(process.env.SHOALMQ_TRIALS ?? 150);
 const QUOTA_EXCEEDED = 0x97;
 const SERVER_UNAVAILABLE = 0x88;
@@ -38,7 +37,7 @@ describe('a retained message', () => {
     for (const at of hosts.keys()) await expectRetained(at, `${root}/#`, ['from 1', 'from 2']);
   });
 
-  it('is never older in the end than the last one published', { timeout: SCENARIO_MS }, async () => {
+  it('is never older in the end than the last one published', async () => {
     const writers = await Promise.all([0, 1, 2].map(at => client(at)));
     const stored = () => ({ clientId: unique('reader'), clean: false, expiry: 60 });
     const readers = await Promise.all([0, 1, 2].flatMap(at => [client(at), client(at, stored())]));
@@ -47,7 +46,7 @@ describe('a retained message', () => {
 });
 
 describe('a will', () => {
-  it('of a persistent session is published once when its node dies', { timeout: SCENARIO_MS }, async () => {
+  it('of a persistent session is published once when its node dies', async () => {
     const clientId = unique('device');
     const watcher = await client(1);
     await watcher.subscribe(`${clientId}/state`, { qos: 1 });
@@ -67,9 +66,7 @@ describe('a will', () => {
 });
 
 describe('without a majority', () => {
-  it('nothing is stored, whoever can be told is told so, and all else goes on', {
-    timeout: SCENARIO_MS,
-  }, async () => {
+  it('nothing is stored, whoever can be told is told so, and all else goes on', async () => {
     const topic = unique('alone');
     await keep(0, topic, 'old');
     const persistent = { clientId: unique('keeper'), clean: false, expiry: 600 };

@@ -3,7 +3,6 @@ import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import { type ConnectOptions, connect, cutAllClients, type TestClient, unique } from './client/client.js';
 import { ClusterHost, eventually, expectWhole } from './cluster-host.js';
 
-const START_MS = 60_000;
 const NEWS_MS = 10_000;
 const MODULES = ['mqtt', 'inbox', 'retain', 'api'];
 /** What each node has; all have the administration port, by which the test looks at them. */
@@ -23,7 +22,7 @@ beforeAll(async () => {
   }
   await Promise.all([...hosts.values()].map(({ broker }) => broker.start()));
   await expectWhole([...hosts.values()], NEWS_MS);
-}, START_MS);
+});
 afterEach(context => {
   cutAllClients();
   if (context.task.result?.state !== 'fail') return;
@@ -34,7 +33,7 @@ afterAll(async () => {
   const exits = await Promise.all(all.map(({ broker }) => broker.stop()));
   for (const { broker } of all) broker.removeFiles();
   expect(exits).toEqual(all.map(() => ({ code: 0, signal: null })));
-}, START_MS);
+});
 
 it('say what they have', async () => {
   await eventually(NEWS_MS, async () => {

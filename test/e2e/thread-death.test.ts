@@ -113,9 +113,7 @@ describe('a store thread that neither lives nor ends', () => {
   const breaker = threadBreaker();
   const broker = useBroker({ env: breaker.env, set: { 'threads.mqtt': 1 } });
 
-  it('ends its process, which says why and has everything when it runs again', {
-    timeout: 120_000,
-  }, async () => {
+  it('ends its process, which says why and has everything when it runs again', async () => {
     const keeper = { version: 5, clean: false, clientId: unique('keeper'), expiry: 600 } as const;
     const topic = unique('t');
     const first = await connect(broker, keeper);

@@ -11,7 +11,7 @@ import { writeBreaker } from './breakage.js';
 import { Broker, useBrokers } from './broker.js';
 import { sleep } from './client/client.js';
 import { ClusterHost, eventually, expectWhole, NEWS_MS, SEED_MS } from './cluster-host.js';
-import { BUILD_MS, commandOf, FIRST_RELEASE, missing } from './release.js';
+import { commandOf, FIRST_RELEASE, missing } from './release.js';
 import { settings, unpack } from './stored/data.js';
 import { expectEntries, expectStored, store, storeEntries } from './stored/holdings.js';
 import { Wanderers } from './wanderers.js';
@@ -34,11 +34,9 @@ describe.skipIf(REASON !== undefined)(`from release ${FIRST_RELEASE}${REASON ? `
   let former = '';
   beforeAll(() => {
     former = commandOf(FIRST_RELEASE);
-  }, BUILD_MS);
+  });
 
-  it('node after node, and one dies on the way: what each had is the cluster’s, and no message is lost', {
-    timeout: 180_000,
-  }, async () => {
+  it('node after node, and one dies on the way: what each had is the cluster’s, and no message is lost', async () => {
     const breaker = writeBreaker();
     breaker.dieAfter(Number.POSITIVE_INFINITY);
     const hosts: ClusterHost[] = [];
@@ -81,7 +79,7 @@ describe.skipIf(REASON !== undefined)(`from release ${FIRST_RELEASE}${REASON ? `
     await expectEntries(join(brokers[1]!.dataDir, 'data'), 'a');
   });
 
-  it('and back to what a node had then, as docs/upgrade.md says', { timeout: 120_000 }, async () => {
+  it('and back to what a node had then, as docs/upgrade.md says', async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     brokers.push(broker);
     broker.prepare = dataDir => unpack('2', dataDir);

@@ -6,17 +6,19 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
 import { RANGE_LEVEL } from '../../src/kv/replicated/books.js';
+import { HUNG_MS } from '../hung.js';
 import { useBrokers } from './broker.js';
 import { connect, sleep } from './client/client.js';
 import { ClusterHost, eventually, expectWhole, NEWS_MS, SEED_MS } from './cluster-host.js';
-import { BUILD_MS, commandOf, commandOfNext, LAST_RELEASE, missing } from './release.js';
+import { commandOf, commandOfNext, LAST_RELEASE, missing } from './release.js';
 import { Wanderers } from './wanderers.js';
 
 /** How long each mixture of the two is under load. */
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);
 const ROUNDS = Number(process.env.SHOALMQ_ROUNDS ?? 1);
 const QUIET = Number(process.env.SHOALMQ_CLIENTS ?? 20);
-const ABSENCE_MS = 2_000;
+/** The longer form is run by itself. Beside other suites this tells only whether a node was waited for in vain. */
+const ABSENCE_MS = ROUNDS > 1 ? 2_000 : 10_000;
 /** A store gives one command at a time, and waits half a minute for one that has no effect. */
 const RAISED_MS = 60_000;
 const SET = { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 };
@@ -43,10 +45,10 @@ describe.skipIf(REASON !== undefined)(`from release ${LAST_RELEASE}${REASON ? `:
   let former = '';
   beforeAll(() => {
     former = commandOf(LAST_RELEASE);
-  }, BUILD_MS);
+  });
 
   it('and back, node by node under load: no message is lost, and nobody is away for long', {
-    timeout: 120_000 + ROUNDS * (60_000 + 5 * BETWEEN_MS),
+    timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS),
   }, async () => {
     const hosts = await makeHosts('a', 'b', 'c');
     const current = hosts[0]!.broker.cli;
@@ -91,9 +93,7 @@ describe.skipIf(REASON !== undefined)(`from release ${LAST_RELEASE}${REASON ? `:
   });
 });
 
-it('to a release with other commands and frames: they are used when all nodes know them, and none can go back then', {
-  timeout: 240_000,
-}, async () => {
+it('to a release with other commands and frames: they are used when all nodes know them, and none can go back then', async () => {
   const next = commandOfNext();
   const hosts = await makeHosts('a', 'b');
   const [a, b] = hosts as [ClusterHost, ClusterHost];

@@ -33,7 +33,7 @@ describe('variants of Raft and of stores that break a rule', () => {
     expect(MUTATIONS.length).toBeGreaterThanOrEqual(25);
   });
 
-  it('are found, as far as a few seeds find them', { timeout: 300_000 }, () => {
+  it('are found, as far as a few seeds find them', () => {
     const names = [
       'votes-twice',
       'answer-before-durable',

@@ -24,7 +24,7 @@ const MANY = Number(process.env.E2E_STORE_MANY ?? 0);
 /** What lives for a second is gone then. */
 const BRIEF_MS = 3_000;
 
-it.runIf(NAME !== undefined)('writes a data directory', { timeout: 600_000 }, async () => {
+it.runIf(NAME !== undefined)('writes a data directory', async () => {
   // In a cluster of its own, since a node by itself has no map.
   const { broker } = await ClusterHost.make('former', undefined, await settings());
   await broker.start();

@@ -10,6 +10,7 @@ const COMMON = {
   retry: process.env.CI === undefined ? 0 : 1,
   testTimeout: 60_000,
   hookTimeout: 60_000,
+  tags: [{ name: 'long', description: '`npm run test:long` runs it, `npm test` does not' }],
 } as const;
 
 /** Whole clusters, real or simulated. */

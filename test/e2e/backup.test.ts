@@ -103,7 +103,7 @@ async function timed(broker: Broker, what: string, work: () => Promise<string>):
     console.info(`${what}: ${seconds} s, memory of the node up to ${memory}; ${said.trim()}`);
 }
 
-describe('a tenant with stores of its own', () => {
+describe('a tenant with stores of its own', { tags: 'long' }, () => {
   it('is in a backup and in its directory, and is brought to where the next cluster has it', async () => {
     const file = join(folder, 'all');
     const first = await openAlone('2', { 'storage.groups': 'gold' });
@@ -190,6 +190,7 @@ describe('a backup', () => {
   });
 
   it(`has ${SESSIONS} sessions as they were, also when it is restored in two parts`, {
+    tags: 'long',
     timeout: HUNG_MS + 4 * SESSIONS,
   }, async () => {
     const former = join(folder, 'former');

@@ -100,7 +100,7 @@ interface Container {
   readonly environment: Readonly<Record<string, string>>;
 }
 
-it('the image is built by its commands from a checkout', () => {
+it('the image is built by its commands from a checkout', { tags: 'long' }, () => {
   const run = (cwd: string, script: string) =>
     execFileSync('sh', ['-c', script], { cwd, encoding: 'utf8', stdio: 'pipe' });
   run(directory, `git clone --quiet --depth 1 "file://${resolve('.')}" build`);

@@ -2,6 +2,8 @@
  * A cluster that grows from one node and shrinks to one again, while clients go on: votes and leaders come to new nodes by
  * themselves and leave those that go, and what was stored on the first is there on the last. SHOALMQ_SIZES=1,3,5,3,1 is the
  * long form.
+ *
+ * @module-tag long
  */
 import { expect, it } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';

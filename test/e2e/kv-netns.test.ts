@@ -103,10 +103,11 @@ afterEach(async context => {
 });
 
 describe.skipIf(forbidden !== undefined)('registers in network namespaces', () => {
-  it.each([3, 5])(
-    'on %i stores that are killed, stopped, cut off, deafened and full',
-    { timeout: HUNG_MS + 2 * TRIED_MS },
-    async stores => {
+  for (const stores of [3, 5])
+    it(`on ${stores} stores that are killed, stopped, cut off, deafened and full`, {
+      timeout: HUNG_MS + 2 * TRIED_MS,
+      tags: stores > 3 ? ['long'] : [],
+    }, async () => {
       const random = new SeededRandom(SEED).fork(String(stores));
       story = [`registers on ${stores} stores, SHOALMQ_KV_SEED=${SEED}:`];
       scene = await open(stores);
@@ -126,6 +127,5 @@ describe.skipIf(forbidden !== undefined)('registers in network namespaces', () =
       await fleet.rest();
       story.push(fleet.verdict());
       expect(Math.max(...waits), 'milliseconds until callers go on').toBeLessThan(BACK_MS);
-    },
-  );
+    });
 });

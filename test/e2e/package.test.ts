@@ -98,5 +98,5 @@ async function installAndUse(spec: string): Promise<void> {
 
 describe('serves and is imported when installed', () => {
   it('from a packed file', async () => installAndUse(await pack()));
-  it('from a git URL', () => installAndUse(`git+file://${checkout}`));
+  it('from a git URL', { tags: 'long' }, () => installAndUse(`git+file://${checkout}`));
 });

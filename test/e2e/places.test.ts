@@ -1,6 +1,8 @@
 /**
  * A tenant gets stores of its own, and goes back to those of all others, while its clients publish and receive: nothing that
  * was acknowledged is lost, order holds, and QoS 2 comes once. Each group is kept by two of three nodes, since a rolling restart.
+ *
+ * @module-tag long
  */
 
 import { beforeAll, describe, expect, it } from 'vitest';

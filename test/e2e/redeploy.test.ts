@@ -1,6 +1,8 @@
 /**
  * A cluster whose nodes do everything becomes one whose nodes have a part each, and back, by restarting them one after the
  * other, while persistent clients publish and subscribe: nothing acknowledged is lost.
+ *
+ * @module-tag long
  */
 import { afterAll, afterEach, expect, it } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';

@@ -93,7 +93,9 @@ describe.skipIf(REASON !== undefined)(`from release ${LAST_RELEASE}${REASON ? `:
   });
 });
 
-it('to a release with other commands and frames: they are used when all nodes know them, and none can go back then', async () => {
+it('to a release with other commands and frames: they are used when all nodes know them, and none can go back then', {
+  tags: 'long',
+}, async () => {
   const next = commandOfNext();
   const hosts = await makeHosts('a', 'b');
   const [a, b] = hosts as [ClusterHost, ClusterHost];

@@ -33,7 +33,7 @@ describe('variants of Raft and of stores that break a rule', () => {
     expect(MUTATIONS.length).toBeGreaterThanOrEqual(25);
   });
 
-  it('are found, as far as a few seeds find them', () => {
+  it('are found, as far as a few seeds find them', { tags: 'long' }, () => {
     const names = [
       'votes-twice',
       'answer-before-durable',

@@ -79,7 +79,7 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-describe('the checkers of the overlay find', () => {
+describe('the checkers of the overlay find', { tags: 'long' }, () => {
   it.each<[string, Change, RegExp]>([
     ['an event that is missing', without('member-updated'), /differs/],
     ['a host that is not told of', without('host-left'), /differ from the events/],

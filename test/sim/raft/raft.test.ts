@@ -22,10 +22,11 @@ function playAgain(name: string, seed: number): void {
 
 describe('Raft groups, simulated', () => {
   for (const { name, about } of KV_SCENARIOS) {
-    it(`${name}: ${about}`, () => {
-      const seeds = SEEDS[name] ?? SEEDS_OTHERWISE;
-      for (let seed = 1; seed <= seeds; seed += 1) playAgain(name, seed);
-    });
+    const seeds = SEEDS[name] ?? SEEDS_OTHERWISE;
+    for (let seed = 1; seed <= seeds; seed += 1)
+      it(`${name} ${seed}: ${about}`, { tags: seed > seeds / 2 ? ['long'] : [] }, () =>
+        playAgain(name, seed),
+      );
   }
 
   for (const { scenario, seed, why } of REGRESSIONS) {

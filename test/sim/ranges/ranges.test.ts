@@ -29,7 +29,7 @@ function playAgain(name: string, seed: number): void {
 describe('stores and their ranges, simulated', () => {
   for (const name of PLAYED) {
     const { about } = RANGE_SCENARIOS.find(one => one.name === name)!;
-    it(`${name}: ${about}`, () => playAgain(name, SEED));
+    it(`${name}: ${about}`, { tags: 'long' }, () => playAgain(name, SEED));
   }
 
   for (const { scenario, seed, why } of REGRESSIONS)

@@ -49,7 +49,7 @@ export async function askAdmin<T>(
     const target = new URL(scope + path, url);
     // Not `fetch`: it refuses ports that browsers keep away from, and loading it takes as long as the rest of a command.
     const { request } = await (target.protocol === 'https:' ? import('node:https') : import('node:http'));
-    const options = { method, headers: { Authorization: `Bearer ${token}` }, agent: false, signal };
+    const options = { method, headers: { Authorization: `Bearer ${token}` }, signal };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       request(target, options, resolve).on('error', reject).end(JSON.stringify(body));
     });

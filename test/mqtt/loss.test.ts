@@ -226,6 +226,21 @@ describe('when what is stored has no majority', () => {
     },
   );
 
+  it('a subscription is accepted, and gets what is retained when that can be read', () => {
+    open();
+    broker.connect().sendPublish('t', 'kept', { qos: 1, retain: true });
+    broker.pump();
+    const { retain } = broker.store;
+    const look = vi.spyOn(retain, 'handle').mockReturnValueOnce();
+    const reader = broker.connect();
+    reader.subscribe('t');
+    expect(reader.payloads()).toEqual([]);
+    const [peer, , callId] = look.mock.calls[0];
+    retain.reply(peer, callId, STATUS.NO_QUORUM);
+    broker.advance(100);
+    expect(reader.payloads()).toEqual(['kept']);
+  });
+
   it('a CONNECT of a persistent session is refused, and others are served', () => {
     withhold();
     const socket = broker.socket();

@@ -13,10 +13,12 @@ const LOOK_MS = 20;
 
 const workers = new Set<Worker>();
 
-process.on('worker', worker => {
+function watch(worker: Worker): void {
   workers.add(worker);
   worker.once('exit', () => workers.delete(worker));
-});
+}
+
+process.on('worker', watch);
 
 /** How many there are of each kind. */
 type Held = ReadonlyMap<string, number>;
@@ -57,5 +59,6 @@ afterAll(async () => {
   const deadline = performance.now() + PATIENCE_MS;
   while (Object.keys(beyond(before)).length > 0 && performance.now() < deadline)
     await new Promise(resolve => setTimeout(resolve, LOOK_MS));
+  process.off('worker', watch);
   expect(beyond(before), 'left behind by this suite').toEqual({});
 }, 2 * PATIENCE_MS);

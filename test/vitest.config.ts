@@ -17,6 +17,10 @@ const COMMON = {
 const LARGE = 'test/{e2e,sim}/**/*.test.ts';
 const PATIENT = { ...COMMON, testTimeout: HUNG_MS, hookTimeout: HUNG_MS } as const;
 
+/** They open nothing and leave their process as it was, so they share one: loading and warming up take a third of their time. */
+const PURE =
+  'test/{crdt,inbox,kv/balance,kv/raft,kv/replicated,mqtt,overlay,retain,routes,rpc,session-dict,underlay}/!(admission|levels|lmdb|topic-memory).test.ts';
+
 /** They start programs that are part of the tests, and these have to be compiled. */
 const WITH_PROGRAMS = [
   'test/sim/mutations.test.ts',
@@ -39,7 +43,8 @@ export default defineConfig({
     maxWorkers: 3,
     sequence: { sequencer: LongestFirst },
     projects: [
-      { test: { ...COMMON, name: 'small', include: ['test/**/*.test.ts'], exclude: [LARGE] } },
+      { test: { ...COMMON, name: 'small', include: ['test/**/*.test.ts'], exclude: [LARGE, PURE] } },
+      { test: { ...COMMON, name: 'pure', include: [PURE], isolate: false, restoreMocks: true } },
       { test: { ...PATIENT, name: 'large', include: [LARGE], exclude: WITH_PROGRAMS } },
       { test: { ...PATIENT, name: 'programs', include: WITH_PROGRAMS, globalSetup: ['test/programs.ts'] } },
     ],

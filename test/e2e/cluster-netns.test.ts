@@ -32,8 +32,6 @@ const DOCTOR_MS = 60_000;
 /** Longer than a join, a probe and a round of gossip need. */
 const STAYS_OUT_MS = 4_000;
 
-const START_MS = 90_000;
-
 const forbidden = await whatForbidsScenarios();
 
 const measured: string[] = [];
@@ -44,9 +42,9 @@ const seconds = (ms: number) => `${(ms / 1000).toFixed(1)} s`;
 const span = (times: readonly number[]) => `first ${seconds(times[0]!)}, last ${seconds(times.at(-1)!)}`;
 
 /** `act` yields what it has measured. */
-function scenario(name: string, act: () => Promise<string>): void {
-  scenarios += 1;
-  it(name, async () => {
+function scenario(name: string, act: () => Promise<string>, tags: string[] = []): void {
+  it(name, { tags }, async () => {
+    scenarios += 1;
     const beganMs = performance.now();
     const result = await act();
     measured.push(`${name}: ${result} (took ${seconds(performance.now() - beganMs)})`);
@@ -77,15 +75,15 @@ describe.skipIf(forbidden !== undefined)('five nodes in network namespaces', () 
   });
 
   describe('when all is well', () => {
-    beforeEach(() => fleet.settle(), START_MS);
+    beforeEach(() => fleet.settle());
 
     scenario('kill -9 of one', killOne);
     scenario('SIGSTOP of one until all have evicted it', pauseOne);
     scenario('cut into 2 and 3', cutInTwo);
-    scenario('cut into 2 and 1, with no seed left', cutWithoutSeeds);
+    scenario('cut into 2 and 1, with no seed left', cutWithoutSeeds, ['long']);
     scenario('cut in one direction', cutOneWay);
-    scenario('a firewall that lets only TCP, then only UDP through to one', cutOneProtocol);
-    scenario('a link that flaps', flap);
+    scenario('a firewall that lets only TCP, then only UDP through to one', cutOneProtocol, ['long']);
+    scenario('a link that flaps', flap, ['long']);
     scenario('20 % loss everywhere for 15 s', loseSome);
     scenario("another machine takes a dead one's address", reuseAddress);
     scenario('restart of all at once', restartAll);

@@ -98,15 +98,14 @@ function liveClient(absences: Absences, name: string, at: number): Promise<void>
   });
 }
 
-it.each([
-  ['emptied and', (host: ClusterHost) => drain(host)],
-  ['simply', () => Promise.resolve()],
-])(
-  'nodes that are %s restarted, one after the other, are not missed',
-  {
+for (const { how, before, tags } of [
+  { how: 'emptied and', before: (host: ClusterHost) => drain(host), tags: [] },
+  { how: 'simply', before: () => Promise.resolve(), tags: ['long'] },
+])
+  it(`nodes that are ${how} restarted, one after the other, are not missed`, {
     timeout: HUNG_MS + ROLLS * 180_000,
-  },
-  async (how, before) => {
+    tags,
+  }, async () => {
     const absences = new Absences();
     const names = how.slice(0, 3);
     const publishers = [1, 2, 1].map((qos, at) => new Publisher(`${names}${at}`, qos as 1 | 2));
@@ -153,8 +152,7 @@ it.each([
     );
     expect(absences.all.length).toBeGreaterThanOrEqual(CLIENTS);
     expect(figures[1]).toBeLessThan(AWAY_MS_MAX);
-  },
-);
+  });
 
 it('clients are spread again over a node that has come back', async () => {
   const [asked, , late] = hosts as [ClusterHost, ClusterHost, ClusterHost];

@@ -18,6 +18,8 @@ const REGRESSIONS: readonly { readonly scenario: string; readonly seed: number; 
 
 /** Of each scenario, here; the long runs are the command's. */
 const SEED = 11;
+/** Most faults of the others are a part of these. */
+const ALWAYS = ['session-laggards', 'session-ambushes', 'session-chaos'];
 
 function playAgain(name: string, seed: number): void {
   const scenario = SESSION_SCENARIOS.find(one => one.name === name)!;
@@ -26,7 +28,9 @@ function playAgain(name: string, seed: number): void {
 
 describe('nodes and clients with sessions, simulated', () => {
   for (const { name, about } of SESSION_SCENARIOS)
-    it(`${name} ${SEED}: ${about}`, () => playAgain(name, SEED));
+    it(`${name} ${SEED}: ${about}`, { tags: ALWAYS.includes(name) ? [] : ['long'] }, () =>
+      playAgain(name, SEED),
+    );
 
   it.each(Array.from({ length: 100 }, (_, at) => 100 + at))('session-squall %i', seed =>
     playAgain('session-squall', seed),

@@ -47,7 +47,7 @@ export async function askAdmin<T>(
   let text: string;
   try {
     const target = new URL(scope + path, url);
-    // Not `fetch`: it refuses ports that browsers keep away from, and loading it takes as long as the rest of a command.
+    // Not `fetch`: it refuses ports that browsers keep away from, and loading it would be a third of a command's time.
     const { request } = await (target.protocol === 'https:' ? import('node:https') : import('node:http'));
     const options = { method, headers: { Authorization: `Bearer ${token}` }, signal };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {

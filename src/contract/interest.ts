@@ -24,7 +24,7 @@ export function beginInterest(writer: ByteWriter, op: number, level = FRAME_LEVE
 
 /** What a node wants of the topics that a filter matches. Too much may be said, never too little. */
 export const WANTS = {
-  /** Live subscribers that are not stored. */
+  /** Subscribers that get every QoS over the link: clean sessions, and stored ones that subscribe at QoS 0. */
   LIVE: 1,
   /** Live ones that are to have QoS 1 and 2 queued before the publisher is answered. */
   QUEUED: 2,
@@ -32,7 +32,7 @@ export const WANTS = {
   STORED: 4,
   /** In frames only: of a shared group. */
   GROUP: 8,
-  /** Stored sessions that are connected there: they get QoS 0 alone. */
+  /** Stored sessions that are connected there: they get QoS 0 messages over the link. */
   ONLINE: 16,
 } as const;
 

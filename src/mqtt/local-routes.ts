@@ -37,10 +37,13 @@ export class LocalRoute {
   }
 }
 
-/** What one subscription wants; `qos` as it was granted. */
+/**
+ * Returns the WANTS bits of one subscription with the granted `qos`. A subscription at QoS 0 is live even if its session
+ * is stored: its messages never pass through the inbox, whatever QoS they were published with.
+ */
 export function wantsOf(isStored: boolean, qos: number): number {
-  const more = isStored ? WANTS.STORED : WANTS.QUEUED;
-  return (isStored ? WANTS.ONLINE : WANTS.LIVE) | (qos > 0 ? more : 0);
+  if (isStored) return WANTS.ONLINE | (qos > 0 ? WANTS.STORED : WANTS.LIVE);
+  return WANTS.LIVE | (qos > 0 ? WANTS.QUEUED : 0);
 }
 
 /**

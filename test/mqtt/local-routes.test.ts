@@ -4,8 +4,11 @@ import { OP } from '../../src/contract/contract.js';
 import { readMatchedRoutes, writeMatch } from '../../src/contract/dist.js';
 import { WANTS } from '../../src/contract/interest.js';
 import type { FrameSender } from '../../src/kv/frame-batch.js';
+import { wantsOf as wantsOfSubscription } from '../../src/mqtt/local-routes.js';
+import { HostTarget } from '../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { Broker } from './harness.js';
+import { B, openPair } from './two-nodes.js';
 
 /** Of a reply: op, call id, status. */
 const HEAD_BYTES = 6;
@@ -63,12 +66,31 @@ describe('the match thread is told what live sessions want', () => {
     const client = broker.connect({ clientId: 'c', expiry: 100 });
     client.subscribe('one', { qos: 1 });
     client.subscribe('zero', { qos: 0 });
-    expect([wantsOf('one'), wantsOf('zero')]).toEqual([[ONLINE | STORED], [ONLINE]]);
+    expect([wantsOf('one'), wantsOf('zero')]).toEqual([[ONLINE | STORED], [ONLINE | LIVE]]);
     client.cut();
     expect(wantsOf('one')).toEqual([]);
     broker.connect({ clientId: 'c', expiry: 100, clean: false });
-    expect([wantsOf('one'), wantsOf('zero')]).toEqual([[ONLINE | STORED], [ONLINE]]);
+    expect([wantsOf('one'), wantsOf('zero')]).toEqual([[ONLINE | STORED], [ONLINE | LIVE]]);
     broker.connect().subscribe('one', { qos: 0 });
     expect(wantsOf('one')).toEqual([ONLINE | STORED | LIVE]);
+  });
+});
+
+describe('a connected persistent session that subscribes at QoS 0', () => {
+  it.each([0, 1, 2] as const)('receives a QoS %i message from another node', qos => {
+    const { a, b, carry } = openPair();
+    const subscriber = b.connect({ clientId: 'lamp', expiry: 100 });
+    subscriber.subscribe('t', { qos: 0 });
+    const publisher = a.connect();
+    publisher.publish('t', 'fills the topic cache', { qos: 0 });
+    const { router } = a.shards[0]!;
+    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('t'), 0, 1);
+    topic.hosts = [new HostTarget(B, wantsOfSubscription(true, 0))];
+
+    publisher.publish('t', 'on', { qos });
+    carry();
+    expect(subscriber.messages().map(message => [message.qos, `${message.payload}`])).toEqual([[0, 'on']]);
+    a.close();
+    b.close();
   });
 });

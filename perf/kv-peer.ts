@@ -2,9 +2,10 @@
  * One of the processes of `npm run perf -- kv`, the part of several stores: `kv-peer.js SETTINGS` is a host with a store,
  * or only a caller of the map of others, and does what its parent asks.
  */
+
+import { ASK } from '../src/kv/client/client.js';
 import { SERVICE } from '../src/kv/keys.js';
 import { encodePut, mapKey } from '../src/kv/map/map-codec.js';
-import { ASK } from '../src/kv/route/client.js';
 import { KvMember, type KvMemberSettings } from '../test/e2e/kv-member.js';
 import { KEY_BYTES, Puts } from './kv-store.js';
 

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { ByteReader } from '../src/base/bytes.js';
 import type { Env } from '../src/base/env.js';
-import type { KvWriter } from '../src/kv/engine.js';
+import type { KvWriter } from '../src/kv/engine/engine.js';
 import { LmdbEngine } from '../src/kv/io/lmdb-engine.js';
 import { SERVICE } from '../src/kv/keys.js';
 import type { Coprocessor } from '../src/kv/kv.js';

@@ -1,5 +1,5 @@
-import { runMqttWorker } from '../src/node/mqtt-worker.js';
-import { asTask } from '../src/node/task.js';
+import { runMqttWorker } from '../src/node/threads/mqtt-worker.js';
+import { asTask } from '../src/node/threads/task.js';
 
 /** A thread that owns connections, as a Piscina task: ends when it is told to stop. Input: `MqttWorkerInput`. */
 export default asTask(runMqttWorker);

@@ -8,7 +8,7 @@ import type { MaintenanceReport } from './maintenance-service.js';
 import { NO_CLUSTER } from './members-routes.js';
 import { serviceWords } from './ranges.js';
 
-/** What the routes need of this node and its cluster (node/maintenance.ts). */
+/** What the routes need of this node and its cluster (node/cluster/maintenance.ts). */
 export interface MaintenanceSource {
   /** Undefined in a node that is in no cluster. */
   readonly self: HostId | undefined;

@@ -1,4 +1,5 @@
 import type { Clock } from '../base/env.js';
+import { ASK, type CallSink } from '../kv/client/client.js';
 import {
   decodeMapAnswer,
   encodeDelete,
@@ -11,7 +12,6 @@ import {
   prefixFault,
 } from '../kv/map/map-codec.js';
 import { MapListing } from '../kv/map/map-listing.js';
-import { ASK, type CallSink } from '../kv/route/client.js';
 import { type Answer, type Route, refusal } from './admin.js';
 
 /** The cluster's map, as the administration port serves it. */

@@ -1,5 +1,5 @@
 import { NO_BYTES } from '../base/bytes.js';
-import { compareResidence, PHASE, type Residence } from '../contract/residence.js';
+import { compareResidence, PHASE, type Residence } from '../contract/placement.js';
 import {
   type Adopting,
   encodeStateAsk,
@@ -34,7 +34,7 @@ const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
  * | | LEAVING | HERE | nodes find it at its new place; the old records are deleted |
  * | | GONE | HERE | |
  *
- * All that is known of a move is in those ranges, and they take each step once and in order (kv/residences.ts). So any node
+ * All that is known of a move is in those ranges, and they take each step once and in order (kv/coprocessor/placements.ts). So any node
  * may finish a move, several at once, and one that wakes up when the tenant has long gone on changes nothing.
  */
 export class TenantMove {

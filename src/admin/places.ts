@@ -2,7 +2,7 @@ import { NO_BYTES } from '../base/bytes.js';
 import type { Env } from '../base/env.js';
 import { rendezvousPick } from '../base/rendezvous.js';
 import { DEFAULT_GROUP } from '../config/services.js';
-import { PHASE, type Residence } from '../contract/residence.js';
+import { PHASE, type Residence } from '../contract/placement.js';
 import {
   encodeStateAsk,
   readAdopting,
@@ -54,7 +54,7 @@ export interface PlacesOptions {
 const PLACES_MAX = 10_000;
 
 /**
- * Which group of stores keeps which tenant. The truth is in the groups' ranges of sessions (contract/residence.ts); this is
+ * Which group of stores keeps which tenant. The truth is in the groups' ranges of sessions (contract/placement.ts); this is
  * what one node has read there. It may be behind: stores refuse a tenant that they do not serve, so that harms nobody.
  */
 export class Places {

@@ -17,7 +17,7 @@ export interface KvPatient {
   readonly picture: ClusterPicture;
   readonly rules: Rules;
   readonly stopped: readonly string[];
-  /** Services of which the asked node has ever seen a range with something in it (node/stores/begun.ts). */
+  /** Services of which the asked node has ever seen a range with something in it (node/cluster/bootstrap-marker.ts). */
   readonly begun: ReadonlySet<number>;
   /** By the clock of the picture. */
   readonly nowMs: number;

@@ -1,9 +1,9 @@
 import type { Clock } from '../base/env.js';
 import { readUtf8 } from '../base/short-text.js';
 import { rulesOf } from '../kv/balance/rules-entry.js';
+import { ASK } from '../kv/client/client.js';
 import { SERVICE } from '../kv/keys.js';
 import { encodeDelete, encodeGet, mapKey, mapKeyFault } from '../kv/map/map-codec.js';
-import { ASK } from '../kv/route/client.js';
 import type { Finding } from './finding.js';
 import { call, type MapAccess } from './map-routes.js';
 import { type RangeRow, rangesReport, serviceWords } from './ranges.js';

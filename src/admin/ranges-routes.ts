@@ -1,5 +1,4 @@
 import type { Clock } from '../base/env.js';
-import { BOUNDARY_BYTES_MAX } from '../kv/balance/account-codec.js';
 import { BALANCERS } from '../kv/balance/balancer-loop.js';
 import {
   type ClusterPicture,
@@ -10,7 +9,8 @@ import {
 import { decodeAnswer, encodeOrder, type OrderAnswer, type RangeOrder } from '../kv/balance/order-codec.js';
 import { changedRules, DEFAULT_RULES, type Rules } from '../kv/balance/rules.js';
 import { encodeSteering, RULES_KEY, rulesOf, type Steering } from '../kv/balance/rules-entry.js';
-import type { Publication, StoreAccounts } from '../kv/balance/store-accounts.js';
+import { BOUNDARY_BYTES_MAX } from '../kv/balance/status-codec.js';
+import type { Publication, StoreAccounts } from '../kv/balance/store-statuses.js';
 import type { RpcResult } from '../rpc/failure.js';
 import { type Answer, type Route, type Routes, refusal } from './admin.js';
 import { clean } from './finding.js';
@@ -18,7 +18,7 @@ import { type MapAccess, mapRoutes } from './map-routes.js';
 import { keyOf, namedRange, namedStore, rangesReport, storeName, storesReport } from './ranges.js';
 import { stateRoutes } from './state-routes.js';
 
-/** What the routes need of the storage of this node and its cluster (node/stores/relay.ts). */
+/** What the routes need of the storage of this node and its cluster (node/relay/relay.ts). */
 export interface KvSource {
   readonly accounts: StoreAccounts;
   /** Stores of this node. */

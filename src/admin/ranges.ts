@@ -33,7 +33,7 @@ export interface RangeRow {
   readonly start: string;
   readonly end: string;
   readonly epoch: number;
-  /** What all its replicas can follow: a release that cannot is refused (kv/replicated/books.ts). */
+  /** What all its replicas can follow: a release that cannot is refused (kv/replicated/records.ts). */
   readonly level: number;
   /** Which beginning of the key space it descends from: all ranges of a service should have the same one. */
   readonly genesis: string;

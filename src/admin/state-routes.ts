@@ -8,10 +8,10 @@ import {
   STATE_ASK,
   writeRecord,
 } from '../contract/state.js';
-import type { StoreAccounts } from '../kv/balance/store-accounts.js';
+import type { StoreAccounts } from '../kv/balance/store-statuses.js';
+import { ASK } from '../kv/client/client.js';
 import { SERVICE } from '../kv/keys.js';
 import { MapListing } from '../kv/map/map-listing.js';
-import { ASK } from '../kv/route/client.js';
 import type { RpcResult } from '../rpc/failure.js';
 import { type Answer, type Route, refusal } from './admin.js';
 import { call, type MapAccess } from './map-routes.js';
@@ -50,7 +50,7 @@ export interface StateAdopted {
 /** Bytes of a piece that a request can bring. */
 export const PIECE_BYTES_MAX = 88 * 1024;
 
-/** Stores that have the same ranges, as node/stores/relay.ts knows them. */
+/** Stores that have the same ranges, as node/relay/relay.ts knows them. */
 interface StateSource {
   readonly accounts: StoreAccounts;
   readonly ownStores: readonly number[];

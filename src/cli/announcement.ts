@@ -1,8 +1,8 @@
 import type { Log } from '../base/env.js';
 import type { Config } from '../config/config.js';
-import { isPretty } from '../node/log.js';
 import type { RunningNode } from '../node/node.js';
-import { packageVersion } from '../node/version.js';
+import { isPretty } from '../node/process/log.js';
+import { packageVersion } from '../node/process/version.js';
 import { print } from './asking.js';
 
 /** Says where the node serves: on standard output always, and in a log that programs read. */

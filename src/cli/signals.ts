@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import type { Log } from '../base/env.js';
-import { dieBy } from '../node/die.js';
+import { dieBy } from '../node/process/die.js';
 import { complain, report } from './report.js';
 
 /**

@@ -25,11 +25,11 @@
  * | DIST_CONFIRM | mqtt → dist | | u8 STATUS |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
  * | RETAIN_SET, RETAIN_LOOK | mqtt → retain | see contract/retain.ts | |
- * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or itself (node/own-clients.ts) | see contract/session-dict.ts | |
+ * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or itself (node/threads/own-clients.ts) | see contract/session-dict.ts | |
  * | SHARD_PUBLISH … | mqtt, main → mqtt | see contract/shard.ts | |
  * | KV_OPEN … | main ↔ stores | see contract/kv-relay.ts | |
  * | STORE_FRAME … | store ↔ store of another node | see contract/stores.ts | |
- * | GUEST_COME … | store of a node without a module ↔ store that serves it | see contract/guests.ts | |
+ * | GUEST_COME … | store of a node without a module ↔ store that serves it | see store-proxy.ts | |
  * | HOME_LOST | store → mqtt, dist | u8 module (MODULE in contract/hosts.ts) | mqtt: u8 STATUS |
  */
 export const OP = {
@@ -43,7 +43,7 @@ export const OP = {
   DIST_TOLD: 14,
   /** mqtt → dist: is what I know of topics still in force? Replied to as soon as it is. */
   DIST_CONFIRM: 15,
-  /** inbox → dist: what stored sessions subscribe to, see STORED_PART in contract/dist.ts. No reply. */
+  /** inbox → dist: what stored sessions subscribe to, see STORED_PART in routes.ts. No reply. */
   DIST_STORED: 16,
 
   INBOX_ATTACH: 20,
@@ -92,7 +92,7 @@ export const OP = {
   STORE_FENCE: 101,
   STORE_FENCED: 102,
 
-  /** See contract/guests.ts. */
+  /** See store-proxy.ts. */
   GUEST_COME: 110,
   GUEST_GONE: 111,
   GUEST_LOST: 112,

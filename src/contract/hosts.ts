@@ -55,7 +55,7 @@ export const MODULE = {
   /** Its store has the retained messages. */
   RETAIN: 4,
   API: 8,
-  /** Its store thread knows the frames of contract/guests.ts, which the first releases did not. */
+  /** Its store thread knows the frames of store-proxy.ts, which the first releases did not. */
   GUESTS: 16,
 } as const;
 

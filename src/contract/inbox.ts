@@ -1,6 +1,6 @@
 /**
  * Persistent sessions. They are those of the whole cluster; an mqtt thread asks the store of its own node,
- * which has another's answer where it keeps none (contract/guests.ts). A connection that
+ * which has another's answer where it keeps none (store-proxy.ts). A connection that
  * has a session is an `attachment` (u53, never used again). What another one says is answered GONE, or ignored when it
  * wants no answer.
  *

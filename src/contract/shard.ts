@@ -51,7 +51,7 @@ export class OfferReader {
   }
 }
 
-/** Plain PUBLISH packets of QoS 0 to one topic, [passStart, passEnd) of `buffer`; a publication is such (mqtt/run.ts). */
+/** Plain PUBLISH packets of QoS 0 to one topic, [passStart, passEnd) of `buffer`; a publication is such (mqtt/publish/burst.ts). */
 export interface Packets {
   buffer: Buffer;
   passStart: number;

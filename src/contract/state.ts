@@ -1,5 +1,5 @@
 import { type ByteReader, ByteWriter } from '../base/bytes.js';
-import { type Residence, readResidence, writeResidence } from './residence.js';
+import { type Residence, readResidence, writeResidence } from './placement.js';
 
 /**
  * What the cluster keeps, on its way to a backup and from there, or from the data directory of a node, into a cluster: a

@@ -21,8 +21,8 @@
 import { assertSecureCluster, assertSecureRpc } from '../config/cluster.js';
 import { loadConfig } from '../config/config.js';
 import { assertSecure } from '../config/security.js';
-import { createLog } from '../node/log.js';
 import { startNode } from '../node/node.js';
+import { createLog } from '../node/process/log.js';
 import type { Broker, BrokerOptions } from './broker.js';
 import { EmbeddedBroker } from './embedded-broker.js';
 import { poolsFor } from './inline-tasks.js';

@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events';
-import type { Session } from '../mqtt/session.js';
+import type { Session } from '../mqtt/session/session.js';
 import type { RunningNode } from '../node/node.js';
 import type { Broker, BrokerEvents, ClientInfo, PublishOptions, QoS, ReceivedMessage } from './broker.js';
 import type { ProgramClient } from './program-client.js';

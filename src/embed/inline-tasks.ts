@@ -1,9 +1,9 @@
-import { type Embedder, type MqttWorkerInput, runMqttWorker } from '../node/mqtt-worker.js';
-import { runMatchWorker } from '../node/stores/match-worker.js';
-import type { StoreWorkerInput } from '../node/stores/store-control.js';
-import { runStoreWorker } from '../node/stores/store-worker.js';
-import { asTask } from '../node/task.js';
-import type { OpenPool, TaskPool } from '../node/threads.js';
+import { runMatchWorker } from '../node/threads/match-worker.js';
+import { type Embedder, type MqttWorkerInput, runMqttWorker } from '../node/threads/mqtt-worker.js';
+import type { StoreWorkerInput } from '../node/threads/store-control.js';
+import { runStoreWorker } from '../node/threads/store-worker.js';
+import { asTask } from '../node/threads/task.js';
+import type { OpenPool, TaskPool } from '../node/threads/threads.js';
 
 /** Runs the node's threads as tasks of this one; with 3 threads, only the one that owns the connections. */
 export async function poolsFor(embedder: Embedder, threads: 1 | 3): Promise<OpenPool> {

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import type { EventEmitter } from 'node:events';
 import type { Shard } from '../mqtt/shard.js';
-import type { Embedder } from '../node/mqtt-worker.js';
+import type { Embedder } from '../node/threads/mqtt-worker.js';
 import type { Auth } from '../plugin/io/auth.js';
 import {
   type AuthDecision,

@@ -2,8 +2,9 @@ import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
 import { readFilters, readSubscriptions } from '../contract/subscription.js';
-import { Adopted } from '../kv/adopted.js';
-import type { KvReader, KvWriter } from '../kv/engine.js';
+import { Adopted } from '../kv/coprocessor/import-progress.js';
+import type { Residences } from '../kv/coprocessor/placements.js';
+import type { KvReader, KvWriter } from '../kv/engine/engine.js';
 import { compareKeys, kindAt, SERVICE, tenantOf } from '../kv/keys.js';
 import {
   type Boundary,
@@ -13,34 +14,33 @@ import {
   NO_HINTS,
   type RangeHints,
 } from '../kv/kv.js';
-import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL } from '../kv/replicated/books.js';
-import type { Residences } from '../kv/residences.js';
-import { Adoption } from './adoption.js';
-import { INBOX_COMMAND } from './commands.js';
-import { weigh } from './household.js';
-import { KIND } from './inbox-keys.js';
-import { Insertion } from './insertion.js';
-import { Publishers } from './publishers.js';
-import { Queue, type QueuedSink } from './queue.js';
-import { rekey } from './rekey.js';
-import { SessionLife } from './session-life.js';
-import type { Sessions } from './sessions.js';
-import { Territory } from './territory.js';
+import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL } from '../kv/replicated/records.js';
+import { INBOX_COMMAND } from './state/commands.js';
+import { Adoption } from './state/import.js';
+import { Insertion } from './state/insertion.js';
+import { KIND } from './state/keys.js';
+import { SessionLife } from './state/lifecycle.js';
+import { Publishers } from './state/publisher-dedup.js';
+import { Queue, type QueuedSink } from './state/queue.js';
+import { Territory } from './state/range-meta.js';
+import { rekey } from './state/rekey.js';
+import type { Sessions } from './state/sessions.js';
+import { weigh } from './state/tenant-state.js';
 
 /**
  * Room `inbox`: persistent sessions, what they subscribe to, and what waits for them. contract/inbox.ts says what
  * each request means. They are those of the whole cluster: ranges of which every store has a replica (kv/replicated), divided
- * between any two clients. The coprocessor here is what all replicas of a range do alike; service.ts is what each node does for
+ * between any two clients. The coprocessor here is what all replicas of a range do alike; service/service.ts is what each node does for
  * its own connections, and one of them for all.
  *
- *   inbox-keys.ts, commands.ts   what is stored, and asked          territory.ts      what a range has for itself
- *   session.ts                   a session's record                 session-life.ts   how they begin, are left, and end; wills
- *   sessions.ts, household.ts    memory: of all, of a tenant        queue.ts          what waits, what was received
- *   subscribers.ts, dues.ts      who gets a message; what is due    publishers.ts     QoS 2 and order over several ranges
- *   insertion.ts                 into whose queues it goes          reach.ts          who has it already
- *   service.ts                   requests of mqtt threads           routing.ts        which ranges are asked
- *   attendant.ts                 who is served here, and how far    spread.ts, audience.ts   messages for very many sessions
- *   caretaker.ts                 what nobody asks for               adoption.ts, rekey.ts   what older releases have stored
+ *   state/keys.ts, state/commands.ts   what is stored, and asked          state/range-meta.ts      what a range has for itself
+ *   state/session.ts                   a session's record                 state/lifecycle.ts   how they begin, are left, and end; wills
+ *   state/sessions.ts, state/tenant-state.ts    memory: of all, of a tenant        state/queue.ts          what waits, what was received
+ *   state/subscribers.ts, state/deadlines.ts      who gets a message; what is due    state/publisher-dedup.ts     QoS 2 and order over several ranges
+ *   state/insertion.ts                 into whose queues it goes          state/delivered-set.ts          who has it already
+ *   service/service.ts                   requests of mqtt threads           service/range-router.ts        which ranges are asked
+ *   service/dispatcher.ts                 who is served here, and how far    service/chunked-fanout.ts, state/subscriber-chunks.ts   messages for very many sessions
+ *   service/sweeper.ts                 what nobody asks for               state/import.ts, state/rekey.ts   what older releases have stored
  *
  * Invariants
  * - A message is one command for a range, however many sessions match, up to a thousand: each replica finds them when it applies

@@ -1,18 +1,18 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
-import type { KvReader, KvWriter } from './engine.js';
+import type { KvReader, KvWriter } from './engine/engine.js';
 import { compareKeys, copyOf } from './keys.js';
 
 /**
  * Room `kv`: how state lasts.
  *
- *   engine.ts     `Engine`: ordered byte keys and values, one write transaction at a time. `MemoryEngine` here,
+ *   engine/engine.ts     `Engine`: ordered byte keys and values, one write transaction at a time. `MemoryEngine` here,
  *                 `LmdbEngine` in io/; one contract suite on both (test/contract/engine.ts).
  *   keys.ts       how keys are made: service, tenant, kind, rest.
  *   kv.ts         a key interval, and the `Coprocessor` that gives it meaning.
  *   raft/         how replicas of a range agree; a pure machine.
- *   replicated/   `RaftStore`: one engine, many ranges, each with its replicas; its head has the parts. lanes.ts is how a node
- *                 has commands done in order and once, reads.ts and fence.ts how it reads what was done.
+ *   replicated/   `RaftStore`: one engine, many ranges, each with its replicas; its head has the parts. propose/range-proposer.ts is how a node
+ *                 has commands done in order and once, reads.ts and propose/write-barrier.ts how it reads what was done.
  *   balance/      who makes, places, divides and joins ranges.   route/, remote/   commands from any node to any range.
  *   map/          an operator's small values.                    io/               LMDB, the data directory and its lock.
  *
@@ -46,7 +46,7 @@ export interface Coprocessor {
    * a division or a merge has given it this boundary, and no entry in that has changed.
    */
   reset(boundary: Boundary, reader: KvReader, isReshaped?: boolean): void;
-  /** The range is at this level (replicated/books.ts) for the commands that follow. */
+  /** The range is at this level (replicated/records.ts) for the commands that follow. */
   follow?(level: number): void;
   /** Why the range cannot be divided at `key`, for people; the same in all replicas. */
   objection?(key: Uint8Array, reader: KvReader): string | undefined;

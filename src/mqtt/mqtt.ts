@@ -2,18 +2,18 @@
  * Room `mqtt`: from a client's bytes to what they mean, and back. One `Shard` per mqtt thread owns its connections
  * and sessions whole; nothing here is shared between threads, they talk in frames (contract/contract.ts).
  *
- * From the socket inwards: transport.ts, io/ (bytes), receive-memory.ts (where they lie, for a turn), admission.ts (how
- * many) · connection.ts (order, time, holds) with codec/ · connect.ts, departure.ts, reauthentication.ts (how a session
- * begins and ends) · session.ts with window.ts, outlet.ts, retained-feed.ts (what is owed to a client) · publisher.ts
- * (the order of one source) · router.ts, locals.ts, local-routes.ts, shared-router.ts, shared-group.ts, subscribing.ts (who
- * receives) · sender.ts, outbox.ts (packets, one write a turn).
+ * From the socket inwards: connection/transport.ts, io/ (bytes), connection/receive-memory.ts (where they lie, for a turn), connection/admission.ts (how
+ * many) · connection/connection.ts (order, time, holds) with codec/ · session/connect.ts, session/disconnect.ts, auth/reauthentication.ts (how a session
+ * begins and ends) · session/session.ts with session/inflight-out.ts, session/inbox-consumer.ts, session/retained-feed.ts (what is owed to a client) · publish/publisher.ts
+ * (the order of one source) · routing/router.ts, routing/deliver.ts, routing/local-routes.ts, routing/shared-router.ts, routing/shared-group.ts, session/subscribe.ts (who
+ * receives) · connection/sender.ts, connection/outbox.ts (packets, one write a turn).
  *
  * The way of a PUBLISH. `Session.onPublish` fills the shard's one `Publication` and submits it. Is nothing of this
  * publisher pending and the topic routed, it is dispatched and acknowledged in this call, and the object is filled
  * anew. Else it is kept: `Publisher` dispatches its messages in order as topics become routed, and acknowledges them
  * in order as their `waits` become 0. A wait is a frame whose answer must come first: INBOX_INSERT, RETAIN_SET of
  * QoS 1 and 2, an offer to a shared group on another shard. SHARD_PUBLISH is not waited for: it is on the ring,
- * in order, and only transient sessions depend on it. Packets to one topic that came together go this way as one (run.ts).
+ * in order, and only transient sessions depend on it. Packets to one topic that came together go this way as one (publish/burst.ts).
  *
  * Order. SUBSCRIBE and UNSUBSCRIBE are steps in the queue of the same `Publisher`: one begins when the messages before it
  * are dispatched, and those behind it wait for its end, which is its SUBACK. So does a will. While nothing of the kind
@@ -68,9 +68,9 @@ import type { CounterBlock } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
 import type { HashKeys } from '../topic/hash.js';
-import type { Wire } from './caller.js';
-import type { Remote } from './remote.js';
-import type { Links } from './thread-peers.js';
+import type { Wire } from './peers/caller.js';
+import type { Remote } from './peers/remote.js';
+import type { Links } from './peers/thread-peers.js';
 
 /** The settings that the data path obeys; the meaning and the bounds of each are in the configuration's schema. */
 export interface Limits {

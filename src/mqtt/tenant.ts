@@ -4,12 +4,12 @@ import { TopicEntry, TopicTable } from '../topic/cache.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isReserved } from '../topic/topic.js';
 import { TopicTrie } from '../topic/trie.js';
-import type { LocalRoute } from './local-routes.js';
-import type { Outlet } from './outlet.js';
-import type { Publisher } from './publisher.js';
-import type { Session } from './session.js';
-import type { LocalGroup, TopicGroup } from './shared-group.js';
-import { type Answer, type LocalList, NONE, TopicMemory } from './topic-memory.js';
+import type { Publisher } from './publish/publisher.js';
+import type { LocalRoute } from './routing/local-routes.js';
+import type { LocalGroup, TopicGroup } from './routing/shared-group.js';
+import { type Answer, type LocalList, NONE, TopicMemory } from './routing/topic-cache.js';
+import type { Outlet } from './session/inbox-consumer.js';
+import type { Session } from './session/session.js';
 
 /** One filter of one live session; or, with `parts`, several filters of it that match the same topic. */
 export class Subscription {
@@ -76,7 +76,7 @@ export interface InboxTarget extends Addressee {
 /** Another node with subscribers of a topic; topics may share it. */
 export class HostTarget {
   readonly peer: number;
-  /** Bits of what it wants (contract/dist.ts). */
+  /** Bits of what it wants (contract/routes.ts). */
   readonly wants: number;
 
   constructor(peer: number, wants: number) {

@@ -18,7 +18,7 @@ import type { ControlPlane } from './control-plane.js';
 /** The doctor waits no longer to hear where tenants are: stores that are silent are a finding of their own. */
 const PLACES_MS = 4_000;
 
-import { reachable } from './hint.js';
+import { reachable } from './process/hint.js';
 
 /** Opens the port for administration, and says in the data directory where it is. What it opens is `scope`'s. */
 export async function openAdmin(

@@ -10,19 +10,19 @@ import { TurnLoop } from '../shard/io/loop.js';
 import { Mesh } from '../shard/mesh.js';
 import type { LinkMemory, MeshPart } from '../shard/shard.js';
 import type { HostId } from '../underlay/message.js';
-import { ClientIds } from './client-ids.js';
-import type { Cluster, NodeLoad } from './cluster.js';
-import { NodeMaintenance } from './maintenance.js';
+import { KvBegun } from './cluster/bootstrap-marker.js';
+import { ClientIds } from './cluster/client-ids.js';
+import type { Cluster, NodeLoad } from './cluster/cluster.js';
+import { NodeMaintenance } from './cluster/maintenance.js';
+import { RemoteHosts } from './cluster/remote-hosts.js';
+import { RulesKeeper } from './cluster/rules-file.js';
+import { StoreGroups } from './cluster/store-groups.js';
+import { Placement } from './cluster/tenant-mover.js';
 import { groupsOf, modulesOf } from './modules.js';
-import { RemoteHosts } from './remote-hosts.js';
-import { KvBegun } from './stores/begun.js';
-import { StoreGroups } from './stores/groups.js';
-import { Placement } from './stores/placement.js';
-import { type KvRelay, LONE_STANDING } from './stores/relay.js';
-import { RulesKeeper } from './stores/rules-keeper.js';
-import type { LinksControl } from './thread-links.js';
-import type { Thread } from './threads.js';
-import type { TimeKeeper } from './time-keeper.js';
+import type { TimeKeeper } from './process/persistent-clock.js';
+import { type KvRelay, LONE_STANDING } from './relay/relay.js';
+import type { LinksControl } from './threads/links.js';
+import type { Thread } from './threads/threads.js';
 
 export interface ControlPlaneOptions {
   readonly config: Config;
@@ -120,7 +120,7 @@ export class ControlPlane implements Closable {
     const { config, env, scope, groups, remote, clientIds, maintenance, placement } = this;
     for (const [at, relay] of groups.all.entries()) this.remember(relay, this.stores[at]!);
     if (!isClustered(config)) return;
-    const { makeCluster } = await import('./cluster.js');
+    const { makeCluster } = await import('./cluster/cluster.js');
     const { id } = remote.list.self;
     this.cluster = scope.own(
       await makeCluster(config, env, {

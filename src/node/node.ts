@@ -1,24 +1,24 @@
 /**
  * Room `node`: puts the modules together. This file is a whole broker on one machine.
  *
- *   thread-plan.ts, threads.ts, pool.ts   how many threads, on which CPUs; one through all its lives; thread-watch.ts: one that hangs
- *   thread-inputs.ts           what each is told when it starts
+ *   threads/plan.ts, threads/threads.ts, pool.ts   how many threads, on which CPUs; one through all its lives; threads/watchdog.ts: one that hangs
+ *   threads/inputs.ts           what each is told when it starts
  *   modules.ts                 what this node does for its cluster (`services.*`), and what it needs for that
- *   mqtt-worker.ts             a thread that owns connections; listeners.ts opens its sockets
- *   listener-watch.ts, descriptors.ts  how many clients may come, and who is told when they may not
+ *   threads/mqtt-worker.ts             a thread that owns connections; threads/listeners.ts opens its sockets
+ *   threads/listener-watch.ts, process/file-limit.ts  how many clients may come, and who is told when they may not
  *   control-plane.ts           what the main thread does for the others: client ids, stores, who the other nodes are
- *   maintenance.ts             this node emptied on an operator's order, before it is stopped
- *   cluster.ts, rpc-host.ts    this node as a host of its cluster, and its services for others; client-ids.ts: one of them
- *   own-clients.ts             the client ids of a node that has one mqtt thread and no others beside it
- *   remote-hosts.ts, thread-links.ts   the other nodes as threads know them, and the threads' own links to them
+ *   cluster/maintenance.ts             this node emptied on an operator's order, before it is stopped
+ *   cluster/cluster.ts, cluster/rpc-host.ts    this node as a host of its cluster, and its services for others; cluster/client-ids.ts: one of them
+ *   threads/own-clients.ts             the client ids of a node that has one mqtt thread and no others beside it
+ *   cluster/remote-hosts.ts, threads/links.ts   the other nodes as threads know them, and the threads' own links to them
  *   stores/                    the thread that knows who receives what (match), and the one that has what is stored (apply)
- *     relay.ts, relay-in-main.ts, relay-in-store.ts   what stores of this node and of others say to each other, through main
- *     store-host.ts            what makes a thread's ranges a store of the cluster
- *     neighbours.ts, lodging.ts, guests.ts   a node without sessions or retained messages has another's store serve its threads
- *     groups.ts, placement.ts  stores for groups of tenants, and which of them serves a tenant
- *     standing.ts, begun.ts    when this node's stores may change anything, and begin something
- *     access.ts, rules-keeper.ts   calls to stores from here; what operators have changed of the rules
- *   admin-port.ts              what operators ask and tell this node; service-manager.ts: what systemd is told
+ *     relay/relay.ts, relay/main-side.ts, relay/store-side.ts   what stores of this node and of others say to each other, through main
+ *     store/io/driver.ts            what makes a thread's ranges a store of the cluster
+ *     store/proxy/proxy.ts, store/proxy/client.ts, store/proxy/server.ts   a node without sessions or retained messages has another's store serve its threads
+ *     cluster/store-groups.ts, cluster/tenant-mover.ts  stores for groups of tenants, and which of them serves a tenant
+ *     cluster/bootstrap-gate.ts, cluster/bootstrap-marker.ts    when this node's stores may change anything, and begin something
+ *     relay/access.ts, cluster/rules-file.ts   calls to stores from here; what operators have changed of the rules
+ *   admin-port.ts              what operators ask and tell this node; process/systemd.ts: what systemd is told
  *   metrics/                   what can be watched: Prometheus, `$SYS`, the threads' own figures
  *
  * Main thread: the data directory's lock, worker threads, session directory, cluster, metrics, `$SYS`.
@@ -40,7 +40,7 @@
  * A thread that dies is started again with fresh rings. All others are told by `peer-replaced`: what they waited for
  * from it is lost, asked again, or ends in closed connections, so that nothing is acknowledged that is not kept.
  * A thread that dies more than RESTARTS_MAX times in a minute makes the node unhealthy; it is tried again each second.
- * One that neither lives nor ends ends the process (thread-watch.ts), since a death is mended and a standstill is not.
+ * One that neither lives nor ends ends the process (threads/watchdog.ts), since a death is mended and a standstill is not.
  */
 import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
@@ -61,30 +61,37 @@ import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { LISTENER_KINDS, type ListenerKind } from '../config/security.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
-import { admissionMemory, vacate } from '../mqtt/admission.js';
+import { admissionMemory, vacate } from '../mqtt/connection/admission.js';
 import { openSharedPort, type SharedPort } from '../mqtt/io/shared-port.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
-import type { NodeLoad } from './cluster.js';
+import type { NodeLoad } from './cluster/cluster.js';
+import { Majority } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
-import { cpuShare } from './cpus.js';
-import { connectionsThatFit, watchDescriptors } from './descriptors.js';
-import { dieBy } from './die.js';
-import { DiskWatch } from './disk-watch.js';
-import { listenerHint } from './hint.js';
-import { webSocketsOf } from './listeners.js';
-import { Majority } from './majority.js';
 import { sampleRings } from './metrics/rings.js';
 import type { NodeStatus } from './metrics/server.js';
 import { announceSys } from './metrics/sys-topics.js';
 import { startVitals, type Vitals } from './metrics/vitals.js';
 import { configOf, groupsOf, modulesOf } from './modules.js';
-import type { AdmissionInput, Opened } from './mqtt-worker.js';
-import { ThreadInputs } from './thread-inputs.js';
-import { planThreads, type ThreadPlan } from './thread-plan.js';
-import { ThreadWatch } from './thread-watch.js';
-import { errorOf, type OpenPool, type Role, sendClientsAway, type TaskPool, Thread } from './threads.js';
-import { TimeKeeper } from './time-keeper.js';
+import { dieBy } from './process/die.js';
+import { DiskWatch } from './process/disk-watch.js';
+import { connectionsThatFit, watchDescriptors } from './process/file-limit.js';
+import { listenerHint } from './process/hint.js';
+import { TimeKeeper } from './process/persistent-clock.js';
+import { cpuShare } from './threads/cpus.js';
+import { ThreadInputs } from './threads/inputs.js';
+import { webSocketsOf } from './threads/listeners.js';
+import type { AdmissionInput, Opened } from './threads/mqtt-worker.js';
+import { planThreads, type ThreadPlan } from './threads/plan.js';
+import {
+  errorOf,
+  type OpenPool,
+  type Role,
+  sendClientsAway,
+  type TaskPool,
+  Thread,
+} from './threads/threads.js';
+import { ThreadWatch } from './threads/watchdog.js';
 
 /** A broker that accepts clients. */
 export interface RunningNode {

@@ -1,5 +1,5 @@
 import { Piscina } from 'piscina';
-import type { Role, TaskPool } from './threads.js';
+import type { Role, TaskPool } from './threads/threads.js';
 
 /**
  * Young generations, three semi-spaces each, in MiB. They grow to this under load and are not given back, so they are

@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { Message, readMessage } from '../contract/message.js';
-import type { KvReader } from '../kv/engine.js';
+import type { KvReader } from '../kv/engine/engine.js';
 import { copyOf, KIND_TOPIC, kindAt, ordered53, SERVICE, tenantKey, tenantOf } from '../kv/keys.js';
 import { entriesIn, wholeService } from '../kv/kv.js';
 import { dueKey, dueOf, KIND_DUE } from './retain.js';

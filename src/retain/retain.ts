@@ -4,12 +4,14 @@ import { NO_BYTES, ByteReader as Reader, ByteWriter as Writer } from '../base/by
 import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
-import { PHASE, type Residence, readResidence } from '../contract/residence.js';
+import { PHASE, type Residence, readResidence } from '../contract/placement.js';
 import { beginPage, readLook } from '../contract/retain.js';
 import { readWillNumber } from '../contract/will.js';
-import { Adopted, peekSource } from '../kv/adopted.js';
-import type { KvReader, KvWriter } from '../kv/engine.js';
-import { BY_KEY, BY_TENANT, KeySample } from '../kv/key-sample.js';
+import { Adopted, peekSource } from '../kv/coprocessor/import-progress.js';
+import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
+import { Residences } from '../kv/coprocessor/placements.js';
+import { SeenWills } from '../kv/coprocessor/will-dedup.js';
+import type { KvReader, KvWriter } from '../kv/engine/engine.js';
 import {
   compareKeys,
   copyOf,
@@ -31,9 +33,7 @@ import {
   type RangeHints,
   wholeService,
 } from '../kv/kv.js';
-import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL, ONCE_LEVEL } from '../kv/replicated/books.js';
-import { Residences } from '../kv/residences.js';
-import { SeenWills } from '../kv/seen-wills.js';
+import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL, ONCE_LEVEL } from '../kv/replicated/records.js';
 import { Scan } from './scan.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 
@@ -49,10 +49,10 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *
  * Commands (u8 first; outcome in brackets)
  *   SET     u53 messagesMax, u53 bytesMax, as RETAIN_SET     [u8 STATUS]: takes the place of what was there
- *   ADD     step (kv/adopted.ts), tenant, Message            [u8 STATUS]: stays out where there is a newer one; there is room for it
+ *   ADD     step (kv/coprocessor/import-progress.ts), tenant, Message            [u8 STATUS]: stays out where there is a newer one; there is room for it
  *                                                            A range that does not have the topic gets the step alone.
  *   EXPIRE  u32 n, n × (text tenant, blob key of the `x` entry)   [nothing]
- *   RESIDE  Residence                                        [nothing]: a step of a tenant's move (kv/residences.ts)
+ *   RESIDE  Residence                                        [nothing]: a step of a tenant's move (kv/coprocessor/placements.ts)
  * Query
  *   LOOK    as RETAIN_LOOK                                   [its reply]
  *

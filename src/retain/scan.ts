@@ -4,7 +4,7 @@ import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage, remainingSeconds } from '../contract/message.js';
 import { beginPage, endPage } from '../contract/retain.js';
-import type { KvReader } from '../kv/engine.js';
+import type { KvReader } from '../kv/engine/engine.js';
 import { prefixEnd } from '../kv/keys.js';
 import type { FilterWalk } from './topic-key.js';
 

@@ -1,7 +1,7 @@
 import { ByteWriter } from '../base/bytes.js';
 import { OP } from '../contract/contract.js';
-import { writeInvalidation } from '../contract/dist.js';
-import type { FrameSender } from '../kv/frame-batch.js';
+import { writeInvalidation } from '../contract/routes.js';
+import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 
 /** Changed filters by tenant. */
 export type ChangedFilters = ReadonlyMap<string, readonly string[]>;

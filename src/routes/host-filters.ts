@@ -1,6 +1,6 @@
-import type { HostRoute } from '../contract/dist.js';
 import type { RemoteHost } from '../contract/hosts.js';
 import type { Want } from '../contract/interest.js';
+import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { TopicTrie } from '../topic/trie.js';
 

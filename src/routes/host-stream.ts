@@ -1,6 +1,6 @@
-import type { HostRoute } from '../contract/dist.js';
 import { FRAME_LEVEL, type RemoteHost } from '../contract/hosts.js';
 import type { Want } from '../contract/interest.js';
+import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { HostFilters } from './host-filters.js';
 import type { Announced } from './origin.js';

@@ -3,7 +3,6 @@ import type { Env } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import type { CounterBlock } from '../base/metrics.js';
 import { OP } from '../contract/contract.js';
-import type { HostRoute } from '../contract/dist.js';
 import { HOST_PEER, type HostList } from '../contract/hosts.js';
 import {
   beginInterest,
@@ -13,6 +12,7 @@ import {
   readHello,
   writeHello,
 } from '../contract/interest.js';
+import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isReserved } from '../topic/topic.js';
 import { commonLevel, HostStream, type Laggard } from './host-stream.js';

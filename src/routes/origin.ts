@@ -1,5 +1,5 @@
-import type { Route } from '../contract/dist.js';
 import { WANTS, Want } from '../contract/interest.js';
+import type { Route } from '../contract/routes.js';
 
 /** A filter's place among the routes, as others know it. */
 export interface Standing {

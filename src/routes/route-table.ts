@@ -1,4 +1,4 @@
-import { ROUTE_RESULT, type Route } from '../contract/dist.js';
+import { ROUTE_RESULT, type Route } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { TopicTrie } from '../topic/trie.js';
 import type { Standing } from './origin.js';

@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
+import { writeResult, writeResultCount } from '../contract/results.js';
 import {
   ROUTE_RESULT,
   type Route,
@@ -7,8 +8,7 @@ import {
   readRouteCount,
   readRouteTenant,
   writeMatchedRoutes,
-} from '../contract/dist.js';
-import { writeResult, writeResultCount } from '../contract/results.js';
+} from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import type { Origin, OwnRoutes, Standing } from './origin.js';
 import { RouteTable } from './route-table.js';
@@ -22,7 +22,7 @@ import { RouteTable } from './route-table.js';
  *   cache-rounds.ts             topics that the mqtt threads remember are dropped when something changes
  *
  * What the stored sessions of the cluster subscribe to is told by the store of this node, which has a replica of them
- * (inbox/stored-filters.ts). While it has not told all of it, every topic may be wanted.
+ * (inbox/service/stored-filters.ts). While it has not told all of it, every topic may be wanted.
  *
  * Invariants
  * - Memory holds exactly the routes that the living mqtt threads have told.

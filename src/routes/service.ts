@@ -1,9 +1,9 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { SUBSCRIBE_SECONDS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
-import { type HostRoute, readMatch, writeMatchedHosts } from '../contract/dist.js';
 import type { HostList } from '../contract/hosts.js';
-import { FrameBatch, type FrameSender } from '../kv/frame-batch.js';
+import { type HostRoute, readMatch, writeMatchedHosts } from '../contract/routes.js';
+import { FrameBatch, type FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { HashKeys } from '../topic/hash.js';
 import { CacheRounds, type ChangedFilters } from './cache-rounds.js';
 import { Interest, type InterestCaches, type InterestOptions } from './interest.js';

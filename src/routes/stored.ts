@@ -1,7 +1,7 @@
 import type { ByteReader } from '../base/bytes.js';
-import { type HostRoute, STORE_HOST, STORED_PART } from '../contract/dist.js';
 import { readChanges, WANTS } from '../contract/interest.js';
-import { RESIDENCE_FILTER } from '../contract/residence.js';
+import { RESIDENCE_FILTER } from '../contract/placement.js';
+import { type HostRoute, STORE_HOST, STORED_PART } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isReserved } from '../topic/topic.js';
 import { HostFilters } from './host-filters.js';

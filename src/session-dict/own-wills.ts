@@ -1,7 +1,7 @@
-import type { Keepers } from './keepers.js';
 import type { Link } from './mail.js';
 import { NOTE } from './notes.js';
-import type { WillRoom } from './will-room.js';
+import type { Keepers } from './registrars.js';
+import type { WillRoom } from './will-quota.js';
 
 const NONE: readonly number[] = [];
 const FORMER_MAX = 8;

@@ -1,12 +1,12 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { KICK, readOwnership } from '../contract/session-dict.js';
-import { DEPUTY, Deputies } from './deputies.js';
-import { type DictCluster, Keepers } from './keepers.js';
 import type { Link, NotedHost } from './mail.js';
 import { NOTE, type Note } from './notes.js';
 import { OwnWills } from './own-wills.js';
-import { WillRoom } from './will-room.js';
+import { DEPUTY, Deputies } from './pending-wills.js';
+import { type DictCluster, Keepers } from './registrars.js';
+import { WillRoom } from './will-quota.js';
 
 /**
  * Room `session-dict`: who owns a client id now, in the whole cluster.
@@ -19,11 +19,11 @@ import { WillRoom } from './will-room.js';
  * | file | what |
  * | --- | --- |
  * | session-dict.ts | the connections of this node, and their claims |
- * | keepers.ts | who keeps which id; the way to them |
- * | keeper.ts | the ids that this host keeps for the cluster |
+ * | registrars.ts | who keeps which id; the way to them |
+ * | registrar.ts | the ids that this host keeps for the cluster |
  * | mail.ts, notes.ts | what hosts tell each other, in order and once |
- * | own-wills.ts, executor.ts | wills without a stored session: those of this node, and those that others have told it |
- * | deputies.ts, will-room.ts | wills of the dead on their way out; the memory for wills |
+ * | own-wills.ts, will-backup.ts | wills without a stored session: those of this node, and those that others have told it |
+ * | pending-wills.ts, will-quota.ts | wills of the dead on their way out; the memory for wills |
  *
  * Within a node, from threads (contract/session-dict.ts)
  *

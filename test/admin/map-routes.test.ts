@@ -1,10 +1,10 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { type MapAccess, mapRoutes } from '../../src/admin/map-routes.js';
 import { examineKv } from '../../src/admin/ranges-probe.js';
-import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../src/kv/balance/account-codec.js';
-import { StoreAccounts } from '../../src/kv/balance/store-accounts.js';
-import type { CallSink } from '../../src/kv/route/client.js';
-import { ASK } from '../../src/kv/route/client.js';
+import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../src/kv/balance/status-codec.js';
+import { StoreAccounts } from '../../src/kv/balance/store-statuses.js';
+import type { CallSink } from '../../src/kv/client/client.js';
+import { ASK } from '../../src/kv/client/client.js';
 import { rpcFailure } from '../../src/rpc/failure.js';
 import { OneRange } from '../kv/map/map-model.js';
 import { pictureOf } from './stores.js';

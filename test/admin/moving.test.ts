@@ -3,10 +3,10 @@ import { Places } from '../../src/admin/places.js';
 import type { Stores } from '../../src/admin/state-routes.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { StoreAccounts } from '../../src/kv/balance/store-accounts.js';
+import { StoreAccounts } from '../../src/kv/balance/store-statuses.js';
 import { EVERYWHERE, SERVICE } from '../../src/kv/keys.js';
-import { StateDesk } from '../../src/node/stores/state-desk.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
+import { StateDesk } from '../../src/store/transfer/handler.js';
 import { hashKeys } from '../../src/topic/hash.js';
 import { seeded } from '../e2e/seeded.js';
 import {

@@ -4,7 +4,7 @@ import { PATIENCE } from '../../src/admin/io/patience.js';
 import type { RangesReport, StoresReport } from '../../src/admin/ranges.js';
 import { type BalancersReport, type KvSource, kvRoutes } from '../../src/admin/ranges-routes.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
-import { StoreAccounts } from '../../src/kv/balance/store-accounts.js';
+import { StoreAccounts } from '../../src/kv/balance/store-statuses.js';
 import { rpcFailure } from '../../src/rpc/failure.js';
 import { StoreManagers } from '../kv/balance/store-managers.js';
 

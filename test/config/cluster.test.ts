@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { Log } from '../../src/base/env.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../../src/config/cluster.js';
 import { type Config, loadConfig, withoutSecrets } from '../../src/config/config.js';
-import { advertisedAddress } from '../../src/node/cluster-address.js';
+import { advertisedAddress } from '../../src/node/cluster/address.js';
 
 const SECRET = 'correct horse battery staple';
 const quiet: Log = { debug() {}, info() {}, warn() {}, error() {} };

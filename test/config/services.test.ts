@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { loadConfig } from '../../src/config/config.js';
 import { MODULE } from '../../src/contract/hosts.js';
 import { modulesOf, namesOf } from '../../src/node/modules.js';
-import { planThreads } from '../../src/node/thread-plan.js';
+import { planThreads } from '../../src/node/threads/plan.js';
 
 const SEEDS = 'cluster.seeds=10.0.0.1:4800';
 

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import type { KvReader, SnapshotEngine } from '../../src/kv/engine.js';
+import type { KvReader, SnapshotEngine } from '../../src/kv/engine/engine.js';
 import { FIRST } from './engine-keys.js';
 
 /** What every `Engine` must do. `open` gives a fresh one; the suite closes it. */

@@ -1,6 +1,5 @@
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
-import { openSharedPort } from '../../src/mqtt/io/shared-port.js';
-import { ReceiveMemory } from '../../src/mqtt/receive-memory.js';
+import { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js';
 import type {
   Accept,
   CloseCause,
@@ -9,7 +8,8 @@ import type {
   Peer,
   PeerHandler,
   TransportName,
-} from '../../src/mqtt/transport.js';
+} from '../../src/mqtt/connection/transport.js';
+import { openSharedPort } from '../../src/mqtt/io/shared-port.js';
 import type { ByteClient } from '../mqtt/io/byte-client.js';
 
 export interface TransportSettings {

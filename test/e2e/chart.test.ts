@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
-import { packageVersion } from '../../src/node/version.js';
+import { packageVersion } from '../../src/node/process/version.js';
 import { imageOf, quoted } from './image.js';
 import { findKubernetes, KubernetesApi } from './kubernetes.js';
 import { whatForbidsScenarios } from './netns/required.js';

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { packageVersion } from '../../src/node/version.js';
+import { packageVersion } from '../../src/node/process/version.js';
 import { whatForbidsScenarios } from './netns/required.js';
 import { MACHINES, paste as runPasted } from './shell.js';
 

@@ -12,7 +12,7 @@ import { HUNG_MS } from '../hung.js';
 import { useBrokers } from './broker.js';
 import { connect, sleep } from './client/client.js';
 import { ClusterHost, eventually, expectWhole, NEWS_MS } from './cluster-host.js';
-import { Wanderers } from './wanderers.js';
+import { Wanderers } from './roaming-clients.js';
 
 /** How many nodes there are, one after another. */
 const SIZES = (process.env.SHOALMQ_SIZES ?? '1,3,1').split(',').map(Number);

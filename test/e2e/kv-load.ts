@@ -1,7 +1,7 @@
 /** Operations on registers, one after another by each worker, all written down. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { ASK } from '../../src/kv/route/client.js';
-import type { KvAccess } from '../../src/node/stores/access.js';
+import { ASK } from '../../src/kv/client/client.js';
+import type { KvAccess } from '../../src/node/relay/access.js';
 import { OPERATION } from '../sim/linearizability.js';
 import { type HistoryWriter, sharedMs } from './kv-history.js';
 import { encodeWanted, registerKey, type Wanted } from './kv-registers.js';

@@ -1,6 +1,6 @@
 /** Registers on the replicated storage: what a process of the tests keeps there, and how it says what it wants. */
 import { type ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import type { KvReader, KvWriter } from '../../src/kv/engine.js';
+import type { KvReader, KvWriter } from '../../src/kv/engine/engine.js';
 import type { Boundary, Coprocessor } from '../../src/kv/kv.js';
 import { OPERATION } from '../sim/linearizability.js';
 

@@ -10,7 +10,7 @@ import { askAdmin } from '../../src/admin/io/client.js';
 import type { PlacesReport } from '../../src/admin/places.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
 import { ofGroup } from '../../src/cli/asking.js';
-import { RANGE_LEVEL } from '../../src/kv/replicated/books.js';
+import { RANGE_LEVEL } from '../../src/kv/replicated/records.js';
 import { HUNG_MS } from '../hung.js';
 import { connect, sleep } from './client/client.js';
 import { ClusterHost, endAfterAll, eventually, expectWhole, NEWS_MS } from './cluster-host.js';

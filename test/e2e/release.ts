@@ -58,7 +58,7 @@ export function commandOf(commit: string): string {
 
 /** What a release raises that changes commands, records or frames. */
 const LEVELS = [
-  ['kv/replicated/books.js', 'RANGE_LEVEL'],
+  ['kv/replicated/records.js', 'RANGE_LEVEL'],
   ['contract/hosts.js', 'FRAME_LEVEL'],
 ] as const;
 

@@ -14,8 +14,8 @@ import { Mortals } from './mortals.js';
 import { ipOf, Network } from './netns/network.js';
 import { NetnsNode, Relay } from './netns/node.js';
 import { whatForbidsScenarios } from './netns/required.js';
+import { Wanderers } from './roaming-clients.js';
 import { seeded } from './seeded.js';
-import { Wanderers } from './wanderers.js';
 
 /** For so long something is broken again and again. */
 const FAULTS_MS = Number(process.env.SHOALMQ_FAULTS_SECONDS ?? 6) * 1000;

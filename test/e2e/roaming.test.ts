@@ -10,8 +10,8 @@ import { sleep } from './client/client.js';
 import { type ClusterHost, expectWhole, keepersOf, NEWS_MS, useCluster } from './cluster-host.js';
 import { eventually, Member, Publisher, Subscriber } from './crash-load.js';
 import { Mortals } from './mortals.js';
+import { percentile } from './roaming-clients.js';
 import { seeded } from './seeded.js';
-import { percentile } from './wanderers.js';
 
 /** How often a node dies or freezes, and how long all go on between. */
 const FAULTS = Number(process.env.SHOALMQ_FAULTS ?? 2);

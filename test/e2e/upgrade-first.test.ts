@@ -6,15 +6,15 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { packageVersion } from '../../src/node/version.js';
+import { packageVersion } from '../../src/node/process/version.js';
 import { writeBreaker } from './breakage.js';
 import { Broker, useBrokers } from './broker.js';
 import { sleep } from './client/client.js';
 import { ClusterHost, eventually, expectWhole, NEWS_MS, SEED_MS } from './cluster-host.js';
 import { commandOf, FIRST_RELEASE, missing } from './release.js';
+import { Wanderers } from './roaming-clients.js';
 import { settings, unpack } from './stored/data.js';
 import { expectEntries, expectStored, store, storeEntries } from './stored/holdings.js';
-import { Wanderers } from './wanderers.js';
 
 /** What is stored for a second is gone then. */
 const BRIEF_MS = 2_000;

@@ -5,13 +5,13 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
-import { RANGE_LEVEL } from '../../src/kv/replicated/books.js';
+import { RANGE_LEVEL } from '../../src/kv/replicated/records.js';
 import { HUNG_MS } from '../hung.js';
 import { useBrokers } from './broker.js';
 import { connect, sleep } from './client/client.js';
 import { ClusterHost, eventually, expectWhole, NEWS_MS, SEED_MS } from './cluster-host.js';
 import { commandOf, commandOfNext, LAST_RELEASE, missing } from './release.js';
-import { Wanderers } from './wanderers.js';
+import { Wanderers } from './roaming-clients.js';
 
 /** How long each mixture of the two is under load. */
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { WILL } from '../../src/contract/inbox.js';
-import { REATTACH_GRACE_MS, STOP_GRACE_MS } from '../../src/inbox/session-life.js';
+import { REATTACH_GRACE_MS, STOP_GRACE_MS } from '../../src/inbox/state/lifecycle.js';
 import { message, readMessageCopy, type Sent, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { attach, attachRequest, detach, readAttachReply } from './inbox-calls.js';
 

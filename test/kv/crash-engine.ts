@@ -1,5 +1,5 @@
-import type { EngineSnapshot, EntryVisitor, KvWriter, SnapshotEngine } from '../../src/kv/engine.js';
-import { MemoryEngine } from '../../src/kv/memory-engine.js';
+import type { EngineSnapshot, EntryVisitor, KvWriter, SnapshotEngine } from '../../src/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { WriteBatch } from './write-batch.js';
 
 /** An engine whose commits become durable only at `flush`; a crash leaves what had been flushed. */

@@ -1,7 +1,7 @@
 import { EVERYWHERE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
-import { RANGE_LEVEL } from '../../src/kv/replicated/books.js';
 import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descriptor.js';
+import { RANGE_LEVEL } from '../../src/kv/replicated/records.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { stateSpans } from '../../src/kv/replicated/spans.js';
 import { type HarnessOptions, StoreHarness, TICK_MS } from './store-harness.js';

@@ -1,5 +1,5 @@
 import { generate, type Packet, parser } from 'mqtt-packet';
-import type { Peer, PeerHandler } from '../../src/mqtt/transport.js';
+import type { Peer, PeerHandler } from '../../src/mqtt/connection/transport.js';
 
 /** As much as a socket is read at once. */
 const READ_BYTES = 64 * 1024;
@@ -9,7 +9,7 @@ export type Version = 3 | 4 | 5;
 export type AnyPacket = any;
 
 /**
- * A socket without a network, which keeps to what transport.ts promises. What the broker writes is parsed at once;
+ * A socket without a network, which keeps to what mqtt/connection/transport.ts promises. What the broker writes is parsed at once;
  * `stall` makes it a socket whose other side does not read.
  */
 export class FakePeer implements Peer {

@@ -17,18 +17,17 @@ import {
   StoredClients,
   storedClientsMemory,
 } from '../../src/contract/stored-clients.js';
-import type { KvWriter } from '../../src/kv/engine.js';
-import type { FrameSender } from '../../src/kv/frame-batch.js';
+import type { FrameSender } from '../../src/kv/coprocessor/frame-batch.js';
+import type { KvWriter } from '../../src/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { EVERYWHERE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
-import { MemoryEngine } from '../../src/kv/memory-engine.js';
 import { firstRange } from '../../src/kv/replicated/descriptor.js';
-import { Admission, admissionMemory } from '../../src/mqtt/admission.js';
+import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
+import type { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js';
 import type { Features, Limits } from '../../src/mqtt/mqtt.js';
-import type { ReceiveMemory } from '../../src/mqtt/receive-memory.js';
-import type { Remote } from '../../src/mqtt/remote.js';
+import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Shard } from '../../src/mqtt/shard.js';
-import { StoreRanges } from '../../src/node/stores/store-ranges.js';
 import {
   type Authenticator,
   type Authorizer,
@@ -39,6 +38,7 @@ import {
 import { DistService } from '../../src/routes/service.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 import { InlineMesh } from '../../src/shard/inline.js';
+import { StoreRanges } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
 import { FakePeer } from './fake-peer.js';
 import { type ConnectOptions, TestClient } from './test-client.js';

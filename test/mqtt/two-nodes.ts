@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
 import { callerPeer, FRAME_LEVEL, HOST_PEER } from '../../src/contract/hosts.js';
-import type { Remote } from '../../src/mqtt/remote.js';
+import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
 /** Node b for the threads of a, and the thread of a that calls b. */

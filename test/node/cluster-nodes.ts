@@ -1,9 +1,9 @@
 import type { Env } from '../../src/base/env.js';
 import { loadConfig } from '../../src/config/config.js';
-import { ClientIds } from '../../src/node/client-ids.js';
-import { type Cluster, makeCluster } from '../../src/node/cluster.js';
-import { KvRelay } from '../../src/node/stores/relay.js';
-import type { RelayWire } from '../../src/node/stores/relay-in-main.js';
+import { ClientIds } from '../../src/node/cluster/client-ids.js';
+import { type Cluster, makeCluster } from '../../src/node/cluster/cluster.js';
+import type { RelayWire } from '../../src/node/relay/main-side.js';
+import { KvRelay } from '../../src/node/relay/relay.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 
 const nothing = () => undefined;

@@ -1,9 +1,9 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { CounterBlock } from '../../src/base/metrics.js';
-import { type HostRoute, type Route, writeRouteChange } from '../../src/contract/dist.js';
 import { HOST_PEER, type HostList } from '../../src/contract/hosts.js';
 import { WANTS } from '../../src/contract/interest.js';
+import { type HostRoute, type Route, writeRouteChange } from '../../src/contract/routes.js';
 import { Interest } from '../../src/routes/interest.js';
 import { Origin } from '../../src/routes/origin.js';
 import { Routes } from '../../src/routes/routes.js';

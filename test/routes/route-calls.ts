@@ -1,6 +1,7 @@
 import { expect } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
+import { ChangesWriter, WANTS, Want } from '../../src/contract/interest.js';
 import {
   type HostRoute,
   type Route,
@@ -9,8 +10,7 @@ import {
   readMatchedRoutes,
   writeMatch,
   writeRouteChange,
-} from '../../src/contract/dist.js';
-import { ChangesWriter, WANTS, Want } from '../../src/contract/interest.js';
+} from '../../src/contract/routes.js';
 import { DistService } from '../../src/routes/service.js';
 import { hashKeys } from '../../src/topic/hash.js';
 

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
-import { ROUTE_RESULT, writeRouteChange } from '../../src/contract/dist.js';
 import { WANTS } from '../../src/contract/interest.js';
+import { ROUTE_RESULT, writeRouteChange } from '../../src/contract/routes.js';
 import { RouteTable } from '../../src/routes/route-table.js';
 import { hashKeys } from '../../src/topic/hash.js';
 import { filtersOf, MatchThread, shardRoute, TENANT } from './route-calls.js';

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
-import { STORE_HOST, STORED_PART } from '../../src/contract/dist.js';
 import { WANTS } from '../../src/contract/interest.js';
+import { STORE_HOST, STORED_PART } from '../../src/contract/routes.js';
 import { filtersOf, MatchThread, STORE_PEER, shardRoute } from './route-calls.js';
 
 const { FIRST, COMPLETE } = STORED_PART;

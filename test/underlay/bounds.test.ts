@@ -8,7 +8,7 @@ import { Pace } from '../../src/underlay/pace.js';
 import { REFUSALS_MAX } from '../../src/underlay/refusals.js';
 import { RUMOURS_MAX } from '../../src/underlay/rumours.js';
 import { SEEDS_MAX } from '../../src/underlay/seeds.js';
-import { Desk, record } from './desk.js';
+import { Desk, record } from './harness.js';
 
 const other = (at: number) =>
   record('b', { id: 1_000 + at, name: `x${at}`, address: `x${at}:1`, startedMs: at });

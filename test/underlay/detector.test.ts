@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { HostId } from '../../src/underlay/message.js';
-import { Desk, record } from './desk.js';
+import { Desk, record } from './harness.js';
 
 const B = record('b').id;
 const C = record('c').id;

@@ -5,7 +5,7 @@ import type { GoneReason, Message } from '../../src/underlay/message.js';
 import { Seeds } from '../../src/underlay/seeds.js';
 import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
 import { SeededRandom } from '../sim/random.js';
-import { Desk, record } from './desk.js';
+import { Desk, record } from './harness.js';
 
 const B = record('b').id;
 

@@ -6,7 +6,7 @@ import type { Message } from '../../src/underlay/message.js';
 import { decodeRecord, encodeRecord } from '../../src/underlay/record-bytes.js';
 import { Rumours, tellingsMax } from '../../src/underlay/rumours.js';
 import { SortedIds } from '../../src/underlay/sorted-ids.js';
-import { record } from './desk.js';
+import { record } from './harness.js';
 
 /** Few low ones, so that they meet, and some of any size. */
 const id = fc.oneof(fc.integer({ min: 1, max: 40 }), fc.integer({ min: 1, max: 2 ** 53 - 1 }));

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { GoneReason, HostRecord, Message } from '../../src/underlay/message.js';
-import { Desk, record } from './desk.js';
+import { Desk, record } from './harness.js';
 
 const B = record('b').id;
 

@@ -8,8 +8,8 @@ import { UNREAD_REMEDY, writtenText } from '../../base/written-text.js';
 import { type Config, loadConfig, nest } from '../../config/config.js';
 import { readDirectives, type Translation, translate } from '../../config/mosquitto.js';
 import { yaml } from '../../config/sources.js';
-import { createLog } from '../../node/log.js';
-import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/stores/mosquitto-db.js';
+import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/migrate/mosquitto-db.js';
+import { createLog } from '../../node/process/log.js';
 import { parseAcl } from '../../plugin/acl-file.js';
 import { parsePasswords } from '../../plugin/credentials.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
@@ -62,7 +62,7 @@ function isDirectory(path: string): boolean {
 }
 
 async function importDirectory(path: string, port: AdminPort): Promise<void> {
-  const { FormerDir } = await import('../../node/stores/former-dir.js');
+  const { FormerDir } = await import('../../node/migrate/data-dir.js');
   const former = await FormerDir.open(path);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = tellProgress(counts);
@@ -161,7 +161,7 @@ function check(file: string, remarks: string[]): Config | undefined {
 }
 
 async function importDatabase(found: MosquittoDb, config: Config): Promise<string> {
-  const { importMosquitto } = await import('../../node/stores/mosquitto-import.js');
+  const { importMosquitto } = await import('../../node/migrate/mosquitto-import.js');
   const { sessions, retained, left } = await importMosquitto(found, config, createLog(config.log, 'import'));
   const counts = `${retained} retained messages and ${sessions} sessions are in ${config.node.dataDir}`;
   return left.length === 0 ? counts : `${counts}; left out: ${left.join('; ')}`;

@@ -19,7 +19,7 @@ import type { Rules } from './rules.js';
  * | upgrade.ts | has ranges use what all stores can do by now |
  * | redundant.ts | retires replicas that nobody counts on any more, and empty twins of a key space |
  *
- * store-accounts.ts hears what stores say of themselves (account-codec.ts) and what operators changed (rules-entry.ts), store-manager.ts acts
+ * store-statuses.ts hears what stores say of themselves (status-codec.ts) and what operators changed (rules-entry.ts), store-manager.ts acts
  * for one store, order-codec.ts and orders.ts are what an operator tells it to do, departure.ts is what he should know before.
  *
  * ## Who decides

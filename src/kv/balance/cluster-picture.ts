@@ -14,7 +14,7 @@ export interface StoreAccount {
   readonly store: number;
   /** It runs, and its node is in the underlay's view. The account of one that does not is the last that came. */
   readonly alive: boolean;
-  /** Since when it is, or is not, short returns aside (accounts.ts). Milliseconds of the reader's monotonic clock. */
+  /** Since when it is, or is not, short returns aside (own-status.ts). Milliseconds of the reader's monotonic clock. */
   readonly sinceMs: number;
   /** Takes no new replicas and leads nothing if it can help it: it is about to leave. */
   readonly draining: boolean;
@@ -23,7 +23,7 @@ export interface StoreAccount {
   readonly name: string;
   /** Of which it takes ranges (SERVICE in keys.ts). */
   readonly services: readonly number[];
-  /** Up to which it can hold a range (RANGE_LEVEL in replicated/books.ts). */
+  /** Up to which it can hold a range (RANGE_LEVEL in replicated/records.ts). */
   readonly level: number;
   /** In the order of the range ids. */
   readonly replicas: readonly ReplicaAccount[];

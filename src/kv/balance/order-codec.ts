@@ -1,4 +1,4 @@
-import { BOUNDARY_BYTES_MAX } from './account-codec.js';
+import { BOUNDARY_BYTES_MAX } from './status-codec.js';
 
 /**
  * What an operator, or a node that stops, tells one store to do; the store that leads the range, but for `recover`, which

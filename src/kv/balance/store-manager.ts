@@ -4,8 +4,6 @@ import { OUTCOME, type Place, raiseCommand } from '../replicated/commands.js';
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import type { PublishedStore } from './account-codec.js';
-import { membersOf, OwnAccounts } from './accounts.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
 import { accountOf, eligible, leadersOf, MEMBER, type RangeLoad } from './cluster-picture.js';
@@ -18,9 +16,11 @@ import {
   STAND_BACK_MS,
 } from './order-codec.js';
 import { commandWords, obey } from './orders.js';
+import { membersOf, OwnAccounts } from './own-status.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_STEERING, rulesOf, type Steering } from './rules-entry.js';
-import { type Publication, StoreAccounts } from './store-accounts.js';
+import type { PublishedStore } from './status-codec.js';
+import { type Publication, StoreAccounts } from './store-statuses.js';
 
 export interface StoreManagerOptions {
   readonly store: RaftStore;

@@ -2,7 +2,7 @@ import { type Balancer, CONTENT, type Decision } from './balancer.js';
 import { accountOf, ledBy, type ReplicaAccount, type StoreAccount, serviceOf } from './cluster-picture.js';
 
 /**
- * Raises the level of a range (RANGE_LEVEL in replicated/books.ts) to what all can follow: its members, and whoever takes ranges of
+ * Raises the level of a range (RANGE_LEVEL in replicated/records.ts) to what all can follow: its members, and whoever takes ranges of
  * its service. Those that are lost count until they are forgotten: they may be back in a moment, as they were. A level never
  * falls, so nobody can go back to the former release from then on; who stops this balancer before keeps the way open.
  */

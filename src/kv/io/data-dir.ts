@@ -20,7 +20,7 @@ import { diskOf, isOnNetwork, keepReserve, nameOfDisk, releaseReserve } from './
 
 /**
  * Raised when what is stored changes its place or shape; an older one is taken over at the next start, and refused by the
- * older program from then on. 3: sessions and retained messages are those of the cluster (node/stores/former-store.ts).
+ * older program from then on. 3: sessions and retained messages are those of the cluster (node/migrate/v2-store.ts).
  */
 export const STORAGE_VERSION = 3;
 

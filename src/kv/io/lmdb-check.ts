@@ -1,7 +1,7 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { crc32c } from '../crc32c.js';
+import { crc32c } from '../engine/crc32c.js';
 
 /**
  * A walk over a whole LMDB data file before LMDB maps it: every page that the last commit reaches, through plain

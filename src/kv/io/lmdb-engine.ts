@@ -4,7 +4,7 @@ import { open, type RootDatabase, type Transaction } from 'lmdb';
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { crc32c } from '../crc32c.js';
+import { crc32c } from '../engine/crc32c.js';
 import {
   type EngineSnapshot,
   type EntryVisitor,
@@ -12,7 +12,7 @@ import {
   KEY_FIRST_BYTE_MIN,
   type KvWriter,
   type SnapshotEngine,
-} from '../engine.js';
+} from '../engine/engine.js';
 import { copyOf } from '../keys.js';
 import { freeBytesOf } from './disk.js';
 import { checkLmdbFile } from './lmdb-check.js';
@@ -45,7 +45,7 @@ export interface LmdbOptions {
   readonly isFormer?: boolean;
 }
 
-/** Of the records. 2: ranges have books (replicated/books.ts). */
+/** Of the records. 2: ranges have books (replicated/records.ts). */
 const FORMAT = 2;
 
 const KEY_FORMAT = Uint8Array.of(0, 0x66);

@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import type { EntryVisitor } from '../engine.js';
+import type { EntryVisitor } from '../engine/engine.js';
 import { copyOf, ordered53 } from '../keys.js';
 
 /** The records underneath, by keys that LMDB can hold. */

@@ -1,8 +1,8 @@
 import { assert } from '../../base/assert.js';
 import { type ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { VarintReader, VarintWriter } from '../../base/varint.js';
-import type { KvReader, KvWriter } from '../engine.js';
-import { BY_KEY, KeySample } from '../key-sample.js';
+import { BY_KEY, KeySample } from '../coprocessor/key-sample.js';
+import type { KvReader, KvWriter } from '../engine/engine.js';
 import { localKey, SERVICE } from '../keys.js';
 import type { Boundary, Coprocessor, Division, RangeHints } from '../kv.js';
 import {

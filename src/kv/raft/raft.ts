@@ -61,7 +61,7 @@ const RECOVERY_TERMS = 2 ** 20;
  *
  * Limits: `RaftLimits` bounds what is uncommitted, under way to each follower, waiting as a read, kept in memory and
  * given out at once. Refusals are values; a proposal that was taken may still be lost with its leader, so who proposed
- * it asks again under the same session and sequence, and the state machine knows that pair (replicated/sessions.ts).
+ * it asks again under the same session and sequence, and the state machine knows that pair (replicated/proposal-dedup.ts).
  *
  * A group of one voter commits by its own disk: `Ready.committed` holds what the same ready stores. Its effect must
  * show to nobody before that is durable; and learners are told of nothing that is not.

@@ -59,7 +59,7 @@ const COMMAND_HEAD_BYTES = 9;
  * has no answer to. Books of version 1 have none that say so.
  */
 const TELLS_LOWEST = 0x80;
-/** Beside the command SERVICE: it is many, each as a blob, and behind what its session proposed before: lane.ts. */
+/** Beside the command SERVICE: it is many, each as a blob, and behind what its session proposed before: propose/proposal-queue.ts. */
 const IN_ORDER = 0x40;
 const LOWEST_BYTES = 4;
 

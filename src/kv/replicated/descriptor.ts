@@ -1,12 +1,12 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
-import type { KvReader, KvWriter } from '../engine.js';
+import type { KvReader, KvWriter } from '../engine/engine.js';
 import { bookKey, copyOf } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
-import { BOOK, RANGE_LEVEL_FIRST } from './books.js';
 import { randomU53 } from './identity.js';
 import { readLevel } from './log-records.js';
+import { BOOK, RANGE_LEVEL_FIRST } from './records.js';
 
 /** What a member is to be. `LEAVING` is one until a configuration without it has been applied. */
 export const ROLE = { VOTER: 0, LEARNER: 1, LEAVING: 2 } as const;
@@ -52,7 +52,7 @@ export interface Descriptor {
   readonly genesis: number;
   /** One of SERVICE in keys.ts. */
   readonly service: number;
-  /** What all its replicas can read and apply (RANGE_LEVEL in books.ts). */
+  /** What all its replicas can read and apply (RANGE_LEVEL in records.ts). */
   readonly level: number;
   readonly epoch: number;
   readonly boundary: Boundary;
@@ -71,7 +71,7 @@ export interface Descriptor {
 
 export const BOUNDARY_KEY_BYTES_MAX = 4096;
 export const MEMBERS_MAX = 64;
-/** A replica that slept through more merges into one range is not replaced by the range's state, see mailroom.ts. */
+/** A replica that slept through more merges into one range is not replaced by the range's state, see dispatch.ts. */
 export const ABSORBED_MAX = 64;
 
 /** Of a key space that begins here, with this store's replica alone. */

@@ -1,9 +1,9 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import type { KvReader, KvWriter } from '../engine.js';
+import type { KvReader, KvWriter } from '../engine/engine.js';
 import { BOOK_RANGE_AT, bookKey, bookSpan, copyOf, readOrdered53 } from '../keys.js';
 import { overlap } from '../kv.js';
-import { BOOK, BOOKS_VERSION } from './books.js';
 import { readVersion } from './log-records.js';
+import { BOOK, BOOKS_VERSION } from './records.js';
 import { removeSome, type Span } from './spans.js';
 
 /** Keys that one turn removes. */

@@ -1,9 +1,9 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
-import type { Engine } from '../engine.js';
+import type { Engine } from '../engine/engine.js';
 import { bookKey, copyOf } from '../keys.js';
-import { BOOK, BOOKS_VERSION } from './books.js';
+import { BOOK, BOOKS_VERSION } from './records.js';
 
 /** Who a store is, for as long as its data lasts. */
 export interface StoreIdentity {

@@ -1,13 +1,13 @@
 import { AssertionError, assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { KEY_BYTES_MAX, type KvReader, type KvWriter } from '../engine.js';
+import { KEY_BYTES_MAX, type KvReader, type KvWriter } from '../engine/engine.js';
 import { bookKey, copyOf, ordered53 } from '../keys.js';
 import { overlap } from '../kv.js';
 import type { SnapshotMeta } from '../raft/ready.js';
-import { BOOK, BOOKS_VERSION } from './books.js';
 import { type Descriptor, descriptorFault, readDescriptor, writeDescriptor } from './descriptor.js';
 import { readLevel, readSnapshotMeta, readVersion, writeSnapshotMeta } from './log-records.js';
+import { BOOK, BOOKS_VERSION } from './records.js';
 import { removeSome, type Span, stateSpans } from './spans.js';
 import type { Turn } from './turn.js';
 

@@ -4,7 +4,7 @@ import { ShoalError } from '../../base/errors.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import type { Entry, HardState, SnapshotMeta } from '../raft/ready.js';
 import { ENTRY_OVERHEAD_BYTES } from '../raft/settings.js';
-import { BOOKS_VERSION, RANGE_LEVEL, RANGE_LEVEL_FIRST } from './books.js';
+import { BOOKS_VERSION, RANGE_LEVEL, RANGE_LEVEL_FIRST } from './records.js';
 
 /** Layouts of a log's records. Checksums are the engine's. */
 

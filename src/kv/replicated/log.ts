@@ -1,11 +1,10 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import type { KvReader, KvWriter } from '../engine.js';
+import type { KvReader, KvWriter } from '../engine/engine.js';
 import { BOOK_REST_AT, bookKey, copyOf, ordered53, readOrdered53 } from '../keys.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
 import { ENTRY, type Entry, type HardState, type SnapshotMeta, type StoredLog } from '../raft/ready.js';
-import { BOOK } from './books.js';
 import {
   entryBytes,
   type LogState,
@@ -16,6 +15,7 @@ import {
   writeEntry,
   writeLogState,
 } from './log-records.js';
+import { BOOK } from './records.js';
 
 /** How a log is kept. */
 export interface LogLimits {

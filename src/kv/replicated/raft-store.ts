@@ -4,7 +4,7 @@ import { NO_BYTES } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import { isStorageFull } from '../../base/errors.js';
 import { VarintReader } from '../../base/varint.js';
-import type { KvWriter, SnapshotEngine } from '../engine.js';
+import type { KvWriter, SnapshotEngine } from '../engine/engine.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import type { Message } from '../raft/message.js';
 import { RAFT_LIMITS, RAFT_TIMING, type RaftLimits, type RaftTiming } from '../raft/settings.js';
@@ -17,18 +17,18 @@ import {
   splitCommand,
 } from './commands.js';
 import type { Descriptor } from './descriptor.js';
-import { besideDriver, DRIVER_TIMING, Driver } from './driver.js';
+import { Mailroom } from './dispatch.js';
 import { Frames, readFrameHead } from './frames.js';
-import { Held } from './held.js';
 import { openIdentity, randomU53, type StoreIdentity } from './identity.js';
 import { recoverAlone, transferTo } from './leadership.js';
 import { Liveness, NEWS, peerStores, tellOf } from './liveness.js';
-import { Mailroom } from './mailroom.js';
+import { besideDriver, DRIVER_TIMING, Driver } from './reconfigurer.js';
 import type { RangeSink, Replica, ReplicaHost, ReplicaLimits } from './replica.js';
 import { type Doomed, type Founding, ReplicaTable } from './replica-table.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
 import { APPLY_BYTES_MAX, FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
 import { mustWrite, type Share, Turn } from './turn.js';
+import { Held } from './unflushed.js';
 
 /**
  * The replicas of one store: one engine, one thread, many ranges. Free of threads, timers and time of its own.
@@ -38,7 +38,7 @@ import { mustWrite, type Share, Turn } from './turn.js';
  * writes everything in one transaction, one flush for all ranges; and, when that is durable, sends what had to wait for
  * it and tells the outcomes. What goes to another store is gathered in frames: at most two a turn for each. While a
  * transaction is not durable there is no other, so nobody sees what a crash could take back. A turn that only applies
- * what is committed is not flushed for itself (held.ts).
+ * what is committed is not flushed for itself (unflushed.ts).
  *
  * Replicas that are quiet are in no list: a thousand of them cost a tick nothing. That their leaders live is told by the
  * stores (liveness.ts).
@@ -47,13 +47,13 @@ import { mustWrite, type Share, Turn } from './turn.js';
  * crash, but for those of ranges that have nobody else and were not written to; who waits for an outcome is told that it
  * is not known. Any other failure of the engine is thrown.
  *
- *   log.ts, log-records.ts   a range's log and hard state        state.ts, sessions.ts    what applied entries made
+ *   log.ts, log-records.ts   a range's log and hard state        state.ts, proposal-dedup.ts    what applied entries made
  *   replica.ts, pending.ts   Raft machine + log + state          transitions.ts           split, merge, members
- *   replica-table.ts         how replicas come and go            driver.ts                who sees transitions through
+ *   replica-table.ts         how replicas come and go            reconfigurer.ts                who sees transitions through
  *   snapshot.ts, install.ts  states that travel                  garbage.ts, spans.ts     keys that go
- *   mailroom.ts, frames.ts   what stores say to each other       liveness.ts              which stores live
- *   lanes.ts, lane.ts, reads.ts, fence.ts                        how a node uses ranges that every store has
- *   descriptor.ts, commands.ts, identity.ts, books.ts            what is stored and spoken
+ *   dispatch.ts, frames.ts   what stores say to each other       liveness.ts              which stores live
+ *   propose/range-proposer.ts, propose/proposal-queue.ts, propose/read-barrier.ts, propose/write-barrier.ts                        how a node uses ranges that every store has
+ *   descriptor.ts, commands.ts, identity.ts, records.ts            what is stored and spoken
  */
 export class RaftStore implements ReplicaHost {
   readonly engine: SnapshotEngine;

@@ -1,11 +1,10 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import type { Engine, KvWriter } from '../engine.js';
+import type { Engine, KvWriter } from '../engine/engine.js';
 import { BOOK_RANGE_AT, bookKey, bookSpan, copyOf, readOrdered53 } from '../keys.js';
 import { type Coprocessor, overlap } from '../kv.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import type { HardState } from '../raft/ready.js';
-import { BOOK, BOOKS_VERSION } from './books.js';
 import {
   type Descriptor,
   descriptorFault,
@@ -18,6 +17,7 @@ import { Garbage } from './garbage.js';
 import { Install } from './install.js';
 import { RangeLog } from './log.js';
 import { readVersion } from './log-records.js';
+import { BOOK, BOOKS_VERSION } from './records.js';
 import { Replica, type ReplicaHost } from './replica.js';
 import { ownSpans, type Span, stateSpans } from './spans.js';
 import { RangeState } from './state.js';

@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
-import type { Engine } from '../engine.js';
+import type { Engine } from '../engine/engine.js';
 import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import { FEED } from '../raft/progress.js';
@@ -147,7 +147,7 @@ export class Replica {
     this.proposeCommand(session, sequence, serviceCommand(epoch, body, behind));
   }
 
-  /** As `propose`, of a lane (lane.ts). */
+  /** As `propose`, of a lane (propose/proposal-queue.ts). */
   proposeInOrder(
     session: number,
     sequence: number,

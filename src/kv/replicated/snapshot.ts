@@ -1,8 +1,8 @@
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/env.js';
 import { VarintReader, VarintWriter } from '../../base/varint.js';
-import { crc32c } from '../crc32c.js';
-import type { EngineSnapshot, SnapshotEngine } from '../engine.js';
+import { crc32c } from '../engine/crc32c.js';
+import type { EngineSnapshot, SnapshotEngine } from '../engine/engine.js';
 import { copyOf } from '../keys.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import { getDescriptor } from './descriptor.js';

@@ -1,9 +1,9 @@
 import { ByteWriter } from '../../base/bytes.js';
-import type { KvWriter } from '../engine.js';
+import type { KvWriter } from '../engine/engine.js';
 import { bookKey, copyOf, localPrefix } from '../keys.js';
-import { BOOK } from './books.js';
 import type { Descriptor } from './descriptor.js';
-import { sessionSpan } from './sessions.js';
+import { sessionSpan } from './proposal-dedup.js';
+import { BOOK } from './records.js';
 
 /** Keys from `start` on and below `end`, which may be longer than any range's. */
 export interface Span {

@@ -1,11 +1,10 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader } from '../../base/bytes.js';
-import type { KvReader } from '../engine.js';
+import type { KvReader } from '../engine/engine.js';
 import type { Coprocessor } from '../kv.js';
 import type { Configuration } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
 import { ENTRY, type Entry } from '../raft/ready.js';
-import { DIVISION_LEVEL } from './books.js';
 import { COMMAND, type CommandHead, OUTCOME, readCommandHead } from './commands.js';
 import {
   type Descriptor,
@@ -15,7 +14,8 @@ import {
   wantedConfiguration,
   writeDescriptor,
 } from './descriptor.js';
-import { KNOWN, Sessions } from './sessions.js';
+import { KNOWN, Sessions } from './proposal-dedup.js';
+import { DIVISION_LEVEL } from './records.js';
 import { applyTransition, type Surroundings } from './transitions.js';
 import { NO_OUTCOME, type Turn } from './turn.js';
 

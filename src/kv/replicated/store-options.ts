@@ -1,5 +1,5 @@
 import type { Env } from '../../base/env.js';
-import type { SnapshotEngine } from '../engine.js';
+import type { SnapshotEngine } from '../engine/engine.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
 import type { StoreSender } from './frames.js';
 import { LOG_LIMITS } from './log.js';

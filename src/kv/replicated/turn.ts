@@ -1,5 +1,5 @@
 import { ByteWriter } from '../../base/bytes.js';
-import type { KvWriter } from '../engine.js';
+import type { KvWriter } from '../engine/engine.js';
 import type { Coprocessor } from '../kv.js';
 import type { Replica } from './replica.js';
 import type { Doomed, Founding } from './replica-table.js';

@@ -23,7 +23,7 @@ import { PublishView } from './publish-view.js';
  * - PUBLISH, the acknowledgements and PINGREQ are read in place: no object, closure or copy per packet. The rest,
  *   which is rare, becomes typed data (control.ts).
  * - Bytes given to `receive` lie in memory that is used again unless somebody says that it keeps some of it
- *   (receive-memory.ts): the sink does so for what it holds on to, and for the decoder while that `holds` any.
+ *   (connection/receive-memory.ts): the sink does so for what it holds on to, and for the decoder while that `holds` any.
  * - Only a packet that does not end in its chunk is copied, into memory of its own, which grows with what has
  *   arrived and not with what the header claims; each byte is copied a bounded number of times.
  * - After a violation, or after a CONNECT of an unknown version, nothing more is decoded, ever.

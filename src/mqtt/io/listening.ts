@@ -1,7 +1,7 @@
 import { lookup } from 'node:dns/promises';
 import { connect, createServer, isIP } from 'node:net';
 import { listenError } from '../../base/listen-error.js';
-import type { ListenerCounters } from '../transport.js';
+import type { ListenerCounters } from '../connection/transport.js';
 
 const LOOK_TIMEOUT_MS = 1_000;
 

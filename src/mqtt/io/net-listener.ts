@@ -1,7 +1,7 @@
 /** The part that `tcp-net.ts`, `tls.ts` and `ws-node.ts` share: a `net.Server`, its connections, and their bounds. */
 import { createServer, type Server, type Socket } from 'node:net';
 import { listenError } from '../../base/listen-error.js';
-import { type Listener, type ListenerCounters, PLACE, type TransportName } from '../transport.js';
+import { type Listener, type ListenerCounters, PLACE, type TransportName } from '../connection/transport.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { NetPeer, NetPeerOwner } from './net-peer.js';
 import { ProxyHeaderParser, type ProxySource } from './proxy-protocol.js';

@@ -3,7 +3,7 @@
  * TCP and the only way for TLS. All sockets share the same listener functions, which find their peer by a symbol.
  */
 import type { Socket } from 'node:net';
-import type { CloseCause, Peer, PeerCertificate, PeerHandler } from '../transport.js';
+import type { CloseCause, Peer, PeerCertificate, PeerHandler } from '../connection/transport.js';
 import { answerHttp } from './http-visitor.js';
 import { plainAddress } from './listening.js';
 import type { Origin } from './net-listener.js';

@@ -3,7 +3,7 @@
 import { getSystemErrorName } from 'node:util';
 import { assert } from '../../base/assert.js';
 import { listenError } from '../../base/listen-error.js';
-import { type Accept, type Listener, type ListenerCounters, PLACE } from '../transport.js';
+import { type Accept, type Listener, type ListenerCounters, PLACE } from '../connection/transport.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { ProxyHeaderParser } from './proxy-protocol.js';
 import type { TcpListenOptions } from './tcp.js';

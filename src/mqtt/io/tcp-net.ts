@@ -1,5 +1,5 @@
 /** Plain TCP on `node:net`: the fallback of `tcp.ts`. */
-import type { Accept, Listener } from '../transport.js';
+import type { Accept, Listener } from '../connection/transport.js';
 import { NetListener } from './net-listener.js';
 import { NetPeer } from './net-peer.js';
 import type { TcpListenOptions } from './tcp.js';

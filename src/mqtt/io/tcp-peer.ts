@@ -9,7 +9,7 @@ import {
   type PeerHandler,
   PLACE,
   type Place,
-} from '../transport.js';
+} from '../connection/transport.js';
 import { answerHttp } from './http-visitor.js';
 import { plainAddress } from './listening.js';
 import { ProxyHeaderParser } from './proxy-protocol.js';

@@ -1,7 +1,7 @@
 /** Decides whether `tcp-handle.ts` works in this Node, by using it. */
 import { connect } from 'node:net';
-import { ReceiveMemory } from '../receive-memory.js';
-import { type Listener, PLACE, type Places } from '../transport.js';
+import { ReceiveMemory } from '../connection/receive-memory.js';
+import { type Listener, PLACE, type Places } from '../connection/transport.js';
 import { loadTcpBinding } from './tcp-binding.js';
 import { listenTcpHandle } from './tcp-handle.js';
 

@@ -25,7 +25,7 @@
  *
  * A paused TCP peer does not notice that its client went away: nobody reads. The session's keep-alive does.
  */
-import type { Accept, Listener, ListenerOptions } from '../transport.js';
+import type { Accept, Listener, ListenerOptions } from '../connection/transport.js';
 import { listenTcpHandle } from './tcp-handle.js';
 import { listenTcpNet } from './tcp-net.js';
 import { probeTcpHandle } from './tcp-probe.js';

@@ -4,7 +4,7 @@
  */
 import type { Socket } from 'node:net';
 import { createServer, type Server, type TLSSocket } from 'node:tls';
-import type { PeerCertificate } from '../transport.js';
+import type { PeerCertificate } from '../connection/transport.js';
 import type { NetListener, Origin, TakeSocket } from './net-listener.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 

@@ -4,7 +4,7 @@
  * Node completes a TLS write in the loop's next turn, so `write` returns what it was given and `onDrain` follows
  * even when the kernel took everything at once.
  */
-import type { Accept, Listener } from '../transport.js';
+import type { Accept, Listener } from '../connection/transport.js';
 import { NetListener } from './net-listener.js';
 import { NetPeer } from './net-peer.js';
 import type { TcpListenOptions } from './tcp.js';

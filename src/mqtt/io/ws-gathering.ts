@@ -1,6 +1,6 @@
 import { NO_BYTES } from '../../base/bytes.js';
-import type { ReceiveMemory } from '../receive-memory.js';
-import type { Gatherer } from '../transport.js';
+import type { ReceiveMemory } from '../connection/receive-memory.js';
+import type { Gatherer } from '../connection/transport.js';
 
 /** The longest message that is gathered. Bytes. */
 export const GATHERED_MESSAGE_BYTES_MAX = 16 * 1024;

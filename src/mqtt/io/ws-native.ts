@@ -9,7 +9,13 @@ import uWS, {
 } from 'uWebSockets.js';
 import { ShoalError } from '../../base/errors.js';
 import { listenError } from '../../base/listen-error.js';
-import { type Accept, type Listener, type ListenerCounters, PLACE, type Place } from '../transport.js';
+import {
+  type Accept,
+  type Listener,
+  type ListenerCounters,
+  PLACE,
+  type Place,
+} from '../connection/transport.js';
 import {
   freePort,
   listenFailure,

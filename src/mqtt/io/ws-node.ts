@@ -16,7 +16,7 @@ import {
   type ListenerCounters,
   type PeerCertificate,
   PLACE,
-} from '../transport.js';
+} from '../connection/transport.js';
 import { plainAddress } from './listening.js';
 import { NetListener, type Origin, type TakeSocket } from './net-listener.js';
 import type { TlsFiles } from './tls-files.js';

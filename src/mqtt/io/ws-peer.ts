@@ -2,7 +2,7 @@
  * One WebSocket as a peer, whichever library has the socket: `ws.ts` says how and within which limits, and a subclass
  * says how its library does what is `abstract` here.
  */
-import type { ReceiveMemory } from '../receive-memory.js';
+import type { ReceiveMemory } from '../connection/receive-memory.js';
 import {
   type Accept,
   type CloseCause,
@@ -12,7 +12,7 @@ import {
   type PeerHandler,
   PLACE,
   type Place,
-} from '../transport.js';
+} from '../connection/transport.js';
 import type { Gathered, Gathering } from './ws-gathering.js';
 
 const CLOSE_NORMAL = 1000;

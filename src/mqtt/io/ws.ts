@@ -52,7 +52,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
-import type { Accept, Listener } from '../transport.js';
+import type { Accept, Listener } from '../connection/transport.js';
 import type { TcpListenOptions } from './tcp.js';
 import type { TlsFiles } from './tls-files.js';
 import type { TlsGateOptions } from './tls-gate.js';

@@ -1,6 +1,6 @@
 import { SERVER_STATES, serverState } from '../../admin/services.js';
 import type { Overlay } from '../../overlay/overlay.js';
-import type { RpcHost } from '../rpc-host.js';
+import type { RpcHost } from '../cluster/rpc-host.js';
 import { collected, type Values } from './cluster.js';
 import type { CollectedMetric } from './prometheus.js';
 

@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { collectDefaultMetrics, type Metric, Registry } from 'prom-client';
 import { type HttpListener, openHttp, sendBody } from '../../admin/io/http.js';
-import { packageVersion } from '../version.js';
+import { packageVersion } from '../process/version.js';
 import { collected } from './cluster.js';
 import { type CollectedMetric, collectFamilies, type ThreadCounters } from './prometheus.js';
 

@@ -28,8 +28,8 @@ import { OP } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { writePublish } from '../../contract/shard.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { everyTick } from '../every-tick.js';
-import { packageVersion } from '../version.js';
+import { packageVersion } from '../process/version.js';
+import { everyTick } from '../threads/every-tick.js';
 import { LOAD_WINDOWS, Load } from './load.js';
 
 const PACKET_TYPES = 16;

@@ -23,7 +23,7 @@ export interface Vitals extends Closable {
 /**
  * Measures the thread that calls it into its own block: how late a timer comes ten times a second (the
  * event-loop delay), and once a second memory and how busy the loop was. Keeps no thread alive. From now on and until it is
- * closed, the thread counts as one that has to live (thread-watch.ts).
+ * closed, the thread counts as one that has to live (threads/watchdog.ts).
  */
 export function startVitals(block: CounterBlock): Vitals {
   const recent = new Float64Array(SAMPLES_KEPT);

@@ -1,6 +1,6 @@
 /**
  * `node echo-node.js SETTINGS`: a host of a cluster that serves and calls `echo`, made of the pieces of which a node is
- * made (src/node/cluster.ts) and nothing else. Obeys lines on its standard input, and ends with it; ends in order when
+ * made (src/node/cluster/cluster.ts) and nothing else. Obeys lines on its standard input, and ends with it; ends in order when
  * it gets SIGTERM.
  */
 import { randomInt } from 'node:crypto';
@@ -8,7 +8,7 @@ import { closeSync, openSync, writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import type { Env } from '../../../src/base/env.js';
 import { HybridClock } from '../../../src/base/hlc.js';
-import { RpcHost } from '../../../src/node/rpc-host.js';
+import { RpcHost } from '../../../src/node/cluster/rpc-host.js';
 import { Overlay } from '../../../src/overlay/overlay.js';
 import type { Client } from '../../../src/rpc/client.js';
 import type { Reply } from '../../../src/rpc/handler.js';

@@ -1,6 +1,5 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { storeKey } from '../../../src/kv/balance/account-codec.js';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import {
   decodeSteering,
@@ -9,7 +8,8 @@ import {
   RULES_KEY,
   rulesOf,
 } from '../../../src/kv/balance/rules-entry.js';
-import { StoreAccounts } from '../../../src/kv/balance/store-accounts.js';
+import { storeKey } from '../../../src/kv/balance/status-codec.js';
+import { StoreAccounts } from '../../../src/kv/balance/store-statuses.js';
 import { StoreManagers } from './store-managers.js';
 
 const STEERING = { changes: { voters: 5 }, stopped: ['merge'], atMs: 7 };

@@ -1,9 +1,9 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { type Boundary, wholeService } from '../../../src/kv/kv.js';
 import { MapCoprocessor, type MapLimits } from '../../../src/kv/map/map.js';
 import { decodeMapAnswer, type MapAnswer } from '../../../src/kv/map/map-codec.js';
-import { MemoryEngine } from '../../../src/kv/memory-engine.js';
 
 export const WHOLE = wholeService(SERVICE.MAP);
 

@@ -1,9 +1,9 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
-import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/kv/engine.js';
+import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/kv/engine/engine.js';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { localKey } from '../../../src/kv/keys.js';
 import type { Boundary, Coprocessor } from '../../../src/kv/kv.js';
-import { MemoryEngine } from '../../../src/kv/memory-engine.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import type { Descriptor } from '../../../src/kv/replicated/descriptor.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Cluster, CutEngine, registerKey } from './cluster.js';
-import { divide, engineOf, FIRST_CUT, join, RANGE, rangeOf } from './division.js';
+import { divide, engineOf, FIRST_CUT, join, RANGE, rangeOf } from './splits.js';
 
 const KEYS = ['b0', 'b1', 'm0', 'n0'];
 

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ShoalError } from '../../../src/base/errors.js';
 import { VarintWriter } from '../../../src/base/varint.js';
-import { MemoryEngine } from '../../../src/kv/memory-engine.js';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { ITEM } from '../../../src/kv/replicated/frames.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';

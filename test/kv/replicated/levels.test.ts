@@ -1,14 +1,14 @@
 /** Stores of two releases with replicas of one range: the next release has a command that this one does not know. */
 import { beforeAll, describe, expect, it, vi } from 'vitest';
 import type { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import type { KvWriter } from '../../../src/kv/engine.js';
-import { RANGE_LEVEL, RANGE_LEVEL_FIRST } from '../../../src/kv/replicated/books.js';
+import type { KvWriter } from '../../../src/kv/engine/engine.js';
 import { raiseCommand } from '../../../src/kv/replicated/commands.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
+import { RANGE_LEVEL, RANGE_LEVEL_FIRST } from '../../../src/kv/replicated/records.js';
 import { Cluster, put, Registers, registerKey } from './cluster.js';
 
 const RANGE = 5;
-const BOOKS = '../../../src/kv/replicated/books.js';
+const BOOKS = '../../../src/kv/replicated/records.js';
 const NEXT_LEVEL = RANGE_LEVEL + 1;
 
 /** The modules of this release once more, but for the level that they can follow. */

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { MemoryEngine } from '../../../src/kv/memory-engine.js';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import type { Configuration } from '../../../src/kv/raft/configuration.js';
 import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
 import { ENTRY, type Entry } from '../../../src/kv/raft/ready.js';

@@ -2,10 +2,9 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { ShoalError } from '../../../src/base/errors.js';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { bookKey, localKey } from '../../../src/kv/keys.js';
 import { union } from '../../../src/kv/kv.js';
-import { MemoryEngine } from '../../../src/kv/memory-engine.js';
-import { BOOK, BOOKS_VERSION } from '../../../src/kv/replicated/books.js';
 import {
   beginCommand,
   COMMAND,
@@ -21,7 +20,8 @@ import {
   writeDescriptor,
 } from '../../../src/kv/replicated/descriptor.js';
 import { openIdentity } from '../../../src/kv/replicated/identity.js';
-import { KNOWN, RUNS_MAX, SESSIONS_MAX, Sessions } from '../../../src/kv/replicated/sessions.js';
+import { KNOWN, RUNS_MAX, SESSIONS_MAX, Sessions } from '../../../src/kv/replicated/proposal-dedup.js';
+import { BOOK, BOOKS_VERSION } from '../../../src/kv/replicated/records.js';
 
 function write(engine: MemoryEngine, work: () => void): void {
   engine.write(work, () => undefined);

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../../src/base/bytes.js';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { wholeService } from '../../../src/kv/kv.js';
-import { MemoryEngine } from '../../../src/kv/memory-engine.js';
 import { localSpan, type Span, stateSpans } from '../../../src/kv/replicated/spans.js';
 import { Cluster, CutEngine, type Host } from './cluster.js';
-import { divide, engineOf, FIRST_CUT, join, RANGE, rangeOf } from './division.js';
+import { divide, engineOf, FIRST_CUT, join, RANGE, rangeOf } from './splits.js';
 import { SUBJECTS, type Subject } from './subjects.js';
 
 const PARTS = 3;

@@ -1,5 +1,5 @@
 import { expect } from 'vitest';
-import type { KvReader } from '../../../src/kv/engine.js';
+import type { KvReader } from '../../../src/kv/engine/engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { type Coprocessor, wholeService } from '../../../src/kv/kv.js';
 import { MapCoprocessor } from '../../../src/kv/map/map.js';

@@ -1,4 +1,4 @@
-import { Admission, admissionMemory } from '../../../src/mqtt/admission.js';
+import { Admission, admissionMemory } from '../../../src/mqtt/connection/admission.js';
 import type { TransportSettings } from '../../contract/transport.contract.js';
 
 /** For one listener: so many seats, and one place for a client that is told that there are no more. */

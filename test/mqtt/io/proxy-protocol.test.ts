@@ -1,10 +1,10 @@
 import { isIPv6 } from 'node:net';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
+import type { Listener } from '../../../src/mqtt/connection/transport.js';
 import { ipv6Text, type ProxyHeader, ProxyHeaderParser } from '../../../src/mqtt/io/proxy-protocol.js';
 import { listenTcpHandle } from '../../../src/mqtt/io/tcp-handle.js';
 import { listenTcpNet } from '../../../src/mqtt/io/tcp-net.js';
-import type { Listener } from '../../../src/mqtt/transport.js';
 import { pause, Recorder, until } from '../../contract/transport.contract.js';
 import { type ByteClient, connectBytes } from './byte-client.js';
 import { tcpOptions } from './options.js';

@@ -1,6 +1,6 @@
 import { afterEach, expect, it, vi } from 'vitest';
-import { ReceiveMemory } from '../../../src/mqtt/receive-memory.js';
-import type { Listener } from '../../../src/mqtt/transport.js';
+import { ReceiveMemory } from '../../../src/mqtt/connection/receive-memory.js';
+import type { Listener } from '../../../src/mqtt/connection/transport.js';
 import { connectBytes } from './byte-client.js';
 import { tcpOptions } from './options.js';
 

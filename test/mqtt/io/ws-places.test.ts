@@ -1,8 +1,8 @@
 import { connect as dial, type Socket } from 'node:net';
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
-import type { Admission } from '../../../src/mqtt/admission.js';
+import type { Admission } from '../../../src/mqtt/connection/admission.js';
+import type { Listener } from '../../../src/mqtt/connection/transport.js';
 import { listenWs } from '../../../src/mqtt/io/ws.js';
-import type { Listener } from '../../../src/mqtt/transport.js';
 import { Recorder, until } from '../../contract/transport.contract.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { connectBytes } from './byte-client.js';

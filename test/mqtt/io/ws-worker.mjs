@@ -1,7 +1,7 @@
 // One thread that accepts WebSockets, for ws.test.ts: tells each client its name, and ends as it is told.
 import { parentPort, workerData } from 'node:worker_threads';
+import { ReceiveMemory } from '../../../dist/src/mqtt/connection/receive-memory.js';
 import { listenWs } from '../../../dist/src/mqtt/io/ws.js';
-import { ReceiveMemory } from '../../../dist/src/mqtt/receive-memory.js';
 
 const { options, name } = workerData;
 const places = { take: () => 1, giveBack: () => {} };

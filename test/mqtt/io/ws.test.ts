@@ -2,13 +2,13 @@ import { once } from 'node:events';
 import { connect as dial } from 'node:net';
 import { Worker } from 'node:worker_threads';
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
+import type { Listener, Peer } from '../../../src/mqtt/connection/transport.js';
 import {
   chooseWebSockets,
   listenWs,
   type WebSocketLibrary,
   type WsListenOptions,
 } from '../../../src/mqtt/io/ws.js';
-import type { Listener, Peer } from '../../../src/mqtt/transport.js';
 import { pattern, pause, Recorder, transportContract, until } from '../../contract/transport.contract.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { type ByteClient, type ConnectOptions, connectBytes } from './byte-client.js';

@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
 import type { Closable } from '../../../src/base/scope.js';
-import type { Cluster } from '../../../src/node/cluster.js';
+import type { Cluster } from '../../../src/node/cluster/cluster.js';
 import { openMetricsServer } from '../../../src/node/metrics/server.js';
 import { freePort } from '../../e2e/broker.js';
 import { startCluster } from '../cluster-nodes.js';

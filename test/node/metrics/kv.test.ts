@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/account-codec.js';
 import { encodeAnswer, type OrderAnswer } from '../../../src/kv/balance/order-codec.js';
-import { StoreAccounts } from '../../../src/kv/balance/store-accounts.js';
+import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
+import { StoreAccounts } from '../../../src/kv/balance/store-statuses.js';
 import { kvMetrics } from '../../../src/node/metrics/kv.js';
 import { rpcFailure } from '../../../src/rpc/failure.js';
 import { pictureOf, type RangeSpec } from '../../admin/stores.js';

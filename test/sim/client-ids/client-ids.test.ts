@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { Keeper } from '../../../src/session-dict/keeper.js';
 import { Mail, Origin } from '../../../src/session-dict/mail.js';
+import { Keeper } from '../../../src/session-dict/registrar.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
 import { mustHold, mustRepeat } from '../replay.js';
 import { IDS_SCENARIOS, playIds } from './scenarios.js';

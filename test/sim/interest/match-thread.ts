@@ -1,8 +1,8 @@
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
-import { STORED_PART } from '../../../src/contract/dist.js';
 import { ChangesWriter } from '../../../src/contract/interest.js';
+import { STORED_PART } from '../../../src/contract/routes.js';
 import { INTEREST_TICK_MS, type InterestWire } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
 import { DistService } from '../../../src/routes/service.js';

@@ -14,8 +14,8 @@ const INTEREST = 'src/routes/interest';
 const STREAM = 'src/routes/host-stream';
 const ORIGIN = 'src/routes/origin';
 const SERVICE = 'src/routes/service';
-const STANDSTILL = 'src/mqtt/standstill';
-const PUBLISHER = 'src/mqtt/publisher';
+const STANDSTILL = 'src/mqtt/routing/cache-lease';
+const PUBLISHER = 'src/mqtt/publish/publisher';
 
 /** When a SUBACK goes. */
 const SUBACK: readonly Rule[] = [
@@ -221,7 +221,7 @@ const PUBLISHERS: readonly Rule[] = [
   ],
 ];
 
-/** The rules that routes/interest.ts and mqtt/standstill.ts state, each left out once. */
+/** The rules that routes/interest.ts and mqtt/routing/cache-lease.ts state, each left out once. */
 export const ROUTE_MUTATIONS: readonly Mutation[] = [...SUBACK, ...ANNOUNCEMENTS, ...PUBLISHERS].map(
   ([name, about, scenario, file, from, to]) => ({
     ...{ name, about, scenario: `interest-${scenario}` },

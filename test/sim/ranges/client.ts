@@ -1,7 +1,7 @@
-import { StoreAccounts } from '../../../src/kv/balance/store-accounts.js';
+import { StoreAccounts } from '../../../src/kv/balance/store-statuses.js';
+import { ASK, type Attempt, KvClient } from '../../../src/kv/client/client.js';
+import { Route } from '../../../src/kv/client/range-cache.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
-import { ASK, type Attempt, KvClient } from '../../../src/kv/route/client.js';
-import { Route } from '../../../src/kv/route/route.js';
 import { OPERATION } from '../linearizability.js';
 import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';

@@ -1,6 +1,11 @@
 import { ShoalError } from '../../../src/base/errors.js';
-import type { EngineSnapshot, EntryVisitor, KvWriter, SnapshotEngine } from '../../../src/kv/engine.js';
-import { MemoryEngine } from '../../../src/kv/memory-engine.js';
+import type {
+  EngineSnapshot,
+  EntryVisitor,
+  KvWriter,
+  SnapshotEngine,
+} from '../../../src/kv/engine/engine.js';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { type DiskSettings, GOOD_DISK } from '../raft/disk.js';
 import type { SeededRandom } from '../random.js';
 import type { World } from '../world.js';

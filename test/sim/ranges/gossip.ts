@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/env.js';
-import type { AttemptAnswer } from '../../../src/kv/remote/attempt-codec.js';
-import type { Attempt } from '../../../src/kv/route/client.js';
+import type { AttemptAnswer } from '../../../src/kv/client/attempt-codec.js';
+import type { Attempt } from '../../../src/kv/client/client.js';
 import type { SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 

@@ -1,10 +1,10 @@
 import { type ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Clock } from '../../../src/base/env.js';
-import type { KvReader, KvWriter } from '../../../src/kv/engine.js';
+import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { type Coprocessor, wholeService } from '../../../src/kv/kv.js';
+import { Lane, type LaneOwner } from '../../../src/kv/propose/proposal-queue.js';
 import { randomU53 } from '../../../src/kv/replicated/identity.js';
-import { Lane, type LaneOwner } from '../../../src/kv/replicated/lane.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';

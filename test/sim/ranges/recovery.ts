@@ -1,10 +1,10 @@
 import { accountOf } from '../../../src/kv/balance/cluster-picture.js';
 import { decodeAnswer, encodeOrder } from '../../../src/kv/balance/order-codec.js';
+import type { Attempt } from '../../../src/kv/client/client.js';
 import { type Boundary, overlap } from '../../../src/kv/kv.js';
 import type { Descriptor } from '../../../src/kv/replicated/descriptor.js';
+import { KNOWN } from '../../../src/kv/replicated/proposal-dedup.js';
 import type { Replica } from '../../../src/kv/replicated/replica.js';
-import { KNOWN } from '../../../src/kv/replicated/sessions.js';
-import type { Attempt } from '../../../src/kv/route/client.js';
 import { checkByKey, type KeyedOperation, OPERATION, verdictWords } from '../linearizability.js';
 import { fail } from '../underlay/checkers.js';
 import type { RangeStoreNode } from './store.js';

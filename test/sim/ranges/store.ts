@@ -1,14 +1,14 @@
 import type { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
-import { accountKey, decodeReplica } from '../../../src/kv/balance/account-codec.js';
+import { accountKey, decodeReplica } from '../../../src/kv/balance/status-codec.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
-import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/kv/engine.js';
+import { Attempts } from '../../../src/kv/client/attempts.js';
+import type { Attempt } from '../../../src/kv/client/client.js';
+import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/kv/engine/engine.js';
 import { type Boundary, type Coprocessor, overlap } from '../../../src/kv/kv.js';
-import { Attempts } from '../../../src/kv/remote/attempts.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import type { RangeSink, Replica } from '../../../src/kv/replicated/replica.js';
-import type { Attempt } from '../../../src/kv/route/client.js';
 import { OPERATION } from '../linearizability.js';
 import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
@@ -181,7 +181,7 @@ export class RangeStoreNode implements Process {
     this.#turn();
   }
 
-  /** As nodes do (node/stores/begun.ts): a service that has ever been seen with something in it is begun nowhere anew. */
+  /** As nodes do (node/cluster/bootstrap-marker.ts): a service that has ever been seen with something in it is begun nowhere anew. */
   #noteBegun(key: string, bytes: Uint8Array | undefined): void {
     const isReplica = bytes !== undefined && (accountKey(key)?.range ?? 0) !== 0;
     const account = isReplica ? decodeReplica(bytes) : undefined;

@@ -1,10 +1,10 @@
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import { encodeSteering, RULES_KEY, type Steering } from '../../../src/kv/balance/rules-entry.js';
+import type { Attempt } from '../../../src/kv/client/client.js';
 import type { RaftTiming } from '../../../src/kv/raft/settings.js';
 import type { ReplicaLimits } from '../../../src/kv/replicated/replica.js';
 import type { SnapshotLimits } from '../../../src/kv/replicated/snapshot.js';
 import { stateSpans } from '../../../src/kv/replicated/spans.js';
-import type { Attempt } from '../../../src/kv/route/client.js';
 import { type KeyedOperation, operationWords } from '../linearizability.js';
 import { Network } from '../network.js';
 import { NodeClock, type SimNode } from '../node.js';

@@ -1,5 +1,10 @@
-import type { EngineSnapshot, EntryVisitor, KvWriter, SnapshotEngine } from '../../../src/kv/engine.js';
-import { MemoryEngine } from '../../../src/kv/memory-engine.js';
+import type {
+  EngineSnapshot,
+  EntryVisitor,
+  KvWriter,
+  SnapshotEngine,
+} from '../../../src/kv/engine/engine.js';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import type { SeededRandom } from '../random.js';
 
 /** Ends the process in the midst of what it does. */

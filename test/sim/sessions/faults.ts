@@ -1,7 +1,7 @@
 import { keyOf } from '../../../src/admin/ranges.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { contains } from '../../../src/kv/kv.js';
-import { RANGE_LEVEL } from '../../../src/kv/replicated/books.js';
+import { RANGE_LEVEL } from '../../../src/kv/replicated/records.js';
 import { LAN } from '../network.js';
 import { TENANT } from './front.js';
 import type { StoreNode } from './node.js';

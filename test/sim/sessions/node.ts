@@ -1,13 +1,13 @@
 import type { Env } from '../../../src/base/env.js';
 import type { Marks } from '../../../src/contract/stores.js';
-import type { InboxLimits } from '../../../src/inbox/queue.js';
+import type { InboxLimits } from '../../../src/inbox/state/queue.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { EVERYWHERE } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
-import { RANGE_LEVEL } from '../../../src/kv/replicated/books.js';
-import type { FenceWire } from '../../../src/kv/replicated/fence.js';
+import type { FenceWire } from '../../../src/kv/propose/write-barrier.js';
+import { RANGE_LEVEL } from '../../../src/kv/replicated/records.js';
 import type { Replica } from '../../../src/kv/replicated/replica.js';
-import { StoreRanges } from '../../../src/node/stores/store-ranges.js';
+import { StoreRanges } from '../../../src/store/store.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
@@ -50,7 +50,7 @@ export class StoreNode implements Process {
   #toFront: [to: number, frame: Buffer][] = [];
   readonly #rings = { polls: 0, more: false, pollsMax: 1 };
   #peers = new Set<number>();
-  /** As src/node/stores/begun.ts: it outlives a crash. */
+  /** As src/node/cluster/bootstrap-marker.ts: it outlives a crash. */
   readonly #begun = new Set<number>();
   #nextTickMs = 0;
   #nextManagerMs = 0;
@@ -226,7 +226,7 @@ export class StoreNode implements Process {
     peers.delete(this.#peer);
     for (const peer of this.#peers) if (!peers.has(peer)) this.ranges.fence.lost(peer);
     this.#peers = peers;
-    // One that comes later has seeds, and waits for them longer than a cut lasts here (standing.ts).
+    // One that comes later has seeds, and waits for them longer than a cut lasts here (node/cluster/bootstrap-gate.ts).
     if (peers.size > 0) this.manager.isSettled = true;
     this.manager.accounts.hostsAre(hosts);
     this.manager.tick();

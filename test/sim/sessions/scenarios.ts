@@ -1,4 +1,4 @@
-import { DIVISION_LEVEL, ONCE_LEVEL } from '../../../src/kv/replicated/books.js';
+import { DIVISION_LEVEL, ONCE_LEVEL } from '../../../src/kv/replicated/records.js';
 import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';

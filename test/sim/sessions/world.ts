@@ -1,8 +1,8 @@
-import type { Session } from '../../../src/inbox/session.js';
+import type { Session } from '../../../src/inbox/state/session.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import { EVERYWHERE, SERVICE } from '../../../src/kv/keys.js';
 import { stateSpans } from '../../../src/kv/replicated/spans.js';
-import type { StoreTuning } from '../../../src/node/stores/store-ranges.js';
+import type { StoreTuning } from '../../../src/store/store.js';
 import { LAN, type LinkSettings, Network } from '../network.js';
 import { NodeClock, type SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';

@@ -1,0 +1,239 @@
+import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
+import { OP } from '../../contract/contract.js';
+import {
+  countPushed,
+  PullReader,
+  skipTarget,
+  writeLost,
+  writePush,
+  writeQueuedSeq,
+} from '../../contract/inbox-messages.js';
+import { Message, readMessage, remainingSeconds } from '../../contract/message.js';
+import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { copyOf, readOrdered53 } from '../../kv/keys.js';
+import { DATA } from '../state/keys.js';
+import type { Session } from '../state/session.js';
+import type { Sessions } from '../state/sessions.js';
+
+/** A connection of this node that has a session, and how far it has been served. */
+class Owner {
+  readonly peer: number;
+  readonly attachment: number;
+  /** Next sequence number to push. */
+  cursor = 1;
+  /** Messages that it may still be sent. */
+  credit = 0;
+  /** In the list of those who wait for messages to be read back. */
+  isPumping = false;
+  /** Pushed in the turn at hand; what it was before, should that fail. */
+  isTouched = false;
+  savedCursor = 1;
+  savedCredit = 0;
+
+  constructor(peer: number, attachment: number) {
+    this.peer = peer;
+    this.attachment = attachment;
+  }
+}
+
+const PUMP_MESSAGES_MAX = 256;
+const PUMP_BYTES_MAX = 256 * 1024;
+
+export interface AttendantOptions {
+  readonly send: FrameSender;
+  /** True while frames for the peer wait outside its ring. */
+  readonly congested: (peer: number) => boolean;
+  /** What the sessions are to be told that messages are finished: those that have expired. */
+  readonly expired: (attachment: number, seqs: readonly number[]) => void;
+}
+
+/**
+ * Serves the connections of this node from the replica here: a message for one that is caught up and has credit goes out
+ * straight from the entry that brings it, when the turn is over. Otherwise it waits until a PULL, and is read back in shares
+ * of `PUMP_MESSAGES_MAX` an owner and `PUMP_BYTES_MAX` a turn, and not to a thread whose ring is full.
+ *
+ * It keeps nothing that matters: whoever connects elsewhere is served there, from what its client has acknowledged.
+ */
+export class Attendant {
+  private readonly options: AttendantOptions;
+  private readonly owners = new Map<number, Owner>();
+  private pumping: Owner[] = [];
+  private touched: Owner[] = [];
+  private readonly out = new FrameBatch();
+  /** The owner and count field of the push that the batch's last frame is. */
+  private lastPush: Owner | undefined;
+  private lastPushCountAt = 0;
+  private readonly pull = new PullReader();
+  private readonly value = new Reader();
+  private readonly message = new Message();
+  private readonly expiredSeqs: number[] = [];
+  nowMs = 0;
+
+  constructor(options: AttendantOptions) {
+    this.options = options;
+  }
+
+  attach(peer: number, attachment: number): void {
+    this.owners.set(attachment, new Owner(peer, attachment));
+  }
+
+  detach(attachment: number): void {
+    this.owners.delete(attachment);
+  }
+
+  attachmentsOf(peer: number): number[] {
+    return [...this.owners.values()].filter(owner => owner.peer === peer).map(({ attachment }) => attachment);
+  }
+
+  /** INBOX_PULL. */
+  grant(peer: number, body: ByteReader): void {
+    const { attachment, fromSeq, credit } = this.pull.over(body);
+    const owner = this.owners.get(attachment);
+    if (owner?.peer !== peer) return;
+    owner.credit += credit;
+    if (fromSeq !== 0) owner.cursor = fromSeq;
+    this.pumpLater(owner);
+  }
+
+  /** A message is queued; it is kept when the turn is over. */
+  queued(session: Session, seq: number, bytes: Uint8Array, start: number, end: number): void {
+    const owner = this.owners.get(session.attachment);
+    if (owner === undefined || owner.credit === 0) return;
+    if (owner.cursor !== seq || owner.isPumping) return this.pumpLater(owner);
+    if (!owner.isTouched) {
+      owner.isTouched = true;
+      owner.savedCursor = owner.cursor;
+      owner.savedCredit = owner.credit;
+      this.touched.push(owner);
+    }
+    owner.cursor++;
+    owner.credit--;
+    writeQueuedSeq(this.pushTo(owner), seq).raw(bytes, start, end);
+    this.out.end();
+  }
+
+  /** The frame that a push to `owner` belongs into: the last one if it is theirs, a new one otherwise. */
+  private pushTo(owner: Owner): ByteWriter {
+    const { out } = this;
+    if (this.lastPush === owner) {
+      const frame = out.reopen();
+      countPushed(frame, this.lastPushCountAt);
+      return frame;
+    }
+    const frame = out.begin(owner.peer, OP.INBOX_MESSAGES, 0);
+    this.lastPush = owner;
+    this.lastPushCountAt = writePush(frame, owner.attachment);
+    return frame;
+  }
+
+  private pumpLater(owner: Owner): void {
+    if (owner.isPumping) return;
+    owner.isPumping = true;
+    this.pumping.push(owner);
+  }
+
+  /** The turn came to nothing, or queues have changed unseen: all are served from what is stored. */
+  reset(): void {
+    for (const owner of this.touched) {
+      owner.isTouched = false;
+      owner.cursor = owner.savedCursor;
+      owner.credit = owner.savedCredit;
+    }
+    this.touched = [];
+    this.out.clear();
+    this.lastPush = undefined;
+    for (const owner of this.owners.values()) this.pumpLater(owner);
+  }
+
+  /** The turn is over: what it has brought goes out, and what waits is read back. */
+  settled(sessions: Sessions, reader: KvReader): void {
+    if (this.touched.length > 0) {
+      for (const owner of this.touched) owner.isTouched = false;
+      this.touched = [];
+    }
+    this.send();
+    if (this.pumping.length === 0) return;
+    this.pump(sessions, reader);
+    this.send();
+  }
+
+  get attachments(): Iterable<number> {
+    return this.owners.keys();
+  }
+
+  /** Who has no session any more is told, or would wait for messages for ever. */
+  tellLost(attachments: Iterable<number>, sessions: Sessions): void {
+    for (const attachment of attachments) {
+      const peer = this.owners.get(attachment)?.peer;
+      if (peer === undefined || sessions.attached.has(attachment)) continue;
+      this.owners.delete(attachment);
+      writeLost(this.out.begin(peer, OP.INBOX_MESSAGES, 0), attachment);
+      this.out.end();
+    }
+    this.send();
+  }
+
+  private send(): void {
+    this.lastPush = undefined;
+    if (this.out.count > 0) this.out.sendAll(this.options.send);
+  }
+
+  /** Whether owners wait for messages that can be read back now. */
+  get behind(): boolean {
+    return this.pumping.some(({ peer }) => !this.options.congested(peer));
+  }
+
+  private pump(sessions: Sessions, reader: KvReader): void {
+    const waiting = this.pumping;
+    this.pumping = [];
+    for (const [i, owner] of waiting.entries()) {
+      if (this.out.bytes > PUMP_BYTES_MAX) {
+        // The rest is first in the next turn.
+        this.pumping = waiting.slice(i).concat(this.pumping);
+        break;
+      }
+      owner.isPumping = false;
+      const session = sessions.attached.get(owner.attachment);
+      if (session === undefined || this.owners.get(owner.attachment) !== owner) continue;
+      if (owner.credit === 0 || owner.cursor >= session.nextSeq) continue;
+      if (!this.options.congested(owner.peer)) this.pumpOne(owner, session, sessions, reader);
+      if (owner.credit > 0 && owner.cursor < session.nextSeq) this.pumpLater(owner);
+    }
+  }
+
+  private pumpOne(owner: Owner, session: Session, { keys }: Sessions, reader: KvReader): void {
+    const { nextSeq, sentSeq } = session;
+    const start = copyOf(keys.seq(session, DATA.QUEUED, owner.cursor));
+    const end = copyOf(keys.seq(session, DATA.QUEUED, nextSeq));
+    const share = Math.min(owner.credit, PUMP_MESSAGES_MAX);
+    let sent = 0;
+    let last = nextSeq - 1;
+    reader.scan(start, end, (key, value) => {
+      const seq = readOrdered53(key, key.length - 7);
+      if (sent === share || this.out.bytes > PUMP_BYTES_MAX) {
+        last = seq - 1;
+        return false;
+      }
+      // What the client may have begun to receive is completed, expired or not [MQTT-4.3.3-7].
+      if (seq > sentSeq && this.isExpired(value)) this.expiredSeqs.push(seq);
+      else {
+        writeQueuedSeq(this.pushTo(owner), seq).raw(value);
+        this.out.end();
+        sent++;
+      }
+      return true;
+    });
+    owner.cursor = last + 1;
+    owner.credit -= sent;
+    if (this.expiredSeqs.length === 0) return;
+    this.options.expired(owner.attachment, this.expiredSeqs);
+    this.expiredSeqs.length = 0;
+  }
+
+  private isExpired(value: Uint8Array): boolean {
+    const reader = this.value.over(value);
+    skipTarget(reader);
+    return remainingSeconds(readMessage(reader, this.message), this.nowMs) === 0;
+  }
+}

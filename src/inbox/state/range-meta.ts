@@ -1,0 +1,89 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { Residences } from '../../kv/coprocessor/placements.js';
+import { SeenWills } from '../../kv/coprocessor/will-dedup.js';
+import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
+import { localKey, SERVICE } from '../../kv/keys.js';
+import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
+import { ONCE_LEVEL } from '../../kv/replicated/records.js';
+import { bytesOf, join, readReach } from './delivered-set.js';
+import { type Client, InboxKeys } from './keys.js';
+
+const KIND_BOOK = 0x6e;
+const ALL = wholeService(SERVICE.SESSIONS);
+
+/**
+ * What a range of sessions has for itself: which clients, at which level, and a counter, `L s range 0x6e` → u53. Both halves of
+ * a division count on from the same number and a merge takes the higher, so for each client numbers only rise. Attachments
+ * have to differ between clients as well: the first range hands them out for all.
+ */
+export class Territory {
+  readonly rangeId: number;
+  readonly residences: Residences;
+  /** With the Reach of each. */
+  readonly wills: SeenWills;
+  boundary = ALL;
+  level = 0;
+  /** The last number that was given. */
+  newest = 0;
+  private isOnly = true;
+  private isDirty = false;
+  private readonly keys = new InboxKeys();
+  private readonly key = new ByteWriter(32);
+  private readonly value = new ByteWriter(8);
+
+  constructor(rangeId: number) {
+    this.rangeId = rangeId;
+    this.residences = new Residences(SERVICE.SESSIONS, rangeId);
+    this.wills = new SeenWills(SERVICE.SESSIONS, rangeId);
+  }
+
+  get hasOnceLevel(): boolean {
+    return this.level >= ONCE_LEVEL;
+  }
+
+  get isFirst(): boolean {
+    return this.has(ALL.start);
+  }
+
+  has(key: Uint8Array): boolean {
+    return contains(this.boundary, key);
+  }
+
+  holds(client: Client): boolean {
+    return this.isOnly || this.has(this.keys.client(client.tenant, client.clientId));
+  }
+
+  /** The last of `count` new ones. */
+  nextNumber(count = 1): number {
+    this.isDirty = true;
+    return (this.newest += count);
+  }
+
+  finish(writer: KvWriter): void {
+    if (this.isDirty) writer.put(this.keyOf(this.rangeId), this.value.reset().u53(this.newest).view());
+    this.isDirty = false;
+  }
+
+  reset(boundary: Boundary, reader: KvReader): void {
+    this.boundary = boundary;
+    this.isOnly = covers(boundary, ALL);
+    this.isDirty = false;
+    this.newest = this.newestOf(this.rangeId, reader);
+    this.residences.reset(reader);
+  }
+
+  absorb(absorbed: number, writer: KvWriter): void {
+    this.nextNumber(Math.max(0, this.newestOf(absorbed, writer) - this.newest));
+    this.finish(writer);
+    this.wills.absorb(absorbed, writer, (own, other) => bytesOf(join(readReach(own), readReach(other))));
+  }
+
+  private newestOf(range: number, reader: KvReader): number {
+    const book = reader.get(this.keyOf(range));
+    return book === undefined ? 0 : new ByteReader(book).u53();
+  }
+
+  private keyOf(range: number): Uint8Array {
+    return localKey(this.key, SERVICE.SESSIONS, range, KIND_BOOK).view();
+  }
+}

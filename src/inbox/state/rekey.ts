@@ -1,0 +1,51 @@
+import type { KvWriter } from '../../kv/engine/engine.js';
+import { copyOf, kindAt } from '../../kv/keys.js';
+import { entriesIn, overlap } from '../../kv/kv.js';
+import { removeSome } from '../../kv/replicated/spans.js';
+import { KIND } from './keys.js';
+import type { Territory } from './range-meta.js';
+import type { Session } from './session.js';
+import type { Sessions } from './sessions.js';
+
+/** Sessions that one command moves, each with all that it has; fewer where they have many entries. */
+export const REKEYED_MAX = 32;
+const ENTRIES_MAX = 256;
+
+/**
+ * Moves some sessions of a tenant that lie by instance to where they lie by client (keys.ts), while they are served.
+ * Not of a tenant that is being copied: each reading has to find them in the same order.
+ */
+export function rekey(sessions: Sessions, own: Territory, tenant: string, writer: KvWriter): void {
+  const records = sessions.keys.ofKind(tenant, KIND.SESSION);
+  if (!overlap(own.boundary, records) || own.residences.isAway(tenant)) return;
+  if (removeSome(writer, sessions.keys.ofKind(tenant, KIND.NAME), ENTRIES_MAX) === ENTRIES_MAX) return;
+  let entries = 0;
+  for (const session of sessions.someOf(tenant, records, REKEYED_MAX, writer))
+    if (entries < ENTRIES_MAX) entries += move(sessions, session, writer);
+}
+
+/** Gives how many entries it has. */
+function move(sessions: Sessions, session: Session, writer: KvWriter): number {
+  const { keys } = sessions;
+  const { tenant, clientId, dueMs, willDueMs } = session;
+  const client = copyOf(keys.client(tenant, clientId));
+  const moved = (key: Uint8Array) => Buffer.concat([client, key.subarray(kindAt(key) - 1)]);
+  const entries = entriesIn(writer, keys.allData(session));
+  const will = copyOf(keys.ofInstance(session, KIND.WILL));
+  if (session.hasWill) entries.push([will, copyOf(writer.get(will)!)]);
+  for (const [key, value] of entries) {
+    writer.remove(key);
+    writer.put(moved(key), value);
+  }
+  const moveDue = (key: Uint8Array) => {
+    sessions.removeDue(key, writer);
+    sessions.putDue(moved(key), Buffer.from(clientId), writer);
+  };
+  if (dueMs >= 0) moveDue(keys.due(session, KIND.EXPIRY, dueMs));
+  if (willDueMs > 0) moveDue(keys.due(session, KIND.WILL_DUE, willDueMs));
+  writer.remove(keys.session(session));
+  session.isByClient = true;
+  sessions.households.get(tenant)!.byInstance--;
+  sessions.touch(session);
+  return entries.length + 1;
+}

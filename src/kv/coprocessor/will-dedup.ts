@@ -1,0 +1,78 @@
+import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import type { KvReader, KvWriter } from '../engine/engine.js';
+import { localKey, ordered53, prefixEnd } from '../keys.js';
+import { type Boundary, entriesIn } from '../kv.js';
+
+const KIND_SEEN = 0x75;
+const KIND_AGE = 0x76;
+const NUMBER_BYTES = 7;
+/** A will is published again within seconds, and a node that wakes up later has given its own attempt up. */
+export const WILL_KNOWN_MS = 600_000;
+/** For each that is noted: so there are never more than came within that time once. */
+const FORGOTTEN_MAX = 2;
+
+/**
+ * The wills that a range has had lately, by number (contract/will.ts). Both halves of a division know all of them.
+ *
+ * Entries, behind `L service range`: `0x75 number` → what the service has noted; `0x76 time number` → nothing.
+ */
+export class SeenWills {
+  private readonly service: number;
+  private readonly rangeId: number;
+  private readonly key = new ByteWriter(32);
+
+  constructor(service: number, rangeId: number) {
+    this.service = service;
+    this.rangeId = rangeId;
+  }
+
+  get(will: number, reader: KvReader): Uint8Array | undefined {
+    return reader.get(ordered53(this.begin(KIND_SEEN), will).view());
+  }
+
+  put(will: number, nowMs: number, note: Uint8Array, writer: KvWriter): void {
+    if (this.get(will, writer) === undefined) {
+      this.forget(Math.max(0, nowMs - WILL_KNOWN_MS), writer);
+      writer.put(ordered53(ordered53(this.begin(KIND_AGE), nowMs), will).view(), NO_BYTES);
+    }
+    writer.put(ordered53(this.begin(KIND_SEEN), will).view(), note);
+  }
+
+  private forget(beforeMs: number, writer: KvWriter): void {
+    const old = { start: this.begin(KIND_AGE).copy(), end: ordered53(this.key, beforeMs).copy() };
+    for (const [key] of entriesIn(writer, old, FORGOTTEN_MAX)) {
+      writer.remove(key);
+      writer.remove(this.keyOf(KIND_SEEN, key.subarray(-NUMBER_BYTES)));
+    }
+  }
+
+  /** `join`: makes one note of those that both ranges have of a will. */
+  absorb(
+    absorbed: number,
+    writer: KvWriter,
+    join?: (own: Uint8Array, other: Uint8Array) => Uint8Array,
+  ): void {
+    for (const kind of [KIND_SEEN, KIND_AGE]) {
+      const from = this.spanOf(kind, absorbed);
+      for (const [former, note] of entriesIn(writer, from)) {
+        const key = this.keyOf(kind, former.subarray(from.start.length));
+        const own = writer.get(key);
+        if (own === undefined) writer.put(key, note);
+        else if (kind === KIND_SEEN && join !== undefined) writer.put(key, join(own, note));
+      }
+    }
+  }
+
+  private begin(kind: number, range = this.rangeId): ByteWriter {
+    return localKey(this.key, this.service, range, kind);
+  }
+
+  private keyOf(kind: number, rest: Uint8Array): Uint8Array {
+    return this.begin(kind).raw(rest).view();
+  }
+
+  private spanOf(kind: number, range: number): Boundary {
+    const start = this.begin(kind, range).copy();
+    return { start, end: prefixEnd(start) };
+  }
+}

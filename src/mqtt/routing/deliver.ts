@@ -1,0 +1,70 @@
+import { REASON } from '../codec/packet.js';
+import type { RunParts } from '../publish/burst.js';
+import type { Publication } from '../publish/publication.js';
+import type { Source } from '../publish/publisher.js';
+import { merge, type Subscription } from '../tenant.js';
+
+/** Hands a message to the sessions of this shard that subscribe to its topic. */
+export function deliver(
+  publication: Publication,
+  locals: readonly Subscription[],
+  publisher: Source | null,
+): void {
+  const { qos, retain } = publication;
+  for (let i = 0; i < locals.length; i++) {
+    let subscription = locals[i]!;
+    const session = subscription.session;
+    if ((session as unknown) === publisher) {
+      if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
+      if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
+    }
+    const effective = qos < subscription.qos ? qos : subscription.qos;
+    if (retain && (effective === 0 || session.outlet === null)) session.feed?.saw(publication);
+    if (effective === 0) session.deliverQos0(publication, subscription);
+    else if (session.outlet === null && !session.deliver(publication, subscription, effective))
+      tellFull(publication, publisher);
+    // A persistent session gets QoS 1 and 2 from its inbox.
+  }
+}
+
+/** A session's queue had no room for the message. */
+export function tellFull(publication: Publication, publisher: Source | null): void {
+  if (publisher?.hearsReasons !== false && publication.failure === 0)
+    publication.refuse(REASON.quotaExceeded);
+}
+
+/** As `deliver`, for a run: whole to those who can take it so, and message by message to the others. */
+export function deliverRun(
+  run: Publication,
+  locals: readonly Subscription[],
+  publisher: Source | null,
+  parts: RunParts,
+): void {
+  if (run.qos > 0) return locals[0]?.session.passRun(run);
+  let others: Subscription[] | null = null;
+  for (let i = 0; i < locals.length; i++) {
+    const subscription = locals[i]!;
+    const { session, ids } = subscription;
+    if (session === publisher || !session.connection.passRun(run, ids)) (others ??= []).push(subscription);
+  }
+  if (others === null) return;
+  for (let part = parts.first(run); part !== null; part = parts.next()) deliver(part, others, publisher);
+}
+
+/** A session gets a message once, however many of its filters match. */
+export function onePerSession(matched: readonly Subscription[]): readonly Subscription[] {
+  if (matched.length < 2) return matched;
+  const bySession = new Map<object, Subscription[]>();
+  for (const subscription of matched) {
+    const parts = bySession.get(subscription.session);
+    if (parts === undefined) bySession.set(subscription.session, [subscription]);
+    else parts.push(subscription);
+  }
+  if (bySession.size === matched.length) return matched;
+  return Array.from(bySession.values(), parts => (parts.length === 1 ? parts[0]! : merge(parts)));
+}
+
+function withoutNoLocal(subscription: Subscription): Subscription {
+  const parts = subscription.parts!.filter(part => !part.noLocal);
+  return parts.length === subscription.parts!.length ? subscription : merge(parts);
+}

@@ -1,0 +1,225 @@
+import type { ByteReader } from '../../base/bytes.js';
+import { OP } from '../../contract/contract.js';
+import { WANTS } from '../../contract/interest.js';
+import { readResult, readResultCount } from '../../contract/results.js';
+import { ROUTE_RESULT, type Route, writeRouteChange } from '../../contract/routes.js';
+import { groupKey, type ParsedFilter } from '../../topic/topic.js';
+import type { Call, Caller } from '../peers/caller.js';
+import type { Tenant } from '../tenant.js';
+
+/** A filter without its share prefix. */
+export type Filter = Exclude<ParsedFilter, { kind: 'invalid' }>;
+
+export const groupOf = (filter: Filter): string => (filter.kind === 'shared' ? filter.group : '');
+export const isOrdered = (filter: Filter): boolean => filter.kind === 'shared' && filter.ordered;
+
+/** One filter that this shard receives for its live sessions, counted, so that dist hears of the first and the last. */
+export class LocalRoute {
+  readonly key: string;
+  readonly filter: string;
+  readonly group: string;
+  readonly ordered: boolean;
+  count = 0;
+  /** What its sessions want together: bits of WANTS. */
+  wants = 0;
+  /** In effect everywhere. */
+  active = false;
+  /** Requests that dist has still to answer. */
+  asked = 0;
+  /** Changes that wait until it has. */
+  waiting: RouteChange[] | null = null;
+
+  constructor(key: string, filter: string, group: string, ordered: boolean) {
+    this.key = key;
+    this.filter = filter;
+    this.group = group;
+    this.ordered = ordered;
+  }
+}
+
+/**
+ * Returns the WANTS bits of one subscription with the granted `qos`. A subscription at QoS 0 is live even if its session
+ * is stored: its messages never pass through the inbox, whatever QoS they were published with.
+ */
+export function wantsOf(isStored: boolean, qos: number): number {
+  if (isStored) return WANTS.ONLINE | (qos > 0 ? WANTS.STORED : WANTS.LIVE);
+  return WANTS.LIVE | (qos > 0 ? WANTS.QUEUED : 0);
+}
+
+/**
+ * A set of routes to be added together, such as those of one SUBSCRIBE. `done` is called when all of them are in
+ * effect for every publisher of the cluster, with the filters that dist refused (a full shared group).
+ */
+export class RouteChange implements Call {
+  private readonly routes: LocalRoutes;
+  private readonly tenant: Tenant;
+  private readonly done: (refused: readonly string[]) => void;
+  private readonly added: Route[] = [];
+  private readonly first: LocalRoute[] = [];
+  private readonly refused: string[] = [];
+  private waits = 1;
+
+  constructor(routes: LocalRoutes, tenant: Tenant, done: (refused: readonly string[]) => void) {
+    this.routes = routes;
+    this.tenant = tenant;
+    this.done = done;
+  }
+
+  /** This shard has one more live subscription to the filter; `wants`: see {@link wantsOf}. */
+  addShard(filter: string, group: string, ordered: boolean, wants: number): void {
+    const { tenant } = this;
+    const key = group === '' ? filter : groupKey(group, ordered, filter);
+    let route = tenant.routes.get(key);
+    if (route === undefined) {
+      route = new LocalRoute(key, filter, group, ordered);
+      tenant.routes.set(key, route);
+    }
+    route.count++;
+    this.need(route, wants, group !== '');
+  }
+
+  /** A subscription that exists already is subscribed anew, perhaps with another QoS. */
+  await(filter: string, group: string, ordered: boolean, wants: number): void {
+    const route = this.tenant.routes.get(group === '' ? filter : groupKey(group, ordered, filter));
+    if (route !== undefined) this.need(route, wants, false);
+  }
+
+  /** Asks dist if it does not know all of this yet, and waits with those that wait for the route. */
+  private need(route: LocalRoute, wants: number, hasMembers: boolean): void {
+    const isMore = (wants & ~route.wants) !== 0 && route.group === '';
+    if (isMore) {
+      route.wants |= wants;
+      route.active = false;
+    }
+    const asks = isMore || (!route.active && route.asked === 0);
+    if (asks) {
+      route.asked++;
+      this.first.push(route);
+    }
+    if (!route.active) {
+      (route.waiting ??= []).push(this);
+      this.waits++;
+    }
+    if (asks || hasMembers) this.added.push(this.routes.shardRoute(route));
+  }
+
+  /** Sends what has been added. */
+  commit(): void {
+    if (this.added.length > 0) {
+      this.waits++;
+      this.send();
+    }
+    this.settle();
+  }
+
+  private send(): void {
+    writeRouteChange(this.routes.caller.begin(OP.DIST_ADD, this), this.tenant.name, this.added);
+    this.routes.caller.send(this.routes.dist);
+  }
+
+  onReply(_status: number, body: ByteReader): void {
+    const count = readResultCount(body);
+    for (let i = 0; i < count; i++)
+      if (readResult(body) === ROUTE_RESULT.GROUP_FULL) this.refuse(this.added[i]!);
+    for (const route of this.first) {
+      route.asked--;
+      if (route.asked > 0) continue;
+      route.active = true;
+      const { waiting } = route;
+      route.waiting = null;
+      for (const change of waiting ?? []) change.settle();
+    }
+    this.settle();
+  }
+
+  /** The match thread died before it answered: its successor is asked. */
+  onLost(): void {
+    this.send();
+  }
+
+  private refuse(route: Route): void {
+    const key = groupKey(route.group, route.ordered, route.filter);
+    this.refused.push(key);
+  }
+
+  private settle(): void {
+    this.waits--;
+    if (this.waits === 0) this.done(this.refused);
+  }
+}
+
+/** What this shard has told dist about itself. */
+export class LocalRoutes {
+  readonly caller: Caller;
+  readonly dist: number;
+  private readonly shard: number;
+
+  constructor(caller: Caller, dist: number, shard: number) {
+    this.caller = caller;
+    this.dist = dist;
+    this.shard = shard;
+  }
+
+  change(tenant: Tenant, done: (refused: readonly string[]) => void): RouteChange {
+    return new RouteChange(this, tenant, done);
+  }
+
+  /** This shard has one live subscription less. Nobody waits for it to be in effect. */
+  removeShard(tenant: Tenant, filter: string, group: string, ordered: boolean): void {
+    const route = tenant.routes.get(group === '' ? filter : groupKey(group, ordered, filter));
+    if (route === undefined) return;
+    route.count--;
+    if (route.count === 0) {
+      tenant.routes.delete(route.key);
+      this.send(OP.DIST_REMOVE, tenant, this.shardRoute(route));
+    } else if (group !== '') this.send(OP.DIST_ADD, tenant, this.shardRoute(route));
+  }
+
+  /** Dist was restarted and has forgotten all shards: it is told again. */
+  repeatAll(tenants: Iterable<Tenant>): void {
+    for (const tenant of tenants)
+      for (const route of tenant.routes.values()) this.send(OP.DIST_ADD, tenant, this.shardRoute(route));
+  }
+
+  shardRoute(route: LocalRoute): Route {
+    return {
+      filter: route.filter,
+      group: route.group,
+      ordered: route.ordered,
+      shard: this.shard,
+      wants: route.wants,
+      members: route.group === '' ? 0 : route.count,
+    };
+  }
+
+  private send(op: number, tenant: Tenant, route: Route): void {
+    const { caller } = this;
+    writeRouteChange(caller.begin(op, new Unanswered(this, op, tenant, route)), tenant.name, [route]);
+    caller.send(this.dist);
+  }
+
+  /** Said again to the successor of a match thread that died. */
+  repeat(op: number, tenant: Tenant, route: Route): void {
+    this.send(op, tenant, route);
+  }
+}
+
+class Unanswered implements Call {
+  private readonly routes: LocalRoutes;
+  private readonly op: number;
+  private readonly tenant: Tenant;
+  private readonly route: Route;
+
+  constructor(routes: LocalRoutes, op: number, tenant: Tenant, route: Route) {
+    this.routes = routes;
+    this.op = op;
+    this.tenant = tenant;
+    this.route = route;
+  }
+
+  onReply(): void {}
+
+  onLost(): void {
+    this.routes.repeat(this.op, this.tenant, this.route);
+  }
+}

@@ -1,0 +1,24 @@
+import { CONNECT_REFUSAL } from '../../base/metrics.js';
+import { REASON } from '../codec/packet.js';
+
+/** As what a refused CONNECT is counted: one of {@link CONNECT_REFUSAL}. */
+export function refusalKind(reasonCode: number): number {
+  switch (reasonCode) {
+    case REASON.connectionRateExceeded:
+      return CONNECT_REFUSAL.RATE;
+    case REASON.badUserNameOrPassword:
+    case REASON.notAuthorized:
+    case REASON.badAuthenticationMethod:
+    case REASON.serverBusy:
+      return CONNECT_REFUSAL.AUTHENTICATION;
+    case REASON.serverUnavailable:
+    case REASON.useAnotherServer:
+    case REASON.serverMoved:
+    case REASON.implementationSpecificError:
+      return CONNECT_REFUSAL.UNAVAILABLE;
+    case REASON.quotaExceeded:
+      return CONNECT_REFUSAL.LIMIT;
+    default:
+      return CONNECT_REFUSAL.PROTOCOL;
+  }
+}

@@ -1,0 +1,134 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { clean, list } from '../../admin/finding.js';
+import { Places, type TenantPlace } from '../../admin/places.js';
+import type { Env } from '../../base/env.js';
+import type { Closable } from '../../base/scope.js';
+import { type HostList, MODULE } from '../../contract/hosts.js';
+import { kvService } from '../../kv/client/service.js';
+import type { StorePeers } from '../../mqtt/peers/thread-peers.js';
+import type { ServiceView } from '../../rpc/service-view.js';
+import type { ClusterGround, ClusterPart } from './part.js';
+import type { StoreGroups } from './store-groups.js';
+
+const LOOK_MS = 200;
+/** Between two searches for tenants that are not where a directive wants them. */
+const DIRECTIVES_MS = 2_000;
+const WITH_STORE_THREADS = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN;
+
+export interface PlacementOptions {
+  readonly env: Env;
+  readonly groups: StoreGroups;
+  readonly hosts: () => HostList;
+  /** To the mqtt threads. */
+  readonly tell: (places: StorePeers) => void;
+}
+
+/**
+ * Drives {@link Places} in a node: tells its mqtt threads which store thread serves a tenant, and, in the node with the lowest
+ * id, moves tenants. A node without `storage.groups` looks once, at its start.
+ */
+export class Placement implements ClusterPart, Closable {
+  readonly places: Places;
+  /** What mqtt threads were last told. */
+  peers: StorePeers = new Map();
+  private readonly options: PlacementOptions;
+  private readonly closed = new AbortController();
+  private directives: ServiceView | undefined;
+  private directedMs = 0;
+
+  constructor(options: PlacementOptions) {
+    this.options = options;
+    this.places = new Places({
+      env: options.env,
+      groups: options.groups.byName,
+      sleep: this.sleep,
+      hindrance: this.hindrance,
+      directiveFor: tenant => this.directives?.directiveFor(tenant),
+      onChanged: places => this.tell(places),
+    });
+  }
+
+  /** The stores are open. Resolves when it is known where tenants are. */
+  async start(): Promise<void> {
+    const looking = this.places.look();
+    // Then there is one store to ask, whatever is found.
+    if (this.places.groups.length === 0) return;
+    await looking;
+    void this.repeat(() => this.places.look());
+    void this.repeat(() => this.move());
+  }
+
+  private async repeat(work: () => Promise<void>): Promise<void> {
+    const { signal } = this.closed;
+    while (!signal.aborted) {
+      try {
+        await this.sleep(LOOK_MS);
+        await work();
+      } catch (error) {
+        if (!signal.aborted) this.options.env.log.error({ err: error }, 'tenants could not be placed');
+      }
+    }
+  }
+
+  private async move(): Promise<void> {
+    const { places, options } = this;
+    const { self, hosts } = options.hosts();
+    const able = hosts.filter(({ groups }) =>
+      places.groups.every(own => groups.some(({ name }) => name === own)),
+    );
+    if (able.some(({ id }) => id < self.id)) return;
+    await places.finishMoves();
+    const nowMs = options.env.clock.monotonicMs();
+    if (nowMs - this.directedMs < DIRECTIVES_MS) return;
+    this.directedMs = nowMs;
+    if (this.directives?.traffic().length) await places.followDirectives();
+  }
+
+  private tell(places: Iterable<TenantPlace>): void {
+    const { groups, env, tell } = this.options;
+    const peers = new Map<string, number>();
+    const unknown = new Set<string>();
+    for (const { tenant, group } of places) {
+      const peer = groups.peerOf(group);
+      if (peer === undefined) unknown.add(group);
+      else peers.set(tenant, peer);
+    }
+    if (unknown.size > 0)
+      env.log.error(
+        { groups: [...unknown] },
+        'tenants of these groups are refused here: add them to storage.groups',
+      );
+    this.peers = peers;
+    tell(peers);
+  }
+
+  readonly hindrance = (group: string): string | undefined => {
+    const lacking = this.options
+      .hosts()
+      .hosts.filter(
+        ({ modules, groups }) =>
+          (modules & WITH_STORE_THREADS) !== 0 && !groups.some(({ name }) => name === group),
+      );
+    if (group === '' || lacking.length === 0) return undefined;
+    return `storage.groups of ${list(lacking.map(({ name }) => clean(name)))} lacks ${group}: it has to be the same on all nodes`;
+  };
+
+  private readonly sleep = (ms: number): Promise<void> =>
+    sleep(ms, undefined, { signal: this.closed.signal });
+
+  join({ rpc }: ClusterGround): void {
+    this.directives = rpc.view(kvService.name);
+  }
+
+  onAgentOutput(): void {
+    // It has no agent.
+  }
+
+  part(): void {
+    this.directives = undefined;
+  }
+
+  close(): void {
+    this.closed.abort();
+  }
+}

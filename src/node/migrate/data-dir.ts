@@ -1,0 +1,104 @@
+import { createHash } from 'node:crypto';
+import { createReadStream, existsSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { ByteWriter } from '../../base/bytes.js';
+import { ShoalError } from '../../base/errors.js';
+import type { Closable } from '../../base/scope.js';
+import { RECORD, type StateRecord } from '../../contract/state.js';
+import { refuseUsed, versionOf } from '../../kv/io/data-dir.js';
+import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
+import { SERVICE } from '../../kv/keys.js';
+import { recordsOf } from '../../store/transfer/export.js';
+import { PRESENT, StoredState } from '../../store/transfer/reader.js';
+import { GROUPS } from '../modules.js';
+import { RANGES } from '../threads/open-engine.js';
+import { FORMER, FORMER_LAYOUT, FormerStore } from './v2-store.js';
+
+/**
+ * The data directory of a node that does not run, of this release or an older one, to be read by whoever brings what is in
+ * it to a cluster. It stays as it is.
+ */
+export class FormerDir implements Closable {
+  /** Names what it holds to the cluster: another number as soon as that has changed. */
+  readonly source: number;
+  /** Of each group of stores that the node kept. */
+  private readonly engines: readonly LmdbEngine[];
+  private readonly states: readonly StoredState[];
+
+  private constructor(paths: readonly string[], isPresent: boolean, source: number) {
+    this.source = source;
+    this.engines = paths.map(path => new LmdbEngine({ path, durability: 'flush', isFormer: true }));
+    this.states = this.engines.map(engine => new StoredState(engine, isPresent ? PRESENT : FORMER_LAYOUT));
+  }
+
+  /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE, and what LmdbEngine throws. */
+  static async open(dataDir: string): Promise<FormerDir> {
+    refuseUsed(dataDir);
+    const isKnown = versionOf(dataDir) !== undefined;
+    const present = databasesIn([dataDir, ...groupFolders(dataDir)], RANGES);
+    const paths = present.length > 0 ? present : databasesIn([dataDir], FORMER);
+    if (!isKnown || paths.length === 0)
+      throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `${dataDir} is no data directory of a ShoalMQ`, {
+        remedy: 'Name the folder that was node.dataDir: a file "version" is in it.',
+      });
+    if (FormerStore.isWaiting(dataDir))
+      throw new ShoalError(
+        'SHOAL_DATA_DIR_UNUSABLE',
+        `the node of ${dataDir} was stopped while it took over what an older release had stored`,
+        {
+          remedy: 'Start this node once more, and stop it when its log says that all is taken over.',
+        },
+      );
+    const opened = new FormerDir(paths, present.length > 0, await numberOf(paths));
+    if (!opened.hasTenantTwice()) return opened;
+    await opened.close();
+    throw new ShoalError(
+      'SHOAL_DATA_DIR_UNUSABLE',
+      `the node of ${dataDir} was stopped while a tenant was moved`,
+      {
+        remedy: 'Start this node once more, and stop it when the move is finished.',
+      },
+    );
+  }
+
+  private hasTenantTwice(): boolean {
+    return SERVICES.some(service => {
+      const tenants = this.states.flatMap(state =>
+        [...state.tenants(service)].filter(tenant => state.has(service, tenant)),
+      );
+      return new Set(tenants).size < tenants.length;
+    });
+  }
+
+  /** Retained messages, sessions, and the entries of the map that the node had. Bodies are valid until the next. */
+  *records(): Generator<StateRecord> {
+    for (const service of SERVICES) for (const state of this.states) yield* recordsOf(state, service);
+    const writer = new ByteWriter(1024);
+    for (const { key, value } of this.states[0]!.entriesOfMap())
+      yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(value).view() };
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.engines.map(engine => engine.close()));
+  }
+}
+
+const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
+const FILE = 'data.mdb';
+
+function groupFolders(dataDir: string): string[] {
+  const groups = join(dataDir, GROUPS);
+  const names = existsSync(groups) ? readdirSync(groups).sort() : [];
+  return names.map(name => join(groups, name));
+}
+
+function databasesIn(folders: readonly string[], name: string): string[] {
+  return folders.map(folder => join(folder, name)).filter(path => existsSync(join(path, FILE)));
+}
+
+/** Made from all bytes of the databases; never 0. */
+async function numberOf(paths: readonly string[]): Promise<number> {
+  const hash = createHash('sha256');
+  for (const path of paths) for await (const piece of createReadStream(join(path, FILE))) hash.update(piece);
+  return Number(hash.digest().readBigUInt64BE() >> 11n) || 1;
+}

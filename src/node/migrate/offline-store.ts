@@ -1,0 +1,158 @@
+import { randomBytes } from 'node:crypto';
+import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
+import { assert } from '../../base/assert.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { Env } from '../../base/env.js';
+import { ShoalError } from '../../base/errors.js';
+import { Scope } from '../../base/scope.js';
+import { isClustered } from '../../config/cluster.js';
+import type { Config } from '../../config/config.js';
+import { OP, STATUS } from '../../contract/contract.js';
+import { readAttached, WILL, writeAttach, writeAttachment, writeDetach } from '../../contract/inbox.js';
+import { addressee, readInserted, writeAddressees, writeInsert } from '../../contract/inbox-messages.js';
+import type { Message } from '../../contract/message.js';
+import { writeRetain } from '../../contract/retain.js';
+import { type Subscription, writeSubscriptions } from '../../contract/subscription.js';
+import { DataDir } from '../../kv/io/data-dir.js';
+import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { StoreRanges } from '../../store/store.js';
+import { hashKeys } from '../../topic/hash.js';
+import { RANGES } from '../threads/open-engine.js';
+
+/** A message for one session, with the QoS and flag with which it gets it. */
+export interface Waiting {
+  readonly message: Message;
+  readonly qos: number;
+  readonly retain: boolean;
+}
+
+/** The mesh index of who asks, as if it were an mqtt thread. */
+const ASKER = 1;
+const MATCH = 2;
+
+/**
+ * Sessions and retained messages of a node that does not run and is in no cluster, changed by the same requests that its
+ * mqtt threads would send.
+ */
+export class OfflineStore {
+  private readonly scope = new Scope();
+  private readonly ranges: StoreRanges;
+  private readonly wallMs: () => number;
+  private lastCall = 0;
+  private reply: ByteReader | undefined;
+  private readonly frame = new ByteWriter(1024);
+
+  /** Throws as `DataDir` and `LmdbEngine` do, so where a node runs on that directory. */
+  constructor(config: Pick<Config, 'node' | 'limits' | 'cluster'>, log: Env['log']) {
+    const { scope } = this;
+    const { node, limits } = config;
+    const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
+    const env: Env = { clock, log, random: { u32: () => randomBytes(4).readUInt32LE(0) } };
+    this.wallMs = clock.wallMs;
+    if (isClustered(config as Config))
+      throw new ShoalError(
+        'SHOAL_CONFIG_INVALID',
+        'a node of a cluster cannot be changed while it does not run',
+        {
+          remedy:
+            'Import into a node without cluster settings, and start that one as the first of the cluster.',
+        },
+      );
+    scope.own(new DataDir(node.dataDir));
+    try {
+      const engine = scope.own(new LmdbEngine({ path: join(node.dataDir, RANGES), durability: 'flush' }));
+      const retain = { messagesMax: limits.retainedMessagesMax, bytesMax: limits.retainedBytesMax };
+      this.ranges = new StoreRanges({
+        ...{ engine, env, nowMs: clock.wallMs, hashKeys: hashKeys(0), isLone: true },
+        limits: { inbox: limits, retain },
+        ...{ mqttPeers: [ASKER], matchPeer: MATCH, send: this.onFrame, congested: () => false },
+        rings: { polls: 0, more: false, pollsMax: 0 },
+        sendFrame: () => undefined,
+        fenceWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
+        flush: () => undefined,
+        isGone: () => false,
+      });
+      for (let turns = 0; turns < TURNS_MAX && !this.ranges.isStored; turns++) this.ranges.turn();
+      if (this.ranges.inbox.residences?.isAway(DEFAULT_TENANT))
+        throw new ShoalError(
+          'SHOAL_DATA_DIR_UNUSABLE',
+          `${node.dataDir} has the tenant ${DEFAULT_TENANT} in a group of stores`,
+          {
+            remedy: 'Import into a new directory, and then that directory into the running node.',
+          },
+        );
+    } catch (error) {
+      void scope.close();
+      throw error;
+    }
+  }
+
+  /** Keeps a message for its topic; false where a limit forbids it. */
+  retain(tenant: string, message: Message): boolean {
+    return this.call(OP.RETAIN_SET, writer => writeRetain(writer, tenant, message)).u8() === STATUS.OK;
+  }
+
+  /** Makes a session, or puts one in the place of an old one. Gives the number of messages that had no room. */
+  addSession(
+    tenant: string,
+    clientId: string,
+    expirySeconds: number,
+    subscriptions: readonly Subscription[],
+    queue: readonly Waiting[],
+  ): number {
+    const nowMs = this.wallMs();
+    const attached = this.call(OP.INBOX_ATTACH, writer =>
+      writeAttach(writer, { tenant, clientId, cleanStart: true, expirySeconds, nowMs, hasWill: false }),
+    );
+    assert(attached.u8() === STATUS.OK, 'a session can be made');
+    const { attachment } = readAttached(attached);
+    this.call(OP.INBOX_SUBSCRIBE, writer =>
+      writeSubscriptions(writeAttachment(writer, attachment), subscriptions),
+    );
+    let dropped = 0;
+    for (const waiting of queue) if (!this.insert(tenant, clientId, waiting)) dropped++;
+    const detached = { attachment, expirySeconds, nowMs, will: WILL.DISCARD, sentSeq: 0 };
+    this.call(OP.INBOX_DETACH, writer => writeDetach(writer, detached));
+    return dropped;
+  }
+
+  private insert(tenant: string, clientId: string, { message, qos, retain }: Waiting): boolean {
+    const answer = this.call(OP.INBOX_INSERT, writer => {
+      writeInsert(writer, tenant, 0, 0, '', false, message);
+      writeAddressees(writer, [addressee({ clientId, qos, retain })]);
+    });
+    return answer.u8() === STATUS.OK && readInserted(answer).dropped === 0;
+  }
+
+  /** The answer, which is there when it is durable. */
+  private call(op: number, write: (writer: ByteWriter) => void): ByteReader {
+    const { frame, ranges } = this;
+    this.lastCall += 1;
+    this.reply = undefined;
+    frame.reset().u8(op).u32(this.lastCall);
+    write(frame);
+    ranges.handle(ASKER, frame.bytes, 0, frame.length);
+    for (let turns = 0; this.reply === undefined && turns < TURNS_MAX; turns++) ranges.turn();
+    const reply = this.reply as ByteReader | undefined;
+    if (reply !== undefined && reply.bytes[reply.position] !== STATUS.UNAVAILABLE) return reply;
+    throw new ShoalError('SHOAL_STORAGE_FULL', 'no room for all that is to be imported', {
+      remedy: 'Free disk space, move what is in node.dataDir away, and import again.',
+    });
+  }
+
+  private readonly onFrame = (_peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
+    const reader = new ByteReader(bytes.slice(start, end));
+    const isAnswer = reader.u8() === OP.REPLY && reader.u32() === this.lastCall;
+    if (isAnswer) this.reply = reader;
+    return true;
+  };
+
+  close(): Promise<void> {
+    return this.scope.close();
+  }
+}
+
+/** A request is answered by the first or second. */
+const TURNS_MAX = 100;

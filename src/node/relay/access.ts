@@ -1,0 +1,166 @@
+import type { Env } from '../../base/env.js';
+import type { Closable } from '../../base/scope.js';
+import { NODE_AGENT } from '../../contract/host-ports.js';
+import type { ClusterPicture } from '../../kv/balance/cluster-picture.js';
+import type { Publication, StoreAccounts } from '../../kv/balance/store-statuses.js';
+import { type CallSink, KvClient } from '../../kv/client/client.js';
+import { Route } from '../../kv/client/range-cache.js';
+import { kvService } from '../../kv/client/service.js';
+import { StoreCalls } from '../../kv/client/store-calls.js';
+import { randomU53 } from '../../kv/replicated/identity.js';
+import type { Agent, AgentOutput } from '../../overlay/agent.js';
+import type { AgentHost, Rpc } from '../../rpc/rpc.js';
+
+const MAP = 'stores';
+/** Changes of the shared map that come within this are looked at once. */
+const GATHER_MS = 20;
+/** Longest sleep, milliseconds. */
+const SLEEP_MAX_MS = 60_000;
+
+/** What the stores tell each other: one shared map of the agent `kv`, read into the accounts of all stores. */
+export class KvMap implements Closable {
+  private readonly overlay: AgentHost;
+  private readonly name: string;
+  private readonly agent: Agent;
+  private readonly accounts: StoreAccounts;
+  private readonly onChanged: (keys: readonly string[]) => void;
+  /** Entries that found no room; they are written again when their account changes. */
+  refused = 0;
+
+  /** `group`: of which the stores are; '' for those of tenants that are in none. */
+  constructor(
+    overlay: AgentHost,
+    accounts: StoreAccounts,
+    onChanged: (keys: readonly string[]) => void,
+    group = '',
+  ) {
+    this.name = group === '' ? NODE_AGENT.STORES : `${NODE_AGENT.STORES}.${group}`;
+    this.overlay = overlay;
+    this.accounts = accounts;
+    this.onChanged = onChanged;
+    this.agent = overlay.host(this.name);
+    this.read(this.keys());
+  }
+
+  onAgentOutput(output: AgentOutput): void {
+    if (output.agent !== this.name || output.kind !== 'map-changed' || output.map !== MAP) return;
+    this.read(output.keys);
+    this.onChanged(output.keys);
+  }
+
+  keys(): readonly string[] {
+    return [...this.agent.map(MAP).keys()];
+  }
+
+  get(key: string): Uint8Array | undefined {
+    return this.agent.map(MAP).get(key);
+  }
+
+  private read(keys: readonly string[]): void {
+    const map = this.agent.map(MAP);
+    for (const key of keys) this.accounts.hear(key, map.get(key));
+  }
+
+  /** A store's account outlives its process: its data is still there. */
+  publish(changes: readonly Publication[]): void {
+    const map = this.agent.map(MAP);
+    for (const { key, bytes } of changes) {
+      if (bytes === undefined) map.delete(key);
+      else if (!map.set(key, bytes, false)) this.refused++;
+    }
+  }
+
+  close(): void {
+    this.overlay.unhost(this.name);
+  }
+}
+
+/** One caller of the stores: its calls, their route as the accounts have it, and the timer. */
+export class KvAccess implements Closable {
+  readonly client: KvClient;
+  private readonly env: Env;
+  private readonly accounts: StoreAccounts;
+  private readonly route = new Route();
+  private readonly calls: StoreCalls;
+  private seen: ClusterPicture | undefined;
+  private timer: NodeJS.Timeout | undefined;
+  private armedMs = Number.POSITIVE_INFINITY;
+  private gathering: NodeJS.Timeout | undefined;
+  private isClosed = false;
+
+  constructor({
+    env,
+    rpc,
+    accounts,
+  }: { readonly env: Env; readonly rpc: Rpc; readonly accounts: StoreAccounts }) {
+    this.env = env;
+    this.accounts = accounts;
+    const session = 1 + (randomU53(env.random) % (Number.MAX_SAFE_INTEGER - 1));
+    this.calls = new StoreCalls(rpc.client(kvService), session, queueMicrotask);
+    this.client = new KvClient(session, this.route, this.calls, env);
+    this.calls.sink = {
+      answered: (store, sequence, outcome, output, places) => {
+        this.client.answered(store, sequence, outcome, output, places);
+        this.arm();
+      },
+      lost: (store, hasBegun) => {
+        this.client.lost(store, hasBegun);
+        this.arm();
+      },
+    };
+    this.look();
+  }
+
+  /** As {@link KvClient.call}; the deadline is `timeoutMs` from now. */
+  call(ask: number, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean {
+    if (this.isClosed) return false;
+    const isTaken = this.client.call(ask, key, body, this.env.clock.monotonicMs() + timeoutMs, sink);
+    this.arm();
+    return isTaken;
+  }
+
+  /** The accounts have heard something. */
+  changed(): void {
+    if (this.gathering !== undefined || this.isClosed) return;
+    this.gathering = setTimeout(() => {
+      this.gathering = undefined;
+      this.look();
+    }, GATHER_MS);
+  }
+
+  private look(): void {
+    const picture = this.accounts.picture();
+    if (picture === this.seen) return;
+    this.seen = picture;
+    this.route.update(picture);
+    this.client.routeChanged();
+    this.client.tick();
+    this.arm();
+  }
+
+  private arm(): void {
+    const dueMs = this.client.nextDeadlineMs;
+    if (this.isClosed || dueMs >= this.armedMs) return;
+    clearTimeout(this.timer);
+    this.armedMs = dueMs;
+    const waitMs = Math.ceil(dueMs - this.env.clock.monotonicMs());
+    this.timer = setTimeout(
+      () => {
+        this.armedMs = Number.POSITIVE_INFINITY;
+        this.client.tick();
+        this.arm();
+      },
+      Math.min(Math.max(waitMs, 0), SLEEP_MAX_MS),
+    );
+  }
+
+  /** What is under way ends now. */
+  close(): void {
+    if (this.isClosed) return;
+    this.isClosed = true;
+    clearTimeout(this.timer);
+    clearTimeout(this.gathering);
+    this.calls.close();
+    this.client.close();
+  }
+}

@@ -1,0 +1,198 @@
+import { performance } from 'node:perf_hooks';
+import type { MessagePort } from 'node:worker_threads';
+import { SteadyClock } from '../../base/io/steady-clock.js';
+import { CounterBlock, MATCH_SECONDS, ROUTES } from '../../base/metrics.js';
+import { Scope } from '../../base/scope.js';
+import { OP } from '../../contract/contract.js';
+import { type HostList, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
+import type { LinkPort } from '../../deliverer/io/link-port.js';
+import { INTEREST_TICK_MS } from '../../routes/interest.js';
+import { Origin } from '../../routes/origin.js';
+import { DistService } from '../../routes/service.js';
+import { AsyncBell } from '../../shard/io/async-bell.js';
+import { TurnLoop } from '../../shard/io/loop.js';
+import { Mesh } from '../../shard/mesh.js';
+import { hashKeys } from '../../topic/hash.js';
+import { sampleRings } from '../metrics/rings.js';
+import { startVitals } from '../metrics/vitals.js';
+import { everyTick } from './every-tick.js';
+import { listenForLinks, ThreadLinks } from './links.js';
+import {
+  envOf,
+  idle,
+  pinned,
+  post,
+  randomU32,
+  type StoreControl,
+  type StoreWorkerInput,
+} from './store-control.js';
+
+const TICK_MS = 1000;
+/** Frames of one poll: so many questions take about 3 ms. */
+const POLL_FRAMES_MAX = 1024;
+/** That are in the ring when it is looked into. */
+const ALL = 0x7fff_ffff;
+
+/**
+ * Runs the thread that knows who receives what, until it is told to stop. Rejects with an assertion when an invariant
+ * broke; the thread is then to be started again, and is told everything anew.
+ */
+export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
+  await pinned(input);
+  if (!input.hasWork) return idle(input);
+  const scope = new Scope();
+  try {
+    const linkPort = input.remote && scope.own(await listenForLinks(input.config));
+    await new MatchWorker(input, scope, linkPort).stopped;
+  } finally {
+    await scope.close();
+  }
+}
+
+class MatchWorker {
+  readonly stopped: Promise<void>;
+  private readonly port: MessagePort;
+  private readonly counters: CounterBlock;
+  private readonly mesh: Mesh;
+  private readonly storePeers: readonly number[];
+  private readonly dist: DistService;
+  private readonly links: ThreadLinks | undefined;
+  private readonly loop: TurnLoop;
+  private hasLaggards = false;
+  private isOpen = false;
+  private stop: () => void = () => undefined;
+  private fail: (error: unknown) => void = () => undefined;
+
+  /** What it opens is `scope`'s. */
+  constructor(input: StoreWorkerInput, scope: Scope, linkPort?: LinkPort) {
+    const { config, part, metrics, mqttPeers } = input;
+    this.port = input.port;
+    this.counters = new CounterBlock(metrics);
+    scope.own(startVitals(this.counters));
+    this.stopped = new Promise((resolve, reject) => {
+      this.stop = resolve;
+      this.fail = reject;
+    });
+    scope.own(this.port);
+    const mesh = new Mesh(part, new AsyncBell(part), this.onFrame, {
+      holdCongested: true,
+      pollFramesMax: POLL_FRAMES_MAX,
+    });
+    this.mesh = scope.own(mesh);
+    this.storePeers = input.storePeers;
+    mesh.onDrained = () => this.loop.schedule();
+    const env = envOf(this.port, new SteadyClock(input.origin));
+    const origin = input.remote && new Origin(input.remote.hosts.self.id);
+    if (linkPort !== undefined) this.links = scope.own(this.openLinks(input, linkPort, env));
+    this.dist = new DistService({
+      ...{
+        keys: hashKeys(input.hashSeed),
+        shardPeers: mqttPeers,
+        storePeers: input.storePeers,
+        callIdSeed: randomU32(),
+      },
+      groupMembersMax: config.limits.sharedGroupMembersMax,
+      send: (peer, bytes, start, end) => mesh.send(peer, bytes, start, end),
+      cluster: origin && { env, counters: this.counters, origin, wire: this.links!.deliverer },
+    });
+    this.loop = scope.own(new TurnLoop(mesh, this.endTurn));
+    if (this.dist.interest !== null) scope.own(everyTick(INTEREST_TICK_MS, this.guard(this.tickInterest)));
+    scope.own(everyTick(TICK_MS, this.guard(this.tick)));
+    this.port.on('message', this.onControl);
+    post(this.port, { kind: 'ready' });
+  }
+
+  private openLinks(
+    { config, remote }: StoreWorkerInput,
+    port: LinkPort,
+    env: ReturnType<typeof envOf>,
+  ): ThreadLinks {
+    return new ThreadLinks({
+      ...{ config, env, port, counters: this.counters, input: remote!, shard: SOLE_THREAD.MATCH },
+      // The first frames may come while the thread is made.
+      schedule: () => (this.loop as TurnLoop | undefined)?.schedule(),
+      report: report => post(this.port, report),
+      handler: {
+        onFrame: (peer, bytes, start, end) => {
+          this.dist.interest!.onFrame(peer, bytes, start, end);
+          this.loop.schedule();
+        },
+        onLost: () => undefined, // its list says so
+        onReset: peer => this.dist.interest!.reset(peer),
+        onDrained: peer => this.dist.interest!.drained(peer),
+      },
+    });
+  }
+
+  /** What it throws ends the thread. */
+  private guard(work: () => void): () => void {
+    return () => {
+      try {
+        work();
+      } catch (error) {
+        this.fail(error);
+      }
+    };
+  }
+
+  private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
+    try {
+      // A client that has just gone may have stored a subscription: that has to be known before its route goes.
+      if (bytes[start] === OP.DIST_REMOVE)
+        for (const store of this.storePeers) this.mesh.port(store)?.drain(ALL, ALL);
+      if (bytes[start] !== OP.DIST_MATCH) return this.dist.handleFrame(peer, bytes, start, end);
+      const startedMs = performance.now();
+      this.dist.handleFrame(peer, bytes, start, end);
+      this.counters.observe(MATCH_SECONDS, (performance.now() - startedMs) / 1000);
+    } catch (error) {
+      this.fail(error);
+    }
+  };
+
+  private readonly endTurn = (): void => {
+    try {
+      this.dist.endTurn();
+    } catch (error) {
+      this.loop.close();
+      this.fail(error);
+      return;
+    }
+    this.links?.deliverer.flush();
+    if (this.isOpen || this.dist.interest?.isOpen !== true) return;
+    this.isOpen = true;
+    post(this.port, { kind: 'open' });
+  };
+
+  private readonly tickInterest = (): void => {
+    this.dist.interest!.tick();
+    this.loop.schedule();
+  };
+
+  private readonly tick = (): void => {
+    this.dist.tick();
+    this.counters.values[ROUTES] = this.dist.size;
+    const laggards = this.dist.interest?.laggards() ?? [];
+    if (laggards.length > 0 || this.hasLaggards) post(this.port, { kind: 'laggards', laggards });
+    this.hasLaggards = laggards.length > 0;
+    sampleRings(this.mesh, this.counters);
+    this.loop.schedule();
+  };
+
+  private readonly onControl = (control: StoreControl): void => {
+    if (control.kind === 'stop') return this.stop();
+    if (control.kind === 'hosts' || control.kind === 'renew-links') {
+      this.links?.onControl(control);
+      if (control.kind === 'hosts') this.dist.hosts(withMatchThread(control));
+    } else {
+      this.guard(() => this.dist.peerLost(control.peer))();
+      if (control.kind === 'peer-replaced') this.mesh.replace(control.peer, control.link);
+      else this.mesh.remove(control.peer);
+    }
+    this.loop.schedule();
+  };
+}
+
+/** Nodes without clients have nobody who asks for receivers, and tell of none. */
+function withMatchThread(list: HostList): HostList {
+  return { ...list, hosts: list.hosts.filter(({ modules }) => (modules & MODULE.MQTT) !== 0) };
+}

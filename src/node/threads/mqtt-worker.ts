@@ -1,0 +1,358 @@
+import { randomBytes } from 'node:crypto';
+import { performance } from 'node:perf_hooks';
+import type { MessagePort } from 'node:worker_threads';
+import type { Env } from '../../base/env.js';
+import { type ErrorCode, ShoalError } from '../../base/errors.js';
+import { SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
+import { CounterBlock } from '../../base/metrics.js';
+import type { Closable } from '../../base/scope.js';
+import type { Config } from '../../config/config.js';
+import type { ListenerKind } from '../../config/security.js';
+import { StoredClients } from '../../contract/stored-clients.js';
+import type { LinkPort } from '../../deliverer/io/link-port.js';
+import { REASON } from '../../mqtt/codec/packet.js';
+import { Admission } from '../../mqtt/connection/admission.js';
+import type { Listener } from '../../mqtt/connection/transport.js';
+import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
+import type { Farewell } from '../../mqtt/session/disconnect.js';
+import { Shard } from '../../mqtt/shard.js';
+import { type Auth, openAuth } from '../../plugin/io/auth.js';
+import { AsyncBell } from '../../shard/io/async-bell.js';
+import { TurnLoop } from '../../shard/io/loop.js';
+import { pinThread } from '../../shard/io/pin.js';
+import { Mesh } from '../../shard/mesh.js';
+import type { LinkMemory, MeshPart } from '../../shard/shard.js';
+import { hashKeys } from '../../topic/hash.js';
+import { sampleRings } from '../metrics/rings.js';
+import { startVitals } from '../metrics/vitals.js';
+import { createLog } from '../process/log.js';
+import {
+  type LinksControl,
+  type LinksInput,
+  type LinksReport,
+  listenForLinks,
+  ThreadLinks,
+} from './links.js';
+import { ListenerWatch } from './listener-watch.js';
+import { openListeners, renewCertificates } from './listeners.js';
+import { OwnClients } from './own-clients.js';
+
+/** What an mqtt thread is started with; survives structured cloning, `port` must be in the transfer list. */
+export interface MqttWorkerInput {
+  readonly config: Config;
+  readonly part: MeshPart;
+  readonly links: Links;
+  readonly remote: LinksInput | undefined;
+  /** Of `storedClientsMemory`; undefined in a cluster. */
+  readonly stored: SharedArrayBuffer | undefined;
+  /** Memory of this thread's {@link CounterBlock}. */
+  readonly metrics: SharedArrayBuffer;
+  readonly hashSeed: number;
+  readonly origin: TimeOrigin;
+  readonly admission: AdmissionInput;
+  /** CPU to bind the thread to; -1 for none. */
+  readonly cpu: number;
+  /** Control: {@link MqttControl} in, {@link MqttReport} out. */
+  readonly port: MessagePort;
+}
+
+/** What the threads share to hold the node's limits. */
+export interface AdmissionInput {
+  /** Of `admissionMemory`. */
+  readonly memory: SharedArrayBuffer;
+  /** In force: `limits.connectionsMax`, or what the limit of open files leaves room for. */
+  readonly connectionsMax: number;
+  readonly descriptorsAreFewer: boolean;
+}
+
+/** Where a listener really is, and its descriptor for the other shards. */
+export interface Opened {
+  readonly kind: ListenerKind;
+  readonly host: string;
+  readonly port: number;
+  readonly fd: number;
+}
+
+export type MqttControl =
+  | LinksControl
+  /** Open the listeners; those that another shard has opened already on its descriptors and ports. */
+  | { readonly kind: 'listen'; readonly opened: readonly Opened[] }
+  | { readonly kind: 'peer-replaced'; readonly peer: number; readonly link: LinkMemory }
+  | { readonly kind: 'peer-removed'; readonly peer: number }
+  /** Which tenants other store threads have than the first. */
+  | { readonly kind: 'places'; readonly places: StorePeers }
+  /** For the other nodes this one is dead: have the clients notice. */
+  | { readonly kind: 'evicted' }
+  /** Have so many clients go to other nodes, and newcomers too while `isClosed`; `isForGood`: they need not try here again. */
+  | {
+      readonly kind: 'move';
+      readonly count: number;
+      readonly isClosed: boolean;
+      readonly isForGood: boolean;
+    }
+  /** Accept nothing more, send the clients away; `drained` follows. */
+  | { readonly kind: 'drain' }
+  | { readonly kind: 'stop' };
+
+export type MqttReport =
+  | LinksReport
+  | { readonly kind: 'ready' }
+  | { readonly kind: 'listening'; readonly opened: readonly Opened[] }
+  | { readonly kind: 'listen-failed'; readonly code: ErrorCode; readonly message: string }
+  | { readonly kind: 'drained' };
+
+/** A program that has the broker within itself, as its one mqtt thread sees it. */
+export interface Embedder {
+  /** What is in force: the program's functions over the configured hooks. */
+  hooks(configured: Auth): Auth;
+  /** Clients may come. */
+  opened(shard: Shard): void;
+}
+
+const TICK_MS = 100;
+/** Looks at whether draining is done. */
+const DRAIN_POLL_MS = 10;
+
+/**
+ * Runs an mqtt thread until it is told to stop. Rejects when an invariant broke; the thread is then to be started
+ * again. Its sockets are closed first in every case: a thread that ends with uWebSockets.js sockets open takes the
+ * whole process with it.
+ */
+export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder): Promise<void> {
+  const log = createLog(input.config.log, `mqtt-${input.links.shard}`);
+  if (input.cpu >= 0) {
+    const pinned = await pinThread(input.cpu);
+    if (pinned.kind === 'not-pinned') log.warn(pinned, 'an mqtt thread is not pinned');
+  }
+  const time = new SteadyClock(input.origin);
+  const env: Env = {
+    // Keep-alives do not count sleep: what clients sent meanwhile is still to be read.
+    clock: { wallMs: () => time.nowMs(), monotonicMs: () => performance.now() },
+    random: { u32: () => randomBytes(4).readUInt32LE(0) },
+    log,
+  };
+  const configured = await openAuth(input.config, env);
+  const auth = embedder?.hooks(configured) ?? configured;
+  const port = input.remote === undefined ? undefined : await listenForLinks(input.config);
+  const worker = new MqttWorker(input, env, auth, port, embedder);
+  try {
+    await worker.stopped;
+  } finally {
+    await worker.close();
+    await port?.close();
+  }
+}
+
+class MqttWorker {
+  readonly stopped: Promise<void>;
+  private readonly port: MessagePort;
+  private readonly env: Env;
+  private readonly config: Config;
+  private readonly counters: CounterBlock;
+  private readonly auth: Auth;
+  private readonly mesh: Mesh;
+  private readonly links: ThreadLinks | undefined;
+  private readonly ownClients: OwnClients | undefined;
+  private readonly shard: Shard;
+  private readonly loop: TurnLoop;
+  private readonly timer: NodeJS.Timeout;
+  private readonly vitals: Closable;
+  private readonly admission: Admission;
+  private readonly watch: ListenerWatch;
+  private listeners: Listener[] = [];
+  private renewals: Closable[] = [];
+  private stop: () => void = () => undefined;
+  private fail: (error: unknown) => void = () => undefined;
+  private readonly onUncaught = (error: unknown) => this.fail(error);
+
+  constructor(
+    input: MqttWorkerInput,
+    env: Env,
+    auth: Auth,
+    linkPort: LinkPort | undefined,
+    embedder: Embedder | undefined,
+  ) {
+    const { config, links } = input;
+    this.port = input.port;
+    this.env = env;
+    this.config = config;
+    this.auth = auth;
+    this.counters = new CounterBlock(input.metrics);
+    this.stopped = new Promise((resolve, reject) => {
+      this.stop = resolve;
+      this.fail = error => {
+        this.shard.halt();
+        reject(error);
+      };
+    });
+    const { connectRatePerSecondMax } = config.limits;
+    const { memory, connectionsMax } = input.admission;
+    const admitted = { connectionsMax, connectRatePerSecondMax };
+    this.admission = new Admission(memory, links.shard, admitted, process.hrtime.bigint);
+    this.watch = new ListenerWatch(this.admission, input.admission, env.log);
+    this.mesh = new Mesh(input.part, new AsyncBell(input.part), (peer, bytes, start, end) =>
+      this.shard.onFrame(peer, bytes, start, end),
+    );
+    if (linkPort !== undefined) this.links = this.openLinks(input, env, linkPort);
+    if (input.remote === undefined && links.shards.length === 1) this.ownClients = this.openOwn(links);
+    const keys = hashKeys(input.hashSeed);
+    this.shard = new Shard({
+      env,
+      limits: config.limits,
+      features: config.features,
+      serverReference: config.shutdown.serverReference,
+      links,
+      wire: this.ownClients ?? this.mesh,
+      remote: this.links?.deliverer,
+      counters: this.counters,
+      keys,
+      stored: input.stored && new StoredClients(input.stored, keys),
+      authenticator: auth.authenticator,
+      authorizer: auth.authorizer,
+      observer: auth.observer,
+      takeConnect: this.admission.takeConnect,
+      schedule: () => this.loop.schedule(),
+    });
+    this.mesh.onDrained = () => this.shard.onDrained();
+    this.loop = new TurnLoop(this.mesh, () => {
+      this.ownClients?.turn();
+      this.shard.flushTurn();
+      this.links?.deliverer.flush();
+    });
+    this.timer = setInterval(this.tick, TICK_MS);
+    this.vitals = startVitals(this.counters);
+    this.port.on('message', this.onControl);
+    // Whatever handler of this thread throws: the sockets must be closed before the thread ends. In another's program
+    // that is the program's business.
+    if (embedder === undefined) process.on('uncaughtException', this.onUncaught);
+    embedder?.opened(this.shard);
+    this.post({ kind: 'ready' });
+  }
+
+  private openOwn({ main }: Links): OwnClients {
+    return new OwnClients({
+      ...{ wire: this.mesh, main, self: this.mesh.self },
+      onFrame: (peer, bytes, start, end) => this.shard.onFrame(peer, bytes, start, end),
+      schedule: () => this.loop.schedule(),
+    });
+  }
+
+  private openLinks(input: MqttWorkerInput, env: Env, port: LinkPort): ThreadLinks {
+    return new ThreadLinks({
+      ...{ config: input.config, env, port, counters: this.counters },
+      input: input.remote!,
+      shard: input.links.shard,
+      schedule: () => this.loop.schedule(),
+      report: report => this.post(report),
+      handler: {
+        onFrame: (peer, bytes, start, end) => this.shard.onFrame(peer, bytes, start, end),
+        onLost: peer => this.shard.hostLost(peer),
+        onReset: peer => this.shard.linkReset(peer),
+        onDrained: peer => this.shard.onLinkDrained(peer),
+      },
+    });
+  }
+
+  private post(report: MqttReport): void {
+    this.port.postMessage(report);
+  }
+
+  private readonly tick = (): void => {
+    this.shard.tick();
+    sampleRings(this.mesh, this.counters);
+    this.watch.look(this.listeners, this.counters, performance.now());
+  };
+
+  private readonly onControl = (control: MqttControl): void => {
+    switch (control.kind) {
+      case 'listen':
+        this.listen(control.opened);
+        return;
+      case 'peer-replaced':
+        this.mesh.replace(control.peer, control.link);
+        this.shard.peerLost(control.peer);
+        return;
+      case 'peer-removed':
+        this.mesh.remove(control.peer);
+        return;
+      case 'places':
+        this.shard.place(control.places);
+        return;
+      case 'evicted':
+        this.shard.sendAway(REASON.serverShuttingDown, 'this node was evicted from its cluster', 'keep-will');
+        return;
+      case 'move':
+        this.move(control);
+        return;
+      case 'drain':
+        this.drain().catch(this.fail);
+        return;
+      case 'stop':
+        this.stop();
+        return;
+      default:
+        this.links?.onControl(control);
+    }
+  };
+
+  private listen(opened: readonly Opened[]): void {
+    openListeners(
+      this.config,
+      this.shard.accept,
+      this.admission,
+      opened,
+      this.shard.clientLog.notAdmitted,
+    ).then(
+      listeners => {
+        this.listeners = listeners;
+        this.renewals = renewCertificates(this.config, listeners, this.env.log);
+        this.post({
+          kind: 'listening',
+          opened: listeners.map(({ transport, host, port, fd }) => ({ kind: transport, host, port, fd })),
+        });
+      },
+      error => {
+        if (!(error instanceof ShoalError)) return this.fail(error);
+        this.post({ kind: 'listen-failed', code: error.code, message: error.message });
+      },
+    );
+  }
+
+  /** Without a reference "moved" would tell clients to forget the address that they share with those of other nodes. */
+  private move({ count, isClosed, isForGood }: Extract<MqttControl, { kind: 'move' }>): void {
+    const { serverReference } = this.config.shutdown;
+    const hasMoved = isForGood && serverReference !== undefined;
+    const reason = hasMoved ? REASON.serverMoved : REASON.useAnotherServer;
+    this.shard.elsewhere = isClosed ? reason : 0;
+    if (count > 0) this.shard.sendAway(reason, 'another node is to serve this client', this.farewell, count);
+  }
+
+  private get farewell(): Farewell {
+    return this.config.shutdown.publishWills ? 'keep-will' : 'put-off-will';
+  }
+
+  private async drain(): Promise<void> {
+    await Promise.all(this.listeners.map(listener => listener.close()));
+    this.shard.drain(this.farewell);
+    const looking = setInterval(() => {
+      if (!this.shard.idle) return;
+      clearInterval(looking);
+      this.post({ kind: 'drained' });
+    }, DRAIN_POLL_MS);
+    this.stopped.finally(() => clearInterval(looking)).catch(() => undefined);
+  }
+
+  async close(): Promise<void> {
+    clearInterval(this.timer);
+    await this.vitals.close();
+    for (const renewal of this.renewals) renewal.close();
+    await Promise.all(this.listeners.map(listener => listener.destroy()));
+    this.links?.close();
+    this.loop.close();
+    this.mesh.flush();
+    this.mesh.close();
+    await this.auth.close();
+    this.port.close();
+    process.off('uncaughtException', this.onUncaught);
+  }
+}

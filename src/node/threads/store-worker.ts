@@ -1,0 +1,437 @@
+import type { MessagePort } from 'node:worker_threads';
+import { ByteReader } from '../../base/bytes.js';
+import type { Env } from '../../base/env.js';
+import { ShoalError } from '../../base/errors.js';
+import { SteadyClock } from '../../base/io/steady-clock.js';
+import {
+  COMMIT_OPERATIONS,
+  CounterBlock,
+  KV_FRAMES_DROPPED,
+  KV_LEADERS,
+  KV_REPLICAS,
+  RETAIN_SCANS,
+  RETAINED,
+  RETAINED_BYTES,
+} from '../../base/metrics.js';
+import { Scope } from '../../base/scope.js';
+import { isClustered } from '../../config/cluster.js';
+import { OP } from '../../contract/contract.js';
+import { SOLE_THREAD } from '../../contract/hosts.js';
+import { StoredClients } from '../../contract/stored-clients.js';
+import type { Deliverer } from '../../deliverer/deliverer.js';
+import type { LinkPort } from '../../deliverer/io/link-port.js';
+import type { SnapshotEngine } from '../../kv/engine/engine.js';
+import { EVERYWHERE, SERVICE } from '../../kv/keys.js';
+import { wholeService } from '../../kv/kv.js';
+import { TurnLoop } from '../../shard/io/loop.js';
+import { RoomKeeper } from '../../store/io/disk-guard.js';
+import { KvHost } from '../../store/io/driver.js';
+import { StoreWire } from '../../store/peer-links.js';
+import { Neighbours } from '../../store/proxy/proxy.js';
+import { StoreRanges } from '../../store/store.js';
+import { StateDesk } from '../../store/transfer/handler.js';
+import { hashKeys } from '../../topic/hash.js';
+import { sampleRings } from '../metrics/rings.js';
+import { startVitals } from '../metrics/vitals.js';
+import type { Takeover } from '../migrate/migration.js';
+import { groupsOf, modulesOf, servicesOf } from '../modules.js';
+import { KvThread } from '../relay/store-side.js';
+import { everyTick } from './every-tick.js';
+import { listenForLinks, ThreadLinks } from './links.js';
+import { MeteredEngine } from './metered-engine.js';
+import { openEngine } from './open-engine.js';
+import { envOf, idle, pinned, post, type StoreControl, type StoreWorkerInput } from './store-control.js';
+import { StoreMesh } from './store-mesh.js';
+
+/**
+ * Runs the thread that has what is stored, until it is told to stop. Rejects with a coded error when its database cannot be
+ * opened or trusted, and with an assertion when an invariant broke; the thread is then to be started again.
+ */
+export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
+  await pinned(input);
+  if (!input.hasWork) return idle(input);
+  // Its successor may run in the same thread, so whatever was opened is closed, also when not all of it could be.
+  const scope = new Scope();
+  try {
+    const group = groupsOf(input.config)[input.index];
+    const linkPort = input.remote && scope.own(await listenForLinks(input.config, group));
+    // From here on it is noticed when the database stands still.
+    scope.own(startVitals(new CounterBlock(input.metrics)));
+    const engine = scope.own(await openEngine(input.config));
+    const worker = new StoreWorker(input, scope, engine, linkPort);
+    if (input.config.storage.kind === 'disk') await worker.takeOver();
+    await worker.stopped;
+  } finally {
+    await scope.close();
+  }
+}
+
+const TICK_MS = 100;
+const LEADERLESS_SECONDS = 5;
+const TICKS_A_SECOND = 10;
+const POLL_FRAMES_MAX = 4096;
+/** Of the mesh. */
+const MAIN = 0;
+/** Turns until a new range leads itself: four. */
+const OPENING_TURNS_MAX = 16;
+
+class StoreWorker {
+  readonly stopped: Promise<void>;
+  private readonly port: MessagePort;
+  private readonly time: SteadyClock;
+  private readonly env: Env;
+  private readonly counters: CounterBlock;
+  private readonly mesh: StoreMesh;
+  private readonly kv: KvThread;
+  private readonly host: KvHost;
+  private readonly ranges: StoreRanges;
+  private readonly room: RoomKeeper | undefined;
+  private readonly links: ThreadLinks | undefined;
+  private readonly wire: StoreWire | undefined;
+  private readonly neighbours: Neighbours | undefined;
+  private readonly modules: number;
+  private readonly matchPeer: number;
+  private readonly loop: TurnLoop;
+  private readonly kvReader = new ByteReader();
+  private readonly scope: Scope;
+  private readonly dataDir: string;
+  private takeover: Takeover | undefined;
+  private isTakenOver: boolean;
+  /** Steps of that which were done a second ago. */
+  private adopted = 0;
+  private ticks = 0;
+  /** Done by the end of the last turn. */
+  private requests = 0;
+  private isStored = false;
+  private isLeaving = false;
+  private leaderlessSeconds = 0;
+  private failed = false;
+  private stop: () => void = () => undefined;
+  private fail: (error: unknown) => void = () => undefined;
+
+  /** What it opens is `scope`'s. */
+  constructor(input: StoreWorkerInput, scope: Scope, engine: SnapshotEngine, linkPort?: LinkPort) {
+    const { config, part } = input;
+    this.scope = scope;
+    this.dataDir = config.node.dataDir;
+    this.modules = modulesOf(config);
+    this.matchPeer = input.matchPeer;
+    this.isTakenOver = config.storage.kind === 'memory';
+    this.port = input.port;
+    this.time = new SteadyClock(input.origin);
+    this.env = envOf(input.port, this.time);
+    this.counters = new CounterBlock(input.metrics);
+    this.stopped = new Promise((resolve, reject) => {
+      this.stop = resolve;
+      this.fail = error => {
+        this.failed = true;
+        reject(error);
+      };
+    });
+    scope.own(this.port);
+    const isBehind = () => this.ranges.isBehind;
+    const isHeld = () => this.neighbours?.isBehind === true;
+    this.mesh = scope.own(new StoreMesh(part, POLL_FRAMES_MAX, this.onFrame, isBehind, isHeld));
+    this.mesh.onDrained = peer => {
+      if (peer === MAIN) this.kv.drained();
+      this.turnSoon();
+    };
+    this.kv = scope.own(this.openKv());
+    if (linkPort !== undefined) {
+      this.links = scope.own(this.openLinks(input, linkPort));
+      this.wire = new StoreWire({
+        deliverer: this.links.deliverer,
+        hostOf: store => (this.host as KvHost | undefined)?.accounts.hostOf(store) ?? 0,
+        detour: this.kv.frame,
+        onFrame: frame => this.host.frame(frame),
+        fence: () => this.ranges.fence,
+        neighbours: () => this.neighbours!,
+        onWill: (peer, callId, body) => this.ranges.inbox.publishFor(peer, callId, body),
+        onReply: (peer, bytes, start, end) => this.ranges.handle(peer, bytes, start, end),
+      });
+      this.neighbours = this.openNeighbours(input, this.links.deliverer);
+    }
+    this.ranges = this.openRanges(input, new MeteredEngine(engine, this.counters));
+    for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
+    const { storage, node } = config;
+    const threads = this.neighbours ?? this.mesh;
+    if (storage.kind === 'disk') this.room = new RoomKeeper(engine, node.dataDir, this.counters, threads);
+    this.host = this.openHost(input);
+    this.loop = scope.own(new TurnLoop(this.mesh, this.endTurn));
+    scope.own(everyTick(TICK_MS, this.tick));
+    this.port.on('message', this.onControl);
+    // What a crash left must be put in order before anything else is done.
+    if (this.ranges.raft.failures > 0)
+      this.fail(new ShoalError('SHOAL_STORAGE_FULL', `no room to begin in ${node.dataDir}`));
+    else post(this.port, { kind: 'ready' });
+  }
+
+  /** What an older release had stored here. */
+  async takeOver(): Promise<void> {
+    const { FormerStore } = await import('../migrate/v2-store.js');
+    const former = FormerStore.open(this.dataDir);
+    if (former === undefined) {
+      this.isTakenOver = true;
+      this.tellStored();
+      return;
+    }
+    if (servicesOf(this.modules).size < EVERYWHERE.size)
+      throw new ShoalError(
+        'SHOAL_CONFIG_INVALID',
+        `${this.dataDir} holds sessions and retained messages of an older release, which a node with all modules has to take over: start it once with services.inbox.enabled and services.retain.enabled`,
+      );
+    const { Takeover } = await import('../migrate/migration.js');
+    const { time, env } = this;
+    const clocks = { nowMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() };
+    this.takeover = this.scope.own(new Takeover(former, this.ranges, env.log, clocks));
+    this.turnSoon();
+  }
+
+  private openKv(): KvThread {
+    const { mesh } = this;
+    return new KvThread({
+      send: (bytes, start, end) => void mesh.send(MAIN, bytes, start, end),
+      get congested() {
+        return mesh.port(MAIN)?.congested ?? false;
+      },
+      get depthBytes() {
+        return mesh.port(MAIN)?.depthBytes ?? 0;
+      },
+      schedule: () => this.turnSoon(),
+    });
+  }
+
+  /** Stores that take up what was under way at their end may speak while they are opened: a loop begins with a turn. */
+  private turnSoon(): void {
+    (this.loop as TurnLoop | undefined)?.schedule();
+  }
+
+  private openNeighbours({ mqttPeers, matchPeer }: StoreWorkerInput, deliverer: Deliverer): Neighbours {
+    const { env, mesh, modules } = this;
+    return new Neighbours({
+      ...{ env, deliverer, mesh, modules, mqttPeers, matchPeer },
+      stateOf: module => this.ranges.stateOf(servicesOf(module)),
+      joins: peer => this.ranges.inbox.filters.join(peer),
+      leaves: peer => this.ranges.inbox.filters.leave(peer),
+      handle: (peer, bytes, start, end) => this.request(peer, bytes, start, end),
+      lost: peer => this.ranges.peerLost(peer),
+      isBehind: () => this.ranges.isBehind,
+      isOwn: (op, body) => this.ranges.retain.isOwn(op, body),
+    });
+  }
+
+  private openRanges(input: StoreWorkerInput, engine: SnapshotEngine): StoreRanges {
+    const { mesh, env, time, wire, kv, neighbours, modules } = this;
+    const { limits } = input.config;
+    const { mqttPeers, matchPeer, stored } = input;
+    const services = servicesOf(modules);
+    const keys = hashKeys(input.hashSeed);
+    return new StoreRanges({
+      ...{ engine, env, services, rings: mesh, elsewhere: neighbours },
+      mqttPeers: neighbours?.publishers ?? mqttPeers,
+      matchPeer: matchPeer !== 0 && services.has(SERVICE.SESSIONS) ? matchPeer : undefined,
+      nowMs: () => time.nowMs(),
+      limits: {
+        inbox: limits,
+        retain: { messagesMax: limits.retainedMessagesMax, bytesMax: limits.retainedBytesMax },
+      },
+      hashKeys: keys,
+      stored: stored && new StoredClients(stored, keys),
+      send: neighbours?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
+      congested: neighbours?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
+      sendFrame: wire?.frame ?? kv.frame,
+      fenceWire: wire ?? NOBODY,
+      flush: () => {
+        this.links?.deliverer.flush();
+        mesh.publish(MAIN);
+      },
+      isGone: store => this.host.accounts.isGone(store),
+      isLone: !isClustered(input.config),
+    });
+  }
+
+  private openHost({ config, role, index }: StoreWorkerInput): KvHost {
+    const { kv, env, ranges } = this;
+    const kept = servicesOf(this.modules);
+    // The map is the cluster's, not a group's.
+    const map = index === 0 ? [SERVICE.MAP] : [];
+    const services = isClustered(config) ? [...map, ...kept] : [];
+    const host = new KvHost({
+      ...{ store: ranges.raft, attempts: ranges.attempts, env, publish: kv.publish },
+      ...{ name: `${role}-${index}@${config.node.name}`, cores: 1, services: services.map(wholeService) },
+      isLeftOver: kept.size === 0,
+      turnSoon: () => this.turnSoon(),
+      failed: error => this.fail(error),
+    });
+    // One that keeps nothing, and has nothing left to be handed over, is no store to anybody.
+    if (kept.size > 0 || ranges.raft.replicas[Symbol.iterator]().next().done !== true)
+      kv.open(host, services, new StateDesk(ranges, env.clock, () => this.time.nowMs()));
+    return host;
+  }
+
+  private openLinks({ config, remote }: StoreWorkerInput, port: LinkPort): ThreadLinks {
+    return new ThreadLinks({
+      ...{ config, env: this.env, port, counters: this.counters, input: remote!, shard: SOLE_THREAD.STORE },
+      schedule: () => this.turnSoon(),
+      report: report => post(this.port, report),
+      handler: {
+        onFrame: (peer, bytes, start, end) => {
+          this.wire!.receive(peer, bytes, start, end);
+          this.turnSoon();
+        },
+        onLost: peer => this.lost(peer),
+        onReset: peer => this.lost(peer),
+        onDrained: () => this.turnSoon(),
+      },
+    });
+  }
+
+  /** The store thread of another node was replaced, or is gone. */
+  private lost(peer: number): void {
+    this.wire!.lost(peer);
+    this.ranges.peerLost(peer);
+  }
+
+  private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
+    const op = bytes[start]!;
+    try {
+      if (KvThread.owns(op)) this.control(bytes, start, end);
+      else if (this.neighbours?.takes(peer, bytes, start, end) !== true)
+        this.request(peer, bytes, start, end);
+    } catch (error) {
+      this.fail(error);
+    }
+  };
+
+  private control(bytes: Buffer, start: number, end: number): void {
+    this.kv.onFrame(this.kvReader.over(bytes, start, end));
+    const { isLeaving } = this.host;
+    // Once: whoever finds no other home comes back.
+    if (isLeaving && !this.isLeaving) this.neighbours?.guests.sendAway();
+    this.isLeaving = isLeaving;
+  }
+
+  /** Of a thread that is served here. */
+  private request(peer: number, bytes: Uint8Array, start: number, end: number): void {
+    if (bytes[start] === OP.RETAIN_LOOK) this.counters.values[RETAIN_SCANS]! += 1;
+    if (!this.room?.refuses(peer, bytes, start, end)) this.ranges.handle(peer, bytes, start, end);
+  }
+
+  private readonly endTurn = (): void => {
+    const { ranges } = this;
+    try {
+      this.takeover?.turn();
+      ranges.turn();
+      this.room?.look(ranges.raft.failures);
+      this.kv.turned();
+      this.neighbours?.turned();
+      this.links?.deliverer.flush();
+      // The match thread is to know what is stored before the client hears that it is.
+      this.mesh.publish(this.matchPeer);
+      if (ranges.requests > this.requests)
+        this.counters.observe(COMMIT_OPERATIONS, ranges.requests - this.requests);
+      this.requests = ranges.requests;
+    } catch (error) {
+      this.loop.close();
+      this.fail(error);
+      return;
+    }
+    this.tellStored();
+    if (ranges.pending || this.takeover?.isReady) this.loop.schedule();
+  };
+
+  private tellStored(): void {
+    if (this.takeover?.isDone === true) this.isTakenOver = true;
+    if (this.isStored || !this.isTakenOver || !this.ranges.isStored) return;
+    if (this.neighbours?.isStored === false) return;
+    this.isStored = true;
+    post(this.port, { kind: 'stored' });
+  }
+
+  private readonly tick = (): void => {
+    try {
+      this.ranges.tick();
+      this.neighbours?.tick();
+      if (++this.ticks % TICKS_A_SECOND === 0) this.second();
+    } catch (error) {
+      this.fail(error);
+      return;
+    }
+    if (this.ranges.pending || this.ranges.hasPromises) this.turnSoon();
+  };
+
+  /** An election takes less. */
+  private lookForMajority(): void {
+    if (!this.isStored) return;
+    const wasThere = this.leaderlessSeconds < LEADERLESS_SECONDS;
+    const isLed = this.ranges.isLed && this.neighbours?.isLed !== false;
+    this.leaderlessSeconds = isLed ? 0 : this.leaderlessSeconds + 1;
+    const isThere = this.leaderlessSeconds < LEADERLESS_SECONDS;
+    if (isThere !== wasThere) post(this.port, { kind: 'majority', isThere });
+  }
+
+  private second(): void {
+    const { ranges, counters, wire, kv } = this;
+    this.lookForMajority();
+    ranges.second();
+    this.tellAdopting();
+    ranges.inbox.measure(counters);
+    const { values } = counters;
+    values[RETAINED] = ranges.retain.messages;
+    values[RETAINED_BYTES] = ranges.retain.bytes;
+    const replicas = [...ranges.raft.replicas];
+    values[KV_REPLICAS] = replicas.length;
+    values[KV_LEADERS] = replicas.filter(({ isLeader }) => isLeader).length;
+    values[KV_FRAMES_DROPPED] = kv.dropped + (wire?.dropped ?? 0);
+    sampleRings(this.mesh, counters);
+    this.turnSoon();
+  }
+
+  private tellAdopting(): void {
+    if (this.isTakenOver || this.takeover === undefined) return;
+    const { done } = this.takeover;
+    if (done > this.adopted) post(this.port, { kind: 'adopting' });
+    this.adopted = done;
+  }
+
+  private readonly onControl = (control: StoreControl): void => {
+    if (control.kind === 'hosts' || control.kind === 'renew-links') {
+      this.links?.onControl(control);
+      if (control.kind === 'hosts') {
+        this.wire?.hosts(control);
+        this.neighbours?.hosts(control);
+      }
+      this.turnSoon();
+      return;
+    }
+    if (control.kind === 'stop') {
+      this.kv.close();
+      this.finish();
+      this.mesh.flush();
+      this.stop();
+      return;
+    }
+    try {
+      this.ranges.peerLost(control.peer);
+      this.neighbours?.threadLost(control.peer);
+    } catch (error) {
+      this.fail(error);
+    }
+    if (control.kind === 'peer-replaced') this.mesh.replace(control.peer, control.link);
+    else this.mesh.remove(control.peer);
+    this.loop.schedule();
+  };
+
+  /** Does all that has come in, as far as nobody else is needed for it. */
+  private finish(): void {
+    this.ranges.tick(); // takes along what could have waited
+    for (let turns = 0; turns < FINISHING_TURNS_MAX && !this.failed; turns++) {
+      const frames = this.mesh.poll();
+      if (frames === 0 && !this.ranges.pending) return;
+      this.endTurn();
+    }
+  }
+}
+
+const FINISHING_TURNS_MAX = 10_000;
+const NOBODY = { peers: () => [], ask: () => undefined, answer: () => undefined };

@@ -1,0 +1,65 @@
+import { describe, expect, it, vi } from 'vitest';
+import { OP, STATUS } from '../../../src/contract/contract.js';
+import { writeAttachment } from '../../../src/contract/inbox.js';
+import { writeReleased, writeSeqs } from '../../../src/contract/inbox-messages.js';
+import { writeFilters } from '../../../src/contract/subscription.js';
+import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { message, StoreHarness } from '../../kv/store-harness.js';
+import { setRequest } from '../../retain/retain-calls.js';
+import { attach, detach, insertRequest, subscribe, subscribeRequest, to } from '../inbox-calls.js';
+
+/** As for a store that was given the state behind its commands; `isPartial`: not yet that of all ranges. */
+function loseOutputs({ lanes }, isPartial = false) {
+  const [{ lane }] = lanes.ways;
+  const outcome = lane.outcome.bind(lane);
+  lane.outcome = sequence => {
+    const none = { ranges: [], descriptors: [], coprocessors: [], level: 0 };
+    const missing = isPartial ? vi.spyOn(lanes, 'here', 'get').mockReturnValue(none) : undefined;
+    outcome(sequence, OUTCOME.FORGOTTEN, new Uint8Array(), 0, 0);
+    missing?.mockRestore();
+  };
+}
+
+function begin() {
+  const store = new StoreHarness({ shareSessions: 1 });
+  for (const clientId of ['a', 'b', 'c'])
+    subscribe(store, attach(store, { clientId }).attachment, to('wide'));
+  return { store, attachment: attach(store, { clientId: 'bob' }).attachment };
+}
+
+describe.each([
+  ['a message', OP.INBOX_INSERT, source => insertRequest(message('t', 'x'), { source })],
+  ['a message in shares', OP.INBOX_INSERT, source => insertRequest(message('wide', 'x'), { source })],
+  ['SUBSCRIBE', OP.INBOX_SUBSCRIBE, at => subscribeRequest(at, to('t'))],
+  ['UNSUBSCRIBE', OP.INBOX_UNSUBSCRIBE, at => writer => writeFilters(writeAttachment(writer, at), ['t'])],
+  ['PUBREC', OP.INBOX_RECEIVED, at => writer => writeSeqs(writer, at, [1])],
+  ['PUBREL', OP.INBOX_RELEASED, at => writer => writeReleased(writer, at, 1)],
+])('%s whose outcome is lost', (_, op, request) => {
+  it('is confirmed while its connection has the session', () => {
+    const { store, attachment } = begin();
+    loseOutputs(store.ranges.inbox);
+    expect(store.call(1, op, request(attachment)).u8()).toBe(STATUS.OK);
+  });
+
+  it('is not confirmed when the session was taken', () => {
+    const { store, attachment } = begin();
+    detach(store, attachment);
+    loseOutputs(store.ranges.inbox);
+    expect(store.call(1, op, request(attachment)).u8()).toBe(STATUS.GONE);
+  });
+
+  it('is not confirmed while a range is missing', () => {
+    const { store, attachment } = begin();
+    loseOutputs(store.ranges.inbox, true);
+    expect(store.call(1, op, request(attachment)).u8()).toBe(STATUS.UNAVAILABLE);
+  });
+});
+
+it.each([
+  [false, STATUS.OK],
+  [true, STATUS.UNAVAILABLE],
+])('a retained message whose outcome is lost; a range is missing: %s', (isPartial, status) => {
+  const { store } = begin();
+  loseOutputs(store.ranges.retain, isPartial);
+  expect(store.call(1, OP.RETAIN_SET, setRequest('t', 'x')).u8()).toBe(status);
+});

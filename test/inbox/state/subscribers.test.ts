@@ -1,0 +1,35 @@
+import { expect, it } from 'vitest';
+import { Want } from '../../../src/contract/interest.js';
+import { EVERYBODY } from '../../../src/inbox/state/subscriber-chunks.js';
+import { Subscribers } from '../../../src/inbox/state/subscribers.js';
+import { hashKeys } from '../../../src/topic/hash.js';
+import { SeededRandom } from '../../sim/random.js';
+
+const CLIENTS = 6000;
+const FILTERS = ['a/b', 'a/+', '#', '$a/#', 'other'];
+
+function insertOf(topic: string) {
+  const bytes = Buffer.from(topic);
+  return { bytes, topic, publisher: '', message: { qos: 2, topicStart: 0, topicEnd: bytes.length } };
+}
+
+it('a share has those who subscribe when its turn comes, however that has changed since the first', () => {
+  const random = new SeededRandom(1);
+  const subscribers = new Subscribers('t', hashKeys(1), new Want(), () => undefined);
+  const change = (kind: 'add' | 'remove') => {
+    const subscription = { filter: random.pick(FILTERS), options: 1 + random.below(2), subscriptionId: 0 };
+    subscribers[kind](`c${random.below(CLIENTS)}`, subscription);
+  };
+  const names = wanted => wanted.map(({ clientId, qos }) => `${clientId} ${qos}`).sort();
+  for (let left = 3 * CLIENTS; left > 0; left--) change('add');
+  const bounds = ['', ...subscribers.divide('a/b', 700), ''];
+  expect(bounds.length).toBeGreaterThan(10);
+  for (const [at, to] of bounds.slice(1).entries()) {
+    const from = bounds[at];
+    for (const insert of ['a/b', '$a/b'].map(insertOf)) {
+      const all = subscribers.match(insert, EVERYBODY, id => id >= from && (to === '' || id < to));
+      expect(names(subscribers.match(insert, { from, to }))).toEqual(names(all));
+    }
+    for (let left = 2000; left > 0; left--) change(random.pick(['add', 'remove']));
+  }
+});

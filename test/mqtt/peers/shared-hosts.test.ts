@@ -1,0 +1,242 @@
+import { afterEach, describe, expect, it, vi } from 'vitest';
+import { WANTS } from '../../../src/contract/interest.js';
+import { NAMES_LEVEL, STATUSES_LEVEL } from '../../../src/contract/remote.js';
+import { TopicGroup } from '../../../src/mqtt/routing/shared-group.js';
+import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import type { Broker, BrokerOptions } from '../harness.js';
+import type { TestClient } from '../test-client.js';
+import { B, openPair } from '../two-nodes.js';
+
+const LIVE = WANTS.LIVE | WANTS.QUEUED;
+
+let opened: Broker[] = [];
+afterEach(() => {
+  for (const broker of opened) broker.close();
+});
+
+/** What is published on `a` goes to a group that has members on `b` as well, as that node has announced. */
+function open(weight: number, wants: number = LIVE, key = '$share/g/t', options: { b?: BrokerOptions } = {}) {
+  const pair = openPair(options);
+  opened = [pair.a, pair.b];
+  const publisher = pair.a.connect({ clientId: 'publisher' });
+  const announce = () => {
+    publisher.publish('t', 'before', { qos: 0 });
+    const { router } = pair.a.shards[0]!;
+    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('t'), 0, 1);
+    let group = topic.groups.find(one => one.key === key);
+    if (group === undefined) {
+      group = new TopicGroup(key, key.startsWith('$o'), 0);
+      topic.groups = [...topic.groups, group];
+    }
+    group.addHost(B, { wants, weight, name: 'b' });
+  };
+  return { ...pair, publisher, announce };
+}
+
+function send(publisher: TestClient, count: number, qos: 0 | 1 | 2): void {
+  for (let i = 1; i <= count; i++) publisher.sendPublish('t', `${i}`, qos === 0 ? { qos } : { qos, id: i });
+  publisher.broker.pump();
+}
+
+const acks = ({ peer }: TestClient) => peer.packets.filter(({ cmd }) => cmd === 'puback').length;
+
+describe('a shared group with members on another node', () => {
+  it.each([0, 1] as const)('gives every member its share at QoS %i', qos => {
+    const { a, b, publisher, announce, carry } = open(3, LIVE, '$share/g/t', { b: { shards: 2 } });
+    const members = [a.connect(), b.connect({ shard: 0 }), b.connect({ shard: 1 }), b.connect({ shard: 1 })];
+    for (const member of members) member.subscribe('$share/g/t', { qos });
+    announce();
+    for (const member of members) member.receive();
+    send(publisher, 80, qos);
+    carry();
+    const received = members.map(member => member.receive());
+    expect(received.flat()).toHaveLength(80);
+    for (const { length } of received) expect(length).toBe(20);
+    if (qos === 1) expect(acks(publisher)).toBe(80);
+  });
+
+  it('sends what it has for members there in one frame, which is answered once', () => {
+    const { a, b, there, back, publisher, announce, carry } = open(3);
+    const members = [b.connect(), b.connect(), b.connect()];
+    for (const member of members) member.subscribe('$share/g/t', { qos: 2 });
+    announce();
+    const ids = [1, 2, 1, 1, 2, 1].map((qos, n) => publisher.sendPublish('t', `${n}`, { qos }));
+    a.pump();
+    expect(there.frames).toHaveLength(1);
+    const answers = vi.spyOn(back, 'send');
+    carry();
+    expect(answers).toHaveBeenCalledOnce();
+    expect(publisher.peer.packets.filter(({ cmd }) => /^pub(ack|rec)$/.test(cmd))).toHaveLength(ids.length);
+    expect(members.map(member => member.receive())).toEqual([
+      ['2', '5'],
+      ['0', '3'],
+      ['1', '4'],
+    ]);
+  });
+
+  it.each([0, 1] as const)(
+    'tells those of one frame apart that a node has no room for, level %i more',
+    more => {
+      const { a, b, there, publisher, announce, carry } = open(1);
+      there.level = STATUSES_LEVEL - 1 + more;
+      const full = b.connect({ properties: { receiveMaximum: 3 } });
+      const roomy = a.connect();
+      for (const member of [full, roomy]) member.subscribe('$share/g/t', { qos: 1 });
+      announce();
+      roomy.receive();
+      send(publisher, 20, 0);
+      expect(there.frames).toHaveLength(1);
+      carry();
+      expect(full.receive()).toHaveLength(10);
+      expect(roomy.receive()).toHaveLength(10);
+      send(publisher, 20, 1);
+      // A node of before says of one message alone whether it has it.
+      expect(there.frames).toHaveLength(more === 1 ? 1 : 10);
+      carry();
+      expect(full.receive()).toHaveLength(3);
+      expect(roomy.receive()).toHaveLength(17);
+      expect(acks(publisher)).toBe(20);
+    },
+  );
+
+  it.each([0, 1, 2] as const)(
+    'gives nothing of QoS %i to a node that has gone, though the topic still has it',
+    qos => {
+      const { a, there, publisher, announce } = open(1);
+      const member = a.connect();
+      member.subscribe('$share/g/t', { qos });
+      announce();
+      member.receive();
+      there.isGone = true;
+      send(publisher, 20, qos);
+      expect(member.receive()).toHaveLength(20);
+    },
+  );
+
+  it('gives to a member here what that node has no room for', () => {
+    const { a, b, publisher, announce, carry } = open(1);
+    const full = b.connect({ properties: { receiveMaximum: 1 } });
+    const roomy = a.connect();
+    for (const member of [full, roomy]) member.subscribe('$share/g/t', { qos: 1 });
+    announce();
+    roomy.receive();
+    send(publisher, 20, 1);
+    carry();
+    expect(full.receive()).toHaveLength(1);
+    expect(roomy.receive()).toHaveLength(19);
+    expect(acks(publisher)).toBe(20);
+  });
+
+  it('queues there when nobody has room anywhere', () => {
+    const { b, publisher, announce, carry } = open(1);
+    const only = b.connect({ properties: { receiveMaximum: 1 } });
+    only.subscribe('$share/g/t', { qos: 1 });
+    announce();
+    send(publisher, 10, 1);
+    for (let i = 0; i < 3; i++) carry();
+    expect(acks(publisher)).toBe(10);
+    expect(only.receive()).toHaveLength(10);
+  });
+
+  it('lets the publisher go on after 750 ms, and gives no more to a node that does not answer', () => {
+    const { a, there, publisher, announce } = open(1);
+    const here = a.connect();
+    here.subscribe('$share/g/t', { qos: 1 });
+    announce();
+    here.receive();
+    send(publisher, 10, 1);
+    const { length } = there.frames;
+    expect(length).toBeGreaterThan(0);
+    expect(acks(publisher)).toBeLessThan(10);
+    a.advance(900);
+    expect(acks(publisher)).toBe(10);
+    send(publisher, 10, 1);
+    expect(there.frames).toHaveLength(length);
+    expect(acks(publisher)).toBe(20);
+    // That node goes, with what it had: others get it.
+    a.shards[0]!.hostLost(B);
+    a.pump();
+    expect(here.receive()).toHaveLength(20);
+  });
+
+  it('gives to persistent members that are away only when nobody is live anywhere', () => {
+    const { a, b, publisher, announce, carry } = open(1);
+    const sleeper = a.connect({ clientId: 'sleeper', expiry: 100 });
+    sleeper.subscribe('$share/g/t', { qos: 1 });
+    sleeper.disconnect();
+    const live = b.connect();
+    live.subscribe('$share/g/t', { qos: 1 });
+    announce();
+    send(publisher, 5, 1);
+    carry();
+    expect(live.receive()).toHaveLength(5);
+    // That node says that nobody is left there.
+    a.shards[0]!.router.invalidateAll();
+    send(publisher, 5, 1);
+    carry();
+    expect(acks(publisher)).toBe(10);
+    const back = a.connect({ clientId: 'sleeper', expiry: 100, clean: false });
+    expect(back.receive()).toHaveLength(5);
+  });
+
+  it('keeps one publisher with one member where that is asked for, wherever both are', () => {
+    const key = '$oshare/g/t';
+    const { a, b, publisher, announce, carry } = open(2, LIVE, key);
+    const members = [a.connect(), b.connect(), b.connect()];
+    for (const member of members) member.subscribe(key, { qos: 1 });
+    announce();
+    const publishers = [publisher, ...Array.from({ length: 30 }, (_, i) => a.connect({ clientId: `p${i}` }))];
+    for (const member of members) member.receive();
+    const had = new Set<number>();
+    for (const one of publishers) {
+      send(one, 4, 1);
+      carry();
+      const received = members.map(member => member.receive());
+      expect(received.filter(({ length }) => length > 0)).toEqual([['1', '2', '3', '4']]);
+      had.add(received.findIndex(({ length }) => length > 0));
+    }
+    expect(had.size).toBe(3);
+  });
+});
+
+describe('a persistent member on another node', () => {
+  const MEMBER = { clientId: 'member', expiry: 1000, clean: false };
+
+  /** The brokers have a store each, which shows who has stored a message. */
+  function openStored(shard = 0) {
+    const pair = open(1, LIVE, '$share/g/t', { b: { shards: 2 } });
+    const [here, member] = [pair.a.connect(MEMBER), pair.b.connect({ ...MEMBER, shard })];
+    for (const one of [here, member]) one.subscribe('$share/g/t', { qos: 2 });
+    here.cut();
+    pair.b.advance(100);
+    pair.announce();
+    return { ...pair, stored: () => ({ here: pair.a.connect(MEMBER).receive(), there: member.receive() }) };
+  }
+
+  it.each([0, 1])('is named by its thread %i for QoS 2, which the node of the publisher stores', shard => {
+    const { publisher, carry, stored } = openStored(shard);
+    for (const [n, qos] of [2, 1, 2, 2].entries()) publisher.sendPublish('t', `${n}`, { qos });
+    publisher.broker.pump();
+    carry();
+    expect(stored()).toEqual({ here: ['0', '2', '3'], there: ['1'] });
+  });
+
+  it('is given it by a node of a former release', () => {
+    const { publisher, there, carry, stored } = openStored();
+    there.level = NAMES_LEVEL - 1;
+    send(publisher, 2, 2);
+    carry();
+    expect(stored()).toEqual({ here: [], there: ['1', '2'] });
+  });
+
+  it.each([1, 2] as const)('has QoS %i stored before it is acknowledged, though that node is silent', qos => {
+    const { a, publisher, carry, stored } = openStored();
+    send(publisher, 1, qos);
+    a.advance(2000);
+    expect(publisher.peer.packets).toEqual([]);
+    a.advance(2000);
+    expect(publisher.peer.packets).toHaveLength(1);
+    carry();
+    expect(stored()).toEqual({ here: ['1'], there: qos === 1 ? ['1'] : [] });
+  });
+});

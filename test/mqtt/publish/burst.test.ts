@@ -1,0 +1,170 @@
+/** Packets that come together and are passed on as runs have the effects that they have when each comes by itself. */
+
+import fc from 'fast-check';
+import { generate } from 'mqtt-packet';
+import { expect, it, vi } from 'vitest';
+import { READ_PAUSES } from '../../../src/base/metrics.js';
+import { WANTS } from '../../../src/contract/interest.js';
+import { HostTarget } from '../../../src/mqtt/tenant.js';
+import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import type { BrokerOptions } from '../harness.js';
+import { B, openPair } from '../two-nodes.js';
+
+/** All have subscribers on node b; `far/a` has none on a, and `job/a` has a shared group. */
+const TOPICS = ['all/a', 'all/b', 'far/a', 'job/a', 'x'];
+const KINDS = [
+  { version: 4 },
+  { version: 5 },
+  { version: 5, properties: { topicAliasMaximum: 1 } },
+  { version: 5, properties: { maximumPacketSize: 150 } },
+] as const;
+
+function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}) {
+  const pair = openPair({ a: { shards: 2, limits }, b: { shards: 2 } });
+  const { a, b, carry } = pair;
+  const publisher = a.connect({ version });
+  publisher.subscribe('all/b', { nl: true });
+  const clients = [publisher];
+  for (const broker of [a, b])
+    for (const shard of [0, 1])
+      for (const kind of KINDS) {
+        const client = broker.connect({ shard, ...kind });
+        client.subscribe(broker === a ? ['all/+', 'x'] : '#', { qos: 1 });
+        if (kind.version === 5) client.subscribe('all/b', { id: 7 });
+        if (broker === a && shard === 0) client.subscribe('$share/g/job/a');
+        clients.push(client);
+      }
+  const { router } = a.shards[0]!;
+  for (const name of TOPICS) {
+    publisher.publish(name, 'known here');
+    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from(name), 0, name.length);
+    topic.hosts = [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)];
+    publisher.publish(name, 'known there');
+  }
+  carry();
+  return { ...pair, publisher, clients, router };
+}
+
+function packetsOf(version: 4 | 5, topic: string, qos: 0 | 1, sizes: readonly number[], more = {}): Buffer[] {
+  return sizes.map((size, at) => {
+    const packet = {
+      topic,
+      qos,
+      messageId: at + 1,
+      payload: Buffer.alloc(size, at),
+      retain: false,
+      dup: false,
+    };
+    return generate({ cmd: 'publish', ...packet, ...more }, { protocolVersion: version });
+  });
+}
+
+/** What each client has got, by kind, and what was counted. When reading goes on after a pause depends on the chunks. */
+function effectsOf(version: 4 | 5, chunks: readonly Buffer[], limits: BrokerOptions['limits']) {
+  const { a, b, publisher, clients, carry } = open(version, limits);
+  for (const chunk of chunks) publisher.peer.send(chunk);
+  a.pump();
+  for (let round = 0; round < 30; round++) carry();
+  return {
+    got: clients.map(({ peer }) =>
+      peer.packets
+        .toSorted((one, other) => one.cmd.localeCompare(other.cmd))
+        .map(packet => JSON.stringify({ ...packet, payload: packet.payload?.toString('base64') })),
+    ),
+    counted: [...a.shards, ...b.shards].map(({ counters }) => counters.values.with(READ_PAUSES, 0).join()),
+    errors: [...a.errors, ...b.errors],
+  };
+}
+
+const burst = fc.record({
+  topic: fc.constantFrom(...TOPICS),
+  qos: fc.constantFrom<0 | 1>(0, 1),
+  sizes: fc.array(fc.constantFrom(0, 3, 3, 120, 200, 9_000), { minLength: 1, maxLength: 6 }),
+  more: fc.constantFrom({}, {}, {}, { retain: true }, { properties: { contentType: 'a' } }),
+});
+const tight = fc.constantFrom(
+  {},
+  {},
+  { packetBytesMax: 1024 },
+  { inflightInboundMax: 4 },
+  { pendingPublishMax: 3 },
+);
+
+it('clients and counters cannot tell a run from single packets', { timeout: 120_000 }, () => {
+  const versions = fc.constantFrom<4 | 5>(4, 5);
+  const same = fc.property(versions, fc.array(burst), tight, fc.nat(), (version, bursts, limits, cut) => {
+    const packets = bursts.flatMap(({ topic, qos, sizes, more }) =>
+      packetsOf(version, topic, qos, sizes, more),
+    );
+    const all = Buffer.concat(packets);
+    const at = cut % (all.length + 1);
+    const together = effectsOf(version, [all.subarray(0, at), all.subarray(at)], limits);
+    expect(together).toEqual({ ...effectsOf(version, packets, limits), errors: [] });
+  });
+  fc.assert(same, { seed: 1, numRuns: Number(process.env.SHOALMQ_SEEDS ?? 80) });
+});
+
+it.each([0, 1] as const)('a run of QoS %i for another node is routed once, and arrives whole', qos => {
+  const { a, publisher, clients, router, carry } = open(5);
+  const far = clients.filter(({ broker }) => broker !== a);
+  for (const client of far) client.messages();
+  const dispatch = vi.spyOn(router, 'dispatch');
+  publisher.peer.send(Buffer.concat(packetsOf(5, 'far/a', qos, [1, 0, 130, 2])));
+  a.pump();
+  expect(dispatch).toHaveBeenCalledOnce();
+  const acknowledged = () =>
+    publisher.peer.packets.filter(({ cmd }) => cmd === 'puback').map(({ messageId }) => messageId);
+  expect(acknowledged()).toEqual([]);
+  carry();
+  expect(acknowledged()).toEqual(qos === 1 ? [1, 2, 3, 4] : []);
+  for (const client of far)
+    expect(client.messages().map(({ payload }) => payload.length)).toEqual([1, 0, 130, 2]);
+});
+
+it.each([0, 1].flatMap(shard => KINDS.map(kind => ({ shard, kind }))))(
+  'QoS 1 from another node fills window and queue of its one subscriber, and the rest gets 0x97: %j',
+  ({ shard, kind }) => {
+    const { a, b, carry } = openPair({
+      b: { shards: 2, limits: { inflightOutboundMax: 3, queueMessagesMax: 2 } },
+    });
+    const [publisher, subscriber] = [a.connect(), b.connect({ shard, ...kind })];
+    subscriber.subscribe('far/a', { qos: 1 });
+    b.advance(100);
+    const { router } = a.shards[0]!;
+    publisher.publish('far/a', 'known here');
+    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('far/a'), 0, 5);
+    topic.hosts = [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)];
+    publisher.sendPublish('far/a', 'known there', { qos: 1, id: 99 });
+    a.pump();
+    carry();
+    subscriber.receive();
+    publisher.take('puback');
+    publisher.peer.send(Buffer.concat(packetsOf(5, 'far/a', 1, [1, 130, 3, 4, 5, 6, 7])));
+    a.pump();
+    carry();
+    const codes = Array.from(
+      { length: 7 },
+      (_, at) => publisher.take('puback', { messageId: at + 1 }).reasonCode ?? 0,
+    );
+    expect(codes).toEqual([0, 0, 0, 0, 0, 0x97, 0x97]);
+    expect(subscriber.messages().map(({ messageId, payload }) => [messageId, payload.length])).toEqual([
+      [2, 1],
+      [3, 130],
+      [4, 3],
+    ]);
+  },
+);
+
+it.each(
+  [
+    ['a packet id of 0', '320a 0005 6661722f61 0000 00'],
+    ['a length with a needless byte', '328a00 0005 6661722f61 0009 00'],
+    ['a packet that ends within its head', '3207 0005 6661722f61 0009 00'],
+  ].map(([what, hex]) => [what!, Buffer.from(hex!.replaceAll(' ', ''), 'hex')] as const),
+)('%s within a run ends the connection', (_, bad) => {
+  const { a, publisher } = open(5);
+  const good = packetsOf(5, 'far/a', 1, [1, 1]);
+  publisher.peer.send(Buffer.concat([...good, bad]));
+  a.pump();
+  expect(publisher.closed).toBe(true);
+});

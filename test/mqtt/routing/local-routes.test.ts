@@ -1,0 +1,96 @@
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
+import { OP } from '../../../src/contract/contract.js';
+import { WANTS } from '../../../src/contract/interest.js';
+import { readMatchedRoutes, writeMatch } from '../../../src/contract/routes.js';
+import type { FrameSender } from '../../../src/kv/coprocessor/frame-batch.js';
+import { wantsOf as wantsOfSubscription } from '../../../src/mqtt/routing/local-routes.js';
+import { HostTarget } from '../../../src/mqtt/tenant.js';
+import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { Broker } from '../harness.js';
+import { B, openPair } from '../two-nodes.js';
+
+/** Of a reply: op, call id, status. */
+const HEAD_BYTES = 6;
+
+let broker: Broker;
+beforeEach(() => {
+  broker = new Broker();
+});
+afterEach(() => broker.close());
+
+/** What the match thread knows that this shard wants of a topic; other nodes are told it. */
+function wantsOf(topic: string): number[] {
+  const question = new ByteWriter().u8(OP.DIST_MATCH).u32(1);
+  writeMatch(question, DEFAULT_TENANT, topic);
+  const asked: ByteReader[] = [];
+  const { dist } = broker;
+  const options = (dist as unknown as { options: { send: FrameSender } }).options;
+  const { send } = options;
+  options.send = (_peer, bytes, start, end) => {
+    asked.push(new ByteReader(Buffer.from(bytes.subarray(start, end)), HEAD_BYTES));
+    return true;
+  };
+  dist.handleFrame(1, question.bytes, 0, question.length);
+  options.send = send;
+  return readMatchedRoutes(asked[0]!).map(({ wants }) => wants);
+}
+
+const { LIVE, QUEUED, ONLINE, STORED } = WANTS;
+
+describe('the match thread is told what live sessions want', () => {
+  it('by the first subscription', () => {
+    broker.connect().subscribe('zero', { qos: 0 });
+    broker.connect().subscribe('two', { qos: 2 });
+    expect([wantsOf('zero'), wantsOf('two')]).toEqual([[LIVE], [LIVE | QUEUED]]);
+  });
+
+  it('by a later one, of another session or the same', () => {
+    broker.connect().subscribe(['t', 'u'], { qos: 0 });
+    broker.connect().subscribe('t', { qos: 1 });
+    const client = broker.connect();
+    client.subscribe('u', { qos: 0 });
+    client.subscribe('u', { qos: 1 });
+    expect([wantsOf('t'), wantsOf('u')]).toEqual([[LIVE | QUEUED], [LIVE | QUEUED]]);
+  });
+
+  it('and so is the one that takes its place', () => {
+    broker.connect().subscribe('t', { qos: 1 });
+    broker.kill(broker.matchPeer);
+    broker.replace(broker.matchPeer);
+    broker.pump();
+    expect(wantsOf('t')).toEqual([LIVE | QUEUED]);
+  });
+
+  it('and which of them are stored, also when they come back', () => {
+    const client = broker.connect({ clientId: 'c', expiry: 100 });
+    client.subscribe('one', { qos: 1 });
+    client.subscribe('zero', { qos: 0 });
+    expect([wantsOf('one'), wantsOf('zero')]).toEqual([[ONLINE | STORED], [ONLINE | LIVE]]);
+    client.cut();
+    expect(wantsOf('one')).toEqual([]);
+    broker.connect({ clientId: 'c', expiry: 100, clean: false });
+    expect([wantsOf('one'), wantsOf('zero')]).toEqual([[ONLINE | STORED], [ONLINE | LIVE]]);
+    broker.connect().subscribe('one', { qos: 0 });
+    expect(wantsOf('one')).toEqual([ONLINE | STORED | LIVE]);
+  });
+});
+
+describe('a connected persistent session that subscribes at QoS 0', () => {
+  it.each([0, 1, 2] as const)('receives a QoS %i message from another node', qos => {
+    const { a, b, carry } = openPair();
+    const subscriber = b.connect({ clientId: 'lamp', expiry: 100 });
+    subscriber.subscribe('t', { qos: 0 });
+    const publisher = a.connect();
+    publisher.publish('t', 'fills the topic cache', { qos: 0 });
+    const { router } = a.shards[0]!;
+    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('t'), 0, 1);
+    topic.hosts = [new HostTarget(B, wantsOfSubscription(true, 0))];
+
+    publisher.publish('t', 'on', { qos });
+    carry();
+    expect(subscriber.messages().map(message => [message.qos, `${message.payload}`])).toEqual([[0, 'on']]);
+    a.close();
+    b.close();
+  });
+});

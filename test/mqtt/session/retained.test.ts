@@ -1,0 +1,251 @@
+import { afterEach, describe, expect, it } from 'vitest';
+import { ByteWriter } from '../../../src/base/bytes.js';
+import { DROP, DROPS } from '../../../src/base/metrics.js';
+import { OP } from '../../../src/contract/contract.js';
+import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { setRequest } from '../../retain/retain-calls.js';
+import { SeededRandom } from '../../sim/random.js';
+import { Broker, type BrokerOptions } from '../harness.js';
+
+let broker: Broker;
+const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
+afterEach(() => broker.close());
+
+/** Retains a message under each of `count` topics. */
+function fill(count: number, qos: 0 | 1 | 2, payload = 'x'): string[] {
+  const publisher = broker.connect({ version: 4 });
+  const topics = Array.from({ length: count }, (_, i) => `r/${String(i).padStart(5, '0')}`);
+  for (const topic of topics) publisher.publish(topic, payload, { qos, retain: true });
+  return topics;
+}
+
+/** As from another node: nobody here hears of it. */
+function keep(topic: string): void {
+  const frame = new ByteWriter().u8(OP.RETAIN_SET).u32(0);
+  setRequest(topic, 'x', {}, DEFAULT_TENANT)(frame);
+  broker.store.handle(1, frame.bytes, 0, frame.length);
+}
+
+describe('retained messages', () => {
+  it('can be read by the store before anything else of their turn leaves the thread', () => {
+    const publisher = open().connect();
+    publisher.publish('t', 'old', { retain: true });
+    publisher.sendPublish('t', 'new', { retain: true });
+    broker.turn(broker.storePeer);
+    expect(broker.asked.get(OP.RETAIN_SET)).toBe(2);
+  });
+
+  for (const qos of [0, 1, 2] as const) {
+    for (const expiry of [undefined, 100]) {
+      it(`come all, at QoS ${qos}, to a ${expiry ? 'persistent' : 'transient'} session with small buffers`, () => {
+        open({
+          limits: { queueMessagesMax: 8, inflightOutboundMax: 3, connectionBufferBytesMax: 16 * 1024 },
+        });
+        const topics = fill(300, qos, 'y'.repeat(300));
+        const client = broker.connect({ expiry });
+        client.subscribe('r/#', { qos: 2 });
+        const received: string[] = [];
+        for (let idle = 0; idle < 3; ) {
+          const packets = client.peer.packets.splice(0);
+          idle = packets.length === 0 ? idle + 1 : 0;
+          for (const { cmd, topic, retain, messageId } of packets) {
+            if (cmd === 'publish') {
+              expect(retain).toBe(true);
+              received.push(topic);
+              if (qos > 0) client.send({ cmd: qos === 1 ? 'puback' : 'pubrec', messageId });
+            } else if (cmd === 'pubrel') client.send({ cmd: 'pubcomp', messageId });
+          }
+          broker.pump();
+        }
+        expect(received.sort()).toEqual(topics);
+        expect(broker.counter(DROPS + DROP.QUEUE_FULL)).toBe(0);
+      });
+    }
+  }
+
+  it('wait for a client that does not read', () => {
+    open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
+    const topics = fill(200, 0, 'z'.repeat(1000));
+    const client = broker.connect();
+    client.peer.stalled = true;
+    client.subscribe('r/#');
+    broker.pump();
+    expect(client.messages().length).toBeLessThan(topics.length);
+    expect(client.peer.pendingBytes).toBeLessThan(200_000);
+    client.peer.drain();
+    broker.pump();
+    expect(client.messages().length).toBeGreaterThan(0);
+  });
+
+  it('are asked for again when the store died meanwhile', () => {
+    open();
+    fill(10, 1);
+    const client = broker.connect();
+    client.sendSubscribe('r/#', { qos: 1 });
+    broker.kill(broker.storePeer);
+    broker.pump();
+    client.take('suback');
+    broker.replace(broker.storePeer);
+    expect(client.receive()).toHaveLength(10);
+  });
+
+  it('come when the cluster has them, to those who subscribed before', () => {
+    open({ isWithoutRanges: true });
+    const client = broker.socket();
+    client.sendConnect({});
+    broker.advance(2_000);
+    expect(client.take('connack')).toMatchObject({ reasonCode: 0 });
+    keep('$SYS/node');
+    client.subscribe(['#', '$SYS/node']);
+    broker.advance(10_000);
+    expect(client.messages()).toMatchObject([{ topic: '$SYS/node', retain: true }]);
+    keep('r');
+    broker.found();
+    broker.advance(1_000);
+    expect(client.messages()).toMatchObject([{ topic: 'r', retain: true }]);
+  });
+
+  for (const expiry of [undefined, 100]) {
+    it(`are looked up for many filters together, each filter's with its own identifier (expiry ${expiry})`, () => {
+      open();
+      const topics = fill(40, 1);
+      const client = broker.connect({ expiry });
+      const filters = Array.from({ length: 2000 }, (_, i) => (i % 50 === 0 ? `r/+/${i}` : `none/${i}`));
+      client.subscribe([...filters, ...topics.slice(0, 20)], { qos: 1, id: 7 });
+      const before = broker.store.requests;
+      client.subscribe([...topics.slice(20), 'r/#'], { qos: 1, id: 8 });
+      const got: string[] = [];
+      for (let packets = client.messages(); packets.length > 0; packets = client.messages()) {
+        for (const { messageId, topic, properties } of packets) {
+          got.push(`${topic} ${properties.subscriptionIdentifier}`);
+          client.send({ cmd: 'puback', messageId });
+        }
+        broker.pump();
+      }
+      const wanted = topics.flatMap((topic, i) => [`${topic} ${i < 20 ? 7 : 8}`, `${topic} 8`]);
+      expect(got.sort()).toEqual(wanted.sort());
+      expect(broker.store.requests - before).toBeLessThan(200);
+    });
+  }
+
+  it('are not looked up for filters that have gone, and no more wait than there are subscriptions', () => {
+    open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
+    fill(20, 0, 'z'.repeat(1000));
+    const client = broker.connect();
+    client.peer.stalled = true;
+    client.subscribe('r/#');
+    for (let i = 0; i < 100; i++) {
+      client.subscribe(`ever/new/${i}`);
+      client.unsubscribe(`ever/new/${i}`);
+    }
+    client.subscribe('r/00001');
+    const before = broker.store.requests;
+    client.peer.drain();
+    broker.pump();
+    expect(client.messages().filter(({ topic }) => topic === 'r/00001')).toHaveLength(2);
+    expect(broker.store.requests - before).toBeLessThan(10);
+  });
+
+  for (const expiry of [undefined, 100]) {
+    it(`do not come behind a newer one, however the threads take turns (expiry ${expiry})`, () => {
+      const publisher = open({ shards: 2, pollFramesMax: 1 }).connect({ shard: 1 });
+      for (let seed = 1; seed <= 400; seed++) {
+        const random = new SeededRandom(seed);
+        const topic = `r/${seed}`;
+        const someTurns = () => {
+          for (let left = random.below(40); left > 0; left--) broker.turn(random.pick(broker.peers));
+        };
+        publisher.publish(topic, 'old', { qos: random.below(2), retain: true });
+        broker.wallMs += random.below(2);
+        const client = broker.connect({ expiry });
+        client.sendSubscribe(topic, { qos: 1 });
+        someTurns();
+        publisher.sendPublish(topic, 'new', { qos: random.below(2), retain: true });
+        someTurns();
+        broker.pump();
+        const got = client.peer.packets.filter(({ cmd }) => cmd === 'publish');
+        expect(`${got.at(-1)?.payload}`, `seed ${seed}`).toBe('new');
+        publisher.peer.packets.length = 0;
+        client.cut();
+      }
+    });
+  }
+
+  it('do not come behind a newer one that the store has not heard of', () => {
+    const publisher = open({ shards: 2 }).connect({ shard: 1 });
+    publisher.publish('r', 'old', { retain: true });
+    const client = broker.connect();
+    client.subscribe('#', { rh: 2 });
+    publisher.publish('r', 'for the route');
+    broker.hold(broker.matchPeer);
+    client.sendSubscribe('+');
+    broker.pump();
+    broker.hasRoom = false;
+    publisher.publish('r', 'new', { retain: true });
+    broker.release(broker.matchPeer);
+    broker.pump();
+    expect(client.payloads()).toEqual(['for the route', 'new']);
+  });
+
+  it('that wait for room in the window are passed over when a newer one has overtaken them', () => {
+    const publisher = open().connect();
+    for (const topic of ['r/1', 'r/2']) publisher.publish(topic, 'old', { qos: 1, retain: true });
+    const client = broker.connect({ properties: { receiveMaximum: 1 } });
+    client.subscribe('r/+', { qos: 1 });
+    publisher.publish('r/2', 'new', { retain: true });
+    expect(client.receive()).toEqual(['old', 'new']);
+  });
+
+  it('follow Retain Handling and Retain As Published [MQTT-3.3.1-9] [MQTT-3.3.1-10] [MQTT-3.3.1-11]', () => {
+    open({ shards: 2 });
+    const publisher = broker.connect();
+    publisher.publish('r', 'old', { qos: 1, retain: true });
+    const flags = (rh: number, rap: boolean, shard: number) => {
+      const client = broker.connect({ shard });
+      client.subscribe('r', { rh, rap });
+      const first = client.payloads();
+      client.subscribe('r', { rh, rap });
+      const second = client.payloads();
+      publisher.publish('r', 'old', { qos: 1, retain: true });
+      return [first.length, second.length, client.messages()[0].retain];
+    };
+    for (const shard of [0, 1]) {
+      expect(flags(0, false, shard)).toEqual([1, 1, false]);
+      expect(flags(1, true, shard)).toEqual([1, 0, true]);
+      expect(flags(2, true, shard)).toEqual([0, 0, true]);
+    }
+  });
+
+  it('are counted where the disk is full', () => {
+    open();
+    const live = broker.connect();
+    live.subscribe('r/#', { qos: 1 });
+    const publisher = broker.connect();
+    broker.hasRoom = false;
+    publisher.publish('r/0', '0', { retain: true });
+    expect(live.receive()).toEqual(['0']);
+    expect(broker.counter(DROPS + DROP.STORE_UNAVAILABLE)).toBe(1);
+    publisher.sendPublish('r/1', '1', { qos: 1, retain: true });
+    broker.pump();
+    publisher.take('disconnect', { reasonCode: 0x83 });
+    expect(broker.counter(DROPS + DROP.STORE_UNAVAILABLE)).toBe(2);
+    broker.hasRoom = true;
+  });
+
+  it('above the limit are delivered and not kept, and acknowledged', () => {
+    open({ limits: { retainedMessagesMax: 1 } });
+    const live = broker.connect();
+    live.subscribe('r/#', { qos: 1 });
+    const publisher = broker.connect();
+    publisher.publish('r/1', '1', { qos: 1, retain: true });
+    expect(publisher.publish('r/2', '2', { qos: 2, retain: true }).reasonCode ?? 0).toBe(0);
+    expect(live.receive()).toEqual(['1', '2']);
+    expect(broker.counter(DROPS + DROP.LIMIT)).toBe(1);
+    publisher.publish('r/3', '3', { retain: true });
+    expect(live.receive()).toEqual(['3']);
+    expect(broker.counter(DROPS + DROP.LIMIT)).toBe(2);
+    const late = broker.connect();
+    late.subscribe('r/#');
+    expect(late.payloads()).toEqual(['1']);
+  });
+});

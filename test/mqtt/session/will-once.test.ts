@@ -1,0 +1,136 @@
+/** Wills and QoS 2 for shared groups, with a death or an outage at each step. */
+import { describe, expect, it } from 'vitest';
+import { Broker } from '../harness.js';
+
+const kept = (clientId: string, more = {}) => ({ clientId, expiry: 1000, clean: false, ...more });
+const WILL = { topic: 'state', payload: 'offline', qos: 2, retain: true };
+/** More than any of these takes. */
+const TURNS = 100;
+const EACH_TURN = Array.from({ length: TURNS }, (_, turns) => turns);
+
+const open = () => new Broker({ shards: 2, pollFramesMax: 1, ringBytes: 1 << 16 });
+
+function turn(broker: Broker, turns: number): void {
+  for (let i = 0; i < turns; i++) broker.turn(broker.peers[i % broker.peers.length]);
+}
+
+function subscriber(broker: Broker, filter: string, options = {}) {
+  const client = broker.connect({ shard: 1, ...options });
+  client.subscribe(filter, { qos: 2 });
+  return client;
+}
+
+/** Nothing is stored until what this gives is called. */
+function loseMajority({ store }: Broker) {
+  const ranges = [...store.raft.replicas];
+  for (const range of ranges) range.proposeInOrder = () => undefined;
+  return () => ranges.map(range => delete range.proposeInOrder);
+}
+
+describe('the will of a persistent session', () => {
+  it('comes once to stored sessions and groups of them, whenever the process dies', () => {
+    for (const turns of EACH_TURN) {
+      const broker = open();
+      subscriber(broker, 'state', kept('plain'));
+      for (const name of ['m1', 'm2']) subscriber(broker, '$share/g/state', kept(name));
+      broker.connect(kept('device', { will: WILL })).peer.cut();
+      turn(broker, turns);
+      const next = broker.crashed();
+      next.advance(5000);
+      const got = (...names) => names.flatMap(name => next.connect(kept(name)).receive());
+      const all = [got('plain'), got('m1', 'm2'), subscriber(next, 'state').receive()];
+      expect(all, `${turns} turns`).toEqual([['offline'], ['offline'], ['offline']]);
+    }
+  });
+
+  it('comes once to clients of another thread, also to one that subscribes after its own thread has died', () => {
+    for (const turns of EACH_TURN) {
+      const broker = open();
+      const early = subscriber(broker, 'state');
+      broker.connect(kept('device', { will: WILL })).peer.cut();
+      turn(broker, turns);
+      broker.kill(1);
+      const late = broker.connect({ shard: 1 });
+      late.sendSubscribe('state', { qos: 2 });
+      broker.pump();
+      broker.replace(1);
+      broker.advance(5000);
+      expect(early.receive(), `${turns} turns`).toEqual(['offline']);
+      expect(late.peer.packets.map(({ payload }) => `${payload}`)).toContain('offline');
+    }
+  });
+
+  it.each([0, 1])('with a delay of %i s outlasts a long time without a majority', willDelayInterval => {
+    const broker = open();
+    const clients = [subscriber(broker, 'state'), subscriber(broker, 'state', kept('plain'))];
+    const device = broker.connect(kept('device', { will: { ...WILL, properties: { willDelayInterval } } }));
+    if (willDelayInterval > 0) {
+      device.cut();
+      for (const peer of [1, 2]) broker.hold(peer);
+      broker.advance(3000);
+    }
+    const regain = loseMajority(broker);
+    if (willDelayInterval === 0) device.cut();
+    else for (const peer of [1, 2]) broker.release(peer);
+    broker.advance(50_000);
+    regain();
+    broker.advance(15_000);
+    for (const client of [...clients, subscriber(broker, 'state')])
+      expect(client.receive()).toEqual(['offline']);
+  });
+
+  it('does not keep its client out when the disk is full', () => {
+    const broker = open();
+    const live = subscriber(broker, 'state');
+    subscriber(broker, 'state', kept('plain'));
+    const device = broker.connect(kept('device', { will: WILL }));
+    broker.hasRoom = false;
+    device.cut();
+    expect([live.receive(), broker.connect(kept('device')).connack.sessionPresent]).toEqual([
+      ['offline'],
+      true,
+    ]);
+  });
+
+  it('comes for each connection, though all say the same in the same millisecond', () => {
+    const broker = open();
+    const clients = [subscriber(broker, 'state'), subscriber(broker, 'state', kept('plain'))];
+    for (const shard of [0, 0, 1]) broker.connect(kept('device', { will: WILL, shard })).cut();
+    for (const client of clients) expect(client.receive()).toHaveLength(3);
+  });
+});
+
+describe('a persistent member of a shared group on another thread', () => {
+  it('gets QoS 2 of a persistent publisher once, whenever the process dies', () => {
+    const answered = EACH_TURN.map(turns => {
+      const broker = open();
+      subscriber(broker, '$share/g/t', kept('member'));
+      const publisher = broker.connect(kept('publisher'));
+      publisher.sendPublish('t', 'x', { qos: 2, id: 5 });
+      turn(broker, turns);
+      const isAnswered = publisher.peer.packets.some(({ cmd }) => cmd === 'pubrec');
+      const next = broker.crashed();
+      if (!isAnswered) next.connect(kept('publisher')).publish('t', 'x', { qos: 2, id: 5, dup: true });
+      expect(next.connect(kept('member')).receive(), `${turns} turns`).toEqual(['x']);
+      return isAnswered;
+    });
+    expect(new Set(answered).size).toBe(2);
+  });
+
+  it.each([
+    [4, []],
+    [5, [0x97]],
+  ])('is not said to have what no majority has, in MQTT version %i', (version, codes) => {
+    const broker = open();
+    const member = subscriber(broker, '$share/g/t', kept('member'));
+    const publisher = broker.connect({ version });
+    const acks = () => publisher.peer.packets.filter(({ cmd }) => cmd === 'puback');
+    const regain = loseMajority(broker);
+    publisher.sendPublish('t', 'x', { qos: 1, id: 5 });
+    broker.advance(15_000);
+    expect(acks().map(({ reasonCode }) => reasonCode)).toEqual(codes);
+    regain();
+    broker.advance(15_000);
+    expect([acks().length, member.receive()]).toEqual([1, version === 4 ? ['x'] : []]);
+  });
+});

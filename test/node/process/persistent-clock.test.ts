@@ -1,0 +1,79 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { SteadyClock } from '../../../src/base/io/steady-clock.js';
+import { TimeKeeper } from '../../../src/node/process/persistent-clock.js';
+import { FakeMachine } from '../../base/io/fake-machine.js';
+
+const HOUR = 3_600_000;
+let dir: string;
+let machine: FakeMachine;
+let steps: number[];
+const open: TimeKeeper[] = [];
+beforeEach(() => {
+  steps = [];
+  dir = mkdtempSync(join(tmpdir(), 'shoal-time-'));
+  machine = new FakeMachine();
+});
+afterEach(() => {
+  for (const keeper of open.splice(0)) keeper.close();
+  rmSync(dir, { recursive: true });
+});
+
+function start() {
+  const keeper = new TimeKeeper(dir, { info: fields => steps.push(fields.seconds) }, machine);
+  open.push(keeper);
+  const clock = new SteadyClock(keeper.origin, machine);
+  return { keeper, now: () => clock.nowMs() };
+}
+
+describe('time over a restart', () => {
+  it('goes on by the wall clock', () => {
+    const before = start();
+    expect(before.now()).toBe(machine.wall);
+    before.keeper.close();
+    machine.pass(HOUR);
+    expect(start().now()).toBe(machine.wall);
+  });
+
+  it('does not make up for a clock that was set while the node ran, also after a crash', () => {
+    const before = start();
+    const began = before.now();
+    machine.wall += 1000 * HOUR;
+    machine.pass(2000);
+    before.keeper.keep();
+    machine.pass(HOUR);
+    expect(start().now() - began).toBe(HOUR + 2000);
+  });
+
+  it('never goes back', () => {
+    const before = start();
+    machine.pass(HOUR);
+    before.keeper.keep();
+    const last = before.now();
+    machine.wall = 1000; // a machine without a battery
+    const after = start();
+    expect(after.now()).toBe(last);
+    after.keeper.keep();
+    machine.wall = 1_800_000_000_000; // it has asked a time server
+    machine.pass(5000);
+    after.keeper.keep();
+    expect(start().now() - last).toBe(5000);
+  });
+
+  it('goes on from that of the cluster, in all threads and after a crash', () => {
+    const before = start();
+    const nowMs = machine.wall - HOUR;
+    before.keeper.hear({ sinceMs: nowMs - HOUR, nowMs });
+    expect([before.now(), steps]).toEqual([nowMs, [-3600]]);
+    machine.pass(5000);
+    expect(start().now()).toBe(nowMs + 5000);
+  });
+
+  it('begins with the clock where nothing is known, or nothing that can be read', () => {
+    writeFileSync(join(dir, 'time'), '{"aheadMs":');
+    expect(start().now()).toBe(machine.wall);
+    expect(JSON.parse(readFileSync(join(dir, 'time'), 'utf8'))).toEqual({ aheadMs: 0, nowMs: machine.wall });
+  });
+});

@@ -1,0 +1,40 @@
+import { Piscina } from 'piscina';
+import { afterEach, beforeEach, expect, it } from 'vitest';
+import { Thread } from '../../../src/node/threads/threads.js';
+
+const LIMIT_MS = 300;
+
+let pool: Piscina;
+let said: [object, string][];
+let thread: Thread;
+beforeEach(() => {
+  const filename = new URL('../mute-worker.mjs', import.meta.url).href;
+  pool = new Piscina({ filename, minThreads: 1, maxThreads: 1, atomics: 'disabled' });
+  said = [];
+  const ignore = () => undefined;
+  const error = (fields: object, message: string) => void said.push([fields, message]);
+  thread = new Thread('apply', 0, 3, pool, { debug: ignore, info: ignore, warn: ignore, error });
+});
+afterEach(() => pool.destroy());
+
+it('gives up a thread that is not ready in time, and can start it again', async () => {
+  await expect(thread.start({ isReady: false }, LIMIT_MS)).rejects.toThrow(
+    `thread apply-0 was not ready within ${LIMIT_MS} ms`,
+  );
+  await expect(thread.ended).rejects.toThrow();
+  thread.bury();
+  await thread.start({ isReady: true });
+  await thread.stop(LIMIT_MS);
+});
+
+it('ends a thread that does not stop in time, and says so', async () => {
+  await thread.start({ isReady: true });
+  const { ended } = thread;
+  const beganMs = performance.now();
+  await thread.stop(LIMIT_MS);
+  expect(performance.now() - beganMs).toBeLessThan(10 * LIMIT_MS);
+  expect(said).toEqual([
+    [{ thread: 'apply-0', timeoutMs: LIMIT_MS }, 'a thread does not stop in time and is ended'],
+  ]);
+  await expect(ended).rejects.toThrow();
+});

@@ -1,0 +1,47 @@
+import { tmpdir } from 'node:os';
+import { describe, expect, it } from 'vitest';
+import { ByteWriter } from '../../../src/base/bytes.js';
+import { CounterBlock, STORE_FULL } from '../../../src/base/metrics.js';
+import { NO_ROOM, OP, STATUS } from '../../../src/contract/contract.js';
+import { RoomKeeper } from '../../../src/store/io/disk-guard.js';
+import { attachRequest, insertRequest, subscribeRequest, to } from '../../inbox/inbox-calls.js';
+import { message } from '../../kv/store-harness.js';
+import { setRequest } from '../../retain/retain-calls.js';
+
+describe('a store with next to no room', () => {
+  it('refuses what brings something, lets in what takes it away, and goes on when there is room', () => {
+    const counters = new CounterBlock();
+    const answers: number[][] = [];
+    const send = (_peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
+      answers.push([...bytes.subarray(start, end)]);
+      return true;
+    };
+    let roomBytes = 100;
+    const keeper = new RoomKeeper({ roomBytes: () => roomBytes }, tmpdir(), counters, { send });
+    const refuses = (op: number, write: (writer: ByteWriter) => void): boolean => {
+      const frame = new ByteWriter().u8(op).u32(7);
+      write(frame);
+      return keeper.refuses(1, frame.bytes, 0, frame.length);
+    };
+    const asked = () => [
+      refuses(OP.INBOX_INSERT, insertRequest(message('t', 'x'))),
+      refuses(OP.RETAIN_SET, setRequest('t', 'x')),
+      refuses(OP.RETAIN_SET, setRequest('t', '')),
+      refuses(OP.INBOX_ATTACH, attachRequest({ clientId: 'c' })),
+      refuses(OP.INBOX_SUBSCRIBE, subscribeRequest(1, to('t'))),
+    ];
+    expect(asked()).toEqual([true, true, false, false, false]);
+    expect(answers).toEqual(
+      Array.from({ length: 2 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE, NO_ROOM]),
+    );
+    expect(counters.values[STORE_FULL]).toBe(1);
+    roomBytes = 2 ** 50;
+    // What has come in since the last look is much for the little that was left then.
+    keeper.look(0);
+    expect(asked()).toEqual([false, false, false, false, false]);
+    expect(counters.values[STORE_FULL]).toBe(0);
+    // A transaction that finds no room says more than any figure.
+    keeper.look(1);
+    expect(asked()[0]).toBe(true);
+  });
+});

@@ -1,0 +1,258 @@
+/** A node that keeps nothing, and those that keep it for them: both ends, with a network that the test carries. */
+import { beforeEach, describe, expect, it } from 'vitest';
+import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
+import { OP, STATUS } from '../../../src/contract/contract.js';
+import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../../src/contract/hosts.js';
+import { HOME_STATE } from '../../../src/contract/store-proxy.js';
+import { Lodging } from '../../../src/store/proxy/client.js';
+import { Guests } from '../../../src/store/proxy/server.js';
+import { QUIET_LOG } from '../../kv/replicated/cluster.js';
+
+const MQTT = 1;
+const MATCH = 2;
+const STORED = HOME_STATE.STORED | HOME_STATE.LED;
+const KEEPS = MODULE.INBOX | MODULE.RETAIN | MODULE.GUESTS;
+const WITHHELD_MS = 10_000;
+
+interface Frame {
+  readonly peer: number;
+  readonly op: number;
+  readonly callId: number;
+  readonly body: Buffer;
+}
+
+function read(peer: number, bytes: Uint8Array, start: number, end: number): Frame {
+  const reader = new ByteReader().over(Buffer.from(bytes.subarray(start, end)), 0, end - start);
+  return { peer, op: reader.u8(), callId: reader.u32(), body: Buffer.from(reader.raw(reader.remaining)) };
+}
+
+function hostOf(number: number, name: string, modules: number): RemoteHost {
+  const ports = { matchPort: 1, mqttPorts: [1], storePort: 1, level: 1 };
+  return { number, id: number, name, address: '', modules, ...ports };
+}
+
+/** The store thread of a node that keeps sessions, as host `number` of the front. */
+class Home {
+  readonly asked: Frame[] = [];
+  readonly lost: number[] = [];
+  readonly told = new Set<number>();
+  readonly out: Buffer[] = [];
+  isBehind = false;
+  readonly guests = new Guests({
+    wire: {
+      send: (_host, bytes, start, end) => {
+        this.out.push(Buffer.from(bytes.subarray(start, end)));
+        return true;
+      },
+      congested: () => false,
+    },
+    has: () => true,
+    stateOf: () => STORED,
+    joins: peer => void this.told.add(peer),
+    leaves: peer => void this.told.delete(peer),
+    handle: (peer, bytes, start, end) => void this.asked.push(read(peer, bytes, start, end)),
+    lost: peer => void this.lost.push(peer),
+    isBehind: () => this.isBehind,
+  });
+
+  receive(frame: Buffer): void {
+    const reader = new ByteReader().over(frame, 0, frame.length);
+    const op = reader.u8();
+    reader.u32();
+    this.guests.receive(FRONT, op, reader.u8(), reader);
+  }
+
+  /** To the thread that has asked last. */
+  answer(status: number): void {
+    const { peer, callId } = this.asked.at(-1)!;
+    const { bytes, length } = new ByteWriter(16).u8(OP.REPLY).u32(callId).u8(status);
+    this.guests.send(peer, bytes, 0, length);
+  }
+}
+
+const FRONT = HOST_PEER + 9;
+let nowMs: number;
+let homes: Map<number, Home>;
+let lodging: Lodging;
+/** What threads of the front were told. */
+let heard: Frame[];
+let broken: Set<number>;
+
+function list(...numbers: number[]): HostList {
+  const hosts = numbers.map(number => hostOf(number, `s${number}`, KEEPS));
+  return { kind: 'hosts', self: { id: 9, name: 'f2' }, newest: 9, hosts };
+}
+
+/** Carries what both sides have said, until nobody says anything more. */
+function carry(): void {
+  for (let moved = true; moved; ) {
+    moved = false;
+    for (const [peer, home] of homes)
+      for (const frame of home.out.splice(0)) {
+        moved = true;
+        const reader = new ByteReader().over(frame, 0, frame.length);
+        const op = reader.u8();
+        reader.u32();
+        reader.u8();
+        lodging.receive(peer, op, reader);
+      }
+  }
+}
+
+function ask(op: number, callId: number, bytes = 0): void {
+  const frame = new ByteWriter(64).u8(op).u32(callId).raw(Buffer.alloc(bytes));
+  lodging.take(MQTT, frame.bytes, 0, frame.length);
+  carry();
+}
+
+function pass(ms: number): void {
+  for (let passed = 0; passed < ms; passed += 100) {
+    nowMs += 100;
+    for (const home of homes.values()) home.guests.tick();
+    lodging.tick();
+    carry();
+  }
+}
+
+/** Where the front is a guest now. */
+function homeNow(): Home {
+  const [home, ...others] = [...homes.values()].filter(({ guests }) => guests.size > 0);
+  expect(others.length).toBe(0);
+  return home!;
+}
+
+beforeEach(() => {
+  nowMs = 1_000;
+  heard = [];
+  broken = new Set();
+  homes = new Map([1, 2, 3].map(number => [HOST_PEER + number, new Home()]));
+  lodging = new Lodging({
+    module: MODULE.INBOX,
+    wire: {
+      send: (peer, bytes, start, end) => {
+        homes.get(peer)?.receive(Buffer.from(bytes.subarray(start, end)));
+        return true;
+      },
+      congested: () => false,
+      isUp: peer => !broken.has(peer),
+    },
+    send: (peer, bytes, start, end) => void heard.push(read(peer, bytes, start, end)),
+    ...{ mqttPeers: [MQTT], matchPeer: MATCH, clock: { monotonicMs: () => nowMs }, log: QUIET_LOG },
+  });
+});
+
+describe('a guest', () => {
+  it('has a home of its own where there are as many, and is served there as a thread of that node is', () => {
+    const front = hostOf(8, 'f1', MODULE.MQTT | MODULE.GUESTS);
+    const hosts = list(1, 2, 3);
+    lodging.hosts({ ...hosts, hosts: [front, ...hosts.hosts] });
+    carry();
+    const home = homeNow();
+    expect([...homes.values()].indexOf(home)).toBe(1);
+    expect([lodging.isStored, lodging.isLed, home.told.size]).toEqual([true, true, 1]);
+    ask(OP.INBOX_SUBSCRIBE, 7, 3);
+    expect(home.asked).toMatchObject([{ op: OP.INBOX_SUBSCRIBE, callId: 7 }]);
+    home.answer(STATUS.OK);
+    carry();
+    expect(heard).toMatchObject([{ peer: MQTT, op: OP.REPLY, callId: 7, body: Buffer.of(STATUS.OK) }]);
+  });
+
+  it('takes another home when its own is lost, and its threads are told before', () => {
+    lodging.hosts(list(1, 2));
+    const first = homeNow();
+    ask(OP.INBOX_INSERT, 1);
+    const [lost] = [...homes].find(([, home]) => home === first)!;
+    homes.delete(lost);
+    lodging.lost(lost);
+    carry();
+    expect(heard.map(({ peer, op }) => [peer, op])).toEqual([
+      [MQTT, OP.HOME_LOST],
+      [MATCH, OP.HOME_LOST],
+    ]);
+    const second = homeNow();
+    ask(OP.INBOX_INSERT, 2); // sent before it had heard
+    expect(second.asked).toEqual([]);
+    expect(lodging.answered(MQTT, 2)).toBe(false);
+    expect(lodging.answered(MQTT, heard[0]!.callId)).toBe(true);
+    ask(OP.INBOX_INSERT, 3);
+    expect(second.asked).toMatchObject([{ callId: 3 }]);
+  });
+
+  it('leaves a home that it cannot reach, which lets go of its connections once they have moved', () => {
+    lodging.hosts(list(1, 2));
+    const first = homeNow();
+    ask(OP.INBOX_ATTACH, 1);
+    const [peer] = [...homes].find(([, home]) => home === first)!;
+    broken.add(peer);
+    pass(900);
+    expect(homeNow()).toBe(first);
+    pass(300);
+    expect(homeNow()).not.toBe(first);
+    expect(first.lost).toEqual([]);
+    pass(10_000);
+    expect(first.lost).toEqual([first.asked[0]!.peer]);
+  });
+
+  it('comes again to a home that has forgotten it', () => {
+    lodging.hosts(list(1));
+    carry();
+    homeNow().guests.lost(FRONT);
+    ask(OP.INBOX_INSERT, 1);
+    expect(heard[0]).toMatchObject({ op: OP.HOME_LOST });
+    pass(1_200);
+    lodging.answered(MQTT, heard[0]!.callId);
+    ask(OP.INBOX_INSERT, 2);
+    expect(homeNow().asked).toMatchObject([{ callId: 2 }]);
+  });
+
+  it('is sent away by a home that is about to go', () => {
+    lodging.hosts(list(1, 2));
+    carry();
+    const first = homeNow();
+    first.guests.sendAway();
+    carry();
+    expect(homeNow()).not.toBe(first);
+  });
+});
+
+describe('without a home', () => {
+  it('what is wanted is refused after ten seconds, and what has happened is told to the next', () => {
+    lodging.hosts(list(1));
+    homes.delete(HOST_PEER + 1);
+    lodging.lost(HOST_PEER + 1);
+    lodging.hosts(list());
+    lodging.answered(MQTT, heard[0]!.callId);
+    heard = [];
+    ask(OP.INBOX_INSERT, 5);
+    ask(OP.INBOX_DETACH, 6);
+    pass(WITHHELD_MS - 200);
+    expect(heard).toEqual([]);
+    pass(400);
+    expect(heard.map(({ callId, body }) => [callId, body[0]])).toEqual([
+      [5, STATUS.NO_QUORUM],
+      [6, STATUS.NO_QUORUM],
+    ]);
+    lodging.hosts(list(2));
+    expect(homeNow().asked).toMatchObject([{ op: OP.INBOX_DETACH, callId: 0 }]);
+  });
+});
+
+describe('a home that is behind', () => {
+  it('is sent no more than it can take, and in the end all in order', () => {
+    lodging.hosts(list(1));
+    carry();
+    const home = homeNow();
+    home.isBehind = true;
+    const megabyte = 1024 * 1024;
+    for (let i = 1; i <= 8; i++) ask(OP.INBOX_INSERT, i, megabyte);
+    expect(home.asked.length).toBeLessThan(6);
+    expect(lodging.isBehind).toBe(true);
+    home.isBehind = false;
+    for (let turn = 0; turn < 8; turn++) {
+      home.guests.turned();
+      carry();
+    }
+    expect(home.asked.map(({ callId }) => callId)).toEqual([1, 2, 3, 4, 5, 6, 7, 8]);
+    expect(lodging.isBehind).toBe(false);
+  });
+});

@@ -1,0 +1,311 @@
+import fc from 'fast-check';
+import { describe, expect, it } from 'vitest';
+import { ByteWriter } from '../../src/base/bytes.js';
+import { ShoalError } from '../../src/base/errors.js';
+import { OP, STATUS } from '../../src/contract/contract.js';
+import { WILL, writeDetach } from '../../src/contract/inbox.js';
+import { writeMessage } from '../../src/contract/message.js';
+import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { wholeService } from '../../src/kv/kv.js';
+import { RANGE_LEVEL, RANGE_LEVEL_FIRST } from '../../src/kv/replicated/records.js';
+import { RetainCoprocessor } from '../../src/retain/retain.js';
+import {
+  acked,
+  attach,
+  insert,
+  insertRequest,
+  payloads,
+  pull,
+  pushed,
+  readInsertReply,
+  subscribe,
+  subscribeRequest,
+  to,
+} from '../inbox/inbox-calls.js';
+import { CrashEngine } from '../kv/crash-engine.js';
+import { Cluster, SERVICE as OTHER_SERVICE } from '../kv/replicated/cluster.js';
+import { message, StoreHarness } from '../kv/store-harness.js';
+import { page, set, setRequest } from '../retain/retain-calls.js';
+
+const NO_CLOCK = { monotonicMs: () => 0 };
+
+type Step =
+  | { kind: 'insert'; qos2: boolean }
+  | { kind: 'retain' | 'subscribe' | 'ack'; pick: number }
+  | { kind: 'turn' | 'flush' | 'crash' };
+
+const plain = (kind: 'turn' | 'flush' | 'crash', weight: number) => ({
+  weight,
+  arbitrary: fc.record({ kind: fc.constant(kind) }),
+});
+const step: fc.Arbitrary<Step> = fc.oneof(
+  { weight: 5, arbitrary: fc.record({ kind: fc.constant('insert' as const), qos2: fc.boolean() }) },
+  {
+    weight: 5,
+    arbitrary: fc.record({ kind: fc.constantFrom('retain', 'subscribe', 'ack'), pick: fc.nat(9) }),
+  },
+  ...[plain('turn', 5), plain('flush', 4), plain('crash', 1)],
+);
+
+interface Asked {
+  readonly callId: number;
+  readonly text: string;
+  /** Of a message with QoS 2; otherwise 0. */
+  readonly packetId: number;
+}
+
+/** A subscriber, a publisher with a session and the store between them, over crashes. */
+class World {
+  private engine = new CrashEngine();
+  private store = new StoreHarness({ engine: this.engine });
+  private subscriber = 0;
+  private publisher = 0;
+  private count = 0;
+  private inserts: Asked[] = [];
+  private retains: Asked[] = [];
+  private subscribes: Asked[] = [];
+  /** What the store has said is done. */
+  private readonly queued = new Set<string>();
+  private readonly finished = new Set<string>();
+  private readonly retained = new Map<string, number>();
+  private readonly subscribed = new Set<string>(['t']);
+
+  constructor() {
+    this.begin();
+    subscribe(this.store, this.subscriber, to('t'));
+  }
+
+  private begin(): void {
+    this.subscriber = attach(this.store, { clientId: 'sub' }).attachment;
+    this.publisher = attach(this.store, { clientId: 'pub' }).attachment;
+  }
+
+  run(action: Step): void {
+    const { store } = this;
+    if (action.kind === 'insert') {
+      const number = ++this.count;
+      this.insert(`${number}`, action.qos2 ? number : 0);
+    } else if (action.kind === 'retain') {
+      const [topic, number] = [`r/${action.pick}`, ++this.count];
+      const callId = store.ask(1, OP.RETAIN_SET, setRequest(topic, `${number}`));
+      this.retains.push({ callId, text: topic, packetId: number });
+    } else if (action.kind === 'subscribe') {
+      const text = `f/${action.pick}`;
+      const callId = store.ask(1, OP.INBOX_SUBSCRIBE, subscribeRequest(this.subscriber, to(text)));
+      this.subscribes.push({ callId, text, packetId: 0 });
+    } else if (action.kind === 'ack') this.ack(action.pick);
+    else if (action.kind === 'turn') store.turn();
+    else if (action.kind === 'flush') this.engine.flush();
+    else this.crash();
+    this.listen();
+  }
+
+  private insert(text: string, packetId: number): void {
+    const from = packetId === 0 ? {} : { source: this.publisher, packetId };
+    const callId = this.store.ask(2, OP.INBOX_INSERT, insertRequest(message('t', text), from));
+    this.inserts.push({ callId, text, packetId });
+  }
+
+  /** The sequence number follows from the order, as nothing else is queued. */
+  private ack(pick: number): void {
+    pull(this.store, this.subscriber, 1, pick);
+    const got = pushed(this.store);
+    for (const { payload } of got) this.finished.add(payload);
+    acked(this.store, this.subscriber, ...got.map(({ seq }) => seq));
+  }
+
+  /** Takes note of the answers that came. */
+  private listen(): void {
+    const { store } = this;
+    this.inserts = this.inserts.filter(({ callId, text }) => {
+      const reply = store.reply(callId);
+      if (reply === undefined) return true;
+      expect(readInsertReply(reply)).toMatchObject({ status: STATUS.OK, dropped: 0 });
+      this.queued.add(text);
+      return false;
+    });
+    this.retains = this.retains.filter(({ callId, text, packetId }) => {
+      const isDone = store.reply(callId)?.u8() === STATUS.OK;
+      if (isDone) this.retained.set(text, packetId);
+      return !isDone;
+    });
+    this.subscribes = this.subscribes.filter(({ callId, text }) => {
+      const isDone = store.reply(callId)?.u8() === STATUS.OK;
+      if (isDone) this.subscribed.add(text);
+      return !isDone;
+    });
+  }
+
+  crash(): void {
+    this.engine = this.engine.crashed();
+    this.store = this.store.restarted(this.engine);
+    const repeated = this.inserts.filter(({ packetId }) => packetId > 0);
+    this.inserts = [];
+    this.retains = [];
+    this.subscribes = [];
+    this.begin();
+    for (const { text, packetId } of repeated) this.insert(text, packetId);
+    this.store.settle();
+    this.listen();
+    this.check();
+  }
+
+  private check(): void {
+    const { store } = this;
+    const attached = attach(store, { clientId: 'sub' });
+    this.subscriber = attached.attachment;
+    const filters = attached.subscriptions.map(({ filter }) => filter);
+    expect(filters).toEqual(expect.arrayContaining([...this.subscribed]));
+    pull(store, this.subscriber, 1, 10_000);
+    const found = pushed(store).map(({ payload }) => payload);
+    expect(new Set(found).size).toBe(found.length);
+    const owed = [...this.queued].filter(text => !this.finished.has(text));
+    expect(found).toEqual(expect.arrayContaining(owed));
+    for (const [topic, number] of this.retained) {
+      // A later one may have become durable without its answer having gone out.
+      const [kept] = page(store, topic).messages;
+      expect(Number(`${kept?.payload}`)).toBeGreaterThanOrEqual(number);
+    }
+  }
+}
+
+describe('a store and crashes', () => {
+  it('loses nothing that it has acknowledged, and doubles nothing that is sent again with its packet id', () => {
+    fc.assert(
+      fc.property(fc.array(step, { maxLength: 120 }), steps => {
+        const world = new World();
+        for (const action of steps) world.run(action);
+        world.crash();
+      }),
+      { numRuns: 150 },
+    );
+  });
+
+  it('answers and pushes nothing before it is durable', () => {
+    const engine = new CrashEngine();
+    const store = new StoreHarness({ engine });
+    const { attachment } = attach(store, { clientId: 'c' });
+    subscribe(store, attachment, to('t'));
+    pull(store, attachment, 1, 10);
+    store.sent.length = 0;
+    const insertSoon = (text: string) => store.ask(1, OP.INBOX_INSERT, insertRequest(message('t', text)));
+    insertSoon('x');
+    store.ask(1, OP.RETAIN_SET, setRequest('t', 'x'));
+    store.ask(1, OP.INBOX_SUBSCRIBE, subscribeRequest(attachment, to('u')));
+    store.turn();
+    // What comes meanwhile waits for the next transaction.
+    insertSoon('y');
+    store.turn();
+    expect(store.sent).toEqual([]);
+    store.settle();
+    expect(store.take(OP.REPLY)).toHaveLength(4);
+    expect(payloads(store)).toEqual(['1:x', '2:y']);
+  });
+});
+
+/** Has room for a while. */
+class FullEngine extends MemoryEngine {
+  isFull = false;
+
+  override write(...[work, durable]: Parameters<MemoryEngine['write']>): void {
+    super.write(writer => {
+      work(writer);
+      if (this.isFull) throw new ShoalError('SHOAL_STORAGE_FULL', 'no room');
+    }, durable);
+  }
+}
+
+describe('a store without room', () => {
+  const opened = () => {
+    const engine = new FullEngine();
+    const store = new StoreHarness({ engine });
+    const { attachment } = attach(store, { clientId: 'c' });
+    subscribe(store, attachment, to('t'));
+    pull(store, attachment, 1, 10);
+    insert(store, message('t', 'before'));
+    expect(payloads(store)).toEqual(['1:before']);
+    engine.isFull = true;
+    const calls = [
+      store.ask(1, OP.INBOX_INSERT, insertRequest(message('t', 'x'))),
+      store.ask(1, OP.RETAIN_SET, setRequest('t', 'x')),
+      store.ask(1, OP.INBOX_SUBSCRIBE, subscribeRequest(attachment, to('u'))),
+    ];
+    const answers = () => calls.map(callId => store.reply(callId)?.u8());
+    return { engine, store, attachment, answers };
+  };
+
+  it('does what it was asked, once, if there is room soon', () => {
+    const { engine, store, answers } = opened();
+    store.pass(5000);
+    expect([answers(), payloads(store)]).toEqual([[undefined, undefined, undefined], []]);
+    engine.isFull = false;
+    store.pass(5000);
+    expect(answers()).toEqual([STATUS.OK, STATUS.OK, STATUS.OK]);
+    expect(payloads(store)).toEqual(['2:x']);
+    expect(attach(store, { clientId: 'c' }).subscriptions).toHaveLength(2);
+  });
+
+  it('says after ten seconds that it is not known to be done, and goes on when there is room', () => {
+    const { engine, store, answers } = opened();
+    store.pass(11_000);
+    expect(answers()).toEqual([STATUS.NO_QUORUM, STATUS.NO_QUORUM, STATUS.NO_QUORUM]);
+    engine.isFull = false;
+    store.pass(5000);
+    expect(insert(store, message('t', 'after')).receivers).toBe(1);
+    expect(payloads(store).at(-1)).toMatch(/:after$/);
+    expect(set(store, 't', 'y')).toBe(STATUS.OK);
+    expect(store.restarted().ranges.retain.messages).toBe(1);
+  });
+
+  it('notes that a connection has ended though so much waits that nothing else is taken', () => {
+    const { engine, store, attachment } = opened();
+    const large = insertRequest(message('nobody', 'x'.repeat(4 * 1024 * 1024)));
+    for (let i = 0; i < 20; i++) store.tell(1, OP.INBOX_INSERT, large);
+    const ended = { attachment, expirySeconds: 100, nowMs: store.nowMs, will: WILL.KEEP, sentSeq: 0 };
+    store.tell(1, OP.INBOX_DETACH, writer => void writeDetach(writer, ended));
+    store.pass(11_000);
+    engine.isFull = false;
+    store.pass(5000);
+    store.pass(100_000);
+    expect(attach(store, { clientId: 'c' }).sessionPresent).toBe(false);
+  });
+
+  it('keeps what an older release had retained, however long there is no room', () => {
+    const { engine, store } = opened();
+    const old = new ByteWriter(64);
+    writeMessage(old, message('old', 'x'));
+    store.ranges.retain.adopt(7, 1, 'acme', old.copy());
+    store.pass(60_000);
+    expect(store.ranges.retain.messages).toBe(0);
+    engine.isFull = false;
+    store.pass(5000);
+    expect(store.ranges.retain.messages).toBe(1);
+  });
+});
+
+describe('a store that is opened', () => {
+  it('is refused by name when it has ranges of a service that nobody here serves', () => {
+    const former = new Cluster({ stores: 1 });
+    former.found(5);
+    expect(() => new StoreHarness({ engine: former.hosts[0]!.engine })).toThrow(
+      expect.objectContaining({
+        code: 'SHOAL_STORAGE_VERSION',
+        message: expect.stringContaining(`0x${OTHER_SERVICE.toString(16)}`),
+      }),
+    );
+  });
+
+  it('brings what a former release has stored to the level of this one, as nobody else has to follow', () => {
+    const service = { id: SERVICE.RETAINED, coprocessor: range => new RetainCoprocessor(range, NO_CLOCK) };
+    const former = new Cluster({ stores: 1, service });
+    const range = { ...former.descriptor(5, '', '', former.hosts), boundary: wholeService(SERVICE.RETAINED) };
+    former.hosts[0].store.found(range);
+    former.run(1000);
+    const store = new StoreHarness({ engine: former.hosts[0].engine });
+    const levels = () => [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level).sort();
+    expect(levels()).toEqual([RANGE_LEVEL_FIRST, RANGE_LEVEL]);
+    store.pass(3000);
+    expect(levels()).toEqual([RANGE_LEVEL, RANGE_LEVEL]);
+  });
+});

@@ -1,0 +1,163 @@
+import { describe, expect, it } from 'vitest';
+import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
+import {
+  type Adopting,
+  encodeStateAsk,
+  RECORD,
+  RecordReader,
+  readAdopting,
+  readStatePage,
+  STATE,
+  STATE_ASK,
+  type StatePage,
+  type StateRecord,
+  writeRecord,
+} from '../../../src/contract/state.js';
+import { readFormerSession } from '../../../src/inbox/state/import.js';
+import { SERVICE } from '../../../src/kv/keys.js';
+import { StateDesk } from '../../../src/store/transfer/handler.js';
+import { attach, detach, insert, subscribe, to } from '../../inbox/inbox-calls.js';
+import { message, StoreHarness } from '../../kv/store-harness.js';
+import { page, set } from '../../retain/retain-calls.js';
+
+const SOURCE = 77;
+
+class World {
+  readonly store = new StoreHarness();
+  readonly desk: StateDesk;
+
+  constructor() {
+    const look = () => this.store.nowMs;
+    this.desk = new StateDesk(this.store.ranges, { monotonicMs: look }, look);
+  }
+
+  /** Lets everything become durable. */
+  rest(): void {
+    for (let i = 0; i < 5; i++) {
+      this.store.ranges.tick();
+      this.store.settle();
+    }
+  }
+
+  ask(service: number, reader = 0): StatePage {
+    return readStatePage(
+      new ByteReader(this.desk.ask(encodeStateAsk({ kind: STATE_ASK.READ, service, reader }))),
+    );
+  }
+
+  records(service: number): StateRecord[] {
+    const records = new RecordReader();
+    const found: StateRecord[] = [];
+    for (let answer = this.ask(service); ; answer = this.ask(service, answer.reader)) {
+      if (answer.state === STATE.LATER) this.rest();
+      else expect(answer.state).toBe(STATE.OK);
+      found.push(...records.take(Buffer.from(answer.piece)));
+      if (answer.isLast) return found;
+    }
+  }
+
+  give(service: number, records: readonly StateRecord[], source = SOURCE): Adopting {
+    const stream = new ByteWriter();
+    for (const record of records) writeRecord(stream, record);
+    return this.giveBytes(service, stream.view(), source);
+  }
+
+  giveBytes(service: number, piece: Uint8Array, source = SOURCE, at = 0): Adopting {
+    const ask = encodeStateAsk({ kind: STATE_ASK.ADOPT, service, source, at, piece });
+    const answer = readAdopting(new ByteReader(this.desk.ask(Buffer.from(ask))));
+    this.rest();
+    return answer;
+  }
+}
+
+function filled(): World {
+  const world = new World();
+  const { store } = world;
+  const { attachment } = attach(store, { clientId: 'reader' });
+  subscribe(store, attachment, to('t'));
+  for (let i = 0; i < 3; i++) insert(store, message('t', `${i}`));
+  for (let i = 0; i < 3; i++) set(store, `r/${i}`, `${i}`);
+  return world;
+}
+
+describe('what the cluster keeps', () => {
+  it('is read as it was, while it changes', () => {
+    const world = filled();
+    world.rest();
+    const first = world.ask(SERVICE.RETAINED);
+    expect(first.state).toBe(STATE.LATER);
+    world.rest();
+    set(world.store, 'r/1', '');
+    expect(world.records(SERVICE.RETAINED)).toHaveLength(2);
+    const sessions = world.records(SERVICE.SESSIONS);
+    expect(sessions.map(({ kind }) => kind)).toEqual([RECORD.SESSION]);
+    const session = readFormerSession(new ByteReader(sessions[0]!.body));
+    expect(session).toMatchObject({ clientId: 'reader', detachedAtMs: 0, sentSeq: 3, nextSeq: 4 });
+    expect(session.queue.map(({ seq }) => seq)).toEqual([1, 2, 3]);
+  });
+
+  it('is taken in once, however often and however far it is given', () => {
+    const from = filled();
+    const world = new World();
+    const [sessions, retained] = [from.records(SERVICE.SESSIONS), from.records(SERVICE.RETAINED)];
+    world.give(SERVICE.RETAINED, retained.slice(0, 2));
+    world.give(SERVICE.RETAINED, retained);
+    set(world.store, 'r/1', '');
+    for (let i = 0; i < 2; i++) {
+      world.give(SERVICE.RETAINED, retained);
+      world.give(SERVICE.SESSIONS, sessions);
+    }
+    expect(world.giveBytes(SERVICE.RETAINED, Buffer.alloc(0))).toMatchObject({ held: 2, steps: 3 });
+    expect(page(world.store, '#').topics).toEqual(['r/0', 'r/2']);
+    const { queue } = readFormerSession(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body));
+    expect(queue).toHaveLength(3);
+  });
+
+  it('is gone when it has expired meanwhile, but for what nobody could come back for', () => {
+    const from = new World();
+    attach(from.store, { clientId: 'online', expirySeconds: 10 });
+    const left = attach(from.store, { clientId: 'left', expirySeconds: 10 });
+    detach(from.store, left.attachment, { expirySeconds: 10 });
+    const sessions = from.records(SERVICE.SESSIONS);
+    expect(sessions).toHaveLength(2);
+    const world = new World();
+    world.store.nowMs += 20_000;
+    expect(world.give(SERVICE.SESSIONS, sessions).state).toBe(STATE.OK);
+    const names = world
+      .records(SERVICE.SESSIONS)
+      .map(({ body }) => readFormerSession(new ByteReader(body)).clientId);
+    expect(names).toEqual(['online']);
+  });
+
+  it('is not changed by what is no record', () => {
+    const world = filled();
+    const [session] = world.records(SERVICE.SESSIONS);
+    const before = world.records(SERVICE.RETAINED).length;
+    const other = new World();
+    const cases: [number, StateRecord[]][] = [
+      [SERVICE.SESSIONS, [{ kind: RECORD.SESSION, body: session!.body.subarray(0, -1) }]],
+      [SERVICE.SESSIONS, [{ kind: RECORD.SESSION, body: Buffer.concat([session!.body, Buffer.alloc(1)]) }]],
+      [SERVICE.SESSIONS, [{ kind: RECORD.RETAINED, body: session!.body }]],
+      [SERVICE.SESSIONS, [{ kind: 99, body: Buffer.alloc(0) }]],
+      [SERVICE.RETAINED, [session!]],
+      [SERVICE.RETAINED, [{ kind: RECORD.RETAINED, body: Buffer.alloc(30, 0xff) }]],
+    ];
+    for (const [i, [service, records]] of cases.entries())
+      expect(other.give(service, records, i + 1), `case ${i}`).toMatchObject({
+        state: STATE.GARBLED,
+        held: 0,
+      });
+    expect(other.give(SERVICE.SESSIONS, [session!]).state).toBe(STATE.OK);
+    expect(world.records(SERVICE.RETAINED)).toHaveLength(before);
+    // Behind what was never given.
+    expect(other.giveBytes(SERVICE.SESSIONS, Buffer.alloc(5), SOURCE, 9999).state).toBe(STATE.LOST);
+  });
+
+  it('is kept for a reader that asks, and not for one that has gone', () => {
+    const world = filled();
+    const { reader } = world.ask(SERVICE.SESSIONS);
+    world.store.nowMs += 61_000;
+    world.desk.look();
+    expect(world.ask(SERVICE.SESSIONS, reader).state).toBe(STATE.LOST);
+  });
+});

@@ -1,11 +1,11 @@
 import { NO_BYTES } from '../base/bytes.js';
-import { compareResidence, PHASE, type Residence } from '../contract/placement.js';
+import { comparePlacement, PHASE, type Placement } from '../contract/placement.js';
 import {
   type Adopting,
   encodeStateAsk,
   RecordReader,
   readAdopting,
-  readResidences,
+  readPlacements,
   readStatePage,
   STATE,
   STATE_ASK,
@@ -38,13 +38,13 @@ const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
  * may finish a move, several at once, and one that wakes up when the tenant has long gone on changes nothing.
  */
 export class TenantMove {
-  private readonly plan: Omit<Residence, 'phase'>;
+  private readonly plan: Omit<Placement, 'phase'>;
   private readonly from: Stores;
   private readonly to: Stores;
   private readonly sleep: Sleep;
   private pauses = 0;
 
-  constructor(plan: Omit<Residence, 'phase'>, from: Stores, to: Stores, sleep: Sleep) {
+  constructor(plan: Omit<Placement, 'phase'>, from: Stores, to: Stores, sleep: Sleep) {
     this.plan = plan;
     this.from = from;
     this.to = to;
@@ -69,7 +69,7 @@ export class TenantMove {
     for (const service of SERVICES) {
       const giver = await this.reach(from, service, PHASE.LEAVING);
       const taker = await this.reach(to, service, PHASE.COMING);
-      if (compareResidence(taker.found, { ...plan, phase: PHASE.COMING }) === 0)
+      if (comparePlacement(taker.found, { ...plan, phase: PHASE.COMING }) === 0)
         await this.copy(service, giver.store, taker.store);
     }
     for (const service of SERVICES) await this.reach(to, service, PHASE.HERE);
@@ -78,13 +78,13 @@ export class TenantMove {
 
   /** Asks until some store has come so far, or further. */
   private async reach(stores: Stores, service: number, phase: number) {
-    const residence = { ...this.plan, phase };
-    const ask = encodeStateAsk({ kind: STATE_ASK.RESIDE, service, residence });
+    const placement = { ...this.plan, phase };
+    const ask = encodeStateAsk({ kind: STATE_ASK.PLACE, service, placement });
     for (this.pauses = 0; ; await this.pause()) {
       const asked = await askStores(stores, undefined, ask);
       if (asked.kind !== 'answer') continue;
-      const [found] = readResidences(asked.reader).residences;
-      if (compareResidence(found, residence) >= 0) return { store: asked.store, found: found! };
+      const [found] = readPlacements(asked.reader).placements;
+      if (comparePlacement(found, placement) >= 0) return { store: asked.store, found: found! };
     }
   }
 

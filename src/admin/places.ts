@@ -2,11 +2,11 @@ import { NO_BYTES } from '../base/bytes.js';
 import type { Env } from '../base/env.js';
 import { rendezvousPick } from '../base/rendezvous.js';
 import { DEFAULT_GROUP } from '../config/services.js';
-import { PHASE, type Residence } from '../contract/placement.js';
+import { PHASE, type Placement } from '../contract/placement.js';
 import {
   encodeStateAsk,
   readAdopting,
-  readResidences,
+  readPlacements,
   readTenants,
   STATE,
   STATE_ASK,
@@ -61,7 +61,7 @@ export class Places {
   private readonly options: PlacesOptions;
   private readonly known = new Map<string, TenantPlace>();
   /** By group: up to which change it was read, and who leaves it. */
-  private readonly read = new Map<string, { change: number; readonly leaving: Map<string, Residence> }>();
+  private readonly read = new Map<string, { change: number; readonly leaving: Map<string, Placement> }>();
 
   constructor(options: PlacesOptions) {
     this.options = options;
@@ -78,21 +78,21 @@ export class Places {
   private async lookAt(group: string): Promise<void> {
     const read = this.read.get(group)!;
     for (;;) {
-      const page = await this.residences(group, SERVICE.SESSIONS, read.change);
-      if (page === undefined || page.residences.length === 0) return;
+      const page = await this.placements(group, SERVICE.SESSIONS, read.change);
+      if (page === undefined || page.placements.length === 0) return;
       // Another look may have come further meanwhile.
       if (page.change <= read.change) continue;
       read.change = page.change;
-      for (const residence of page.residences) {
-        if (residence.phase === PHASE.LEAVING) read.leaving.set(residence.tenant, residence);
-        else read.leaving.delete(residence.tenant);
-        this.learn(group, residence);
+      for (const placement of page.placements) {
+        if (placement.phase === PHASE.LEAVING) read.leaving.set(placement.tenant, placement);
+        else read.leaving.delete(placement.tenant);
+        this.learn(group, placement);
       }
       this.options.onChanged(this.known.values());
     }
   }
 
-  private learn(group: string, { tenant, move, phase, to }: Residence): void {
+  private learn(group: string, { tenant, move, phase, to }: Placement): void {
     if (phase === PHASE.COMING || move <= this.placeOf(tenant).moves) return;
     const isLeaving = phase === PHASE.LEAVING;
     this.known.set(
@@ -170,7 +170,7 @@ export class Places {
   /** A tenant that leaves is served by nobody until it has arrived, so no move begins that is known to get stuck. */
   private async unfit(group: string): Promise<string | undefined> {
     for (const service of EVERYWHERE) {
-      const state = (await this.residences(group, service, Number.MAX_SAFE_INTEGER))?.state;
+      const state = (await this.placements(group, service, Number.MAX_SAFE_INTEGER))?.state;
       if (state === STATE.OLD)
         return `the stores of ${groupWords(group)} cannot move tenants yet: they can some seconds after all nodes run this release`;
       if (state !== STATE.OK)
@@ -220,7 +220,7 @@ export class Places {
     return rendezvousPick(tenant, groups, group => weights[group]!);
   }
 
-  private moveOf(group: string, plan: Omit<Residence, 'phase'>): TenantMove {
+  private moveOf(group: string, plan: Omit<Placement, 'phase'>): TenantMove {
     const { groups, sleep } = this.options;
     return new TenantMove(plan, groups.get(group)!, groups.get(plan.to)!, sleep);
   }
@@ -236,9 +236,9 @@ export class Places {
     }
   }
 
-  private async residences(group: string, service: number, since: number) {
-    const answer = await this.ask(group, { kind: STATE_ASK.RESIDENCES, service, since });
-    return answer && readResidences(answer);
+  private async placements(group: string, service: number, since: number) {
+    const answer = await this.ask(group, { kind: STATE_ASK.PLACEMENTS, service, since });
+    return answer && readPlacements(answer);
   }
 
   private async ask(group: string, ask: StateAsk) {

@@ -3,8 +3,8 @@ import {
   eligible,
   leadersOf,
   MEMBER,
-  type ReplicaAccount,
-  type StoreAccount,
+  type ReplicaStatus,
+  type StoreStatus,
   serviceOf,
 } from '../kv/balance/cluster-picture.js';
 import type { Rules } from '../kv/balance/rules.js';
@@ -146,7 +146,7 @@ function probed({ probes }: KvPatient, ranges: readonly RangeRow[]): Finding[] {
 
 /** Two beginnings of one key space that both hold data: neither is ever removed by itself. */
 function twins({ picture }: KvPatient): Finding[] {
-  const holders = new Map<number, { readonly replica: ReplicaAccount; readonly stores: Set<number> }>();
+  const holders = new Map<number, { readonly replica: ReplicaStatus; readonly stores: Set<number> }>();
   for (const { store, replicas } of picture.stores)
     for (const replica of replicas) {
       if (replica.pristine) continue;
@@ -196,7 +196,7 @@ function lostStores({ picture, rules, nowMs }: KvPatient, ranges: readonly Range
 
 interface Lost {
   readonly picture: ClusterPicture;
-  readonly account: StoreAccount;
+  readonly account: StoreStatus;
   readonly rules: Rules;
   readonly nowMs: number;
 }

@@ -3,14 +3,14 @@ import { BALANCERS } from '../kv/balance/balancer-loop.js';
 import {
   type ClusterPicture,
   leadersOf,
-  type StoreAccount,
+  type StoreStatus,
   serviceOf,
 } from '../kv/balance/cluster-picture.js';
 import { decodeAnswer, encodeOrder, type OrderAnswer, type RangeOrder } from '../kv/balance/order-codec.js';
 import { changedRules, DEFAULT_RULES, type Rules } from '../kv/balance/rules.js';
 import { encodeSteering, RULES_KEY, rulesOf, type Steering } from '../kv/balance/rules-entry.js';
 import { BOUNDARY_BYTES_MAX } from '../kv/balance/status-codec.js';
-import type { Publication, StoreAccounts } from '../kv/balance/store-statuses.js';
+import type { Publication, StoreStatuses } from '../kv/balance/store-statuses.js';
 import type { RpcResult } from '../rpc/failure.js';
 import { type Answer, type Route, type Routes, refusal } from './admin.js';
 import { clean } from './finding.js';
@@ -20,7 +20,7 @@ import { stateRoutes } from './state-routes.js';
 
 /** What the routes need of the storage of this node and its cluster (node/relay/relay.ts). */
 export interface KvSource {
-  readonly accounts: StoreAccounts;
+  readonly accounts: StoreStatuses;
   /** Stores of this node. */
   readonly ownStores: readonly number[];
   /** Services of which this node has ever seen a range with something in it. */
@@ -185,7 +185,7 @@ function wantedOrder(picture: ClusterPicture, kind: RangeOrder['kind'], body: un
   if (found.kind === 'unknown') return refused(refusal(404, found.why));
   const { value: replica } = found;
   const { range } = replica;
-  const stores: StoreAccount[] = [];
+  const stores: StoreStatus[] = [];
   const names = { transfer: [to], move: [from, to], recover: [storeText], split: [], merge: [] }[kind];
   for (const words of names) {
     if (typeof words !== 'string') return malformed();

@@ -3,8 +3,8 @@ import {
   type ClusterPicture,
   leadersOf,
   MEMBER,
-  type ReplicaAccount,
-  type StoreAccount,
+  type ReplicaStatus,
+  type StoreStatus,
   serviceOf,
 } from '../kv/balance/cluster-picture.js';
 import { rangeWords } from '../kv/balance/orders.js';
@@ -109,8 +109,8 @@ export function rangesReport(picture: ClusterPicture): RangesReport {
 }
 
 interface Held {
-  readonly store: StoreAccount;
-  readonly replica: ReplicaAccount;
+  readonly store: StoreStatus;
+  readonly replica: ReplicaStatus;
 }
 
 function accountsOf({ stores }: ClusterPicture): Map<number, Held[]> {
@@ -146,7 +146,7 @@ function rowOf(picture: ClusterPicture, accounts: readonly Held[]): RangeRow {
   return { ...partsOf(replica), state, leader, members };
 }
 
-function stateOf({ changing }: ReplicaAccount, members: readonly MemberRow[], isLed: boolean): RangeState {
+function stateOf({ changing }: ReplicaStatus, members: readonly MemberRow[], isLed: boolean): RangeState {
   const voters = members.filter(({ role }) => role === 'voter');
   const living = voters.filter(({ alive }) => alive).length;
   if (living * 2 <= voters.length) return 'no-quorum';
@@ -155,7 +155,7 @@ function stateOf({ changing }: ReplicaAccount, members: readonly MemberRow[], is
   return living < voters.length ? 'degraded' : 'well';
 }
 
-function partsOf(replica: ReplicaAccount): Omit<RangeRow, 'state' | 'leader' | 'members'> {
+function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {
   const { range, boundary, epoch, level, genesis, pristine, load } = replica;
   const { bytes, writesPerSecond, queriesPerSecond, splitKey } = load;
   const { start, end } = boundary;
@@ -252,7 +252,7 @@ function placeOf({ name, id }: StoreName): string {
   return `${node}\0${thread}\0${id}`;
 }
 
-function nameOf({ store, name }: StoreAccount): StoreName {
+function nameOf({ store, name }: StoreStatus): StoreName {
   const id = store.toString(36);
   return { id, name: name === '' ? id : name };
 }
@@ -271,7 +271,7 @@ export type Named<T> =
   | { readonly kind: 'unknown'; readonly why: string };
 
 /** A store by its id or name. A name that several have, as after a data directory was made anew, names none. */
-export function namedStore(picture: ClusterPicture, words: string): Named<StoreAccount> {
+export function namedStore(picture: ClusterPicture, words: string): Named<StoreStatus> {
   const { stores } = picture;
   const byId = stores.find(({ store }) => store.toString(36) === words);
   if (byId !== undefined) return { kind: 'found', value: byId };
@@ -287,7 +287,7 @@ export function namedStore(picture: ClusterPicture, words: string): Named<StoreA
 }
 
 /** A range that stores share, by its id: one of the accounts of it. */
-export function namedRange(picture: ClusterPicture, words: string): Named<ReplicaAccount> {
+export function namedRange(picture: ClusterPicture, words: string): Named<ReplicaStatus> {
   const found = picture.stores
     .flatMap(({ replicas }) => replicas)
     .find(({ range }) => rangeWords(range) === words);

@@ -8,7 +8,7 @@ import {
   STATE_ASK,
   writeRecord,
 } from '../contract/state.js';
-import type { StoreAccounts } from '../kv/balance/store-statuses.js';
+import type { StoreStatuses } from '../kv/balance/store-statuses.js';
 import { ASK } from '../kv/client/client.js';
 import { SERVICE } from '../kv/keys.js';
 import { MapListing } from '../kv/map/map-listing.js';
@@ -52,7 +52,7 @@ export const PIECE_BYTES_MAX = 88 * 1024;
 
 /** Stores that have the same ranges, as node/relay/relay.ts knows them. */
 interface StateSource {
-  readonly accounts: StoreAccounts;
+  readonly accounts: StoreStatuses;
   readonly ownStores: readonly number[];
   readonly access: MapAccess | undefined;
   state(store: number, ask: Uint8Array): Promise<RpcResult<Uint8Array>>;

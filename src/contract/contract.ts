@@ -16,35 +16,35 @@
  *
  * | op | from → to | request | reply |
  * | --- | --- | --- | --- |
- * | DIST_MATCH | mqtt → dist | tenant, topic | u8 STATUS, u32 n, n × Route, u32 h, h × HostRoute |
- * | DIST_ADD | mqtt → dist | tenant, u32 n, n × Route | u8 STATUS, u32 n, n × u8 result; sent once every shard of every node has dropped the cached topics that the filters match |
- * | DIST_REMOVE | mqtt → dist | tenant, u32 n, n × Route (its key counts) | u8 STATUS, u32 n, n × u8 result |
- * | DIST_INVALIDATE | dist → each mqtt | tenant, u32 n, n × filter | u8 STATUS |
- * | DIST_TOLD | mqtt → dist | | |
- * | DIST_STORED | inbox → dist | u8 STORED_PART, Changes | |
- * | DIST_CONFIRM | mqtt → dist | | u8 STATUS |
+ * | ROUTES_MATCH | mqtt → dist | tenant, topic | u8 STATUS, u32 n, n × Route, u32 h, h × HostRoute |
+ * | ROUTES_ADD | mqtt → dist | tenant, u32 n, n × Route | u8 STATUS, u32 n, n × u8 result; sent once every shard of every node has dropped the cached topics that the filters match |
+ * | ROUTES_REMOVE | mqtt → dist | tenant, u32 n, n × Route (its key counts) | u8 STATUS, u32 n, n × u8 result |
+ * | ROUTES_INVALIDATE | dist → each mqtt | tenant, u32 n, n × filter | u8 STATUS |
+ * | ROUTES_SYNCED | mqtt → dist | | |
+ * | ROUTES_STORED | inbox → dist | u8 STORED_PART, Changes | |
+ * | ROUTES_CONFIRM | mqtt → dist | | u8 STATUS |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
  * | RETAIN_SET, RETAIN_LOOK | mqtt → retain | see contract/retain.ts | |
  * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or itself (node/threads/own-clients.ts) | see contract/session-dict.ts | |
  * | SHARD_PUBLISH … | mqtt, main → mqtt | see contract/shard.ts | |
  * | KV_OPEN … | main ↔ stores | see contract/kv-relay.ts | |
  * | STORE_FRAME … | store ↔ store of another node | see contract/stores.ts | |
- * | GUEST_COME … | store of a node without a module ↔ store that serves it | see store-proxy.ts | |
- * | HOME_LOST | store → mqtt, dist | u8 module (MODULE in contract/hosts.ts) | mqtt: u8 STATUS |
+ * | PROXY_OPEN … | store of a node without a module ↔ store that serves it | see store-proxy.ts | |
+ * | BACKEND_LOST | store → mqtt, dist | u8 module (MODULE in contract/hosts.ts) | mqtt: u8 STATUS |
  */
 export const OP = {
   REPLY: 1,
 
-  DIST_MATCH: 10,
-  DIST_ADD: 11,
-  DIST_REMOVE: 12,
-  DIST_INVALIDATE: 13,
+  ROUTES_MATCH: 10,
+  ROUTES_ADD: 11,
+  ROUTES_REMOVE: 12,
+  ROUTES_INVALIDATE: 13,
   /** mqtt → dist: all routes of this thread have been said. No reply. */
-  DIST_TOLD: 14,
+  ROUTES_SYNCED: 14,
   /** mqtt → dist: is what I know of topics still in force? Replied to as soon as it is. */
-  DIST_CONFIRM: 15,
+  ROUTES_CONFIRM: 15,
   /** inbox → dist: what stored sessions subscribe to, see STORED_PART in routes.ts. No reply. */
-  DIST_STORED: 16,
+  ROUTES_STORED: 16,
 
   INBOX_ATTACH: 20,
   INBOX_DETACH: 21,
@@ -93,17 +93,17 @@ export const OP = {
   STORE_FENCED: 102,
 
   /** See store-proxy.ts. */
-  GUEST_COME: 110,
-  GUEST_GONE: 111,
-  GUEST_LOST: 112,
-  GUEST_FRAME: 113,
-  GUEST_TAKEN: 114,
-  GUEST_STATE: 115,
+  PROXY_OPEN: 110,
+  PROXY_CLOSE: 111,
+  PROXY_LOST: 112,
+  PROXY_FRAME: 113,
+  PROXY_ACK: 114,
+  PROXY_STATE: 115,
   /**
    * store → the other threads of its node: the store of another node, which served them, does so no more. What they asked
    * of it is lost. What an mqtt thread has sent before its reply is thrown away.
    */
-  HOME_LOST: 116,
+  BACKEND_LOST: 116,
 
   KV_OPEN: 70,
   KV_STANDING: 71,

@@ -56,7 +56,7 @@ export const MODULE = {
   RETAIN: 4,
   API: 8,
   /** Its store thread knows the frames of store-proxy.ts, which the first releases did not. */
-  GUESTS: 16,
+  STORE_PROXY: 16,
 } as const;
 
 /**
@@ -90,7 +90,7 @@ export function portOf(remote: RemoteHost, shard: number): number {
  * | 2 | an answer to several messages for a shared group tells them apart (contract/remote.ts) |
  * | 3 | wills have numbers, and an offer may ask for the name of a member (contract/remote.ts) |
  */
-export const FRAME_LEVEL = 3;
+export const FRAME_VERSION = 3;
 
 /**
  * Another node is a peer as a thread of one's own node is: HOST_PEER + its number. Mesh peers are below.
@@ -102,7 +102,7 @@ export const HOST_PEER = 0x1_0000;
 const THREAD_STEP = 0x100_0000;
 
 /** In a store thread, to which only others of its kind have links, peers from here on are threads of its guests. */
-export const GUEST_PEER = HOST_PEER + THREAD_STEP;
+export const FRONTEND_PEER = HOST_PEER + THREAD_STEP;
 
 /** The peer whose frames come from mqtt thread `shard` of the host with `number`, by the link that it opened. */
 export function callerPeer(number: number, shard: number): number {

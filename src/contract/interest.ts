@@ -1,6 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { OP } from './contract.js';
-import { FRAME_LEVEL } from './hosts.js';
+import { FRAME_VERSION } from './hosts.js';
 
 /**
  * Frames between the match threads of different nodes: which filters a node has subscribers for. What they mean stands
@@ -18,7 +18,7 @@ import { FRAME_LEVEL } from './hosts.js';
  * Changes: until the end of the frame, (text tenant, u32 n, n × Want).
  * Want: text filter, u8 wants; with the bit GROUP: text group, u8 ordered, u32 weight. Wants 0: taken back.
  */
-export function beginInterest(writer: ByteWriter, op: number, level = FRAME_LEVEL): ByteWriter {
+export function beginInterest(writer: ByteWriter, op: number, level = FRAME_VERSION): ByteWriter {
   return writer.reset().u8(op).u32(0).u8(level);
 }
 

@@ -17,7 +17,7 @@ export const PHASE = {
 } as const;
 
 /** Layout, in commands, entries and answers: text tenant, u32 move, u8 phase, text to, u53 source. */
-export interface Residence {
+export interface Placement {
   readonly tenant: string;
   /** Counts the moves of the tenant, from 1. */
   readonly move: number;
@@ -29,12 +29,12 @@ export interface Residence {
   readonly source: number;
 }
 
-export function writeResidence(writer: ByteWriter, residence: Residence): ByteWriter {
-  const { tenant, move, phase, to, source } = residence;
+export function writePlacement(writer: ByteWriter, placement: Placement): ByteWriter {
+  const { tenant, move, phase, to, source } = placement;
   return writer.text(tenant).u32(move).u8(phase).text(to).u53(source);
 }
 
-export function readResidence(reader: ByteReader): Residence {
+export function readPlacement(reader: ByteReader): Placement {
   return {
     tenant: reader.text(),
     move: reader.u32(),
@@ -45,15 +45,15 @@ export function readResidence(reader: ByteReader): Residence {
 }
 
 /** Negative if a range that has `found` has yet to come to `wanted`, positive if it is past that. */
-export function compareResidence(
-  found: Residence | undefined,
-  wanted: Pick<Residence, 'move' | 'phase'>,
+export function comparePlacement(
+  found: Placement | undefined,
+  wanted: Pick<Placement, 'move' | 'phase'>,
 ): number {
   return found === undefined ? -1 : found.move - wanted.move || found.phase - wanted.phase;
 }
 
 /**
- * In DIST_STORED: the want of this filter, which no client can have, says whether the store serves a tenant that has been
+ * In ROUTES_STORED: the want of this filter, which no client can have, says whether the store serves a tenant that has been
  * moved (WANTS.STORED) or does not (0).
  */
-export const RESIDENCE_FILTER = '\0';
+export const PLACEMENT_FILTER = '\0';

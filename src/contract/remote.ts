@@ -20,7 +20,7 @@ import { STATUS } from './contract.js';
  * The receiver hands it to live sessions of its own node alone, never to other nodes, to shared groups or to what is stored.
  * With the key of a group each packet is for one member of that group there, and for nobody else; STATUS.LIMIT when there is
  * none that `TAKE` allows. The answer has the last packet's status, and behind it (u16 place in the frame, u8 STATUS) of each
- * other packet that is not OK. So nodes below {@link STATUSES_LEVEL} get one packet in such a frame. Packets of MQTT 5 without a
+ * other packet that is not OK. So nodes below {@link STATUSES_VERSION} get one packet in such a frame. Packets of MQTT 5 without a
  * group are answered alike: FULL where a session's queue had no room.
  *
  * An offer with {@link ASKS_NAME} has one message. If the member has a stored session nothing is stored there: the answer is
@@ -28,9 +28,9 @@ import { STATUS } from './contract.js';
  */
 
 /** From this level of the link on (contract/hosts.ts) answers have a status for each packet. */
-export const STATUSES_LEVEL = 2;
+export const STATUSES_VERSION = 2;
 /** From this one on wills have their numbers (contract/will.ts), and names can be asked for. */
-export const NAMES_LEVEL = 3;
+export const NAMES_VERSION = 3;
 /** Added to a {@link TAKE}. */
 export const ASKS_NAME = 8;
 

@@ -2,7 +2,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
 /**
  * An answer about several things in the order in which they were named: u8 STATUS, u32 n, n × u8. They are ROUTE_RESULT
- * (routes.ts) for DIST_ADD and DIST_REMOVE, INSERT_RESULT (inbox.ts) for INBOX_INSERT.
+ * (routes.ts) for ROUTES_ADD and ROUTES_REMOVE, INSERT_RESULT (inbox.ts) for INBOX_INSERT.
  */
 export function writeResultCount(writer: ByteWriter, status: number, count: number): void {
   writer.u8(status).u32(count);

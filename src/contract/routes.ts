@@ -40,12 +40,12 @@ export function readRoute(reader: ByteReader): Route {
   };
 }
 
-/** Per-route result in the replies of DIST_ADD and DIST_REMOVE. */
+/** Per-route result in the replies of ROUTES_ADD and ROUTES_REMOVE. */
 export const ROUTE_RESULT = {
   OK: 0,
-  /** DIST_REMOVE: there was no such route. */
+  /** ROUTES_REMOVE: there was no such route. */
   NONE: 1,
-  /** DIST_ADD: the group has limits.sharedGroupMembersMax members. */
+  /** ROUTES_ADD: the group has limits.sharedGroupMembersMax members. */
   GROUP_FULL: 2,
 } as const;
 
@@ -71,7 +71,7 @@ export interface HostRoute {
 /** In the place of a host: what stored sessions subscribe to. */
 export const STORE_HOST = 0;
 
-/** Behind the head of DIST_STORED, and before Changes (contract/interest.ts): bits. */
+/** Behind the head of ROUTES_STORED, and before Changes (contract/interest.ts): bits. */
 export const STORED_PART = {
   /** All that was said before counts no more. */
   FIRST: 1,
@@ -99,7 +99,7 @@ export function readHostRoute(reader: ByteReader): HostRoute {
   return { host, wants, group, filter, ordered, weight: reader.u32(), name: reader.text() };
 }
 
-// -- DIST_MATCH ------------------------------------------------------------------------------------------------
+// -- ROUTES_MATCH ------------------------------------------------------------------------------------------------
 
 export interface MatchRequest {
   readonly tenant: string;
@@ -139,7 +139,7 @@ export function readMatchedHosts(reader: ByteReader): HostRoute[] {
   return hosts;
 }
 
-// -- DIST_ADD, DIST_REMOVE -------------------------------------------------------------------------------------
+// -- ROUTES_ADD, ROUTES_REMOVE -------------------------------------------------------------------------------------
 
 export function writeRouteChange(writer: ByteWriter, tenant: string, routes: readonly Route[]): void {
   writer.text(tenant).u32(routes.length);
@@ -155,7 +155,7 @@ export function readRouteCount(reader: ByteReader): number {
   return reader.u32();
 }
 
-// -- DIST_INVALIDATE -------------------------------------------------------------------------------------------
+// -- ROUTES_INVALIDATE -------------------------------------------------------------------------------------------
 
 export interface Invalidation {
   readonly tenant: string;

@@ -1,5 +1,5 @@
 import { type ByteReader, ByteWriter } from '../base/bytes.js';
-import { type Residence, readResidence, writeResidence } from './placement.js';
+import { type Placement, readPlacement, writePlacement } from './placement.js';
 
 /**
  * What the cluster keeps, on its way to a backup and from there, or from the data directory of a node, into a cluster: a
@@ -78,14 +78,14 @@ function endOf(bytes: Uint8Array, at: number): number {
  *        → u8 STATE, u53 reader, u8 isLast, the next piece
  * ADOPT  u8 kind, u8 service, u53 source, u53 at, a piece of the stream that begins at byte `at` of it
  *        → u8 STATE, u53 held, u53 steps, u53 taken
- * RESIDE      u8 kind, u8 service, Residence: the range is to take this step
- *             → as RESIDENCES, with that of the tenant as it is now
- * RESIDENCES  u8 kind, u8 service, u53 since: some of those that have changed after that
- *             → u8 STATE (OK: the range can take a step), u53 last change that is told, u32 n, n × Residence
+ * PLACE      u8 kind, u8 service, Placement: the range is to take this step
+ *             → as PLACEMENTS, with that of the tenant as it is now
+ * PLACEMENTS  u8 kind, u8 service, u53 since: some of those that have changed after that
+ *             → u8 STATE (OK: the range can take a step), u53 last change that is told, u32 n, n × Placement
  * TENANTS     u8 kind, u8 service, u53 0, text after: the next ones of which something is stored
  *             → u8 STATE, u32 n, n × text
  */
-export const STATE_ASK = { READ: 1, ADOPT: 2, RESIDE: 3, RESIDENCES: 4, TENANTS: 5 } as const;
+export const STATE_ASK = { READ: 1, ADOPT: 2, PLACE: 3, PLACEMENTS: 4, TENANTS: 5 } as const;
 
 export const STATE = {
   OK: 0,
@@ -105,7 +105,7 @@ export interface ReadAsk {
   readonly kind: typeof STATE_ASK.READ;
   readonly service: number;
   readonly reader: number;
-  readonly leaving?: Pick<Residence, 'tenant' | 'move'> | undefined;
+  readonly leaving?: Pick<Placement, 'tenant' | 'move'> | undefined;
 }
 
 export interface AdoptAsk {
@@ -118,8 +118,8 @@ export interface AdoptAsk {
 }
 
 export type TenantAsk = { readonly service: number } & (
-  | { readonly kind: typeof STATE_ASK.RESIDE; readonly residence: Residence }
-  | { readonly kind: typeof STATE_ASK.RESIDENCES; readonly since: number }
+  | { readonly kind: typeof STATE_ASK.PLACE; readonly placement: Placement }
+  | { readonly kind: typeof STATE_ASK.PLACEMENTS; readonly since: number }
   | { readonly kind: typeof STATE_ASK.TENANTS; readonly after: string }
 );
 
@@ -134,9 +134,9 @@ export function encodeStateAsk(ask: StateAsk): Uint8Array {
       return writer.view();
     case STATE_ASK.ADOPT:
       return writer.u53(ask.source).u53(ask.at).raw(ask.piece).view();
-    case STATE_ASK.RESIDE:
-      return writeResidence(writer, ask.residence).view();
-    case STATE_ASK.RESIDENCES:
+    case STATE_ASK.PLACE:
+      return writePlacement(writer, ask.placement).view();
+    case STATE_ASK.PLACEMENTS:
       return writer.u53(ask.since).view();
     case STATE_ASK.TENANTS:
       return writer.u53(0).text(ask.after).view();
@@ -148,9 +148,9 @@ export function readStateAsk(reader: ByteReader): StateAsk | undefined {
   if (reader.remaining < ASK_BYTES_MIN) return undefined;
   const kind = reader.u8();
   const service = reader.u8();
-  if (kind === STATE_ASK.RESIDE) return { kind, service, residence: readResidence(reader) };
+  if (kind === STATE_ASK.PLACE) return { kind, service, placement: readPlacement(reader) };
   const number = reader.u53();
-  if (kind === STATE_ASK.RESIDENCES) return { kind, service, since: number };
+  if (kind === STATE_ASK.PLACEMENTS) return { kind, service, since: number };
   if (kind === STATE_ASK.TENANTS) return { kind, service, after: reader.text() };
   if (kind === STATE_ASK.READ) {
     const leaving = reader.remaining > 0 ? { tenant: reader.text(), move: reader.u32() } : undefined;
@@ -202,25 +202,25 @@ export function readAdopting(reader: ByteReader): Adopting {
   return { state: reader.u8(), held: reader.u53(), steps: reader.u53(), taken: reader.u53() };
 }
 
-export interface ResidencePage {
+export interface PlacementPage {
   /** One of {@link STATE}. */
   readonly state: number;
   readonly change: number;
-  readonly residences: readonly Residence[];
+  readonly placements: readonly Placement[];
 }
 
-export function writeResidences(
+export function writePlacements(
   writer: ByteWriter,
-  { state, change, residences }: ResidencePage,
+  { state, change, placements }: PlacementPage,
 ): ByteWriter {
-  writer.u8(state).u53(change).u32(residences.length);
-  for (const residence of residences) writeResidence(writer, residence);
+  writer.u8(state).u53(change).u32(placements.length);
+  for (const placement of placements) writePlacement(writer, placement);
   return writer;
 }
 
-export function readResidences(reader: ByteReader): ResidencePage {
+export function readPlacements(reader: ByteReader): PlacementPage {
   const head = { state: reader.u8(), change: reader.u53() };
-  return { ...head, residences: Array.from({ length: reader.u32() }, () => readResidence(reader)) };
+  return { ...head, placements: Array.from({ length: reader.u32() }, () => readPlacement(reader)) };
 }
 
 export function writeTenants(writer: ByteWriter, tenants: readonly string[]): ByteWriter {

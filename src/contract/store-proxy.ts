@@ -8,21 +8,21 @@ import { MODULE } from './hosts.js';
  *
  * Each frame begins with `u8 op, u32 0, u8 module`, one of MODULE.INBOX and MODULE.RETAIN: a guest may have two homes.
  *
- * GUEST_COME    guest → home: u32 stay, u16 n, n × u16 thread. Threads of the guest's node, by their mesh index, ask the home
+ * PROXY_OPEN    guest → home: u32 stay, u16 n, n × u16 thread. Threads of the guest's node, by their mesh index, ask the home
  *               from now on; the first is the match thread, 0 if it is not to be told anything
- * GUEST_FRAME   guest → home: u16 thread, the frame that it has sent; home → guest: u16 thread, the frame for it
- * GUEST_LOST    guest → home: u16 thread: it died, and has a successor
- * GUEST_TAKEN   both: u53 bytes of GUEST_FRAMEs taken since the stay began, so that the other may send as many more
- * GUEST_STATE   home → guest: u32 stay, u8 {@link HOME_STATE}: at first, and when it changes. What comes before it is of a
+ * PROXY_FRAME   guest → home: u16 thread, the frame that it has sent; home → guest: u16 thread, the frame for it
+ * PROXY_LOST    guest → home: u16 thread: it died, and has a successor
+ * PROXY_ACK   both: u53 bytes of FRONTEND_FRAMEs taken since the stay began, so that the other may send as many more
+ * PROXY_STATE   home → guest: u32 stay, u8 {@link BACKEND_STATE}: at first, and when it changes. What comes before it is of a
  *               former stay
- * GUEST_GONE    guest → home: u32 stay: it has another home. home → guest: it is not known, or not served any more
+ * PROXY_CLOSE    guest → home: u32 stay: it has another home. home → guest: it is not known, or not served any more
  */
-export function beginGuestFrame(writer: ByteWriter, op: number, module: number): ByteWriter {
+export function beginProxyFrame(writer: ByteWriter, op: number, module: number): ByteWriter {
   return writer.reset().u8(op).u32(0).u8(module);
 }
 
 /** Bits. */
-export const HOME_STATE = {
+export const BACKEND_STATE = {
   /** All is here that was stored before the home came. */
   STORED: 1,
   /** A majority answers. */

@@ -4,7 +4,7 @@ import { type HashKeys, mix } from '../topic/hash.js';
 /** With as many sessions stored, two of three other clients are asked about. */
 const PLACES = 1 << 18;
 /** Behind the places: odd while they are complete, and never the same twice. */
-const LIFE = PLACES;
+const INCARNATION = PLACES;
 
 /** Zeroed memory, that takes up room only where something is noted. */
 export function storedClientsMemory(): SharedArrayBuffer {
@@ -14,7 +14,7 @@ export function storedClientsMemory(): SharedArrayBuffer {
 /** The store thread has ended: what it was asked last may be done, and not noted. */
 export function forgetStoredClients(memory: SharedArrayBuffer): void {
   const words = new Int32Array(memory);
-  if ((Atomics.load(words, LIFE) & 1) === 1) Atomics.add(words, LIFE, 1);
+  if ((Atomics.load(words, INCARNATION) & 1) === 1) Atomics.add(words, INCARNATION, 1);
 }
 
 /**
@@ -40,9 +40,9 @@ export class StoredClients {
   /** Whether the store has to be asked. */
   mayHave(clientId: string): boolean {
     const { words } = this;
-    const life = Atomics.load(words, LIFE);
-    if ((life & 1) === 0 || Atomics.load(words, this.placeOf(clientId)) !== 0) return true;
-    return Atomics.load(words, LIFE) !== life;
+    const incarnation = Atomics.load(words, INCARNATION);
+    if ((incarnation & 1) === 0 || Atomics.load(words, this.placeOf(clientId)) !== 0) return true;
+    return Atomics.load(words, INCARNATION) !== incarnation;
   }
 
   // -- Of the store thread -------------------------------------------------------------------------------------
@@ -64,6 +64,6 @@ export class StoredClients {
   }
 
   complete(): void {
-    if ((Atomics.load(this.words, LIFE) & 1) === 0) Atomics.add(this.words, LIFE, 1);
+    if ((Atomics.load(this.words, INCARNATION) & 1) === 0) Atomics.add(this.words, INCARNATION, 1);
   }
 }

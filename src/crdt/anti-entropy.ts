@@ -27,7 +27,7 @@ export interface Send {
 
 /**
  * Keeps one map equal to those of its neighbours. A machine: after any call collect `takeSends`, `takeChanges` and
- * `nextDeadlineMs`, and call `tick` when that time has come. Times are monotonic milliseconds. Neighbours are named by
+ * `nextDeadlineMs`, and call `tick` when that time has come. Times are monotonic milliseconds. StoreProxy are named by
  * the replica id of their map.
  *
  * Fast path: news (a local change, or what was news in a received delta) goes into one log; each eager neighbour is

@@ -104,7 +104,7 @@ export interface ReplicatorOptions {
   readonly resendMaxMs: number;
   /** Then the neighbour counts as silent: until it is heard again it gets digests only. */
   readonly resendsMax: number;
-  /** Neighbours that are always pushed news; beyond them, one that mostly repeats what others said becomes lazy. */
+  /** StoreProxy that are always pushed news; beyond them, one that mostly repeats what others said becomes lazy. */
   readonly eagerMin: number;
   /** Lazy neighbours are shown the root this long after the last news, in place of the news. */
   readonly lazyMs: number;

@@ -1,4 +1,4 @@
-import { callerPeer, FRAME_LEVEL, HOST_PEER } from '../contract/hosts.js';
+import { callerPeer, FRAME_VERSION, HOST_PEER } from '../contract/hosts.js';
 import type { Hello, Welcome } from './frames.js';
 import { Acceptor, type AcceptorOwner, type ConnectionHandler, type Prover } from './greeting.js';
 import type { Connection, Link } from './link.js';
@@ -17,8 +17,8 @@ export interface CallersOwner {
   readonly shard: number;
   /** The number of the host with this id; 0 while it is not in the list. */
   numberOf(id: number): number;
-  newLife(): number;
-  newLink(peer: number, life: number, level: number): Link;
+  newIncarnation(): number;
+  newLink(peer: number, incarnation: number, level: number): Link;
   onReset(link: Link): void;
   onRefused(why: string, from: number | undefined): void;
 }
@@ -26,7 +26,7 @@ export interface CallersOwner {
 /** A thread of another host that has opened a link to this one. */
 interface Caller {
   /** The life of this end. */
-  life: number;
+  incarnation: number;
   link: Link | null;
   /** Of the greeting that its connection came from. */
   order: number;
@@ -71,10 +71,10 @@ export class Callers implements AcceptorOwner {
     if (callers === undefined) this.byHost.set(number, (callers = new Map()));
     let caller = callers.get(hello.shard);
     if (caller === undefined)
-      callers.set(hello.shard, (caller = { life: owner.newLife(), link: null, order: 0 }));
+      callers.set(hello.shard, (caller = { incarnation: owner.newIncarnation(), link: null, order: 0 }));
     acceptor.order = ++this.greetings;
-    const received = caller.link?.life === hello.life ? caller.link.incoming.received : 0;
-    return { level: FRAME_LEVEL, life: caller.life, received, nonce: this.prover.nonce() };
+    const received = caller.link?.incarnation === hello.incarnation ? caller.link.incoming.received : 0;
+    return { level: FRAME_VERSION, incarnation: caller.incarnation, received, nonce: this.prover.nonce() };
   }
 
   proved(acceptor: Acceptor, hello: Hello): Link | null {
@@ -87,7 +87,7 @@ export class Callers implements AcceptorOwner {
       return null;
     }
     const before = caller.link;
-    const isSame = before?.life === hello.life;
+    const isSame = before?.incarnation === hello.incarnation;
     if (isSame ? !before.outgoing.has(hello.received) : hello.received > 0) {
       acceptor.drop();
       owner.onRefused('it has what was never sent', hello.from);
@@ -97,7 +97,7 @@ export class Callers implements AcceptorOwner {
     if (isSame) return before;
     const peer = owner.shard < 0 ? HOST_PEER + number : callerPeer(number, hello.shard);
     // It bears the opener's life: that is what the next greeting asks for.
-    caller.link = owner.newLink(peer, hello.life, Math.min(FRAME_LEVEL, hello.level));
+    caller.link = owner.newLink(peer, hello.incarnation, Math.min(FRAME_VERSION, hello.level));
     if (before !== null) {
       before.close();
       owner.onReset(before);
@@ -133,7 +133,7 @@ export class Callers implements AcceptorOwner {
         if (!link.isOverfull) continue;
         link.close();
         caller.link = null;
-        caller.life = this.owner.newLife();
+        caller.incarnation = this.owner.newIncarnation();
         this.owner.onReset(link);
       }
     }

@@ -11,7 +11,7 @@ import {
 } from '../base/metrics.js';
 import {
   callerPeer,
-  FRAME_LEVEL,
+  FRAME_VERSION,
   HOST_PEER,
   type HostList,
   portOf,
@@ -187,7 +187,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
       const host = this.hostOf(remote.number);
       const isMoved = host.remote === null || portOf(host.remote, this.shard) !== portOf(remote, this.shard);
       host.remote = remote;
-      host.own.level = Math.min(FRAME_LEVEL, remote.level);
+      host.own.level = Math.min(FRAME_VERSION, remote.level);
       host.own.bytesMax = this.linkBytesMax;
       if (isMoved) host.retryTicks = host.failures = 0;
       this.open(host);
@@ -212,18 +212,18 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
   }
 
   private ownLink(peer: number, level: number): Link {
-    const link = new Link(this, peer, this.newLife(), level, this.linkBytesMax);
+    const link = new Link(this, peer, this.newIncarnation(), level, this.linkBytesMax);
     this.byPeer.set(peer, link);
     return link;
   }
 
-  newLife(): number {
+  newIncarnation(): number {
     return this.options.env.random.u32() || 1;
   }
 
   /** Somebody else's, to this thread. A match thread answers on its own link. */
-  newLink(peer: number, life: number, level: number): Link {
-    const link = new Link(this, peer, life, level, this.linkBytesMax);
+  newLink(peer: number, incarnation: number, level: number): Link {
+    const link = new Link(this, peer, incarnation, level, this.linkBytesMax);
     if (this.shard >= 0) this.byPeer.set(peer, link);
     return link;
   }
@@ -357,11 +357,11 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     const { received } = own.incoming;
     const self = this.list.self.id;
     const hello = {
-      level: FRAME_LEVEL,
+      level: FRAME_VERSION,
       from: self,
       to: remote.id,
       shard: this.shard,
-      life: own.life,
+      incarnation: own.incarnation,
       received,
     };
     const opener = new Opener(this, host.number, hello);
@@ -378,12 +378,12 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     const host = this.hostBy(opener);
     if (host === undefined) return null;
     const { own } = host;
-    const isSame = own.otherLife === 0 || own.otherLife === welcome.life;
+    const isSame = own.otherIncarnation === 0 || own.otherIncarnation === welcome.incarnation;
     if (!isSame || !own.outgoing.has(welcome.received)) {
       this.renew(host);
       return null;
     }
-    own.otherLife = welcome.life;
+    own.otherIncarnation = welcome.incarnation;
     if (host.why !== '') this.options.env.log.info({ host: host.remote?.name }, 'the link stands again');
     host.sinceMs = this.options.env.clock.monotonicMs();
     host.why = '';

@@ -32,7 +32,7 @@ export interface Hello {
   /** One of SOLE_THREAD (contract/hosts.ts), or the number of the mqtt thread. */
   readonly shard: number;
   /** Which life of this end of the link; random. */
-  readonly life: number;
+  readonly incarnation: number;
   /** How far the opener has taken what came by this link. */
   readonly received: number;
   readonly nonce: Uint8Array;
@@ -41,7 +41,7 @@ export interface Hello {
 export interface Welcome {
   readonly level: number;
   /** Other than before: this end knows nothing of the link's past. */
-  readonly life: number;
+  readonly incarnation: number;
   readonly received: number;
   readonly nonce: Uint8Array;
 }
@@ -54,7 +54,7 @@ export function writeHello(hello: Hello): Buffer {
   const writer = new ByteWriter(HELLO_BYTES).u32(MAGIC).u8(hello.level).f64(hello.from).f64(hello.to);
   writer
     .u16((hello.shard + 1) & 0xffff)
-    .u32(hello.life)
+    .u32(hello.incarnation)
     .u53(hello.received);
   return writer.raw(hello.nonce).view();
 }
@@ -68,15 +68,15 @@ export function readHello(bytes: Buffer): Hello | undefined {
   const from = reader.f64();
   const to = reader.f64();
   const shard = ((reader.u16() << 16) >> 16) - 1;
-  const life = reader.u32();
+  const incarnation = reader.u32();
   const received = reader.u53();
-  if (level === 0 || life === 0 || !Number.isSafeInteger(received)) return undefined;
-  return { level, from, to, shard, life, received, nonce: reader.raw(NONCE_BYTES) };
+  if (level === 0 || incarnation === 0 || !Number.isSafeInteger(received)) return undefined;
+  return { level, from, to, shard, incarnation, received, nonce: reader.raw(NONCE_BYTES) };
 }
 
 /** Without the length, and without the proof that follows. */
 export function writeWelcome(welcome: Welcome): Buffer {
-  const writer = new ByteWriter(WELCOME_BYTES).u32(MAGIC).u8(welcome.level).u32(welcome.life);
+  const writer = new ByteWriter(WELCOME_BYTES).u32(MAGIC).u8(welcome.level).u32(welcome.incarnation);
   return writer.u53(welcome.received).raw(welcome.nonce).view();
 }
 
@@ -85,10 +85,10 @@ export function readWelcome(bytes: Buffer): Welcome | undefined {
   const reader = new ByteReader(bytes);
   if (reader.u32() !== MAGIC) return undefined;
   const level = reader.u8();
-  const life = reader.u32();
+  const incarnation = reader.u32();
   const received = reader.u53();
-  if (level === 0 || life === 0 || !Number.isSafeInteger(received)) return undefined;
-  return { level, life, received, nonce: reader.raw(NONCE_BYTES) };
+  if (level === 0 || incarnation === 0 || !Number.isSafeInteger(received)) return undefined;
+  return { level, incarnation, received, nonce: reader.raw(NONCE_BYTES) };
 }
 
 /** The length, then the parts. */

@@ -44,9 +44,9 @@ export class Link implements FrameSink {
   /** The user's name for the other end. */
   readonly peer: number;
   /** Which life of this end; random, so that the other end knows a successor. */
-  readonly life: number;
+  readonly incarnation: number;
   /** The life of the other end that this link is with; 0 before there was a connection. */
-  otherLife = 0;
+  otherIncarnation = 0;
   level: number;
   /** Unacknowledged bytes from which on it is `congested`. */
   bytesMax: number;
@@ -74,10 +74,10 @@ export class Link implements FrameSink {
   private stuckAt = 0;
   private readonly ack = Buffer.alloc(8);
 
-  constructor(owner: LinkOwner, peer: number, life: number, level: number, bytesMax: number) {
+  constructor(owner: LinkOwner, peer: number, incarnation: number, level: number, bytesMax: number) {
     this.owner = owner;
     this.peer = peer;
-    this.life = life;
+    this.incarnation = incarnation;
     this.level = level;
     this.bytesMax = bytesMax;
     this.outgoing = new Outgoing(owner.pool);

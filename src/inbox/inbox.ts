@@ -2,27 +2,27 @@ import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
 import { readFilters, readSubscriptions } from '../contract/subscription.js';
-import { Adopted } from '../kv/coprocessor/import-progress.js';
-import type { Residences } from '../kv/coprocessor/placements.js';
+import { ImportProgress } from '../kv/coprocessor/import-progress.js';
+import type { Placements } from '../kv/coprocessor/placements.js';
 import type { KvReader, KvWriter } from '../kv/engine/engine.js';
 import { compareKeys, kindAt, SERVICE, tenantOf } from '../kv/keys.js';
 import {
   type Boundary,
   type Coprocessor,
-  type Division,
   isEmpty,
   NO_HINTS,
   type RangeHints,
+  type RangeSplit,
 } from '../kv/kv.js';
-import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL } from '../kv/replicated/records.js';
+import { BELOW_SPLIT_VERSION, SPLIT_VERSION } from '../kv/replicated/records.js';
 import { INBOX_COMMAND } from './state/commands.js';
 import { Adoption } from './state/import.js';
 import { Insertion } from './state/insertion.js';
 import { KIND } from './state/keys.js';
-import { SessionLife } from './state/lifecycle.js';
+import { SessionLifecycle } from './state/lifecycle.js';
 import { Publishers } from './state/publisher-dedup.js';
 import { Queue, type QueuedSink } from './state/queue.js';
-import { Territory } from './state/range-meta.js';
+import { RangeMeta } from './state/range-meta.js';
 import { rekey } from './state/rekey.js';
 import type { Sessions } from './state/sessions.js';
 import { weigh } from './state/tenant-state.js';
@@ -64,33 +64,35 @@ import { weigh } from './state/tenant-state.js';
  * serves its clients from its own replica, live QoS 0 never touches the store, and packet ids follow from sequence numbers.
  */
 export class InboxCoprocessor implements Coprocessor {
-  readonly own: Territory;
-  readonly residences: Residences;
+  readonly own: RangeMeta;
+  readonly placements: Placements;
   readonly publishers: Publishers;
   private readonly sessions: Sessions;
-  private readonly life: SessionLife;
+  private readonly incarnation: SessionLifecycle;
   private readonly queue: Queue;
   private readonly insertion: Insertion;
-  readonly adopted: Adopted;
+  readonly adopted: ImportProgress;
   private readonly adoption: Adoption;
-  private readonly witness: InboxWitness;
+  private readonly applyListener: ApplyListener;
   private told = NO_HINTS;
 
-  constructor(rangeId: number, sessions: Sessions, witness: InboxWitness) {
-    this.witness = witness;
+  constructor(rangeId: number, sessions: Sessions, applyListener: ApplyListener) {
+    this.applyListener = applyListener;
     this.sessions = sessions;
-    this.own = new Territory(rangeId);
-    this.residences = this.own.residences;
+    this.own = new RangeMeta(rangeId);
+    this.placements = this.own.placements;
     this.publishers = new Publishers(sessions, this.own);
-    this.life = new SessionLife(sessions, this.own, attachment => witness.taken(attachment));
-    this.queue = new Queue(sessions, this.own, this.publishers, witness.queued);
+    this.incarnation = new SessionLifecycle(sessions, this.own, attachment =>
+      applyListener.taken(attachment),
+    );
+    this.queue = new Queue(sessions, this.own, this.publishers, applyListener.queued);
     this.insertion = new Insertion(sessions, this.own, this.publishers, this.queue);
-    this.adopted = new Adopted(SERVICE.SESSIONS, rangeId);
-    this.adoption = new Adoption(sessions, this.own, this.life, this.queue, this.adopted);
+    this.adopted = new ImportProgress(SERVICE.SESSIONS, rangeId);
+    this.adoption = new Adoption(sessions, this.own, this.incarnation, this.queue, this.adopted);
   }
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const { queue, insertion, life } = this;
+    const { queue, insertion, incarnation } = this;
     this.sessions.refresh(writer, writer);
     switch (input.u8()) {
       case INBOX_COMMAND.INSERT:
@@ -110,25 +112,25 @@ export class InboxCoprocessor implements Coprocessor {
         };
         return;
       case INBOX_COMMAND.ATTACH:
-        return life.attach(input, writer, output);
+        return incarnation.attach(input, writer, output);
       case INBOX_COMMAND.DETACH:
-        return life.detach(input, writer, output);
+        return incarnation.detach(input, writer, output);
       case INBOX_COMMAND.SUBSCRIBE:
         return this.subscribe(input, writer, output);
       case INBOX_COMMAND.UNSUBSCRIBE:
         return this.unsubscribe(input, writer, output);
       case INBOX_COMMAND.DETACH_STORE:
-        return life.detachStore(input, writer);
+        return incarnation.detachStore(input, writer);
       case INBOX_COMMAND.EXPIRE:
-        return life.expire(input, writer);
+        return incarnation.expire(input, writer);
       case INBOX_COMMAND.WILLS_DUE:
-        return life.willsDue(input, writer);
+        return incarnation.willsDue(input, writer);
       case INBOX_COMMAND.WILL_DONE:
-        return life.willDone(input, writer);
+        return incarnation.willDone(input, writer);
       case INBOX_COMMAND.COLLECT:
-        return life.collectMore(input, writer);
-      case INBOX_COMMAND.RESIDE:
-        return life.reside(input, writer);
+        return incarnation.collectMore(input, writer);
+      case INBOX_COMMAND.PLACE:
+        return incarnation.reside(input, writer);
       case INBOX_COMMAND.ADD:
         return this.adoption.add(input, writer);
       case INBOX_COMMAND.ADD_QUEUED:
@@ -144,7 +146,7 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.NUMBERS:
         return void output.u53(this.own.nextNumber(input.u32()));
       case INBOX_COMMAND.ATTACH_AS:
-        return life.attach(input, writer, output, input.u53());
+        return incarnation.attach(input, writer, output, input.u53());
       case INBOX_COMMAND.REKEY:
         return rekey(this.sessions, this.own, input.text(), writer);
       default:
@@ -202,7 +204,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.publishers.reset(reader);
     this.adopted.reset();
     if (isReshaped) return;
-    this.witness.reset();
+    this.applyListener.reset();
     this.sessions.distrust(boundary);
   }
 
@@ -212,23 +214,25 @@ export class InboxCoprocessor implements Coprocessor {
 
   /** Says all filters of the store as if they were new. */
   tellFilters(): void {
-    for (const { subscribers } of this.sessions.households.values()) subscribers?.tellAll();
-    for (const residence of this.residences.since(0)) this.sessions.tellResidence(residence);
+    for (const { subscribers } of this.sessions.tenantStates.values()) subscribers?.tellAll();
+    for (const placement of this.placements.since(0)) this.sessions.tellPlacement(placement);
   }
 
   // -- Divisions and merges ------------------------------------------------------------------------------------
 
   hints(): RangeHints {
     const { own, told } = this;
-    const hints = weigh(this.sessions.households.values(), own.boundary, span => this.witness.rangesIn(span));
-    const splitKey = own.level < DIVISION_LEVEL ? NO_HINTS.splitKey : hints.splitKey;
+    const hints = weigh(this.sessions.tenantStates.values(), own.boundary, span =>
+      this.applyListener.rangesIn(span),
+    );
+    const splitKey = own.level < SPLIT_VERSION ? NO_HINTS.splitKey : hints.splitKey;
     if (told.bytes !== hints.bytes || compareKeys(told.splitKey, splitKey) !== 0)
       this.told = { ...hints, splitKey };
     return this.told;
   }
 
   objection(key: Uint8Array, reader: KvReader): string | undefined {
-    if (this.own.level < DIVISION_LEVEL) return BELOW_DIVISION_LEVEL;
+    if (this.own.level < SPLIT_VERSION) return BELOW_SPLIT_VERSION;
     const at = kindAt(key);
     if (at === 0 || at === key.length) return undefined;
     if (key[at] !== KIND.CLIENTS || key.includes(0, at)) return 'name a tenant, or TENANT/CLIENT';
@@ -240,11 +244,11 @@ export class InboxCoprocessor implements Coprocessor {
   }
 
   terms(reader: KvReader): number {
-    return (this.adopted.digest(reader) ^ this.residences.digest) >>> 0;
+    return (this.adopted.digest(reader) ^ this.placements.digest) >>> 0;
   }
 
-  divide(division: Division, writer: KvWriter): void {
-    this.publishers.divide(division, writer);
+  divide(split: RangeSplit, writer: KvWriter): void {
+    this.publishers.divide(split, writer);
   }
 
   absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {
@@ -254,7 +258,7 @@ export class InboxCoprocessor implements Coprocessor {
 }
 
 /** What a node does when one of its replicas applies something. */
-export interface InboxWitness {
+export interface ApplyListener {
   readonly queued: QueuedSink;
   /** A connection has lost its session, by what others have said. */
   taken(attachment: number): void;

@@ -46,19 +46,19 @@ export function localPrefix(writer: ByteWriter, service: number, rangeId: number
  * A key of the replicated store's own books, which no coprocessor sees: `LOCAL, 0x01, kind, range id`, so that the
  * records of one kind lie together; a log's go on with an index.
  */
-export function bookKey(writer: ByteWriter, kind: number, rangeId: number): ByteWriter {
+export function recordKey(writer: ByteWriter, kind: number, rangeId: number): ByteWriter {
   return ordered53(writer.reset().u8(LOCAL).u8(BOOKS).u8(kind), rangeId);
 }
 
 /** All records of a kind. */
-export function bookSpan(kind: number): { readonly start: Uint8Array; readonly end: Uint8Array } {
+export function recordSpan(kind: number): { readonly start: Uint8Array; readonly end: Uint8Array } {
   return { start: Uint8Array.of(LOCAL, BOOKS, kind), end: Uint8Array.of(LOCAL, BOOKS, kind + 1) };
 }
 
-/** Range id of a key made by {@link bookKey}. */
-export const BOOK_RANGE_AT = 3;
+/** Range id of a key made by {@link recordKey}. */
+export const RECORD_RANGE_AT = 3;
 /** Where that which follows the range id begins. */
-export const BOOK_REST_AT = 10;
+export const RECORD_REST_AT = 10;
 
 /** UTF-8 without a length before it. */
 export function rawText(writer: ByteWriter, text: string): ByteWriter {

@@ -57,7 +57,7 @@ export interface Coprocessor {
    * under the id of the new range for the upper one, which begins with a copy. All keys are still there. The
    * coprocessors of both are reset behind it; asked of the parent's alone, by which all replicas do alike.
    */
-  divide?(division: Division, writer: KvWriter): void;
+  divide?(split: RangeSplit, writer: KvWriter): void;
   /**
    * The range has taken over its neighbour, `absorbed`, and covers `boundary` now: settles what is stored about it as a
    * whole. What the neighbour had there is still stored, and goes after this; `reset` follows.
@@ -71,7 +71,7 @@ export interface Coprocessor {
   hints?(reader: KvReader): RangeHints;
 }
 
-export interface Division {
+export interface RangeSplit {
   readonly lower: Boundary;
   readonly upper: Boundary;
   /** The id of the range that begins with `upper`. */

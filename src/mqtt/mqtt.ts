@@ -27,13 +27,13 @@
  * overtaken.
  *
  * Receivers. `Topic` remembers what dist answered (`routed`) and this shard's own subscriptions (`resolved`).
- * DIST_INVALIDATE clears `routed`; answers and invalidations share one ring, so an answer that is older than a change
- * is always followed by its invalidation. SUBACK waits for DIST_ADD, whose reply waits for every shard's word that it
+ * ROUTES_INVALIDATE clears `routed`; answers and invalidations share one ring, so an answer that is older than a change
+ * is always followed by its invalidation. SUBACK waits for ROUTES_ADD, whose reply waits for every shard's word that it
  * has forgotten: a PUBLISH sent after a SUBACK finds the subscription, on whatever shard. An evicted `Topic` hears of
  * no change, so it is looked up anew for each message.
  *
  * Persistent sessions live in the inbox. QoS 1 and 2 reach them only through it, in the order of their sequence
- * numbers, by `Outlet`; the packet id follows from the number, so what is sent again has its old id. QoS 0 comes by
+ * numbers, by `InboxConsumer`; the packet id follows from the number, so what is sent again has its old id. QoS 0 comes by
  * the shard route that the session holds while it is connected; before CONNACK it is in no index.
  *
  * One owner. CONNECT claims the client id of session-dict before it attaches the inbox, and lets go of it only after

@@ -39,11 +39,11 @@ import type { Links, StorePeers } from './peers/thread-peers.js';
 import { BrokerPublisher, publishLeftWill } from './publish/broker-publisher.js';
 import { Publication } from './publish/publication.js';
 import { Router } from './routing/router.js';
-import { Leavers } from './session/closing.js';
+import { ClosingSessions } from './session/closing.js';
 import { depart, type Farewell } from './session/disconnect.js';
 import { DropLog } from './session/drop-log.js';
-import type { Outlet } from './session/inbox-consumer.js';
-import { Outlets } from './session/inbox-consumers.js';
+import type { InboxConsumer } from './session/inbox-consumer.js';
+import { InboxConsumers } from './session/inbox-consumers.js';
 import type { Session } from './session/session.js';
 import { WillNumbers } from './session/will.js';
 
@@ -90,14 +90,14 @@ export class Shard {
   private readonly schedule: () => void;
   private readonly connections: Connection[] = [];
   private readonly byId = new Map<number, Connection>();
-  readonly leavers = new Leavers();
-  private readonly outlets = new Outlets();
+  readonly closingSessions = new ClosingSessions();
+  private readonly inboxConsumers = new InboxConsumers();
   private readonly forwarded: Forwarded;
   private readonly held = new HeldReaders();
   /** Messages to and from other nodes; null where there are none. */
   private readonly egress: Egress | null = null;
   private readonly ingress: Ingress | null = null;
-  private finished: Outlet[] = [];
+  private finished: InboxConsumer[] = [];
   private gatherers: Gatherer[] = [];
   private isTurnEnding = false;
   private lastId = 0;
@@ -151,7 +151,7 @@ export class Shard {
       this.egress = new Egress(remote, this.caller, counters, wallMs, () => this.monotonicMs());
       this.ingress = new Ingress(remote, this.router, this.outbox, wallMs, () => this.wire.congested);
       this.router.egress = this.egress;
-      this.router.standstill.watch(() => this.monotonicMs());
+      this.router.cacheLease.watch(() => this.monotonicMs());
     }
     this.router.dropLog = new DropLog(this.log, limits, () => this.monotonicMs());
     this.forwarded = new Forwarded(this.router, this.outbox.received);
@@ -186,18 +186,18 @@ export class Shard {
   }
 
   sessionOpened(session: Session): void {
-    const { outlet } = session;
+    const { inboxConsumer } = session;
     session.opened = true;
-    this.counters.values[SESSIONS + (outlet === null ? 0 : 1)]! += 1;
-    if (outlet !== null) this.outlets.add(outlet);
+    this.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! += 1;
+    if (inboxConsumer !== null) this.inboxConsumers.add(inboxConsumer);
   }
 
   /** The session's connection ended: its client id is let go when nothing of it is left here. */
   depart(session: Session, farewell: Farewell): void {
-    const { outlet, tenant, clientId, connection } = session;
-    if (outlet !== null) this.outlets.remove(outlet);
-    if (session.opened) this.counters.values[SESSIONS + (outlet === null ? 0 : 1)]! -= 1;
-    this.leavers.begin(connection.id);
+    const { inboxConsumer, tenant, clientId, connection } = session;
+    if (inboxConsumer !== null) this.inboxConsumers.remove(inboxConsumer);
+    if (session.opened) this.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;
+    this.closingSessions.begin(connection.id);
     depart(session, farewell, () => this.letGo({ tenant: tenant.name, clientId, connection: connection.id }));
   }
 
@@ -205,7 +205,7 @@ export class Shard {
   letGo(ownership: Ownership): void {
     writeOwnership(this.caller.begin(OP.DICT_RELEASE, null), ownership);
     this.caller.send(this.links.main);
-    this.leavers.end(ownership.connection);
+    this.closingSessions.end(ownership.connection);
   }
 
   assignClientId(): string {
@@ -234,7 +234,7 @@ export class Shard {
   beginTurn(): number {
     this.sender.nowMs = this.env.clock.wallMs();
     if (this.egress !== null) this.egress.isPressed = false;
-    return this.router.standstill.look(this.env.clock.monotonicMs());
+    return this.router.cacheLease.look(this.env.clock.monotonicMs());
   }
 
   /** Keep-alive and connect time-outs: a part of the connections each time. Gauges. */
@@ -303,15 +303,15 @@ export class Shard {
     const { finished } = this;
     if (finished.length > 0) {
       this.finished = [];
-      for (const outlet of finished) outlet.flushFinished();
+      for (const inboxConsumer of finished) inboxConsumer.flushFinished();
     }
     this.caller.endUnreached();
     this.outbox.flush();
   }
 
   /** The outlet has finished messages that the inbox is to be told of at the turn's end. */
-  reportFinished(outlet: Outlet): void {
-    this.finished.push(outlet);
+  reportFinished(inboxConsumer: InboxConsumer): void {
+    this.finished.push(inboxConsumer);
     this.schedule();
   }
 
@@ -367,7 +367,7 @@ export class Shard {
         break;
       case OP.INBOX_MESSAGES:
         return this.onMessages(peer, reader);
-      case OP.DIST_INVALIDATE:
+      case OP.ROUTES_INVALIDATE:
         return this.onInvalidate(peer, callId, reader);
       case OP.SHARD_SHARED:
         return this.router.shared.onOffer(peer, callId, reader);
@@ -375,8 +375,8 @@ export class Shard {
         return this.onKick(peer, callId, reader);
       case OP.INBOX_WILL:
         return publishLeftWill(this.router, peer, callId, reader);
-      case OP.HOME_LOST:
-        return this.homeLost(peer, callId, reader.u8());
+      case OP.BACKEND_LOST:
+        return this.backendLost(peer, callId, reader.u8());
       case OP.SHARD_ANNOUNCE:
         return this.broker.publish(
           this.router.tenant(readPublishTenant(reader)),
@@ -388,9 +388,9 @@ export class Shard {
 
   private onMessages(store: number, reader: ByteReader): void {
     const { push } = this;
-    const outlet = this.outlets.find(store, push.over(reader).attachment);
-    if (push.count === 0) outlet?.session.onStoreLost();
-    else outlet?.onMessages(push, reader);
+    const inboxConsumer = this.inboxConsumers.find(store, push.over(reader).attachment);
+    if (push.count === 0) inboxConsumer?.session.onStoreLost();
+    else inboxConsumer?.onMessages(push, reader);
   }
 
   private onInvalidate(peer: number, callId: number, reader: ByteReader): void {
@@ -405,12 +405,12 @@ export class Shard {
   private onKick(peer: number, callId: number, reader: ByteReader): void {
     const id = reader.u32();
     const why = reader.u8();
-    const life = this.caller.lifeOf(peer);
-    const done = () => this.caller.reply(peer, life, callId, STATUS.OK);
+    const incarnation = this.caller.incarnationOf(peer);
+    const done = () => this.caller.reply(peer, incarnation, callId, STATUS.OK);
     const connection = this.byId.get(id);
-    if (connection === undefined) return this.leavers.whenGone(id, done);
-    this.leavers.begin(id);
-    this.leavers.whenGone(id, done);
+    if (connection === undefined) return this.closingSessions.whenGone(id, done);
+    this.closingSessions.begin(id);
+    this.closingSessions.whenGone(id, done);
     if (why === KICK.HELD_FOR_DEAD) return connection.heldForDead();
     this.counters.values[TAKEOVERS]! += 1;
     connection.takenOver();
@@ -418,9 +418,9 @@ export class Shard {
 
   /** The thread behind a mesh peer died; its successor is in place already. */
   peerLost(peer: number): void {
-    if (peer === this.links.dist) this.router.distReplaced();
+    if (peer === this.links.routesPeer) this.router.routesReplaced();
     this.caller.peerLost(peer);
-    this.outlets.lose(({ store }) => store === peer);
+    this.inboxConsumers.lose(({ store }) => store === peer);
     if (peer === this.links.main) for (const connection of [...this.connections]) connection.close();
     this.onDrained();
     this.endTurn();
@@ -429,16 +429,16 @@ export class Shard {
   /** Some tenants are kept elsewhere now. */
   place(places: StorePeers): void {
     this.router.place(places);
-    this.outlets.lose(({ store, session }) => store !== session.tenant.store);
+    this.inboxConsumers.lose(({ store, session }) => store !== session.tenant.store);
     this.endTurn();
   }
 
   /** Another node kept for this one what a module keeps, and does so no more. What is asked from the reply on goes to the next. */
-  private homeLost(peer: number, callId: number, module: number): void {
+  private backendLost(peer: number, callId: number, module: number): void {
     this.caller.beginReply(callId, STATUS.OK);
     this.caller.send(peer);
     this.caller.giveUp(peer, op => isOf(module, op));
-    if (module === MODULE.INBOX) this.outlets.lose(({ store }) => store === peer);
+    if (module === MODULE.INBOX) this.inboxConsumers.lose(({ store }) => store === peer);
     this.endTurn();
   }
 

@@ -8,7 +8,7 @@ import type { Publisher } from './publish/publisher.js';
 import type { LocalRoute } from './routing/local-routes.js';
 import type { LocalGroup, TopicGroup } from './routing/shared-group.js';
 import { type Answer, type LocalList, NONE, TopicMemory } from './routing/topic-cache.js';
-import type { Outlet } from './session/inbox-consumer.js';
+import type { InboxConsumer } from './session/inbox-consumer.js';
 import type { Session } from './session/session.js';
 
 /** One filter of one live session; or, with `parts`, several filters of it that match the same topic. */
@@ -70,7 +70,7 @@ export function merge(parts: readonly Subscription[]): Subscription {
 /** A persistent session that is to get a message by name: for one of its subscriptions, whoever else gets it. */
 export interface InboxTarget extends Addressee {
   /** Of the member that was chosen for its room, which the message takes from now on. */
-  readonly outlet?: Outlet;
+  readonly inboxConsumer?: InboxConsumer;
 }
 
 /** Another node with subscribers of a topic; topics may share it. */

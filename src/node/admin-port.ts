@@ -25,7 +25,7 @@ export async function openAdmin(
   { admin: { host, port }, node: { dataDir } }: Config,
   { clock, log }: Env,
   scope: Scope,
-  { groups, cluster, maintenance, placement: { places, hindrance } }: ControlPlane,
+  { groups, cluster, maintenance, tenantMover: { places, hindrance } }: ControlPlane,
 ): Promise<void> {
   const token = renewToken(dataDir);
   const all = [...groups.byName];

@@ -10,16 +10,16 @@ import { TurnLoop } from '../shard/io/loop.js';
 import { Mesh } from '../shard/mesh.js';
 import type { LinkMemory, MeshPart } from '../shard/shard.js';
 import type { HostId } from '../underlay/message.js';
-import { KvBegun } from './cluster/bootstrap-marker.js';
+import { BootstrapMarker } from './cluster/bootstrap-marker.js';
 import { ClientIds } from './cluster/client-ids.js';
 import type { Cluster, NodeLoad } from './cluster/cluster.js';
 import { NodeMaintenance } from './cluster/maintenance.js';
 import { RemoteHosts } from './cluster/remote-hosts.js';
-import { RulesKeeper } from './cluster/rules-file.js';
+import { RulesFile } from './cluster/rules-file.js';
 import { StoreGroups } from './cluster/store-groups.js';
-import { Placement } from './cluster/tenant-mover.js';
+import { TenantMover } from './cluster/tenant-mover.js';
 import { groupsOf, modulesOf } from './modules.js';
-import type { TimeKeeper } from './process/persistent-clock.js';
+import type { PersistentClock } from './process/persistent-clock.js';
 import { type KvRelay, LONE_STANDING } from './relay/relay.js';
 import type { LinksControl } from './threads/links.js';
 import type { Thread } from './threads/threads.js';
@@ -48,7 +48,7 @@ export interface ControlPlaneOptions {
 export class ControlPlane implements Closable {
   readonly mesh: Mesh;
   readonly groups: StoreGroups;
-  readonly placement: Placement;
+  readonly tenantMover: TenantMover;
   readonly remote: RemoteHosts;
   /** Undefined in a node that is in none. */
   cluster: Cluster | undefined;
@@ -84,12 +84,12 @@ export class ControlPlane implements Closable {
     const self = { id: newHostId(), name: config.node.name };
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, tellLinked);
-    this.placement = scope.own(this.makePlacement(mqtt));
+    this.tenantMover = scope.own(this.makePlacement(mqtt));
   }
 
-  private makePlacement(mqtt: () => readonly Thread[]): Placement {
+  private makePlacement(mqtt: () => readonly Thread[]): TenantMover {
     const { env, groups, remote } = this;
-    return new Placement({
+    return new TenantMover({
       ...{ env, groups, hosts: () => remote.list },
       tell: places => {
         for (const thread of mqtt()) thread.send({ kind: 'places', places });
@@ -116,8 +116,8 @@ export class ControlPlane implements Closable {
   };
 
   /** Takes up what the data directory remembers, and gets ready for a cluster; no port is open yet. */
-  async open(time: TimeKeeper, load: () => NodeLoad): Promise<void> {
-    const { config, env, scope, groups, remote, clientIds, maintenance, placement } = this;
+  async open(time: PersistentClock, load: () => NodeLoad): Promise<void> {
+    const { config, env, scope, groups, remote, clientIds, maintenance, tenantMover } = this;
     for (const [at, relay] of groups.all.entries()) this.remember(relay, this.stores[at]!);
     if (!isClustered(config)) return;
     const { makeCluster } = await import('./cluster/cluster.js');
@@ -130,7 +130,7 @@ export class ControlPlane implements Closable {
         stores: groups,
         links: () => ({ links: remote.broken(), laggards: remote.laggards }),
         modules: () => remote.modulesByHost(),
-        parts: [clientIds, remote, maintenance, placement],
+        parts: [clientIds, remote, maintenance, tenantMover],
         evicted: this.evicted,
       }),
     );
@@ -143,9 +143,9 @@ export class ControlPlane implements Closable {
     // A node of a cluster that keeps nothing may have no directory.
     if (!isLone && storage.kind !== 'disk') return;
     if (storage.kind === 'disk') mkdirSync(dataDir, { recursive: true });
-    if (!isLone) relay.remember(new KvBegun(dataDir, log));
+    if (!isLone) relay.remember(new BootstrapMarker(dataDir, log));
     const isTold = () => isLone || relay.access !== undefined;
-    this.scope.own(new RulesKeeper(dataDir, relay, log, isTold));
+    this.scope.own(new RulesFile(dataDir, relay, log, isTold));
   }
 
   /** A worker thread died; `link` leads to its successor. */

@@ -12,7 +12,7 @@ export function modulesOf({ services, admin }: Config): number {
     (services.inbox.enabled ? MODULE.INBOX : 0) |
     (services.retain.enabled ? MODULE.RETAIN : 0) |
     (admin.enabled === true ? MODULE.API : 0) |
-    MODULE.GUESTS
+    MODULE.STORE_PROXY
   );
 }
 

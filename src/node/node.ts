@@ -77,7 +77,7 @@ import { dieBy } from './process/die.js';
 import { DiskWatch } from './process/disk-watch.js';
 import { connectionsThatFit, watchDescriptors } from './process/file-limit.js';
 import { listenerHint } from './process/hint.js';
-import { TimeKeeper } from './process/persistent-clock.js';
+import { PersistentClock } from './process/persistent-clock.js';
 import { cpuShare } from './threads/cpus.js';
 import { ThreadInputs } from './threads/inputs.js';
 import { webSocketsOf } from './threads/listeners.js';
@@ -166,7 +166,7 @@ class Node {
   private stopping: Promise<void> | undefined;
   private cause: unknown;
   private readonly env: Env;
-  private time!: TimeKeeper;
+  private time!: PersistentClock;
 
   constructor(config: Config, log: Log, openPool: OpenPool) {
     this.openPool = openPool;
@@ -205,7 +205,7 @@ class Node {
   async start(): Promise<RunningNode> {
     const { config, scope, log, env, control } = this;
     this.watch.start();
-    this.time = scope.own(new TimeKeeper(await this.openData(), log));
+    this.time = scope.own(new PersistentClock(await this.openData(), log));
     // Read once here, so that a bad file is one error and not one per thread.
     if (this.plan.mqtt > 0) await (await openAuth(config, env)).close();
     const vitals = scope.own(startVitals(this.block));
@@ -232,7 +232,7 @@ class Node {
     await Promise.all(this.with('mqtt').map(thread => this.launch(thread)));
     if (known !== undefined) await this.unlessDead(known);
     await this.unlessDead(stored);
-    await this.unlessDead(control.placement.start());
+    await this.unlessDead(control.tenantMover.start());
     await this.openShared();
     for (const thread of this.with('mqtt')) this.opened = await this.listen(thread);
     if (this.plan.mqtt > 0) scope.own(this.startSys());
@@ -309,7 +309,7 @@ class Node {
     const { origin } = this.time;
     const { list } = control.remote;
     await thread.start(
-      this.inputs.of(thread, { admission, origin, hosts: list, places: control.placement.peers }),
+      this.inputs.of(thread, { admission, origin, hosts: list, places: control.tenantMover.peers }),
     );
     thread.ended.then(
       end => this.onEnd(thread, end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'),
@@ -452,7 +452,7 @@ class Node {
 
   private async stop(): Promise<void> {
     this.control.maintenance.close();
-    this.control.placement.close();
+    this.control.tenantMover.close();
     const endMs = performance.now() + this.config.shutdown.timeoutMs;
     /** Whoever answers us may stop as well: each step has a share of what is left, and the next ones have the rest. */
     const share = (part: number) => Math.max(0, endMs - performance.now()) * part;

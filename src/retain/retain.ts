@@ -4,12 +4,12 @@ import { NO_BYTES, ByteReader as Reader, ByteWriter as Writer } from '../base/by
 import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
-import { PHASE, type Residence, readResidence } from '../contract/placement.js';
+import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
 import { beginPage, readLook } from '../contract/retain.js';
 import { readWillNumber } from '../contract/will.js';
-import { Adopted, peekSource } from '../kv/coprocessor/import-progress.js';
+import { ImportProgress, peekSource } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
-import { Residences } from '../kv/coprocessor/placements.js';
+import { Placements } from '../kv/coprocessor/placements.js';
 import { SeenWills } from '../kv/coprocessor/will-dedup.js';
 import type { KvReader, KvWriter } from '../kv/engine/engine.js';
 import {
@@ -27,13 +27,13 @@ import {
   type Boundary,
   type Coprocessor,
   contains,
-  type Division,
   intersection,
   overlap,
   type RangeHints,
+  type RangeSplit,
   wholeService,
 } from '../kv/kv.js';
-import { BELOW_DIVISION_LEVEL, DIVISION_LEVEL, ONCE_LEVEL } from '../kv/replicated/records.js';
+import { BELOW_SPLIT_VERSION, ONCE_VERSION, SPLIT_VERSION } from '../kv/replicated/records.js';
 import { Scan } from './scan.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 
@@ -52,7 +52,7 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *   ADD     step (kv/coprocessor/import-progress.ts), tenant, Message            [u8 STATUS]: stays out where there is a newer one; there is room for it
  *                                                            A range that does not have the topic gets the step alone.
  *   EXPIRE  u32 n, n × (text tenant, blob key of the `x` entry)   [nothing]
- *   RESIDE  Residence                                        [nothing]: a step of a tenant's move (kv/coprocessor/placements.ts)
+ *   PLACE  Placement                                        [nothing]: a step of a tenant's move (kv/coprocessor/placements.ts)
  * Query
  *   LOOK    as RETAIN_LOOK                                   [its reply]
  *
@@ -75,7 +75,7 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *
  * Difference from BifroMQ: it asks an index of filters per tenant; here the store's own order is the index.
  */
-export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, RESIDE: 4 } as const;
+export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4 } as const;
 
 export interface RetainLimits {
   readonly messagesMax: number;
@@ -93,8 +93,8 @@ const NO_LIMITS: RetainLimits = { messagesMax: Number.POSITIVE_INFINITY, bytesMa
 export class RetainCoprocessor implements Coprocessor {
   private readonly rangeId: number;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
-  readonly adopted: Adopted;
-  readonly residences: Residences;
+  readonly adopted: ImportProgress;
+  readonly placements: Placements;
   private readonly wills: SeenWills;
   messages = 0;
   bytes = 0;
@@ -111,8 +111,8 @@ export class RetainCoprocessor implements Coprocessor {
   /** `clock` is looked at by scans alone, which change nothing. */
   constructor(rangeId: number, clock: Pick<Clock, 'monotonicMs'>) {
     this.rangeId = rangeId;
-    this.adopted = new Adopted(SERVICE.RETAINED, rangeId);
-    this.residences = new Residences(SERVICE.RETAINED, rangeId);
+    this.adopted = new ImportProgress(SERVICE.RETAINED, rangeId);
+    this.placements = new Placements(SERVICE.RETAINED, rangeId);
     this.wills = new SeenWills(SERVICE.RETAINED, rangeId);
     this.clock = clock;
   }
@@ -122,9 +122,9 @@ export class RetainCoprocessor implements Coprocessor {
     if (command === RETAIN_COMMAND.SET) {
       const limits = { messagesMax: input.u53(), bytesMax: input.u53() };
       const tenant = input.text();
-      output.u8(this.residences.isAway(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, input, writer));
+      output.u8(this.placements.isAway(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, input, writer));
     } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
-    else if (command === RETAIN_COMMAND.RESIDE) this.reside(readResidence(input), writer);
+    else if (command === RETAIN_COMMAND.PLACE) this.reside(readPlacement(input), writer);
     else for (let left = input.u32(); left > 0; left--) this.expire(input.text(), input.blob(), writer);
   }
 
@@ -132,7 +132,7 @@ export class RetainCoprocessor implements Coprocessor {
     const source = peekSource(input);
     if (!this.adopted.begins(input, writer) || input.remaining === 0) return STATUS.OK;
     const tenant = input.text();
-    return this.residences.admits(tenant, source) ? this.set(undefined, tenant, input, writer) : STATUS.OK;
+    return this.placements.admits(tenant, source) ? this.set(undefined, tenant, input, writer) : STATUS.OK;
   }
 
   /** Without limits it stays out where there is a newer one. */
@@ -177,7 +177,7 @@ export class RetainCoprocessor implements Coprocessor {
 
   /** Its client may be back, and have said so. */
   private isRepeated(will: number, { publishedAtMs }: Message, writer: KvWriter): boolean {
-    if (will === 0 || this.level < ONCE_LEVEL) return false;
+    if (will === 0 || this.level < ONCE_VERSION) return false;
     if (this.wills.get(will, writer) !== undefined) return true;
     this.wills.put(will, publishedAtMs, NO_BYTES, writer);
     return false;
@@ -198,7 +198,7 @@ export class RetainCoprocessor implements Coprocessor {
 
   /** Removes a message that is due; the entry is stale if the topic has been set since. */
   private expire(tenant: string, dueKey: Uint8Array, writer: KvWriter): void {
-    if (this.residences.isAway(tenant)) return;
+    if (this.placements.isAway(tenant)) return;
     const kept = copyOf(dueKey);
     this.remove(kept, writer);
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_DUE).length;
@@ -216,10 +216,10 @@ export class RetainCoprocessor implements Coprocessor {
   }
 
   /** GONE has to be said until all messages are deleted. */
-  private reside(residence: Residence, writer: KvWriter): void {
-    if (!this.residences.isNext(residence)) return;
-    if (residence.phase !== PHASE.GONE || this.clear(residence.tenant, writer))
-      this.residences.set(residence, writer);
+  private reside(placement: Placement, writer: KvWriter): void {
+    if (!this.placements.isNext(placement)) return;
+    if (placement.phase !== PHASE.GONE || this.clear(placement.tenant, writer))
+      this.placements.set(placement, writer);
   }
 
   /** Deletes some messages; true when none is left. */
@@ -277,7 +277,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.boundary = boundary;
     this.sample.reset(boundary);
     this.adopted.reset();
-    this.residences.reset(reader);
+    this.placements.reset(reader);
   }
 
   follow(level: number): void {
@@ -286,18 +286,18 @@ export class RetainCoprocessor implements Coprocessor {
 
   hints(reader: KvReader): RangeHints {
     const hints = this.sample.hints(reader, this.bytes);
-    return this.level < DIVISION_LEVEL ? { ...hints, splitKey: NO_BYTES } : hints;
+    return this.level < SPLIT_VERSION ? { ...hints, splitKey: NO_BYTES } : hints;
   }
 
   objection(): string | undefined {
-    return this.level < DIVISION_LEVEL ? BELOW_DIVISION_LEVEL : undefined;
+    return this.level < SPLIT_VERSION ? BELOW_SPLIT_VERSION : undefined;
   }
 
   terms(reader: KvReader): number {
-    return (this.adopted.digest(reader) ^ this.residences.digest) >>> 0;
+    return (this.adopted.digest(reader) ^ this.placements.digest) >>> 0;
   }
 
-  divide({ upper, child }: Division, writer: KvWriter): void {
+  divide({ upper, child }: RangeSplit, writer: KvWriter): void {
     const taken = { messages: 0, bytes: 0 };
     writer.scan(upper.start, upper.end, (key, value) => {
       if (key[kindAt(key)] !== KIND_TOPIC) return true;
@@ -332,7 +332,7 @@ export class RetainCoprocessor implements Coprocessor {
   /** As many scans as the share of one allows. */
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void {
     const { tenant, filters, nowMs, messagesMax, bytesMax, cursor } = readLook(input);
-    if (this.residences.isAway(tenant)) return void output.u8(STATUS.NO_QUORUM);
+    if (this.placements.isAway(tenant)) return void output.u8(STATUS.NO_QUORUM);
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).copy();
     const scan = new Scan(prefix, nowMs, messagesMax, bytesMax, output, this.clock);
     const doneAt = beginPage(output, STATUS.OK);

@@ -3,18 +3,18 @@ import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
-import { type Residence, writeResidence } from '../contract/placement.js';
+import { type Placement, writePlacement } from '../contract/placement.js';
 import { readLook } from '../contract/retain.js';
 import { MOVING_MS_MAX, Withheld } from '../kv/coprocessor/delayed-refusals.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import { STEP_END, stepsInAll, writeStep } from '../kv/coprocessor/import-progress.js';
-import { isAwayInAny, type Residences } from '../kv/coprocessor/placements.js';
+import { isAwayInAny, type Placements } from '../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
 import { MemoryEngine } from '../kv/engine/memory-engine.js';
 import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import { contains, wholeService } from '../kv/kv.js';
-import type { Errand, Lanes, LanesOwner } from '../kv/propose/range-proposer.js';
-import type { Fence } from '../kv/propose/write-barrier.js';
+import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
+import type { WriteBarrier } from '../kv/propose/write-barrier.js';
 import { Expiry } from './expiry.js';
 import { RETAIN_COMMAND, RetainCoprocessor, type RetainLimits } from './retain.js';
 import { topicKey } from './topic-key.js';
@@ -35,7 +35,7 @@ export interface RetainServiceOptions {
   readonly clock: Pick<Clock, 'monotonicMs'>;
   /** To the mqtt threads of this node. */
   readonly send: FrameSender;
-  readonly fence: Fence;
+  readonly fence: WriteBarrier;
 }
 
 /** The store asks itself. */
@@ -50,13 +50,13 @@ const LOOK_AGAIN_MS = 200;
 
 /**
  * Answers what the mqtt threads of this node ask about retained messages: what is set goes into the range of its topic, and is
- * looked up in the replicas here, when they have all that was published before the question (`Fence`).
+ * looked up in the replicas here, when they have all that was published before the question (`WriteBarrier`).
  *
  * What is below `$SYS/` is about this node, so the node has it for itself, in memory.
  */
-export class RetainService implements LanesOwner {
+export class RetainService implements RangeProposerOwner {
   /** Set behind the constructor: they tell this. */
-  lanes!: Lanes<RetainCoprocessor>;
+  proposer!: RangeProposer<RetainCoprocessor>;
   private readonly expiry = new Expiry();
   private readonly key = new ByteWriter(256);
   private readonly options: RetainServiceOptions;
@@ -77,7 +77,7 @@ export class RetainService implements LanesOwner {
 
   /** The first; undefined while not all are here. */
   private get range(): RetainCoprocessor | undefined {
-    return this.lanes.coprocessors[0];
+    return this.proposer.coprocessors[0];
   }
 
   get messages(): number {
@@ -85,13 +85,13 @@ export class RetainService implements LanesOwner {
   }
 
   /** Undefined while there is no replica here. */
-  get residences(): Residences | undefined {
-    return this.range?.residences;
+  get placements(): Placements | undefined {
+    return this.range?.placements;
   }
 
   /** Has the range with `key` take a step of a tenant's move. */
-  reside(residence: Residence, key: Uint8Array): void {
-    this.lanes.order(key, writeResidence(new ByteWriter(64).u8(RETAIN_COMMAND.RESIDE), residence).view());
+  reside(placement: Placement, key: Uint8Array): void {
+    this.proposer.order(key, writePlacement(new ByteWriter(64).u8(RETAIN_COMMAND.PLACE), placement).view());
   }
 
   /** An mqtt thread died. */
@@ -101,13 +101,13 @@ export class RetainService implements LanesOwner {
 
   /** Gives the range a command that nobody waits for. */
   private order(write: (command: ByteWriter) => void): void {
-    write(this.lanes.begin(SELF, 0));
-    this.lanes.end();
+    write(this.proposer.begin(SELF, 0));
+    this.proposer.end();
   }
 
   /** What the cluster has. */
   get held(): number {
-    return this.lanes.coprocessors.reduce((sum, { messages }) => sum + messages, 0);
+    return this.proposer.coprocessors.reduce((sum, { messages }) => sum + messages, 0);
   }
 
   /** Whether that has a message for the topic, as far as is known here. */
@@ -117,7 +117,7 @@ export class RetainService implements LanesOwner {
   }
 
   get bytes(): number {
-    return this.lanes.coprocessors.reduce((sum, { bytes }) => sum + bytes, this.ofNode.bytes);
+    return this.proposer.coprocessors.reduce((sum, { bytes }) => sum + bytes, this.ofNode.bytes);
   }
 
   /** Look-ups wait that can be made now. */
@@ -154,32 +154,32 @@ export class RetainService implements LanesOwner {
   // -- What is published ---------------------------------------------------------------------------------------
 
   private set(peer: number, callId: number, body: ByteReader): void {
-    const { lanes, message } = this;
+    const { proposer, message } = this;
     const at = body.position;
     body.text();
     if (isOfNode(readMessage(body, message).topic)) this.setOwn(peer, callId, body, at);
-    else if (lanes.isFull) this.reply(peer, callId, STATUS.NO_QUORUM);
+    else if (proposer.isFull) this.reply(peer, callId, STATUS.NO_QUORUM);
     else {
-      this.beginSet(lanes.begin(peer, callId)).raw(body.bytes, at, body.end);
-      lanes.end();
+      this.beginSet(proposer.begin(peer, callId)).raw(body.bytes, at, body.end);
+      proposer.end();
     }
   }
 
-  route(errand: Errand): void {
-    const { lanes } = this;
-    const { command } = errand;
+  route(rangeRequest: RangeRequest): void {
+    const { proposer } = this;
+    const { command } = rangeRequest;
     const all = wholeService(SERVICE.RETAINED);
     if (command[0] === RETAIN_COMMAND.SET) {
       const key = this.keyOf(command, SET_HEAD_BYTES);
-      lanes.pass(errand, key, writer =>
-        this.beginSet(writer, lanes.holderOf(key)).raw(command, SET_HEAD_BYTES),
+      proposer.pass(rangeRequest, key, writer =>
+        this.beginSet(writer, proposer.holderOf(key)).raw(command, SET_HEAD_BYTES),
       );
     } else if (command[0] === RETAIN_COMMAND.ADD) {
       const key = copyOf(this.keyOf(command, STEP_END));
-      lanes.ask(errand, all, (writer, _, range) =>
+      proposer.ask(rangeRequest, all, (writer, _, range) =>
         writer.raw(command, 0, contains(range, key) ? command.length : STEP_END),
       );
-    } else lanes.ask(errand, all, writer => writer.raw(command));
+    } else proposer.ask(rangeRequest, all, writer => writer.raw(command));
   }
 
   /** `at`: where tenant and message are. Valid until the next call. */
@@ -199,7 +199,7 @@ export class RetainService implements LanesOwner {
   private beginSet(writer: ByteWriter, holder?: RetainCoprocessor): ByteWriter {
     let { messagesMax, bytesMax } = this.options.limits;
     if (holder !== undefined)
-      for (const other of this.lanes.coprocessors) {
+      for (const other of this.proposer.coprocessors) {
         if (other === holder) continue;
         messagesMax = Math.max(0, messagesMax - other.messages);
         bytesMax = Math.max(0, bytesMax - other.bytes);
@@ -226,9 +226,9 @@ export class RetainService implements LanesOwner {
 
   /** Of a SET that is done, but what it said is lost. */
   private likelyStatus(command: ByteReader): number {
-    if (!this.lanes.isWhole) return STATUS.UNAVAILABLE;
+    if (!this.proposer.isWhole) return STATUS.UNAVAILABLE;
     command.position += SET_HEAD_BYTES;
-    return isAwayInAny(this.lanes.coprocessors, command.text()) ? STATUS.NO_QUORUM : STATUS.OK;
+    return isAwayInAny(this.proposer.coprocessors, command.text()) ? STATUS.NO_QUORUM : STATUS.OK;
   }
 
   /** What this node had for itself is given once only, so it has to be done. */
@@ -255,7 +255,7 @@ export class RetainService implements LanesOwner {
 
   /** How much of that is done. */
   adopted(store: number): number {
-    return stepsInAll(this.lanes.coprocessors, store, this.options.engine);
+    return stepsInAll(this.proposer.coprocessors, store, this.options.engine);
   }
 
   // -- Look-ups ------------------------------------------------------------------------------------------------
@@ -292,17 +292,17 @@ export class RetainService implements LanesOwner {
 
   /** About once a second: at the leader of the first range, what has expired goes. */
   tick(nowMs: number): void {
-    const { lanes, range, options } = this;
+    const { proposer, range, options } = this;
     this.refused.tick(options.clock.monotonicMs());
     if (range === undefined) return this.refuseLooks();
-    if (!lanes.leadsFirst || lanes.isBehind) return;
-    const wasDivided = lanes.ranges[0]!.descriptor?.epoch !== 1;
+    if (!proposer.leadsFirst || proposer.isBehind) return;
+    const wasDivided = proposer.ranges[0]!.descriptor?.epoch !== 1;
     const due = this.expiry.due(options.engine, nowMs, wasDivided);
     for (let i = 0; i < due.length; i += EXPIRED_PER_COMMAND) {
       const share = due.slice(i, i + EXPIRED_PER_COMMAND);
-      const command = lanes.begin(SELF, 0).u8(RETAIN_COMMAND.EXPIRE).u32(share.length);
+      const command = proposer.begin(SELF, 0).u8(RETAIN_COMMAND.EXPIRE).u32(share.length);
       for (const { tenant, key } of share) command.text(tenant).blob(key);
-      lanes.end();
+      proposer.end();
     }
   }
 }

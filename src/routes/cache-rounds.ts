@@ -36,7 +36,7 @@ export class CacheRounds {
         const waits = done !== null && peer !== alone;
         this.frame
           .reset()
-          .u8(OP.DIST_INVALIDATE)
+          .u8(OP.ROUTES_INVALIDATE)
           .u32(waits ? id : 0);
         writeInvalidation(this.frame, tenant, filters);
         const sent = this.send(peer, this.frame.bytes, 0, this.frame.length);
@@ -50,7 +50,7 @@ export class CacheRounds {
 
   /** Has them drop all topics of all tenants. Nobody waits for that. */
   tellAll(): void {
-    this.frame.reset().u8(OP.DIST_INVALIDATE).u32(0);
+    this.frame.reset().u8(OP.ROUTES_INVALIDATE).u32(0);
     writeInvalidation(this.frame, '', ALL);
     for (const peer of this.peers) this.send(peer, this.frame.bytes, 0, this.frame.length);
   }

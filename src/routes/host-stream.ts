@@ -1,4 +1,4 @@
-import { FRAME_LEVEL, type RemoteHost } from '../contract/hosts.js';
+import { FRAME_VERSION, type RemoteHost } from '../contract/hosts.js';
 import type { Want } from '../contract/interest.js';
 import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
@@ -157,7 +157,7 @@ export class HostStream {
 
 /** The version of frames that all hosts understand. */
 export function commonLevel(streams: ReadonlyMap<number, HostStream>): number {
-  let level = FRAME_LEVEL;
+  let level = FRAME_VERSION;
   for (const { host } of streams.values()) if (host.level < level) level = host.level;
   return level;
 }

@@ -45,7 +45,7 @@ import type { Origin } from './origin.js';
  * - anybody for longer than 5 s. That is counted and logged.
  *
  * What makes it safe to leave a silent host: its match thread has stood still for over a second then, and
- * - its mqtt threads trust their caches for 750 ms from the last time they asked it whether it lives (DIST_CONFIRM);
+ * - its mqtt threads trust their caches for 750 ms from the last time they asked it whether it lives (ROUTES_CONFIRM);
  * - when it goes on, it sees by its clock that it stood still, asks all hosts at once, and answers none of its mqtt threads
  *   before these have answered. Who is silent for 1.5 s is not waited for, and nobody for longer than 5 s.
  * So nobody's messages are held because another node is slow or gone; a node holds its own after it stood still itself.

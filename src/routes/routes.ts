@@ -67,7 +67,7 @@ export class Routes implements OwnRoutes {
     matched.length = 0;
   }
 
-  /** DIST_ADD or DIST_REMOVE: writes the answer; `changed` says what is otherwise now. Gives the tenant. */
+  /** ROUTES_ADD or ROUTES_REMOVE: writes the answer; `changed` says what is otherwise now. Gives the tenant. */
   change(isAdding: boolean, input: ByteReader, output: ByteWriter): string {
     const tenant = readRouteTenant(input);
     const count = readRouteCount(input);

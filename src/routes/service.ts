@@ -10,7 +10,7 @@ import { Interest, type InterestCaches, type InterestOptions } from './interest.
 import { Routes } from './routes.js';
 import { StoredSubscriptions } from './stored.js';
 
-export interface DistOptions {
+export interface RoutesOptions {
   readonly keys: HashKeys;
   readonly groupMembersMax: number;
   /** Mesh index of each mqtt shard, by shard number. */
@@ -21,12 +21,12 @@ export interface DistOptions {
   /** A random unsigned 32-bit number, so that no answer to a former life of this thread names a round. */
   readonly callIdSeed: number;
   /** Where there are other nodes. */
-  readonly cluster?: DistCluster | undefined;
+  readonly cluster?: RoutesCluster | undefined;
 }
 
-export type DistCluster = Omit<InterestOptions, 'caches' | 'keys'>;
+export type RoutesCluster = Omit<InterestOptions, 'caches' | 'keys'>;
 
-/** A DIST_MATCH or DIST_CONFIRM that waits. */
+/** A ROUTES_MATCH or ROUTES_CONFIRM that waits. */
 interface Question {
   readonly peer: number;
   readonly op: number;
@@ -44,10 +44,10 @@ interface Question {
  *
  * Questions for the receivers of a topic wait while this thread cannot know them: at its start, and after it stood still.
  */
-export class DistService implements InterestCaches {
+export class RoutesService implements InterestCaches {
   /** Null where there are no other nodes. */
   readonly interest: Interest | null;
-  private readonly options: DistOptions;
+  private readonly options: RoutesOptions;
   private readonly routes: Routes;
   private readonly stored: StoredSubscriptions;
   private changes = new Map<string, string[]>();
@@ -62,7 +62,7 @@ export class DistService implements InterestCaches {
   private readonly reader = new ByteReader();
   private readonly out = new FrameBatch();
 
-  constructor(options: DistOptions) {
+  constructor(options: RoutesOptions) {
     const { keys, groupMembersMax, shardPeers, storePeers, send, callIdSeed, cluster } = options;
     this.options = options;
     this.routes = new Routes(keys, groupMembersMax, cluster?.origin ?? null);
@@ -85,17 +85,17 @@ export class DistService implements InterestCaches {
       case OP.REPLY:
         this.caches.answered(peer, callId);
         return;
-      case OP.DIST_MATCH:
-      case OP.DIST_CONFIRM:
+      case OP.ROUTES_MATCH:
+      case OP.ROUTES_CONFIRM:
         return this.ask(peer, op, callId, body);
-      case OP.DIST_ADD:
-      case OP.DIST_REMOVE:
-        return this.change(peer, op === OP.DIST_ADD, callId, body);
-      case OP.DIST_TOLD:
+      case OP.ROUTES_ADD:
+      case OP.ROUTES_REMOVE:
+        return this.change(peer, op === OP.ROUTES_ADD, callId, body);
+      case OP.ROUTES_SYNCED:
         return this.hasTold(peer);
-      case OP.DIST_STORED:
+      case OP.ROUTES_STORED:
         return this.onStored(peer, body);
-      case OP.HOME_LOST:
+      case OP.BACKEND_LOST:
         return this.storeLost(peer);
     }
   }
@@ -113,7 +113,7 @@ export class DistService implements InterestCaches {
 
   private answer(peer: number, op: number, callId: number, body: ByteReader): void {
     const reply = this.out.begin(peer, OP.REPLY, callId).u8(STATUS.OK);
-    if (op === OP.DIST_MATCH) {
+    if (op === OP.ROUTES_MATCH) {
       const { matched: hosts } = this;
       const { tenant, topic } = readMatch(body);
       this.routes.match(tenant, topic, reply);

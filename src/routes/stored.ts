@@ -1,6 +1,6 @@
 import type { ByteReader } from '../base/bytes.js';
 import { readChanges, WANTS } from '../contract/interest.js';
-import { RESIDENCE_FILTER } from '../contract/placement.js';
+import { PLACEMENT_FILTER } from '../contract/placement.js';
 import { type HostRoute, STORE_HOST, STORED_PART } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isReserved } from '../topic/topic.js';
@@ -32,7 +32,7 @@ export class StoredSubscriptions {
     );
   }
 
-  /** DIST_STORED. Gives the filters whose topics have other receivers now, by tenant; undefined: all topics. */
+  /** ROUTES_STORED. Gives the filters whose topics have other receivers now, by tenant; undefined: all topics. */
   take(store: number, body: ByteReader): Map<string, string[]> | undefined {
     const told = this.byStore.get(store)!;
     const part = body.u8();
@@ -46,7 +46,7 @@ export class StoredSubscriptions {
     const changed = new Map<string, string[]>();
     let isMoved = false;
     readChanges(body, (tenant, want) => {
-      if (want.filter === RESIDENCE_FILTER) {
+      if (want.filter === PLACEMENT_FILTER) {
         told.serves.set(tenant, want.wants !== 0);
         isMoved = true;
         return;

@@ -7,7 +7,7 @@ import {
   encodeAnswer,
   encodeBatch,
   NOTE,
-  NOTE_LEVEL,
+  NOTE_VERSION,
   type Note,
 } from './notes.js';
 
@@ -157,7 +157,7 @@ export class Mail {
   }
 
   private begin(host: number, level: number): void {
-    const link = new Link(host, Math.min(level, NOTE_LEVEL), ++this.lastEpoch);
+    const link = new Link(host, Math.min(level, NOTE_VERSION), ++this.lastEpoch);
     this.links.set(host, link);
     this.busy.add(link);
     this.events.onLinkBegun(link);

@@ -41,7 +41,7 @@ export const ANSWER = {
  * The version of batches that this release speaks and reads; each host is written to in the lower one of both. WILL and EXECUTED
  * came with 2.
  */
-export const NOTE_LEVEL = 2;
+export const NOTE_VERSION = 2;
 
 export interface Note {
   readonly kind: number;
@@ -107,7 +107,7 @@ export function decodeAnswer(bytes: Uint8Array): Answer | undefined {
 }
 
 function isKnown(level: number): boolean {
-  return level > 0 && level <= NOTE_LEVEL;
+  return level > 0 && level <= NOTE_VERSION;
 }
 
 function writeNotes(writer: VarintWriter, notes: readonly Note[], nowMs: number): void {

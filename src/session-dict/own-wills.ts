@@ -1,7 +1,7 @@
 import type { Link } from './mail.js';
 import { NOTE } from './notes.js';
-import type { Keepers } from './registrars.js';
-import type { WillRoom } from './will-quota.js';
+import type { Registrars } from './registrars.js';
+import type { WillQuota } from './will-quota.js';
 
 const NONE: readonly number[] = [];
 const FORMER_MAX = 8;
@@ -26,8 +26,8 @@ class Will {
  */
 export class OwnWills {
   private readonly wills = new Map<string, Will>();
-  private readonly keepers: Keepers;
-  private readonly room: WillRoom;
+  private readonly registrars: Registrars;
+  private readonly room: WillQuota;
   private readonly onExecuted: (key: string) => void;
   /** Keys of wills that have come since the last tick. */
   private young: string[] = [];
@@ -37,8 +37,8 @@ export class OwnWills {
   private readonly executed = new Set<number>();
 
   /** `onExecuted`: the will of a client that is connected here was published, and is not to be again. */
-  constructor(keepers: Keepers, room: WillRoom, onExecuted: (key: string) => void) {
-    this.keepers = keepers;
+  constructor(registrars: Registrars, room: WillQuota, onExecuted: (key: string) => void) {
+    this.registrars = registrars;
     this.room = room;
     this.onExecuted = onExecuted;
   }
@@ -51,7 +51,7 @@ export class OwnWills {
   made(key: string, message: string): void {
     this.over(key);
     if (message === '' || !this.room.take(key, message)) return;
-    this.wills.set(key, new Will(message, this.keepers.nowMs));
+    this.wills.set(key, new Will(message, this.registrars.nowMs));
     this.young.push(key);
   }
 
@@ -65,7 +65,7 @@ export class OwnWills {
   }
 
   private tell(link: Link, key: string, { sinceMs }: Will, will: string): void {
-    this.keepers.tell(link, { kind: NOTE.WILL, key, claim: 0, more: sinceMs, will });
+    this.registrars.tell(link, { kind: NOTE.WILL, key, claim: 0, more: sinceMs, will });
   }
 
   /** The host at the other end has not heard of it. */
@@ -117,7 +117,7 @@ export class OwnWills {
     }
     if (told?.isOver === false) return;
     will.formerEpochs = epochs;
-    will.told = this.keepers.executorOf(key);
+    will.told = this.registrars.willBackupOf(key);
     if (will.told !== null) this.tell(will.told, key, will, will.message);
   }
 }

@@ -6,7 +6,7 @@ export const DEPUTY = -1;
 const UNDER_WAY_MAX = 256;
 
 /** It has the id of a client whose node died, until the will is published. */
-export interface Deputy {
+export interface PendingWill {
   readonly key: string;
   readonly message: string;
   readonly isAgain: boolean;
@@ -17,11 +17,11 @@ export interface Deputy {
 type Send = (peer: number, bytes: Uint8Array, start: number, end: number) => void;
 
 /** Wills of dead clients on their way out, by the numbers of the calls that have them published. */
-export class Deputies {
+export class PendingWills {
   private readonly publishers: readonly number[];
   private readonly send: Send;
   private readonly writer = new ByteWriter(256);
-  private readonly underWay = new Map<number, Deputy>();
+  private readonly underWay = new Map<number, PendingWill>();
   private turns = 0;
 
   constructor(publishers: readonly number[], send: Send) {
@@ -48,23 +48,25 @@ export class Deputies {
     else this.underWay.delete(callId);
   }
 
-  private publish(callId: number, deputy: Deputy): void {
+  private publish(callId: number, pendingWill: PendingWill): void {
     const { writer, publishers } = this;
-    deputy.peer = publishers[this.turns++ % publishers.length]!;
-    const tenant = deputy.key.slice(0, deputy.key.indexOf('\0'));
-    writer.reset().u8(OP.INBOX_WILL).u32(callId).text(tenant).raw(Buffer.from(deputy.message, 'latin1'));
-    this.send(deputy.peer, writer.bytes, 0, writer.length);
+    pendingWill.peer = publishers[this.turns++ % publishers.length]!;
+    const tenant = pendingWill.key.slice(0, pendingWill.key.indexOf('\0'));
+    writer.reset().u8(OP.INBOX_WILL).u32(callId).text(tenant).raw(Buffer.from(pendingWill.message, 'latin1'));
+    this.send(pendingWill.peer, writer.bytes, 0, writer.length);
   }
 
   /** Its will is published, or cannot be. */
-  end(callId: number): Deputy | undefined {
-    const deputy = this.underWay.get(callId);
+  end(callId: number): PendingWill | undefined {
+    const pendingWill = this.underWay.get(callId);
     this.underWay.delete(callId);
-    return deputy;
+    return pendingWill;
   }
 
   /** The calls that a thread has not answered. */
   of(peer: number): number[] {
-    return [...this.underWay].filter(([, deputy]) => deputy.peer === peer).map(([callId]) => callId);
+    return [...this.underWay]
+      .filter(([, pendingWill]) => pendingWill.peer === peer)
+      .map(([callId]) => callId);
   }
 }

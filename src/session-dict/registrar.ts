@@ -30,7 +30,7 @@ interface Close {
  * The client ids that this host keeps: for each the host that has its connection. The youngest stays; all others are told to
  * end, and the youngest is granted when they have. Which ids come here is the holders' business, so nothing here knows the view.
  */
-export class Keeper {
+export class Registrar {
   private readonly entries = new Map<string, Kept>();
   private readonly closes = new Map<number, Close>();
   private readonly say: (host: number, note: Note) => void;

@@ -1,10 +1,10 @@
 import type { Clock, Log } from '../base/env.js';
 import { rendezvousPick } from '../base/rendezvous.js';
 import { Link, Mail, type NotedHost, Origin, type Post } from './mail.js';
-import { NOTE, NOTE_LEVEL, type Note } from './notes.js';
-import { Keeper } from './registrar.js';
-import { Executor } from './will-backup.js';
-import { WillRoom } from './will-quota.js';
+import { NOTE, NOTE_VERSION, type Note } from './notes.js';
+import { Registrar } from './registrar.js';
+import { WillBackup } from './will-backup.js';
+import { WillQuota } from './will-quota.js';
 
 /** What it takes to be one of several hosts. */
 export interface DictCluster {
@@ -21,7 +21,7 @@ export interface DictCluster {
   schedule(): void;
 }
 
-export interface HolderEvents {
+export interface OwnerEvents {
   /** The id has a connection here. */
   isHere(key: string): boolean;
   /** What others say of connections here, or want of them: GRANTED, CLOSE, EXECUTED. */
@@ -33,29 +33,29 @@ export interface HolderEvents {
 }
 
 /** The keepers of all ids, as a host's connections see them: this host may be one, too. */
-export class Keepers {
+export class Registrars {
   private readonly cluster: DictCluster;
-  private readonly holder: HolderEvents;
+  private readonly holder: OwnerEvents;
   private readonly mail: Mail;
-  private readonly own = new Keeper((host, note) => this.answer(host, note));
-  readonly executor: Executor;
+  private readonly own = new Registrar((host, note) => this.answer(host, note));
+  readonly willBackup: WillBackup;
   private readonly selfLink: Link;
   private readonly selfOrigin: Origin;
   /** Hosts of the view; empty while there is no other. */
   private ids: readonly number[] = [];
-  private executors: readonly number[] = [];
+  private willBackups: readonly number[] = [];
   /** What keepers have not heard that are gone. */
   private orphans: readonly Note[] = [];
   /** What this host tells itself: dealt with when the matter at hand is done, as if it had come from elsewhere. */
   private readonly ownNotes: Note[] = [];
 
-  constructor(cluster: DictCluster, holder: HolderEvents) {
+  constructor(cluster: DictCluster, holder: OwnerEvents) {
     const { self, post, clock, log, willBytesMax } = cluster;
     this.cluster = cluster;
     this.holder = holder;
-    this.selfLink = new Link(self, NOTE_LEVEL, 0);
+    this.selfLink = new Link(self, NOTE_VERSION, 0);
     this.selfOrigin = new Origin(self, 0);
-    this.executor = new Executor(new WillRoom(willBytesMax, clock, log));
+    this.willBackup = new WillBackup(new WillQuota(willBytesMax, clock, log));
     const posted: Post = (host, batch, done) =>
       post(host, batch, answer => {
         done(answer);
@@ -67,7 +67,7 @@ export class Keepers {
       onAnswered: (host, note) => this.onAnswered(host, note),
       onOriginOver: origin => {
         this.own.originOver(origin);
-        this.executor.originOver(origin, this.mail.linkTo(origin.host) === undefined);
+        this.willBackup.originOver(origin, this.mail.linkTo(origin.host) === undefined);
       },
       onLinkBegun: link => this.sayExecuted(link),
       onLinkOver: (link, unsure, unsent) => {
@@ -85,7 +85,7 @@ export class Keepers {
   }
 
   counts(): Readonly<Record<string, number>> {
-    return { ...this.own.counts(), notes: this.mail.pending, entrusted: this.executor.size };
+    return { ...this.own.counts(), notes: this.mail.pending, entrusted: this.willBackup.size };
   }
 
   get isFull(): boolean {
@@ -96,11 +96,11 @@ export class Keepers {
   hosts(others: readonly NotedHost[]): void {
     const ids = others.length === 0 ? [] : [this.cluster.self, ...others.map(({ id }) => id)];
     this.ids = ids;
-    this.executors = others.filter(({ takesWills }) => takesWills).map(({ id }) => id);
+    this.willBackups = others.filter(({ takesWills }) => takesWills).map(({ id }) => id);
     this.mail.hosts(others);
     this.passOn();
     this.mail.ask();
-    this.executor.hosts(ids, this.nowMs);
+    this.willBackup.hosts(ids, this.nowMs);
     this.holder.onMoved();
     this.cluster.schedule();
   }
@@ -111,40 +111,40 @@ export class Keepers {
     this.orphans = [];
     for (const note of orphans) {
       const isVisit = note.kind <= NOTE.KEEP && !this.holder.isHere(note.key);
-      const keeper = isVisit ? this.keeperOf(note.key) : null;
-      if (keeper === null) continue;
-      this.tell(keeper, { ...note, kind: NOTE.KEEP });
-      this.tell(keeper, { ...note, kind: NOTE.LEFT });
+      const registrar = isVisit ? this.registrarOf(note.key) : null;
+      if (registrar === null) continue;
+      this.tell(registrar, { ...note, kind: NOTE.KEEP });
+      this.tell(registrar, { ...note, kind: NOTE.LEFT });
     }
   }
 
   /** A host has left the cluster: `isDead`, or in good order. */
   gone(host: number, isDead: boolean): void {
     this.mail.ask();
-    this.executor.gone(host, isDead, this.nowMs);
+    this.willBackup.gone(host, isDead, this.nowMs);
   }
 
   /** Null while this host is alone. */
-  keeperOf(key: string): Link | null {
+  registrarOf(key: string): Link | null {
     const id = rendezvousPick(key, this.ids);
     if (id === undefined) return null;
     return id === this.cluster.self ? this.selfLink : this.mail.linkTo(id)!;
   }
 
   /** The host that publishes the will of a client of this one, should this one die; null when there is none. */
-  executorOf(key: string): Link | null {
-    const id = rendezvousPick(key, this.executors);
+  willBackupOf(key: string): Link | null {
+    const id = rendezvousPick(key, this.willBackups);
     return id === undefined ? null : this.mail.linkTo(id)!;
   }
 
-  isSilent(keeper: Link): boolean {
-    return this.mail.isSilent(keeper, this.nowMs);
+  isSilent(registrar: Link): boolean {
+    return this.mail.isSilent(registrar, this.nowMs);
   }
 
   /** To a keeper, about a connection here. */
-  tell(keeper: Link, note: Note): void {
-    if (keeper === this.selfLink) this.ownNotes.push(note);
-    else this.mail.tell(keeper, note);
+  tell(registrar: Link, note: Note): void {
+    if (registrar === this.selfLink) this.ownNotes.push(note);
+    else this.mail.tell(registrar, note);
     this.cluster.schedule();
   }
 
@@ -162,16 +162,16 @@ export class Keepers {
 
   private onTold(origin: Origin, note: Note): void {
     if (note.kind === NOTE.WILL) {
-      this.executor.told(origin, note);
+      this.willBackup.told(origin, note);
       return;
     }
     this.own.onTold(origin, note);
-    if (note.kind !== NOTE.LEFT) this.executor.cameTo(origin.host, note.key, note.more);
+    if (note.kind !== NOTE.LEFT) this.willBackup.cameTo(origin.host, note.key, note.more);
   }
 
   /** The host was held for dead, and lives. */
   private sayExecuted(link: Link): void {
-    const epoch = this.executor.executedEpochOf(link.host);
+    const epoch = this.willBackup.executedEpochOf(link.host);
     if (epoch !== undefined) this.mail.tell(link, { kind: NOTE.EXECUTED, key: '', claim: epoch, more: 0 });
   }
 
@@ -198,13 +198,13 @@ export class Keepers {
 
   /** The client is connected here now. */
   cameHere(key: string): void {
-    this.executor.cameTo(this.cluster.self, key, this.nowMs);
+    this.willBackup.cameTo(this.cluster.self, key, this.nowMs);
   }
 
   tick(): void {
-    if (!this.executor.isDue(this.nowMs)) return;
+    if (!this.willBackup.isDue(this.nowMs)) return;
     const { heard, silent } = this.mail.answers();
-    this.executor.decide(heard, silent);
+    this.willBackup.decide(heard, silent);
   }
 
   /** There is more to do. */

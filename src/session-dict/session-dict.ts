@@ -4,9 +4,9 @@ import { KICK, readOwnership } from '../contract/session-dict.js';
 import type { Link, NotedHost } from './mail.js';
 import { NOTE, type Note } from './notes.js';
 import { OwnWills } from './own-wills.js';
-import { DEPUTY, Deputies } from './pending-wills.js';
-import { type DictCluster, Keepers } from './registrars.js';
-import { WillRoom } from './will-quota.js';
+import { DEPUTY, PendingWills } from './pending-wills.js';
+import { type DictCluster, Registrars } from './registrars.js';
+import { WillQuota } from './will-quota.js';
 
 /**
  * Room `session-dict`: who owns a client id now, in the whole cluster.
@@ -116,15 +116,15 @@ export class SessionDict {
   private readonly leaving = new Map<string, Leaving>();
   private readonly kicks = new Map<number, Kick>();
   private readonly send: Send;
-  private keepers: Keepers | undefined;
+  private registrars: Registrars | undefined;
   private wills: OwnWills | undefined;
-  private deputies: Deputies | undefined;
+  private pendingWills: PendingWills | undefined;
   private readonly writer = new ByteWriter(256);
   private readonly reader = new ByteReader();
   private lastCall = 0;
   private lastClaim = 0;
   private round: Iterator<[string, Holding]> | undefined;
-  /** Keepers have changed, and not all entries have been looked at since. */
+  /** Registrars have changed, and not all entries have been looked at since. */
   private isMoving = false;
 
   constructor(send: Send) {
@@ -134,7 +134,7 @@ export class SessionDict {
   /** This node may see others from now on; before its first client. */
   join(cluster: DictCluster): void {
     const { clock, log, willBytesMax, publishers } = cluster;
-    this.keepers = new Keepers(cluster, {
+    this.registrars = new Registrars(cluster, {
       isHere: key => this.entries.has(key),
       onAnswered: (host, note) => this.onAnswered(host, note),
       onWillUnsent: (link, key) => this.wills?.onUnsent(link, key),
@@ -144,9 +144,9 @@ export class SessionDict {
         this.wills?.moved();
       },
     });
-    const room = new WillRoom(willBytesMax, clock, log);
-    this.wills = new OwnWills(this.keepers, room, key => this.onExecuted(key));
-    this.deputies = new Deputies(publishers, this.send);
+    const room = new WillQuota(willBytesMax, clock, log);
+    this.wills = new OwnWills(this.registrars, room, key => this.onExecuted(key));
+    this.pendingWills = new PendingWills(publishers, this.send);
   }
 
   /** Client ids that have a connection here. */
@@ -156,9 +156,14 @@ export class SessionDict {
 
   /** Entries of every list that is kept: none may grow without bound. */
   counts(): Readonly<Record<string, number>> {
-    const { entries, waiting, leaving, kicks, keepers, wills, deputies } = this;
+    const { entries, waiting, leaving, kicks, registrars, wills, pendingWills } = this;
     const own = { entries: entries.size, waiting: waiting.size, leaving: leaving.size, kicks: kicks.size };
-    return { ...own, wills: wills?.size ?? 0, deputies: deputies?.size ?? 0, ...keepers?.counts() };
+    return {
+      ...own,
+      wills: wills?.size ?? 0,
+      pendingWills: pendingWills?.size ?? 0,
+      ...registrars?.counts(),
+    };
   }
 
   // -- threads -----------------------------------------------------------------------------------------------
@@ -180,33 +185,33 @@ export class SessionDict {
         if (holding?.peer === peer && holding.connection === connection) this.ended(key, holding);
       }
     }
-    this.keepers?.settle();
+    this.registrars?.settle();
   }
 
   private claim(key: string, peer: number, connection: number, callId: number, will: string): void {
-    const { keepers } = this;
-    const sinceMs = keepers?.nowMs ?? 0;
+    const { registrars } = this;
+    const sinceMs = registrars?.nowMs ?? 0;
     const former = this.entries.get(key);
     const holding = new Holding(peer, connection, ++this.lastClaim, sinceMs);
     this.entries.set(key, holding);
-    keepers?.cameHere(key);
+    registrars?.cameHere(key);
     this.wills?.made(key, will);
     if (former !== undefined) this.displace(key, former);
-    const keeper = keepers?.keeperOf(key) ?? null;
-    if (former !== undefined && former.told !== keeper) this.tell(key, former, NOTE.LEFT);
-    const asks = keeper !== null && !keepers!.isSilent(keeper);
-    this.await({ key, holding, callId, dueMs: sinceMs + WAIT_MS, asks }, keeper);
+    const registrar = registrars?.registrarOf(key) ?? null;
+    if (former !== undefined && former.told !== registrar) this.tell(key, former, NOTE.LEFT);
+    const asks = registrar !== null && !registrars!.isSilent(registrar);
+    this.await({ key, holding, callId, dueMs: sinceMs + WAIT_MS, asks }, registrar);
   }
 
   /** Until nobody else has the id. */
-  private await(waiting: Waiting, keeper: Link | null): void {
+  private await(waiting: Waiting, registrar: Link | null): void {
     const { key, holding, callId, asks } = waiting;
-    if (keeper === null && !this.leaving.has(key)) {
+    if (registrar === null && !this.leaving.has(key)) {
       this.answer(holding, callId, STATUS.OK);
       return;
     }
     this.waiting.set(holding.claim, waiting);
-    holding.told = keeper;
+    holding.told = registrar;
     this.tell(key, holding, NOTE.CLAIM);
     if (!asks) this.settle(holding);
   }
@@ -215,7 +220,7 @@ export class SessionDict {
     const { writer } = this;
     holding.isOpen = status === STATUS.OK;
     if (holding.peer === DEPUTY) {
-      this.deputies!.onClaimed(callId, status);
+      this.pendingWills!.onClaimed(callId, status);
       return;
     }
     writer.reset().u8(OP.REPLY).u32(callId).u8(status);
@@ -291,29 +296,29 @@ export class SessionDict {
   peerLost(peer: number): void {
     for (const [key, holding] of this.entries) if (holding.peer === peer) this.ended(key, holding);
     for (const [callId, kick] of [...this.kicks]) if (kick.peer === peer) this.onLetGo(callId);
-    for (const callId of this.deputies?.of(peer) ?? []) {
+    for (const callId of this.pendingWills?.of(peer) ?? []) {
       this.onPublished(callId, STATUS.UNAVAILABLE);
       this.onLetGo(callId);
     }
-    this.keepers?.settle();
+    this.registrars?.settle();
   }
 
   // -- other nodes -------------------------------------------------------------------------------------------
 
   /** The others of the view that know client ids, whenever they change. */
   hosts(others: readonly NotedHost[]): void {
-    this.keepers?.hosts(others);
+    this.registrars?.hosts(others);
   }
 
   /** A host has left the cluster: in good order, or it `isDead`. */
   gone(host: number, isDead: boolean): void {
-    this.keepers?.gone(host, isDead);
+    this.registrars?.gone(host, isDead);
   }
 
   /** This node is in no cluster any more, nor will it be: nobody asks it, and it asks nobody. */
   part(): void {
     for (const holding of this.entries.values()) holding.told = null;
-    this.keepers = this.wills = undefined;
+    this.registrars = this.wills = undefined;
     for (const waiting of this.waiting.values()) {
       waiting.asks = false;
       this.settle(waiting.holding);
@@ -322,16 +327,16 @@ export class SessionDict {
 
   /** A batch of another host, and the answer to it; undefined when that is to try again. */
   receive(batch: Uint8Array): Uint8Array | undefined {
-    const { keepers } = this;
-    if (keepers === undefined) return undefined;
-    const answer = keepers.receive(batch);
-    keepers.settle();
-    keepers.wake();
+    const { registrars } = this;
+    if (registrars === undefined) return undefined;
+    const answer = registrars.receive(batch);
+    registrars.settle();
+    registrars.wake();
     return answer;
   }
 
   private tell(key: string, { told, claim, sinceMs }: Holding, kind: number): void {
-    if (told !== null) this.keepers!.tell(told, { kind, key, claim, more: sinceMs });
+    if (told !== null) this.registrars!.tell(told, { kind, key, claim, more: sinceMs });
   }
 
   private onAnswered(host: number, { kind, key, claim, more }: Note): void {
@@ -364,33 +369,36 @@ export class SessionDict {
   }
 
   private closed(host: number, number: number): void {
-    this.keepers?.answer(host, { kind: NOTE.CLOSED, key: '', claim: number, more: 0 });
+    this.registrars?.answer(host, { kind: NOTE.CLOSED, key: '', claim: number, more: 0 });
   }
 
   // -- wills of the dead -------------------------------------------------------------------------------------
 
   /** Takes the id, unless somebody has it, until the will is out: who comes back waits for that. */
   private represent(key: string, message: string, isAgain: boolean): void {
-    const keepers = this.keepers!;
+    const registrars = this.registrars!;
     if (this.entries.has(key)) return;
     const callId = this.nextCall();
-    this.deputies!.add(callId, key, message, isAgain);
-    const holding = new Holding(DEPUTY, callId, ++this.lastClaim, keepers.nowMs - LONG_AGO_MS);
+    this.pendingWills!.add(callId, key, message, isAgain);
+    const holding = new Holding(DEPUTY, callId, ++this.lastClaim, registrars.nowMs - LONG_AGO_MS);
     this.entries.set(key, holding);
-    const keeper = keepers.keeperOf(key);
-    this.await({ key, holding, callId, dueMs: Number.POSITIVE_INFINITY, asks: keeper !== null }, keeper);
+    const registrar = registrars.registrarOf(key);
+    this.await(
+      { key, holding, callId, dueMs: Number.POSITIVE_INFINITY, asks: registrar !== null },
+      registrar,
+    );
   }
 
   /** The answer to a deputy's call, if it was one. */
   private onPublished(callId: number, status: number): void {
-    const deputy = this.deputies?.end(callId);
-    if (deputy === undefined) return;
-    const { key, message, isAgain } = deputy;
+    const pendingWill = this.pendingWills?.end(callId);
+    if (pendingWill === undefined) return;
+    const { key, message, isAgain } = pendingWill;
     const holding = this.entries.get(key);
     if (holding?.peer !== DEPUTY || holding.connection !== callId) return;
     this.ended(key, holding);
-    if (status !== STATUS.OK && !isAgain) this.keepers?.executor.tryLater(key, message);
-    this.keepers?.wake();
+    if (status !== STATUS.OK && !isAgain) this.registrars?.willBackup.tryLater(key, message);
+    this.registrars?.wake();
   }
 
   /** The other nodes held this one for dead, and the client's will is out: it has to notice. */
@@ -406,28 +414,28 @@ export class SessionDict {
 
   /** To be called after `schedule`, and {@link tick} ten times a second: what was told leaves, and keepers are told. */
   turn(): void {
-    const { keepers } = this;
-    if (keepers === undefined) return;
-    if (!keepers.isFull) {
-      if (this.isMoving && this.round === undefined) this.askAgain(keepers);
-      if (this.isMoving && this.sweep(keepers)) this.isMoving = false;
+    const { registrars } = this;
+    if (registrars === undefined) return;
+    if (!registrars.isFull) {
+      if (this.isMoving && this.round === undefined) this.askAgain(registrars);
+      if (this.isMoving && this.sweep(registrars)) this.isMoving = false;
       const isTold = this.wills!.turn(ENTRIES_A_TURN);
-      if (this.isMoving || !isTold) keepers.wake();
+      if (this.isMoving || !isTold) registrars.wake();
     }
-    const count = Math.min(ENTRIES_A_TURN, this.deputies!.room);
-    const isMore = keepers.executor.sweep(count, (key, message, isAgain) =>
+    const count = Math.min(ENTRIES_A_TURN, this.pendingWills!.room);
+    const isMore = registrars.willBackup.sweep(count, (key, message, isAgain) =>
       this.represent(key, message, isAgain),
     );
-    if (isMore && count > 0) keepers.wake();
-    keepers.settle();
-    keepers.flush();
+    if (isMore && count > 0) registrars.wake();
+    registrars.settle();
+    registrars.flush();
   }
 
   tick(): void {
-    const { keepers } = this;
-    if (keepers === undefined) return;
-    const { nowMs } = keepers;
-    keepers.tick();
+    const { registrars } = this;
+    if (registrars === undefined) return;
+    const { nowMs } = registrars;
+    registrars.tick();
     this.wills!.tick();
     for (const waiting of this.waiting.values()) {
       if (waiting.dueMs === Number.POSITIVE_INFINITY) continue;
@@ -435,39 +443,39 @@ export class SessionDict {
       waiting.asks = false;
       this.settle(waiting.holding);
     }
-    if (!this.isMoving) this.sweep(keepers);
-    keepers.wake();
+    if (!this.isMoving) this.sweep(registrars);
+    registrars.wake();
   }
 
   /** Clients that wait come first. */
-  private askAgain(keepers: Keepers): void {
-    for (const { key, holding } of this.waiting.values()) this.place(key, holding, keepers);
+  private askAgain(registrars: Registrars): void {
+    for (const { key, holding } of this.waiting.values()) this.place(key, holding, registrars);
   }
 
   /** Looks at some entries, first those of this node, then those that it keeps; true at the end of a round. */
-  private sweep(keepers: Keepers): boolean {
+  private sweep(registrars: Registrars): boolean {
     this.round ??= this.entries.entries();
     for (let left = ENTRIES_A_TURN; left > 0; left--) {
       const { done, value } = this.round.next();
       if (done === true) {
-        if (!keepers.sweep(left)) return false;
+        if (!registrars.sweep(left)) return false;
         this.round = undefined;
         return true;
       }
-      this.place(value[0], value[1], keepers);
+      this.place(value[0], value[1], registrars);
     }
     return false;
   }
 
   /** Tells the keeper of now, if that is another one. */
-  private place(key: string, holding: Holding, keepers: Keepers): void {
-    const keeper = keepers.keeperOf(key);
-    if (keeper === holding.told) return;
+  private place(key: string, holding: Holding, registrars: Registrars): void {
+    const registrar = registrars.registrarOf(key);
+    if (registrar === holding.told) return;
     this.tell(key, holding, NOTE.LEFT);
-    holding.told = keeper;
+    holding.told = registrar;
     this.tell(key, holding, holding.isOpen ? NOTE.KEEP : NOTE.CLAIM);
     const waiting = this.waiting.get(holding.claim);
-    if (keeper !== null || waiting === undefined) return;
+    if (registrar !== null || waiting === undefined) return;
     waiting.asks = false;
     this.settle(holding);
   }

@@ -1,6 +1,6 @@
 import { Origin } from './mail.js';
 import type { Note } from './notes.js';
-import type { WillRoom } from './will-quota.js';
+import type { WillQuota } from './will-quota.js';
 
 /**
  * The view is to stay as it is for so long. Meanwhile clients of a dead host may come back, as those with stored sessions may, new
@@ -21,9 +21,9 @@ interface Kept {
  * The wills that other hosts have told this one. When such a host dies they are published: after a time in which clients may come
  * back, and only while most hosts answer, for otherwise it is this one that is cut off.
  */
-export class Executor {
+export class WillBackup {
   private readonly wills = new Map<string, Kept>();
-  private readonly room: WillRoom;
+  private readonly room: WillQuota;
   /** Hosts that are out of the view, with what they had said last. */
   private readonly absent = new Map<number, Origin>();
   /** Those that did not leave by themselves, as long as nothing is decided. */
@@ -41,7 +41,7 @@ export class Executor {
   /** Some wills may be void, or due. */
   private isUnsorted = false;
 
-  constructor(room: WillRoom) {
+  constructor(room: WillQuota) {
     this.room = room;
     this.unstored.isOver = true;
     this.absent.set(this.unstored.host, this.unstored);

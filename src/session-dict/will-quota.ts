@@ -7,7 +7,7 @@ const SHARE = 64;
 const SAY_EACH_MS = 60_000;
 
 /** Memory for wills. The log says when it does not take them all. */
-export class WillRoom {
+export class WillQuota {
   private readonly bytesMax: number;
   private readonly clock: Clock;
   private readonly log: Log;

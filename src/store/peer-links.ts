@@ -3,9 +3,9 @@ import { OP } from '../contract/contract.js';
 import { HOST_PEER, type HostList } from '../contract/hosts.js';
 import { beginStoreFrame, type Marks, readMarks, writeFenced } from '../contract/stores.js';
 import type { Deliverer } from '../deliverer/deliverer.js';
-import type { Fence, FenceWire } from '../kv/propose/write-barrier.js';
+import type { WriteBarrier, WriteBarrierWire } from '../kv/propose/write-barrier.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
-import { Neighbours } from './proxy/proxy.js';
+import { StoreProxy } from './proxy/proxy.js';
 
 export interface StoreWireOptions {
   readonly deliverer: Deliverer;
@@ -15,8 +15,8 @@ export interface StoreWireOptions {
   readonly detour: StoreSender;
   /** A frame of another store; the bytes are the receiver's. */
   readonly onFrame: (frame: Uint8Array) => void;
-  readonly fence: () => Fence;
-  readonly neighbours: () => Neighbours;
+  readonly fence: () => WriteBarrier;
+  readonly storeProxy: () => StoreProxy;
   /** Of a store whose node has no mqtt threads: an INBOX_WILL. */
   readonly onWill: (peer: number, callId: number, body: ByteReader) => void;
   /** An answer to what this store has asked of another. */
@@ -24,7 +24,7 @@ export interface StoreWireOptions {
 }
 
 /** What the store threads of a cluster say to each other, by links of their own. */
-export class StoreWire implements FenceWire {
+export class StoreWire implements WriteBarrierWire {
   private readonly options: StoreWireOptions;
   /** Peers by the underlay's id of their host. */
   private peerOfHost = new Map<number, number>();
@@ -81,7 +81,7 @@ export class StoreWire implements FenceWire {
     const reader = this.reader.over(bytes, start, end);
     const op = reader.u8();
     const callId = reader.u32();
-    if (Neighbours.owns(op)) this.options.neighbours().receive(peer, op, reader);
+    if (StoreProxy.owns(op)) this.options.storeProxy().receive(peer, op, reader);
     else if (op === OP.INBOX_WILL) this.options.onWill(peer, callId, reader);
     else if (op === OP.REPLY) this.options.onReply(peer, bytes, start, end);
     else if (op === OP.STORE_FRAME) this.options.onFrame(Buffer.from(reader.raw(reader.remaining)));
@@ -90,12 +90,12 @@ export class StoreWire implements FenceWire {
   }
 
   private fenced(peer: number, round: number, marks: Marks): void {
-    const { neighbours, fence } = this.options;
-    if (!neighbours().fenced(round, marks)) fence().answered(peer, round, marks);
+    const { storeProxy, fence } = this.options;
+    if (!storeProxy().fenced(round, marks)) fence().answered(peer, round, marks);
   }
 
   lost(peer: number): void {
-    this.options.neighbours().lost(peer);
+    this.options.storeProxy().lost(peer);
     this.options.fence().lost(peer);
   }
 }

@@ -2,7 +2,7 @@ import { ByteReader } from '../base/bytes.js';
 import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
 import { OP } from '../contract/contract.js';
-import { HOME_STATE } from '../contract/store-proxy.js';
+import { BACKEND_STATE } from '../contract/store-proxy.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Marks } from '../contract/stores.js';
 import { InboxCoprocessor } from '../inbox/inbox.js';
@@ -14,15 +14,15 @@ import type { SnapshotEngine } from '../kv/engine/engine.js';
 import { EVERYWHERE, SERVICE } from '../kv/keys.js';
 import { type Coprocessor, wholeService } from '../kv/kv.js';
 import { MapCoprocessor } from '../kv/map/map.js';
-import { Lanes } from '../kv/propose/range-proposer.js';
-import { Reads } from '../kv/propose/read-barrier.js';
-import { Fence, type Fenced, type FenceWire, type Rings } from '../kv/propose/write-barrier.js';
+import { RangeProposer } from '../kv/propose/range-proposer.js';
+import { ReadBarrier } from '../kv/propose/read-barrier.js';
+import { type Fenced, type Rings, WriteBarrier, type WriteBarrierWire } from '../kv/propose/write-barrier.js';
 import { raiseCommand } from '../kv/replicated/commands.js';
 import { firstRange } from '../kv/replicated/descriptor.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import { RaftStore } from '../kv/replicated/raft-store.js';
-import { RANGE_LEVEL } from '../kv/replicated/records.js';
+import { RANGE_VERSION } from '../kv/replicated/records.js';
 import type { RangeSink, Replica } from '../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import { RetainCoprocessor, type RetainLimits } from '../retain/retain.js';
@@ -54,7 +54,7 @@ export interface StoreRangesOptions {
   readonly rings: Rings;
   /** To the stores of other nodes. */
   readonly sendFrame: StoreSender;
-  readonly fenceWire: FenceWire;
+  readonly writeBarrierWire: WriteBarrierWire;
   /** What this node has under way by other stores. */
   readonly elsewhere?: Fenced | undefined;
   /** Has what was sent on its way now: the thread is about to wait for the disk. */
@@ -71,7 +71,7 @@ export interface StoreRangesOptions {
  * What the store thread of a node has: its replicas of the cluster's ranges, and what serves the node's mqtt threads from
  * them. Free of threads and timers: whoever has it hands in frames, ends turns and lets time pass.
  *
- * A turn: what has come in becomes one entry for each range (`Lanes`), the replicas do what there is to be done in one
+ * A turn: what has come in becomes one entry for each range (`RangeProposer`), the replicas do what there is to be done in one
  * transaction, and what that has brought goes out.
  */
 export class StoreRanges {
@@ -79,14 +79,14 @@ export class StoreRanges {
   readonly attempts: Attempts;
   readonly inbox: InboxService;
   readonly retain: RetainService;
-  readonly fence: Fence;
+  readonly fence: WriteBarrier;
   /** Requests of mqtt threads. */
   requests = 0;
   private readonly options: StoreRangesOptions;
-  private readonly lanes: readonly Lanes[];
+  private readonly proposer: readonly RangeProposer[];
   /** Of the services that this store takes ranges of. */
-  private readonly taken: readonly Lanes[];
-  private readonly reads: Reads;
+  private readonly taken: readonly RangeProposer[];
+  private readonly reads: ReadBarrier;
   private readonly reader = new ByteReader();
   /** Under which number levels are raised, and how often that was tried. */
   private readonly raiser: number;
@@ -97,7 +97,9 @@ export class StoreRanges {
     const { engine, env, limits, send, congested, sendFrame, tuning, mqttPeers, matchPeer } = options;
     this.options = options;
     this.attempts = new Attempts(env.clock, 'lease');
-    this.fence = new Fence(options.rings, options.fenceWire, this, () => env.clock.monotonicMs());
+    this.fence = new WriteBarrier(options.rings, options.writeBarrierWire, this, () =>
+      env.clock.monotonicMs(),
+    );
     const seed = env.random.u32();
     this.raiser = randomU53(env.random) || 1;
     // The inbox has to know of what is read when the store is opened, and learns there who that store is.
@@ -118,17 +120,22 @@ export class StoreRanges {
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });
     self.id = this.raft.id;
-    const sessions = new Lanes<InboxCoprocessor>(this.raft, SERVICE.SESSIONS, this.inbox, this.inbox.prelude);
-    const retained = new Lanes<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
-    this.lanes = [sessions, retained];
+    const sessions = new RangeProposer<InboxCoprocessor>(
+      this.raft,
+      SERVICE.SESSIONS,
+      this.inbox,
+      this.inbox.prelude,
+    );
+    const retained = new RangeProposer<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
+    this.proposer = [sessions, retained];
     const { services = EVERYWHERE } = options;
     this.taken = [
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
     ];
-    this.reads = new Reads(this.raft, () => sessions.ranges, env.clock);
+    this.reads = new ReadBarrier(this.raft, () => sessions.ranges, env.clock);
     this.inbox.open(sessions, this.reads);
-    this.retain.lanes = retained;
+    this.retain.proposer = retained;
     if (options.isLone) this.foundAll();
   }
 
@@ -148,26 +155,30 @@ export class StoreRanges {
     const held = new Set([...raft.replicas].map(({ descriptor }) => descriptor?.service));
     for (const service of EVERYWHERE)
       if (!held.has(service))
-        raft.found({ ...firstRange(wholeService(service), raft.id, options.env.random), level: RANGE_LEVEL });
+        raft.found({
+          ...firstRange(wholeService(service), raft.id, options.env.random),
+          level: RANGE_VERSION,
+        });
   }
 
   private readonly sink: RangeSink = {
     outcome: (range, session, sequence, outcome, bytes, start, end) => {
-      const lane = this.inbox.lanes.laneOf(session) ?? this.retain.lanes.laneOf(session);
+      const lane =
+        this.inbox.proposer.proposalQueueOf(session) ?? this.retain.proposer.proposalQueueOf(session);
       if (lane !== undefined) lane.outcome(sequence, outcome, bytes, start, end);
       else this.attempts.outcome(range, session, sequence, outcome, bytes, start, end);
     },
     readable: (range, context) => {
-      if (Reads.owns(context)) this.reads.readable(range, context);
+      if (ReadBarrier.owns(context)) this.reads.readable(range, context);
       else this.attempts.readable(range, context);
     },
     readRefused: (range, context, reason) => {
-      if (Reads.owns(context)) this.reads.refused(context);
+      if (ReadBarrier.owns(context)) this.reads.refused(context);
       else this.attempts.readRefused(range, context, reason);
     },
     changed: () => {
       // While the store is opened nobody has a lane yet.
-      for (const lane of (this.lanes as readonly Lanes[] | undefined) ?? []) lane.changed();
+      for (const lane of (this.proposer as readonly RangeProposer[] | undefined) ?? []) lane.changed();
       this.attempts.changed();
     },
   };
@@ -178,13 +189,13 @@ export class StoreRanges {
 
   /** All ranges of the service are here. */
   has(service: number): boolean {
-    return EVERYWHERE.has(service) && this.keeperOf(service).lanes.isWhole;
+    return EVERYWHERE.has(service) && this.keeperOf(service).proposer.isWhole;
   }
 
   /** The ranges are here with all that was done before this node came. */
   get isStored(): boolean {
-    const { inbox, taken, lanes } = this;
-    return (inbox.isComplete || !taken.includes(lanes[0]!)) && taken.every(({ isWhole }) => isWhole);
+    const { inbox, taken, proposer } = this;
+    return (inbox.isComplete || !taken.includes(proposer[0]!)) && taken.every(({ isWhole }) => isWhole);
   }
 
   /** A majority of each range's voters answers, as far as is known here. */
@@ -192,27 +203,27 @@ export class StoreRanges {
     return this.taken.every(({ isLed }) => isLed);
   }
 
-  /** Bits of HOME_STATE, of what these services keep. */
+  /** Bits of BACKEND_STATE, of what these services keep. */
   stateOf(services: ReadonlySet<number>): number {
-    const [sessions, retained] = this.lanes;
-    const lanes = services.has(SERVICE.SESSIONS) ? sessions! : retained!;
-    if (!lanes.isWhole) return 0;
-    const isStored = lanes !== sessions || this.inbox.isComplete;
-    return (isStored ? HOME_STATE.STORED : 0) | (lanes.isLed ? HOME_STATE.LED : 0);
+    const [sessions, retained] = this.proposer;
+    const proposer = services.has(SERVICE.SESSIONS) ? sessions! : retained!;
+    if (!proposer.isWhole) return 0;
+    const isStored = proposer !== sessions || this.inbox.isComplete;
+    return (isStored ? BACKEND_STATE.STORED : 0) | (proposer.isLed ? BACKEND_STATE.LED : 0);
   }
 
   /** Somebody waits for time to pass. */
   get hasPromises(): boolean {
-    return this.lanes.some(({ isEmpty }) => !isEmpty);
+    return this.proposer.some(({ isEmpty }) => !isEmpty);
   }
 
   /** Too much has come in: more is to wait. */
   get isBehind(): boolean {
-    return this.lanes.some(({ isBehind }) => isBehind);
+    return this.proposer.some(({ isBehind }) => isBehind);
   }
 
   get holdsMuch(): boolean {
-    return this.lanes.some(({ holdsMuch }) => holdsMuch);
+    return this.proposer.some(({ holdsMuch }) => holdsMuch);
   }
 
   // -- Frames of this node's threads -----------------------------------------------------------------------------
@@ -232,15 +243,15 @@ export class StoreRanges {
 
   /** Whether the next turn has something to do that no frame will bring. */
   get pending(): boolean {
-    const { raft, reads, lanes, inbox, retain, fence } = this;
-    if (raft.pending || reads.pending || lanes.some(({ pending }) => pending)) return true;
+    const { raft, reads, proposer, inbox, retain, fence } = this;
+    if (raft.pending || reads.pending || proposer.some(({ pending }) => pending)) return true;
     return inbox.behind || retain.behind || fence.isWaiting;
   }
 
   turn(): void {
-    const { raft, lanes, fence } = this;
+    const { raft, proposer, fence } = this;
     fence.polled();
-    for (const lane of lanes) lane.flush();
+    for (const lane of proposer) lane.flush();
     this.reads.flush();
     if (raft.begin()) {
       this.options.flush();
@@ -255,7 +266,7 @@ export class StoreRanges {
 
   /** Ten times a second. */
   tick(): void {
-    for (const lane of this.lanes) lane.tick();
+    for (const lane of this.proposer) lane.tick();
     this.reads.tick();
     this.fence.tick();
   }
@@ -265,8 +276,8 @@ export class StoreRanges {
     const { raft } = this;
     for (const replica of raft.replicas) {
       const { descriptor, isLeader } = replica;
-      if (!isLeader || descriptor === undefined || descriptor.level >= RANGE_LEVEL) continue;
-      replica.proposeCommand(this.raiser, ++this.raises, raiseCommand(descriptor.epoch, RANGE_LEVEL));
+      if (!isLeader || descriptor === undefined || descriptor.level >= RANGE_VERSION) continue;
+      replica.proposeCommand(this.raiser, ++this.raises, raiseCommand(descriptor.epoch, RANGE_VERSION));
       raft.touch(replica);
     }
   }
@@ -285,14 +296,14 @@ export class StoreRanges {
     if (inbox.filters.has(peer)) inbox.filters.join(peer);
     else inbox.peerLost(peer);
     this.retain.peerLost(peer);
-    for (const lane of this.lanes) lane.forget(peer);
+    for (const lane of this.proposer) lane.forget(peer);
   }
 
   // -- For fences ----------------------------------------------------------------------------------------------
 
   whenDone(run: () => void, timeoutMs: number): void {
     const { elsewhere } = this.options;
-    const all = elsewhere === undefined ? this.lanes : [...this.lanes, elsewhere];
+    const all = elsewhere === undefined ? this.proposer : [...this.proposer, elsewhere];
     let waits = all.length;
     for (const one of all)
       one.whenDone(() => {

@@ -269,7 +269,7 @@ export class HostMap {
     this.sweepMs = this.env.clock.monotonicMs() + jittered(this.env.random, SWEEP_MS);
   }
 
-  // -- Neighbours ------------------------------------------------------------------------------------------
+  // -- StoreProxy ------------------------------------------------------------------------------------------
 
   private planMesh(): void {
     if (this.meshMs === NEVER) this.meshMs = this.env.clock.monotonicMs() + MESH_DELAY_MS;

@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { type MapAccess, mapRoutes } from '../../src/admin/map-routes.js';
 import { examineKv } from '../../src/admin/ranges-probe.js';
 import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../src/kv/balance/status-codec.js';
-import { StoreAccounts } from '../../src/kv/balance/store-statuses.js';
+import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
 import type { CallSink } from '../../src/kv/client/client.js';
 import { ASK } from '../../src/kv/client/client.js';
 import { rpcFailure } from '../../src/rpc/failure.js';
@@ -132,7 +132,7 @@ describe('the map, at the administration port', () => {
 describe('the doctor', () => {
   const kv = (isPristine: boolean) => {
     const { stores } = pictureOf(1, [{ id: 40, stores: [1], more: { pristine: isPristine } }]);
-    const accounts = new StoreAccounts(CLOCK);
+    const accounts = new StoreStatuses(CLOCK);
     const { replicas, ...account } = stores[0]!;
     accounts.hear(storeKey(1), encodeStore({ ...account, host: 71, services: [0x6d], draining: false }));
     for (const replica of replicas) accounts.hear(replicaKey(1, replica.range), encodeReplica(replica));

@@ -3,10 +3,10 @@ import { Places } from '../../src/admin/places.js';
 import type { Stores } from '../../src/admin/state-routes.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { StoreAccounts } from '../../src/kv/balance/store-statuses.js';
+import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
 import { EVERYWHERE, SERVICE } from '../../src/kv/keys.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
-import { StateDesk } from '../../src/store/transfer/handler.js';
+import { TransferHandler } from '../../src/store/transfer/handler.js';
 import { hashKeys } from '../../src/topic/hash.js';
 import { seeded } from '../e2e/seeded.js';
 import {
@@ -31,12 +31,12 @@ const PLACES = [TENANT, 'b', ...['c1', 'c3', 'r/1', 'r/3'].map(name => `${TENANT
 class Group implements Stores {
   store = new StoreHarness({ inbox: { queueMessagesMax: 10_000, queueBytesMax: 2 ** 30 } });
   private desk = this.open();
-  readonly accounts = new StoreAccounts({ wallMs: () => 0, monotonicMs: () => 0 });
+  readonly accounts = new StoreStatuses({ wallMs: () => 0, monotonicMs: () => 0 });
   readonly ownStores = [STORE];
 
-  private open(): StateDesk {
+  private open(): TransferHandler {
     const look = () => this.store.nowMs;
-    return new StateDesk(this.store.ranges, { monotonicMs: look }, look);
+    return new TransferHandler(this.store.ranges, { monotonicMs: look }, look);
   }
 
   state: Stores['state'] = async (_, ask) => ({
@@ -140,7 +140,7 @@ describe('a tenant that is moved', () => {
         packetId: 7,
       });
       const request = insertRequest(once, from(old));
-      old.store.ranges.inbox.lanes.ranges[1].proposeInOrder = () => undefined;
+      old.store.ranges.inbox.proposer.ranges[1].proposeInOrder = () => undefined;
       old.store.ask(1, OP.INBOX_INSERT, request);
       old.restart();
       await cluster.move('gold');
@@ -195,7 +195,7 @@ describe('a tenant that is moved', () => {
     const stores = [cluster.old.store, cluster.young.store];
     const known = new StoredSubscriptions(hashKeys(7), [0, 1]);
     const hear = (at: number) => {
-      for (const { body } of stores[at]!.take(OP.DIST_STORED)) known.take(at, new ByteReader(body));
+      for (const { body } of stores[at]!.take(OP.ROUTES_STORED)) known.take(at, new ByteReader(body));
     };
     const stored = () =>
       ['t', 'other'].filter(topic => {
@@ -234,7 +234,7 @@ describe('a tenant that is moved', () => {
       /** A node that is behind asks any group that has ever had the tenant. */
       const change = () =>
         clients.change(
-          any(groups.filter(one => one === cluster.old || one.store.ranges.inbox.residences!.of(TENANT)))
+          any(groups.filter(one => one === cluster.old || one.store.ranges.inbox.placements!.of(TENANT)))
             .store,
         );
       for (let left = 40; left > 0; left--) change();

@@ -4,7 +4,7 @@ import { PATIENCE } from '../../src/admin/io/patience.js';
 import type { RangesReport, StoresReport } from '../../src/admin/ranges.js';
 import { type BalancersReport, type KvSource, kvRoutes } from '../../src/admin/ranges-routes.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
-import { StoreAccounts } from '../../src/kv/balance/store-statuses.js';
+import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
 import { rpcFailure } from '../../src/rpc/failure.js';
 import { StoreManagers } from '../kv/balance/store-managers.js';
 
@@ -13,7 +13,7 @@ const RANGE = 40;
 /** Real stores and their managers, as main of some node sees them: whatever is ordered, time passes then. */
 class Operated implements KvSource {
   readonly world = new StoreManagers(4);
-  readonly accounts: StoreAccounts;
+  readonly accounts: StoreStatuses;
   readonly access = undefined;
   readonly begunServices = new Set<number>();
   /** Stores that do not answer. */
@@ -24,7 +24,7 @@ class Operated implements KvSource {
 
   constructor() {
     const { world } = this;
-    this.accounts = new StoreAccounts(world.cluster.env.clock);
+    this.accounts = new StoreStatuses(world.cluster.env.clock);
     for (const [key, bytes] of world.map) this.accounts.hear(key, bytes);
     world.listeners.push((key, bytes) => this.accounts.hear(key, bytes));
     world.cluster.found(RANGE, '', '\x7f', world.cluster.hosts.slice(0, 3));

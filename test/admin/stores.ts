@@ -1,8 +1,8 @@
 import {
   type ClusterPicture,
   MEMBER,
-  type ReplicaAccount,
-  type StoreAccount,
+  type ReplicaStatus,
+  type StoreStatus,
 } from '../../src/kv/balance/cluster-picture.js';
 import { SERVICE } from '../../src/kv/keys.js';
 
@@ -17,13 +17,13 @@ export interface RangeSpec {
   readonly learners?: readonly number[];
   /** 0: nobody. */
   readonly leader?: number;
-  readonly more?: Partial<ReplicaAccount>;
+  readonly more?: Partial<ReplicaStatus>;
 }
 
 export function pictureOf(
   stores: number,
   ranges: readonly RangeSpec[],
-  more: Readonly<Record<number, Partial<StoreAccount>>> = {},
+  more: Readonly<Record<number, Partial<StoreStatus>>> = {},
 ): ClusterPicture {
   const ids = Array.from({ length: stores }, (_, index) => index + 1);
   return {
@@ -44,7 +44,7 @@ export function mapKeyOf(text: string): Uint8Array {
   return Buffer.from(`m${text}`);
 }
 
-function replicaOf(range: RangeSpec, store: number): ReplicaAccount {
+function replicaOf(range: RangeSpec, store: number): ReplicaStatus {
   const { id, from = '', to, stores, learners = [], leader = stores[0]!, more } = range;
   const leads = leader === store;
   return {

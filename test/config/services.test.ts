@@ -42,6 +42,6 @@ describe('services', () => {
   });
 
   it('are said to other nodes with the word that their stores take guests', () => {
-    expect(modulesOf(load()) & MODULE.GUESTS).toBe(MODULE.GUESTS);
+    expect(modulesOf(load()) & MODULE.STORE_PROXY).toBe(MODULE.STORE_PROXY);
   });
 });

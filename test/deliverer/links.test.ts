@@ -22,7 +22,7 @@ function expectAll(world: World): void {
       if (host === thread.host) continue;
       const stream = thread.sending.get(peerOf(thread.host, host));
       if (stream === undefined || stream.last === 0) continue;
-      const taken = host.threads.map(({ receiving }) => receiving.get(thread.life));
+      const taken = host.threads.map(({ receiving }) => receiving.get(thread.incarnation));
       const { epoch, last } = stream;
       expect(taken, `${thread.name} to ${host.name}`).toContainEqual({ epoch, last });
     }

@@ -100,7 +100,7 @@ export class Thread implements DelivererHandler {
   readonly host: SimHost;
   readonly shard: number;
   readonly port: number;
-  readonly life: number;
+  readonly incarnation: number;
   readonly deliverer: Deliverer;
   readonly ends: End[] = [];
   isFrozen = false;
@@ -122,7 +122,7 @@ export class Thread implements DelivererHandler {
     this.host = host;
     this.shard = shard;
     this.port = world.nextPort++;
-    this.life = world.nextLife++;
+    this.incarnation = world.nextIncarnation++;
     this.nextTickMs = world.nowMs + (world.random.u32() % TICK_MS);
     const clock = { wallMs: () => world.nowMs, monotonicMs: () => world.nowMs };
     this.deliverer = new Deliverer({
@@ -163,7 +163,7 @@ export class Thread implements DelivererHandler {
     if (stream.frame !== undefined && world.random.chance(0.5))
       if (this.deliverer.extend(peer, stream.frame, MORE, 0, MORE.length)) world.added += MORE.length;
     const bytes = Buffer.alloc(14 + padding);
-    bytes.writeUInt32LE(this.life, 1);
+    bytes.writeUInt32LE(this.incarnation, 1);
     bytes.writeUInt32LE(stream.epoch, 5);
     bytes.writeUInt32LE(++stream.last, 9);
     if (!this.deliverer.send(peer, bytes, 1, bytes.length)) this.sending.delete(peer);
@@ -173,22 +173,24 @@ export class Thread implements DelivererHandler {
   }
 
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
-    const life = bytes.readUInt32LE(start);
+    const incarnation = bytes.readUInt32LE(start);
     const epoch = bytes.readUInt32LE(start + 4);
     const number = bytes.readUInt32LE(start + 8);
     const isAnswer = bytes[start + 12] === 1;
     const streams = isAnswer ? this.answers : this.receiving;
-    const before = streams.get(life) ?? { epoch: -1, last: 0 };
+    const before = streams.get(incarnation) ?? { epoch: -1, last: 0 };
     const due = before.epoch === epoch ? before.last + 1 : 1;
     if (epoch < before.epoch || number !== due)
-      throw new Error(`${this.name} has ${epoch}/${number} of ${life} after ${before.epoch}/${before.last}`);
-    streams.set(life, { epoch, last: number });
+      throw new Error(
+        `${this.name} has ${epoch}/${number} of ${incarnation} after ${before.epoch}/${before.last}`,
+      );
+    streams.set(incarnation, { epoch, last: number });
     this.world.delivered++;
     for (let at = end; bytes[--at] === 0xff && at > start + 12; ) this.world.addedSeen++;
     if (isAnswer || this.shard < 0) return;
     const answered = this.streamTo(peer);
     const answer = Buffer.alloc(13 + ((end - start) % 7));
-    answer.writeUInt32LE(this.life, 0);
+    answer.writeUInt32LE(this.incarnation, 0);
     answer.writeUInt32LE(answered.epoch, 4);
     answer.writeUInt32LE(++answered.last, 8);
     answer[12] = 1;
@@ -196,7 +198,7 @@ export class Thread implements DelivererHandler {
   }
 
   get name(): string {
-    return `${this.host.name}/${this.shard}#${this.life}`;
+    return `${this.host.name}/${this.shard}#${this.incarnation}`;
   }
 
   private streamTo(peer: number): Stream {
@@ -298,7 +300,7 @@ export class World {
   readonly connecting: { dueMs: number; near: End; far: End; handler: Opener }[] = [];
   nowMs = 1_000;
   nextPort = 1;
-  nextLife = 1;
+  nextIncarnation = 1;
   delivered = 0;
   /** Bytes that frames were lengthened by, and those that arrived. */
   added = 0;

@@ -3,7 +3,7 @@ import { randomInt } from 'node:crypto';
 import type { Env } from '../../src/base/env.js';
 import { HybridClock } from '../../src/base/hlc.js';
 import { changedRules, DEFAULT_RULES, type Rules } from '../../src/kv/balance/rules.js';
-import { StoreAccounts } from '../../src/kv/balance/store-statuses.js';
+import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
 import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import type { Boundary, Coprocessor } from '../../src/kv/kv.js';
 import { RpcHost } from '../../src/node/cluster/rpc-host.js';
@@ -52,7 +52,7 @@ export class KvMember {
   private readonly coprocessor: () => Coprocessor;
   private readonly driver: UnderlayDriver;
   private services!: RpcHost;
-  private accounts: StoreAccounts | undefined;
+  private accounts: StoreStatuses | undefined;
   private seen = '';
   private onOutput: (output: AgentOutput) => void = () => undefined;
 
@@ -138,7 +138,7 @@ export class KvMember {
   }
 
   private openMap(heard: (keys: readonly string[]) => void): KvMap {
-    const accounts = new StoreAccounts(memberEnv.clock);
+    const accounts = new StoreStatuses(memberEnv.clock);
     const map = new KvMap(this.overlay, accounts, keys => {
       heard(keys);
       this.access.changed();

@@ -10,7 +10,7 @@ import { askAdmin } from '../../src/admin/io/client.js';
 import type { PlacesReport } from '../../src/admin/places.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
 import { ofGroup } from '../../src/cli/asking.js';
-import { RANGE_LEVEL } from '../../src/kv/replicated/records.js';
+import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import { HUNG_MS } from '../hung.js';
 import { connect, sleep } from './client/client.js';
 import { ClusterHost, endAfterAll, eventually, expectWhole, NEWS_MS } from './cluster-host.js';
@@ -85,7 +85,7 @@ function expectWell(): Promise<void> {
       for (const group of ['default', 'gold']) {
         const { ranges } = await askAdmin<RangesReport>(ofGroup(port, group), 'GET', '/kv/ranges');
         const kept = ranges.filter(({ service }) => service !== 'map');
-        expect(kept).toMatchObject([0, 1].map(() => ({ state: 'well', level: RANGE_LEVEL })));
+        expect(kept).toMatchObject([0, 1].map(() => ({ state: 'well', level: RANGE_VERSION })));
       }
   });
 }

@@ -58,8 +58,8 @@ export function commandOf(commit: string): string {
 
 /** What a release raises that changes commands, records or frames. */
 const LEVELS = [
-  ['kv/replicated/records.js', 'RANGE_LEVEL'],
-  ['contract/hosts.js', 'FRAME_LEVEL'],
+  ['kv/replicated/records.js', 'RANGE_VERSION'],
+  ['contract/hosts.js', 'FRAME_VERSION'],
 ] as const;
 
 /** The command of this build with higher levels, as a later release will have them. It is gone after the tests of this suite. */

@@ -5,7 +5,7 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
-import { RANGE_LEVEL } from '../../src/kv/replicated/records.js';
+import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import { HUNG_MS } from '../hung.js';
 import { useBrokers } from './broker.js';
 import { connect, sleep } from './client/client.js';
@@ -85,7 +85,7 @@ describe.skipIf(REASON !== undefined)(`from release ${LAST_RELEASE}${REASON ? `:
       `${clients.sent} messages; ${clients.absencesMs.length} absences, half of them up to ${Math.round(clients.absenceMs(50))} ms, 99 % up to ${Math.round(clients.absenceMs(99))} ms`,
     );
     expect(clients.absenceMs(99)).toBeLessThan(ABSENCE_MS);
-    await expectLevel(hosts[0]!, RANGE_LEVEL);
+    await expectLevel(hosts[0]!, RANGE_VERSION);
     const { broker } = hosts[2]!;
     await broker.stop();
     broker.cli = former;
@@ -111,12 +111,12 @@ it('to a release with other commands and frames: they are used when all nodes kn
     await publisher.publish('levels', text, { qos: 1, retain: true });
     expect(await subscriber.receiveTexts(1)).toEqual([text]);
   };
-  await expectLevel(b, RANGE_LEVEL);
+  await expectLevel(b, RANGE_VERSION);
   await pass('of two releases');
   await a.broker.stop();
   a.broker.cli = next;
   await a.broker.launch();
-  await expectLevel(b, RANGE_LEVEL + 1);
+  await expectLevel(b, RANGE_VERSION + 1);
   await pass('of the next one');
   await a.broker.stop();
   a.broker.cli = current;

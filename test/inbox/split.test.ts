@@ -5,7 +5,7 @@ import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { entriesIn } from '../../src/kv/kv.js';
 import { raiseCommand } from '../../src/kv/replicated/commands.js';
-import { DIVISION_LEVEL } from '../../src/kv/replicated/records.js';
+import { SPLIT_VERSION } from '../../src/kv/replicated/records.js';
 import { localSpan } from '../../src/kv/replicated/spans.js';
 import { PRESENT, StoredState } from '../../src/store/transfer/reader.js';
 import { StoreCluster } from '../kv/store-cluster.js';
@@ -59,7 +59,7 @@ const once = (text: string) => message('a/b', text, { qos: 2 });
 
 /** What the range at that place is asked is lost, until what this gives is called. */
 function deafen(store, at) {
-  const range = store.ranges.inbox.lanes.ranges[at];
+  const range = store.ranges.inbox.proposer.ranges[at];
   range.proposeInOrder = () => undefined;
   return () => delete range.proposeInOrder;
 }
@@ -189,7 +189,7 @@ describe('a tenant in several ranges', () => {
 
   it('forgets a publisher when its session is over, and not before', () => {
     const store = halfDelivered();
-    const [{ rangeId }] = store.ranges.inbox.lanes.ranges;
+    const [{ rangeId }] = store.ranges.inbox.proposer.ranges;
     const notes = () => entriesIn(store.engine, localSpan(SESSIONS, rangeId)).length - 1;
     expect(notes()).toBe(2);
     store.nowMs += 3_600_000;
@@ -208,14 +208,14 @@ describe('a tenant in several ranges', () => {
     store.pass(4000);
     expect(store.ranges.inbox.held).toBe(2);
     store.pass(2000);
-    expect([store.ranges.inbox.held, store.ranges.inbox.memory.households.size]).toEqual([0, 0]);
+    expect([store.ranges.inbox.held, store.ranges.inbox.memory.tenantStates.size]).toEqual([0, 0]);
   });
 });
 
 describe('a range of sessions', () => {
   it('would be divided between tenants, and never within a client', () => {
     const store = new StoreHarness();
-    const [range] = store.ranges.inbox.lanes.coprocessors;
+    const [range] = store.ranges.inbox.proposer.coprocessors;
     for (const clientId of 'abcd') attach(store, { clientId });
     expect(range.hints().splitKey).toHaveLength(0);
     for (const tenant of 'wxyz') attach(store, { clientId: 'a', tenant });
@@ -225,7 +225,7 @@ describe('a range of sessions', () => {
   });
 
   it('of a former release is brought to lie by client with all that it has, and is divided only then', () => {
-    const cluster = new StoreCluster(1, DIVISION_LEVEL - 1);
+    const cluster = new StoreCluster(1, SPLIT_VERSION - 1);
     let [store] = cluster.stores;
     for (let at = 100; at < 200; at++) {
       const { attachment } = attach(store, {
@@ -242,10 +242,10 @@ describe('a range of sessions', () => {
     cluster.restart(0);
     cluster.pass(2000);
     [store] = cluster.stores;
-    const { ranges, coprocessors } = store.ranges.inbox.lanes;
+    const { ranges, coprocessors } = store.ranges.inbox.proposer;
     const objection = () => coprocessors[0].objection(keyOf(SESSIONS, 'acme/c150'), store.engine);
     expect(objection()).toMatch(/all nodes to run this release/);
-    ranges[0].proposeCommand(9, 1, raiseCommand(1, DIVISION_LEVEL));
+    ranges[0].proposeCommand(9, 1, raiseCommand(1, SPLIT_VERSION));
     store.ranges.raft.touch(ranges[0]);
     store.settle();
     expect(objection()).toMatch(/try again later/);
@@ -259,7 +259,7 @@ describe('a range of sessions', () => {
 
   it('has a will published once though its leader changes meanwhile', () => {
     const cluster = new StoreCluster(3);
-    const leader = cluster.stores.find(({ ranges }) => ranges.inbox.lanes.leadsFirst);
+    const leader = cluster.stores.find(({ ranges }) => ranges.inbox.proposer.leadsFirst);
     const heir = cluster.stores.find(store => store !== leader);
     const call = leader.ask(
       1,
@@ -271,9 +271,9 @@ describe('a range of sessions', () => {
     leader.ranges.peerLost(1);
     cluster.settle();
     const [will] = leader.take(OP.INBOX_WILL);
-    leader.ranges.raft.transfer(leader.ranges.inbox.lanes.ranges[0].rangeId, heir.ranges.raft.id);
+    leader.ranges.raft.transfer(leader.ranges.inbox.proposer.ranges[0].rangeId, heir.ranges.raft.id);
     cluster.pass(500);
-    expect(heir.ranges.inbox.lanes.leadsFirst).toBe(true);
+    expect(heir.ranges.inbox.proposer.leadsFirst).toBe(true);
     leader.answer(will);
     cluster.pass(5000);
     expect(cluster.stores.flatMap(store => store.take(OP.INBOX_WILL))).toEqual([]);

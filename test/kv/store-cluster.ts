@@ -1,7 +1,7 @@
 import { EVERYWHERE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descriptor.js';
-import { RANGE_LEVEL } from '../../src/kv/replicated/records.js';
+import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { stateSpans } from '../../src/kv/replicated/spans.js';
 import { type HarnessOptions, StoreHarness, TICK_MS } from './store-harness.js';
@@ -20,7 +20,7 @@ export class StoreCluster {
   private readonly frames: { readonly from: number; readonly to: number; readonly arrive: () => void }[] = [];
 
   /** Of the sessions and retained messages these are the voters. */
-  constructor(voters: number, level = RANGE_LEVEL) {
+  constructor(voters: number, level = RANGE_VERSION) {
     for (let index = 0; index < voters; index++) this.add();
     for (const service of EVERYWHERE) {
       const first = firstRange(wholeService(service), 0, { u32: () => service });
@@ -56,7 +56,7 @@ export class StoreCluster {
         const own = this.stores[from]?.ranges.raft.id;
         if (to >= 0 && own !== undefined) send(to, () => this.stores[to]!.ranges.raft.step(own, frame));
       },
-      fenceWire: {
+      writeBarrierWire: {
         peers: () => [...this.stores.keys()].filter(to => to !== from).map(to => to + 1),
         ask: (peer, round) =>
           send(peer - 1, () => this.stores[peer - 1]!.ranges.fence.asked(from + 1, round)),

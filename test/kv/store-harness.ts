@@ -24,7 +24,7 @@ export interface HarnessOptions {
   readonly retain?: Partial<RetainLimits>;
   readonly shareSessions?: number;
   /** To the other stores of a cluster; without it there are none. */
-  readonly network?: Pick<StoreRangesOptions, 'sendFrame' | 'fenceWire' | 'tuning'>;
+  readonly network?: Pick<StoreRangesOptions, 'sendFrame' | 'writeBarrierWire' | 'tuning'>;
 }
 
 export const TENANT = 'acme';
@@ -52,16 +52,16 @@ export class StoreHarness {
   /** Milliseconds that pass at each look at the clock. */
   msPerLook = 0;
   private readonly options: HarnessOptions;
-  private readonly life: number;
+  private readonly incarnation: number;
   private random: number;
   private callId = 0;
 
-  constructor(options: HarnessOptions = {}, nowMs = 1000, life = 1) {
+  constructor(options: HarnessOptions = {}, nowMs = 1000, incarnation = 1) {
     this.options = options;
     this.engine = options.engine ?? new MemoryEngine();
     this.nowMs = nowMs;
-    this.life = life;
-    this.random = life;
+    this.incarnation = incarnation;
+    this.random = incarnation;
     const look = () => (this.nowMs += this.msPerLook);
     this.ranges = new StoreRanges({
       engine: this.engine,
@@ -100,7 +100,7 @@ export class StoreHarness {
 
   /** What the next process makes of what is stored. */
   restarted(engine = this.engine): StoreHarness {
-    return new StoreHarness({ ...this.options, engine }, this.nowMs, this.life + 1);
+    return new StoreHarness({ ...this.options, engine }, this.nowMs, this.incarnation + 1);
   }
 
   private keep(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
@@ -172,22 +172,23 @@ export class StoreHarness {
   /** Proposes to divide a range where an operator would say `words`; without a turn. */
   split(service: number, words: string): void {
     const key = keyOf(service, words);
-    const { ranges } = this.ranges.keeperOf(service).lanes;
+    const { ranges } = this.ranges.keeperOf(service).proposer;
     const { id, epoch } = ranges.find(({ heldBoundary }) => contains(heldBoundary!, key))!.descriptor!;
-    this.ranges.raft.split(id, epoch, this.life, ++this.callId, key);
+    this.ranges.raft.split(id, epoch, this.incarnation, ++this.callId, key);
   }
 
   /** Likewise, to merge the first two. */
   merge(service: number): void {
-    const [lower, upper] = this.ranges.keeperOf(service).lanes.ranges;
-    if (upper !== undefined) this.ranges.raft.merge(upper.rangeId, lower!.rangeId, this.life, ++this.callId);
+    const [lower, upper] = this.ranges.keeperOf(service).proposer.ranges;
+    if (upper !== undefined)
+      this.ranges.raft.merge(upper.rangeId, lower!.rangeId, this.incarnation, ++this.callId);
   }
 
   /** Where the ranges begin. */
   starts(service: number): string[] {
     return this.ranges
       .keeperOf(service)
-      .lanes.ranges.map(({ heldBoundary }) => keyWords(heldBoundary!.start));
+      .proposer.ranges.map(({ heldBoundary }) => keyWords(heldBoundary!.start));
   }
 
   /** The reply to `callId`, taken out of what was sent. */
@@ -207,7 +208,7 @@ export class StoreHarness {
 const OPENING_TURNS_MAX = 100;
 const ALONE = {
   sendFrame: () => undefined,
-  fenceWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
+  writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
 };
 
 export function message(topic: string, payload: string, more: Partial<Message> = {}): Message {

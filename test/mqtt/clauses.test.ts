@@ -7,7 +7,7 @@ const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
 afterEach(() => broker.close());
 
 const KEEP = { expiry: 1000, clean: false } as const;
-const LIFE = [
+const INCARNATION = [
   ['transient', undefined],
   ['persistent', 1000],
 ] as const;
@@ -32,7 +32,7 @@ describe('an acknowledgement that refuses', () => {
     again.expectNothing();
   });
 
-  it.each(LIFE)(
+  it.each(INCARNATION)(
     'by a %s member of a shared group: nobody else gets the message [MQTT-4.8.2-6]',
     (_name, expiry) => {
       open({ shards: 2 });
@@ -55,7 +55,7 @@ describe('an acknowledgement that refuses', () => {
 });
 
 describe('a shared group', () => {
-  it.each(LIFE)('respects the QoS that its %s member was granted [MQTT-4.8.2-3]', (_name, expiry) => {
+  it.each(INCARNATION)('respects the QoS that its %s member was granted [MQTT-4.8.2-3]', (_name, expiry) => {
     open({ shards: 2 });
     for (const granted of [0, 1, 2] as const) {
       const member = broker.connect({ shard: 1, expiry });
@@ -91,31 +91,39 @@ describe('a shared group', () => {
 });
 
 describe('a subscription that is replaced', () => {
-  it.each(LIFE)('loses no message and doubles none, of a %s session [MQTT-3.8.4-4]', (_name, expiry) => {
-    open({ shards: 2, pollFramesMax: 1 });
-    const client = broker.connect({ clientId: 'c', shard: 1, expiry, properties: { receiveMaximum: 1000 } });
-    client.subscribe('t/+', { qos: 1 });
-    const publisher = broker.connect({ properties: { receiveMaximum: 1000 } });
-    publisher.publish('t/a', 'kept', { qos: 1, retain: true });
-    client.receive();
-    const sent: string[] = [];
-    for (let round = 0; round < 50; round++) {
-      client.sendSubscribe('t/+', { qos: 1 + (round % 2), id: round + 1, rh: 2 } as object);
-      // At most two steps of the threads: the change is under way while messages are.
-      for (let step = 0; step <= round % 3; step++) {
-        sent.push(`${round} ${step}`);
-        publisher.sendPublish('t/a', sent.at(-1)!, { qos: 1, id: sent.length });
-        broker.turn(round % broker.peers.length);
+  it.each(INCARNATION)(
+    'loses no message and doubles none, of a %s session [MQTT-3.8.4-4]',
+    (_name, expiry) => {
+      open({ shards: 2, pollFramesMax: 1 });
+      const client = broker.connect({
+        clientId: 'c',
+        shard: 1,
+        expiry,
+        properties: { receiveMaximum: 1000 },
+      });
+      client.subscribe('t/+', { qos: 1 });
+      const publisher = broker.connect({ properties: { receiveMaximum: 1000 } });
+      publisher.publish('t/a', 'kept', { qos: 1, retain: true });
+      client.receive();
+      const sent: string[] = [];
+      for (let round = 0; round < 50; round++) {
+        client.sendSubscribe('t/+', { qos: 1 + (round % 2), id: round + 1, rh: 2 } as object);
+        // At most two steps of the threads: the change is under way while messages are.
+        for (let step = 0; step <= round % 3; step++) {
+          sent.push(`${round} ${step}`);
+          publisher.sendPublish('t/a', sent.at(-1)!, { qos: 1, id: sent.length });
+          broker.turn(round % broker.peers.length);
+        }
       }
-    }
-    broker.pump();
-    const received: string[] = [];
-    for (const packet of client.peer.packets.splice(0)) {
-      if (packet.cmd === 'publish') received.push(String(packet.payload));
-      else expect(packet.cmd).toBe('suback');
-    }
-    expect(received).toEqual(sent);
-  });
+      broker.pump();
+      const received: string[] = [];
+      for (const packet of client.peer.packets.splice(0)) {
+        if (packet.cmd === 'publish') received.push(String(packet.payload));
+        else expect(packet.cmd).toBe('suback');
+      }
+      expect(received).toEqual(sent);
+    },
+  );
 
   it('is sent its retained messages again by Retain Handling 0', () => {
     open();

@@ -35,7 +35,7 @@ import {
   type Observer,
   permitAll,
 } from '../../src/plugin/plugin.js';
-import { DistService } from '../../src/routes/service.js';
+import { RoutesService } from '../../src/routes/service.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 import { InlineMesh } from '../../src/shard/inline.js';
 import { StoreRanges } from '../../src/store/store.js';
@@ -122,7 +122,7 @@ export class Broker {
   /** What was logged as an error: expected to stay empty. */
   readonly errors: unknown[] = [];
   readonly warnings: object[] = [];
-  dist: DistService;
+  routesService: RoutesService;
   store: StoreRanges;
   /** False: the store refuses new messages, as it does when its disk is nearly full. */
   hasRoom = true;
@@ -141,7 +141,7 @@ export class Broker {
   private later: (() => void)[] = [];
   private random = 1;
   private clients = 0;
-  private lives = 0;
+  private incarnations = 0;
   private storeRandom: number;
   private readonly clock = { wallMs: () => this.wallMs, monotonicMs: () => this.monotonicMs };
 
@@ -163,7 +163,7 @@ export class Broker {
       (peer, bytes, start, end) => void this.mesh.mesh(MAIN).send(peer, bytes, start, end),
     );
     for (let shard = 0; shard < this.count; shard++) this.shards.push(this.openShard(shard));
-    this.dist = this.openDist();
+    this.routesService = this.openRoutes();
     this.store = this.openStore();
     this.begin();
   }
@@ -209,7 +209,7 @@ export class Broker {
         shard,
         shards: Array.from({ length: this.count }, (_, index) => index + 1),
         main: MAIN,
-        dist: this.matchPeer,
+        routesPeer: this.matchPeer,
         store: this.storePeer,
         places: new Map(),
       },
@@ -244,14 +244,14 @@ export class Broker {
     return (to, bytes, start, end) => !this.dead.has(peer) && mesh.send(to, bytes, start, end);
   }
 
-  private openDist(): DistService {
-    return new DistService({
+  private openRoutes(): RoutesService {
+    return new RoutesService({
       keys: hashKeys(SEED),
       groupMembersMax: this.limits.sharedGroupMembersMax,
       shardPeers: this.mqttPeers,
       storePeers: [this.storePeer],
       send: this.sendOf(this.matchPeer),
-      callIdSeed: ++this.lives,
+      callIdSeed: ++this.incarnations,
     });
   }
 
@@ -281,7 +281,7 @@ export class Broker {
         pollsMax: Number.POSITIVE_INFINITY,
       },
       sendFrame: () => undefined,
-      fenceWire: NO_NODES,
+      writeBarrierWire: NO_NODES,
       flush: () => undefined,
       isGone: () => false,
       isLone: this.options.isWithoutRanges !== true,
@@ -321,7 +321,7 @@ export class Broker {
     if (peer === this.storePeer) this.asked.set(bytes[start]!, (this.asked.get(bytes[start]!) ?? 0) + 1);
     if (peer === MAIN) this.dict.onFrame(from, bytes, start, end);
     else if (peer <= this.count) this.shards[peer - 1]!.onFrame(from, bytes, start, end);
-    else if (peer === this.matchPeer) this.dist.handleFrame(from, bytes, start, end);
+    else if (peer === this.matchPeer) this.routesService.handleFrame(from, bytes, start, end);
     else if (this.hasRoom || !BRINGS_MESSAGES.has(bytes[start]!)) this.store.handle(from, bytes, start, end);
     else {
       const answer = new ByteWriter(8)
@@ -341,7 +341,7 @@ export class Broker {
       spoil(shard.outbox.received);
       return;
     }
-    if (peer === this.matchPeer) this.dist.endTurn();
+    if (peer === this.matchPeer) this.routesService.endTurn();
     else {
       this.storePolls++;
       this.store.turn();
@@ -387,7 +387,7 @@ export class Broker {
       this.store.raft.tick();
       this.store.tick();
       if (i % 10 === 9 || i === steps - 1) {
-        this.dist.tick();
+        this.routesService.tick();
         this.store.second();
       }
       this.wallMs = Math.floor(this.wallMs);
@@ -421,14 +421,14 @@ export class Broker {
     this.pump(); // what was in the rings is lost
     if (peer === this.storePeer) forgetStoredClients(this.stored);
     this.dead.delete(peer);
-    if (peer === this.matchPeer) this.dist = this.openDist();
+    if (peer === this.matchPeer) this.routesService = this.openRoutes();
     else if (peer === this.storePeer) this.store = this.openStore();
     else this.shards[peer - 1] = this.openShard(peer - 1);
     if (peer <= this.count) this.dict.peerLost(peer);
     this.shards.forEach((shard, index) => {
       if (index + 1 !== peer) shard.peerLost(peer);
     });
-    if (peer !== this.matchPeer) this.dist.peerLost(peer);
+    if (peer !== this.matchPeer) this.routesService.peerLost(peer);
     if (peer !== this.storePeer) this.store.peerLost(peer);
     this.begin();
   }

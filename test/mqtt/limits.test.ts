@@ -194,7 +194,7 @@ describe('settings of a session', () => {
       expect(granted).toEqual(filters.map((_, i) => (i === 2999 ? 0x11 : 0)));
       publisher.publish('f/0', 'x', { qos: 1 });
       client.expectNothing();
-      expect(broker.dist.size).toBe(0);
+      expect(broker.routesService.size).toBe(0);
     });
   }
 
@@ -215,7 +215,7 @@ describe('settings of a session', () => {
     client.disconnect({ properties: { sessionExpiryInterval: 5000 } });
     broker.advance(12_000);
     expect(broker.connect({ clientId: 'c', clean: false, expiry: 1000 }).connack.sessionPresent).toBe(false);
-    expect(broker.dist.size).toBe(0);
+    expect(broker.routesService.size).toBe(0);
   });
 
   it('refuse topics beyond them without closing the connection', () => {

@@ -1,5 +1,5 @@
 import { expect } from 'vitest';
-import { callerPeer, FRAME_LEVEL, HOST_PEER } from '../../src/contract/hosts.js';
+import { callerPeer, FRAME_VERSION, HOST_PEER } from '../../src/contract/hosts.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
@@ -14,7 +14,7 @@ export class Way implements Remote {
   isFull = false;
   isOverfull = false;
   stuck = 0;
-  level = FRAME_LEVEL;
+  level = FRAME_VERSION;
   readonly held = new Set<number>();
 
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {

@@ -14,12 +14,12 @@ const TOPICS = [...'abcdef'].map(letter => `${letter}/x`);
 function begin(more = {}) {
   const store = new StoreHarness({ retain: { messagesMax: 7 } });
   for (const topic of TOPICS) set(store, topic, 'v', more);
-  store.split(RETAINED, keyWords(store.ranges.retain.lanes.coprocessors[0].hints(store.engine).splitKey));
+  store.split(RETAINED, keyWords(store.ranges.retain.proposer.coprocessors[0].hints(store.engine).splitKey));
   store.pass(200);
   return store;
 }
 
-const counts = store => store.ranges.retain.lanes.coprocessors.map(({ messages }) => messages);
+const counts = store => store.ranges.retain.proposer.coprocessors.map(({ messages }) => messages);
 
 describe('retained messages in several ranges', () => {
   it('are divided in the middle, read as one set page by page, and limited together', () => {
@@ -48,7 +48,7 @@ describe('retained messages in several ranges', () => {
     const first = begin();
     const record = new ByteWriter();
     writeMessage(record, message('z', 'brought'));
-    first.ranges.retain.lanes.ranges[1].proposeInOrder = () => undefined;
+    first.ranges.retain.proposer.ranges[1].proposeInOrder = () => undefined;
     first.ranges.retain.adopt(5, 1, TENANT, record.view());
     first.settle();
     const store = first.restarted();

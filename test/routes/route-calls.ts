@@ -11,7 +11,7 @@ import {
   writeMatch,
   writeRouteChange,
 } from '../../src/contract/routes.js';
-import { DistService } from '../../src/routes/service.js';
+import { RoutesService } from '../../src/routes/service.js';
 import { hashKeys } from '../../src/topic/hash.js';
 
 export const TENANT = 'acme';
@@ -40,7 +40,7 @@ export interface Matched {
 export class MatchThread {
   readonly sent: Sent[] = [];
   readonly absentPeers = new Set<number>();
-  readonly service: DistService;
+  readonly service: RoutesService;
   private callId = 0;
 
   constructor(shardPeers: readonly number[] = [1, 2], groupMembersMax = 1000) {
@@ -50,7 +50,7 @@ export class MatchThread {
       this.sent.push({ peer, op, callId, body: Buffer.from(reader.raw(reader.remaining)) });
       return !this.absentPeers.has(peer);
     };
-    this.service = new DistService({
+    this.service = new RoutesService({
       keys: KEYS,
       groupMembersMax,
       shardPeers,
@@ -90,13 +90,13 @@ export class MatchThread {
   }
 
   answerInvalidations(): Sent[] {
-    const asked = this.take(OP.DIST_INVALIDATE);
+    const asked = this.take(OP.ROUTES_INVALIDATE);
     for (const { peer, callId } of asked) if (callId !== 0) this.answer(peer, callId);
     return asked;
   }
 
   askToAdd(peer: number, ...routes: Route[]): number {
-    return this.ask(peer, OP.DIST_ADD, writer => writeRouteChange(writer, TENANT, routes));
+    return this.ask(peer, OP.ROUTES_ADD, writer => writeRouteChange(writer, TENANT, routes));
   }
 
   private change(op: number, routes: readonly Route[]): number[] {
@@ -110,18 +110,18 @@ export class MatchThread {
     return results;
   }
 
-  add = (...routes: Route[]) => this.change(OP.DIST_ADD, routes);
-  remove = (...routes: Route[]) => this.change(OP.DIST_REMOVE, routes);
+  add = (...routes: Route[]) => this.change(OP.ROUTES_ADD, routes);
+  remove = (...routes: Route[]) => this.change(OP.ROUTES_REMOVE, routes);
 
   match(topic: string, tenant = TENANT): Matched {
-    const reply = this.reply(this.ask(1, OP.DIST_MATCH, writer => writeMatch(writer, tenant, topic)))!;
+    const reply = this.reply(this.ask(1, OP.ROUTES_MATCH, writer => writeMatch(writer, tenant, topic)))!;
     expect(reply.u8()).toBe(STATUS.OK);
     return { routes: readMatchedRoutes(reply), hosts: readMatchedHosts(reply) };
   }
 
   /** The store says what is stored, in one turn; `part`: bits of STORED_PART. */
   store(part: number, ...wants: readonly (Partial<Want> & { readonly filter: string })[]): void {
-    this.hand(STORE_PEER, OP.DIST_STORED, 0, writer => {
+    this.hand(STORE_PEER, OP.ROUTES_STORED, 0, writer => {
       const changes = new ChangesWriter(writer.u8(part));
       changes.begin();
       for (const want of wants) changes.add(TENANT, Object.assign(new Want(), { wants: WANTS.STORED }, want));

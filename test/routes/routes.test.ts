@@ -114,7 +114,7 @@ describe('invalidation', () => {
     const thread = new MatchThread([1, 2, 3]);
     const callId = thread.askToAdd(1, shardRoute('a/+', 0), shardRoute('b', 0));
     thread.service.endTurn();
-    const asked = thread.take(OP.DIST_INVALIDATE);
+    const asked = thread.take(OP.ROUTES_INVALIDATE);
     expect(asked.map(({ peer, callId: id }) => [peer, id !== 0])).toEqual([
       [1, false],
       [2, true],
@@ -132,7 +132,7 @@ describe('invalidation', () => {
     const thread = new MatchThread([1]);
     thread.askToAdd(1, shardRoute('a', 0));
     thread.service.endTurn();
-    expect(thread.sent.map(({ op }) => op)).toEqual([OP.DIST_INVALIDATE, OP.REPLY]);
+    expect(thread.sent.map(({ op }) => op)).toEqual([OP.ROUTES_INVALIDATE, OP.REPLY]);
   });
 
   it('is one frame a thread and turn, and all are waited for when several asked', () => {
@@ -140,7 +140,7 @@ describe('invalidation', () => {
     const first = thread.askToAdd(1, shardRoute('a', 0));
     const second = thread.askToAdd(2, shardRoute('b', 1));
     thread.service.endTurn();
-    const asked = thread.take(OP.DIST_INVALIDATE);
+    const asked = thread.take(OP.ROUTES_INVALIDATE);
     expect(asked.map(frame => [frame.peer, frame.callId !== 0, filtersOf(frame)])).toEqual([
       [1, true, ['a', 'b']],
       [2, true, ['a', 'b']],
@@ -178,14 +178,14 @@ describe('invalidation', () => {
     const thread = new MatchThread();
     thread.add(shardRoute('a', 0));
     thread.add(shardRoute('a', 0));
-    expect(thread.take(OP.DIST_INVALIDATE)).toEqual([]);
-    const callId = thread.ask(1, OP.DIST_REMOVE, writer =>
+    expect(thread.take(OP.ROUTES_INVALIDATE)).toEqual([]);
+    const callId = thread.ask(1, OP.ROUTES_REMOVE, writer =>
       writeRouteChange(writer, TENANT, [shardRoute('a', 0)]),
     );
     thread.service.endTurn();
-    expect(thread.take(OP.DIST_INVALIDATE).map(filtersOf)).toEqual([['a'], ['a']]);
+    expect(thread.take(OP.ROUTES_INVALIDATE).map(filtersOf)).toEqual([['a'], ['a']]);
     expect(callId).toBeGreaterThan(0);
     thread.remove(shardRoute('a', 0));
-    expect(thread.take(OP.DIST_INVALIDATE)).toEqual([]);
+    expect(thread.take(OP.ROUTES_INVALIDATE)).toEqual([]);
   });
 });

@@ -82,7 +82,7 @@ describe('what stored sessions subscribe to', () => {
     thread.store(0, { filter: 'a' });
     const callId = thread.askToAdd(1, shardRoute('b', 0));
     thread.service.endTurn();
-    const told = thread.take(OP.DIST_INVALIDATE).filter(({ peer }) => peer === 2);
+    const told = thread.take(OP.ROUTES_INVALIDATE).filter(({ peer }) => peer === 2);
     expect(told.map(filtersOf)).toEqual([['a'], ['b']]);
     expect(thread.reply(callId)).toBeUndefined();
     thread.answer(2, told[1]!.callId);

@@ -8,7 +8,7 @@ import {
   encodeAnswer,
   encodeBatch,
   NOTE,
-  NOTE_LEVEL,
+  NOTE_VERSION,
   type Note,
 } from '../../src/session-dict/notes.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
@@ -51,7 +51,7 @@ class Node {
   }
 
   sees(...others: number[]): void {
-    this.dict.hosts(others.map(id => ({ id, level: NOTE_LEVEL, takesWills: true })));
+    this.dict.hosts(others.map(id => ({ id, level: NOTE_VERSION, takesWills: true })));
     this.run();
   }
 
@@ -74,7 +74,7 @@ class Node {
     const granted = notes
       .filter(({ kind }) => kind === NOTE.CLAIM)
       .map(({ claim }) => ({ kind: NOTE.GRANTED, key: '', claim, more: 0 }));
-    done(encodeAnswer(NOTE_LEVEL, { status: ANSWER.OK, notes: granted }, 0));
+    done(encodeAnswer(NOTE_VERSION, { status: ANSWER.OK, notes: granted }, 0));
   }
 
   run(forMs = 0): void {
@@ -114,7 +114,7 @@ class Node {
     this.serials.set(`${from} ${epoch}`, serial);
     const whole = notes.map(note => ({ kind: 0, key: '', claim: 1, more: this.nowMs, ...note }));
     const batch = { from, epoch, serial, sentMs: this.nowMs, notes: whole };
-    expect(this.dict.receive(encodeBatch(NOTE_LEVEL, batch, this.nowMs))).toBeDefined();
+    expect(this.dict.receive(encodeBatch(NOTE_VERSION, batch, this.nowMs))).toBeDefined();
     this.run();
   }
 
@@ -207,7 +207,7 @@ describe('wills that other nodes have told', () => {
     node.loses(THIRD, [], false);
     node.run(2 * GRACE_MS);
     expect(node.takePublished()).toEqual([]);
-    expect(node.dict.counts()).toMatchObject({ entrusted: 0, deputies: 0, entries: 1 });
+    expect(node.dict.counts()).toMatchObject({ entrusted: 0, pendingWills: 0, entries: 1 });
   });
 
   it('are void when the node is seen again in time, and it tells them anew', () => {

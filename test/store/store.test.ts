@@ -8,7 +8,7 @@ import { writeMessage } from '../../src/contract/message.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
-import { RANGE_LEVEL, RANGE_LEVEL_FIRST } from '../../src/kv/replicated/records.js';
+import { RANGE_VERSION, RANGE_VERSION_FIRST } from '../../src/kv/replicated/records.js';
 import { RetainCoprocessor } from '../../src/retain/retain.js';
 import {
   acked,
@@ -304,8 +304,8 @@ describe('a store that is opened', () => {
     former.run(1000);
     const store = new StoreHarness({ engine: former.hosts[0].engine });
     const levels = () => [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level).sort();
-    expect(levels()).toEqual([RANGE_LEVEL_FIRST, RANGE_LEVEL]);
+    expect(levels()).toEqual([RANGE_VERSION_FIRST, RANGE_VERSION]);
     store.pass(3000);
-    expect(levels()).toEqual([RANGE_LEVEL, RANGE_LEVEL]);
+    expect(levels()).toEqual([RANGE_VERSION, RANGE_VERSION]);
   });
 });

@@ -114,7 +114,7 @@ export class ThreadNode {
       send: (peer, bytes, start, stop) => end.send(peer, bytes, start, stop),
       congested: () => end.port(MAIN)!.congested,
       sendFrame: this.kv.frame,
-      fenceWire: NOBODY,
+      writeBarrierWire: NOBODY,
       flush: () => undefined,
       isGone: store => this.host.accounts.isGone(store),
     });
@@ -171,7 +171,7 @@ export class ThreadNode {
         const bytes = Buffer.from(reader.blob());
         this.published.set(key, isThere ? bytes : undefined);
       }
-    } else if (op !== OP.DIST_STORED) {
+    } else if (op !== OP.ROUTES_STORED) {
       const caller = op === OP.REPLY ? callId : reader.u32();
       this.heard.push({ op, caller, body: Buffer.from(reader.raw(reader.remaining)) });
     }

@@ -6,7 +6,7 @@ import { InsertReader, readInserted, writeInserted } from '../../contract/inbox-
 import type { Sessions } from '../state/sessions.js';
 
 /** An INBOX_INSERT that goes out in shares. */
-interface Wide {
+interface FanoutJob {
   readonly number: number;
   /** -1: nobody waits for the answer any more. */
   peer: number;
@@ -22,7 +22,7 @@ interface Wide {
   readonly named: { readonly clientId: string; readonly result: number }[];
 }
 
-export interface SpreadOptions {
+export interface ChunkedFanoutOptions {
   /** Sessions that a share has, about; only tests have others than the default. */
   readonly shareSessions: number | undefined;
   /** Gives the range the request for the clients from `from` to before `to`; '' for no end. `applied` or `late` follows. */
@@ -51,10 +51,10 @@ const UNDIVIDED: readonly string[] = [];
  * One message at a time, and what follows on its topic waits behind it: so each session has the messages of a publisher and
  * topic in their order. Who subscribes or leaves meanwhile may get the message or not, as if it did so before or after.
  */
-export class Spread {
-  private readonly options: SpreadOptions;
+export class ChunkedFanout {
+  private readonly options: ChunkedFanoutOptions;
   private readonly shareSessions: number;
-  private readonly waiting = new Fifo<Wide>();
+  private readonly waiting = new Fifo<FanoutJob>();
   private heldBytes = 0;
   /** Turns that have to end before the next share. */
   private pauseTurns = 0;
@@ -63,7 +63,7 @@ export class Spread {
   private readonly reader = new Reader();
   private readonly answer = new ByteWriter(256);
 
-  constructor(options: SpreadOptions) {
+  constructor(options: ChunkedFanoutOptions) {
     this.options = options;
     this.shareSessions = options.shareSessions ?? SHARE_SESSIONS;
   }

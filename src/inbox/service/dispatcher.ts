@@ -40,7 +40,7 @@ class Owner {
 const PUMP_MESSAGES_MAX = 256;
 const PUMP_BYTES_MAX = 256 * 1024;
 
-export interface AttendantOptions {
+export interface DispatcherOptions {
   readonly send: FrameSender;
   /** True while frames for the peer wait outside its ring. */
   readonly congested: (peer: number) => boolean;
@@ -55,8 +55,8 @@ export interface AttendantOptions {
  *
  * It keeps nothing that matters: whoever connects elsewhere is served there, from what its client has acknowledged.
  */
-export class Attendant {
-  private readonly options: AttendantOptions;
+export class Dispatcher {
+  private readonly options: DispatcherOptions;
   private readonly owners = new Map<number, Owner>();
   private pumping: Owner[] = [];
   private touched: Owner[] = [];
@@ -70,7 +70,7 @@ export class Attendant {
   private readonly expiredSeqs: number[] = [];
   nowMs = 0;
 
-  constructor(options: AttendantOptions) {
+  constructor(options: DispatcherOptions) {
     this.options = options;
   }
 

@@ -13,21 +13,34 @@ import { isAwayInAny } from '../../kv/coprocessor/placements.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, onlyKey, wholeService } from '../../kv/kv.js';
-import type { Errand, Lanes, Outputs, Wording } from '../../kv/propose/range-proposer.js';
+import type {
+  CommandEncoder,
+  Outputs,
+  RangeProposer,
+  RangeRequest,
+} from '../../kv/propose/range-proposer.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND, INSERTED, OWNER_BYTES } from '../state/commands.js';
-import { bytesOf, isNobody, join, NOBODY, type Reach, readReach, unserved } from '../state/delivered-set.js';
+import {
+  bytesOf,
+  type DeliveredSet,
+  isNobody,
+  join,
+  NOBODY,
+  readDeliveredSet,
+  unserved,
+} from '../state/delivered-set.js';
 import { withMembers } from '../state/insertion.js';
 import { type Client, InboxKeys } from '../state/keys.js';
-import { type Life, type Stamp, writeStamp } from '../state/publisher-dedup.js';
+import { type Incarnation, type Stamp, writeStamp } from '../state/publisher-dedup.js';
 import type { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
-import { EVERYBODY, type Share } from '../state/subscriber-chunks.js';
+import { type Chunk, EVERYBODY } from '../state/subscriber-chunks.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 /** Attachments that are asked for at once. */
 const BLOCK = 1024;
-const NOTHING: Wording = () => undefined;
+const NOTHING: CommandEncoder = () => undefined;
 
 interface Ground {
   readonly engine: KvReader;
@@ -36,12 +49,12 @@ interface Ground {
 
 /** An INSERT for a tenant in several ranges. */
 interface Delivery {
-  readonly errand: Errand;
+  readonly rangeRequest: RangeRequest;
   readonly tenant: string;
   readonly stamp: Stamp | undefined;
-  readonly share: Share;
+  readonly share: Chunk;
   /** Whom it has reached while the tenant lay in one range, or in another group: only its publisher's session knows. */
-  readonly reached: Reach;
+  readonly reached: DeliveredSet;
   /** Where the request's body begins in the command. */
   readonly bodyAt: number;
   /** What ranges have said so far. */
@@ -60,8 +73,8 @@ interface Delivery {
  *
  * A release goes the same way: first all ranges, then the session.
  */
-export class Routing {
-  private readonly lanes: Lanes<InboxCoprocessor>;
+export class RangeRouter {
+  private readonly proposer: RangeProposer<InboxCoprocessor>;
   private readonly sessions: Sessions;
   private readonly ground: Ground;
   private readonly keys = new InboxKeys();
@@ -70,56 +83,56 @@ export class Routing {
   private readonly scratch = new ByteWriter(256);
   /** Attachments that the first range has given to this store. */
   private readonly blocks: { next: number; readonly last: number }[] = [];
-  /** Errands to several ranges that are under way, by attachment. */
+  /** RangeRequests to several ranges that are under way, by attachment. */
   private readonly open = new Map<number, number>();
 
-  constructor(lanes: Lanes<InboxCoprocessor>, sessions: Sessions, ground: Ground) {
-    this.lanes = lanes;
+  constructor(proposer: RangeProposer<InboxCoprocessor>, sessions: Sessions, ground: Ground) {
+    this.proposer = proposer;
     this.sessions = sessions;
     this.ground = ground;
   }
 
   /** Undefined while not all ranges are here. */
   get whole(): Sessions | undefined {
-    if (!this.lanes.isWhole) return undefined;
+    if (!this.proposer.isWhole) return undefined;
     this.sessions.refresh(this.ground.engine);
     return this.sessions;
   }
 
   holderOf({ tenant, clientId }: Client): InboxCoprocessor | undefined {
-    return this.lanes.holderOf(this.keys.client(tenant, clientId));
+    return this.proposer.holderOf(this.keys.client(tenant, clientId));
   }
 
-  route(errand: Errand): void {
-    const { lanes } = this;
-    const { command } = errand;
+  route(rangeRequest: RangeRequest): void {
+    const { proposer } = this;
+    const { command } = rangeRequest;
     const body = this.reader.over(command, 1);
-    if (lanes.countIn(ALL) === 1) return lanes.pass(errand, ALL.start);
+    if (proposer.countIn(ALL) === 1) return proposer.pass(rangeRequest, ALL.start);
     switch (command[0]) {
       case INBOX_COMMAND.INSERT:
-        return this.insert(errand, EVERYBODY, body.position);
+        return this.insert(rangeRequest, EVERYBODY, body.position);
       case INBOX_COMMAND.INSERT_SHARE:
-        return this.insert(errand, { from: body.text(), to: body.text() }, body.position);
+        return this.insert(rangeRequest, { from: body.text(), to: body.text() }, body.position);
       case INBOX_COMMAND.ATTACH:
-        return this.attach(errand, this.clientAt(command, 1 + OWNER_BYTES));
+        return this.attach(rangeRequest, this.clientAt(command, 1 + OWNER_BYTES));
       case INBOX_COMMAND.DETACH:
       case INBOX_COMMAND.SUBSCRIBE:
       case INBOX_COMMAND.UNSUBSCRIBE:
       case INBOX_COMMAND.ACKED:
       case INBOX_COMMAND.RECEIVED:
       case INBOX_COMMAND.RELEASED:
-        return this.ofConnection(errand, body);
+        return this.ofConnection(rangeRequest, body);
       case INBOX_COMMAND.WILL_DONE:
-        return lanes.pass(errand, this.clientAt(command, 1));
+        return proposer.pass(rangeRequest, this.clientAt(command, 1));
       case INBOX_COMMAND.ADD:
       case INBOX_COMMAND.ADD_QUEUED: {
         const key = this.clientAt(command, STEP_END);
-        return lanes.ask(errand, ALL, (writer, _, range) =>
+        return proposer.ask(rangeRequest, ALL, (writer, _, range) =>
           writer.raw(command, 0, contains(range, key) ? command.length : STEP_END),
         );
       }
       default:
-        lanes.ask(errand, ALL, writer => writer.raw(command));
+        proposer.ask(rangeRequest, ALL, writer => writer.raw(command));
     }
   }
 
@@ -129,15 +142,15 @@ export class Routing {
   }
 
   private spanOf(tenant: string): Boundary {
-    return this.sessions.households.get(tenant)?.span ?? this.keys.ofTenant(tenant);
+    return this.sessions.tenantStates.get(tenant)?.span ?? this.keys.ofTenant(tenant);
   }
 
   private attachedAs(attachment: number): Session | undefined {
     return (this.whole ?? this.sessions).attached.get(attachment);
   }
 
-  private end(errand: Errand, status: number): void {
-    this.lanes.finish(errand, Uint8Array.of(status));
+  private end(rangeRequest: RangeRequest, status: number): void {
+    this.proposer.finish(rangeRequest, Uint8Array.of(status));
   }
 
   /**
@@ -157,62 +170,66 @@ export class Routing {
     if (kind !== INBOX_COMMAND.INSERT) return attached.has(body.u53()) ? STATUS.OK : STATUS.GONE;
     const { tenant, source } = this.insertion.over(body);
     if (source !== 0 && !attached.has(source)) return STATUS.GONE;
-    return isAwayInAny(this.lanes.coprocessors, tenant) ? STATUS.NO_QUORUM : STATUS.OK;
+    return isAwayInAny(this.proposer.coprocessors, tenant) ? STATUS.NO_QUORUM : STATUS.OK;
   }
 
   // -- Connections ---------------------------------------------------------------------------------------------
 
-  private attach(errand: Errand, key: Uint8Array): void {
-    const { lanes, blocks } = this;
+  private attach(rangeRequest: RangeRequest, key: Uint8Array): void {
+    const { proposer, blocks } = this;
     const block = blocks.at(-1);
     if (block === undefined) {
-      const ask: Wording = writer => writer.u8(INBOX_COMMAND.NUMBERS).u32(BLOCK);
-      return lanes.ask(errand, onlyKey(ALL.start), ask, ([output]) => {
+      const ask: CommandEncoder = writer => writer.u8(INBOX_COMMAND.NUMBERS).u32(BLOCK);
+      return proposer.ask(rangeRequest, onlyKey(ALL.start), ask, ([output]) => {
         const last = output && new ByteReader(output).u53();
         if (last !== undefined) blocks.push({ next: last - BLOCK + 1, last });
-        this.attach(errand, key);
+        this.attach(rangeRequest, key);
       });
     }
     const attachment = block.next++;
     if (attachment === block.last) blocks.pop();
-    const write: Wording = writer =>
-      writer.u8(INBOX_COMMAND.ATTACH_AS).u53(attachment).raw(errand.command, 1);
-    lanes.ask(errand, onlyKey(key), write, ([output]) => lanes.finish(errand, output));
+    const write: CommandEncoder = writer =>
+      writer.u8(INBOX_COMMAND.ATTACH_AS).u53(attachment).raw(rangeRequest.command, 1);
+    proposer.ask(rangeRequest, onlyKey(key), write, ([output]) => proposer.finish(rangeRequest, output));
   }
 
-  private ofConnection(errand: Errand, body: ByteReader): void {
-    const { lanes } = this;
-    const [kind] = errand.command;
+  private ofConnection(rangeRequest: RangeRequest, body: ByteReader): void {
+    const { proposer } = this;
+    const [kind] = rangeRequest.command;
     const session = this.attachedAs(body.u53());
     if (session === undefined) {
-      if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return this.end(errand, STATUS.GONE);
+      if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED)
+        return this.end(rangeRequest, STATUS.GONE);
       // The replica here may be behind, and nobody would say these again.
-      return this.tell(errand, ALL);
+      return this.tell(rangeRequest, ALL);
     }
     const span = this.spanOf(session.tenant);
-    if (kind === INBOX_COMMAND.RELEASED && lanes.countIn(span) > 1) this.release(errand, session, body.u16());
+    if (kind === INBOX_COMMAND.RELEASED && proposer.countIn(span) > 1)
+      this.release(rangeRequest, session, body.u16());
     else if (kind === INBOX_COMMAND.DETACH && this.open.has(session.attachment))
       // Two rounds later it is behind the last step of all that the client has sent.
-      lanes.ask(errand, span, NOTHING, () => lanes.ask(errand, span, NOTHING, () => this.tell(errand, span)));
-    else lanes.pass(errand, this.keys.client(session.tenant, session.clientId));
+      proposer.ask(rangeRequest, span, NOTHING, () =>
+        proposer.ask(rangeRequest, span, NOTHING, () => this.tell(rangeRequest, span)),
+      );
+    else proposer.pass(rangeRequest, this.keys.client(session.tenant, session.clientId));
   }
 
   /** It is done if one of them does it. */
-  private tell(errand: Errand, span: Boundary): void {
+  private tell(rangeRequest: RangeRequest, span: Boundary): void {
     const done = (outputs: Outputs) =>
-      this.end(errand, outputs.every(output => output?.[0] === STATUS.GONE) ? STATUS.GONE : STATUS.OK);
-    this.lanes.ask(errand, span, writer => writer.raw(errand.command), done);
+      this.end(rangeRequest, outputs.every(output => output?.[0] === STATUS.GONE) ? STATUS.GONE : STATUS.OK);
+    this.proposer.ask(rangeRequest, span, writer => writer.raw(rangeRequest.command), done);
   }
 
   // -- Tenants in several ranges -------------------------------------------------------------------------------
 
   private stampOf(
-    errand: Errand,
+    rangeRequest: RangeRequest,
     { tenant, clientId, instance, attachment, lastAttachment }: Session,
   ): Stamp {
     const { open } = this;
     open.set(attachment, (open.get(attachment) ?? 0) + 1);
-    errand.onEnd = () => {
+    rangeRequest.onEnd = () => {
       if (open.get(attachment) === 1) open.delete(attachment);
       else open.set(attachment, open.get(attachment)! - 1);
     };
@@ -230,69 +247,77 @@ export class Routing {
     if (stamp === undefined) return false;
     const { engine } = this.ground;
     return (
-      this.isOutrun(stamp) || this.lanes.coprocessors.some(one => one.publishers.knowsLater(stamp, engine))
+      this.isOutrun(stamp) || this.proposer.coprocessors.some(one => one.publishers.knowsLater(stamp, engine))
     );
   }
 
   /** Asks all ranges of `span` in the name of a connection; `done` is called if none refuses. */
   private step(
-    { errand, tenant, stamp }: Pick<Delivery, 'errand' | 'tenant' | 'stamp'>,
+    { rangeRequest, tenant, stamp }: Pick<Delivery, 'rangeRequest' | 'tenant' | 'stamp'>,
     span: Boundary,
-    write: Wording,
+    write: CommandEncoder,
     done: (outputs: Outputs) => void,
   ): void {
-    const unlessOutrun: Wording = (writer, scope, range) =>
+    const unlessOutrun: CommandEncoder = (writer, scope, range) =>
       this.isOutrun(stamp) || write(writer, scope, range);
-    this.lanes.ask(errand, span, unlessOutrun, outputs => {
+    this.proposer.ask(rangeRequest, span, unlessOutrun, outputs => {
       const refusal = outputs.find(output => output !== undefined && output[0] !== STATUS.OK);
-      if (refusal !== undefined) return this.end(errand, refusal[0] ?? STATUS.GONE);
+      if (refusal !== undefined) return this.end(rangeRequest, refusal[0] ?? STATUS.GONE);
       if (!outputs.includes(undefined)) return done(outputs);
       // What was lost may have been a refusal.
-      if (this.whole === undefined || this.isOutrunAnywhere(stamp)) this.end(errand, STATUS.UNAVAILABLE);
-      else if (isAwayInAny(this.lanes.coprocessors, tenant)) this.end(errand, STATUS.NO_QUORUM);
+      if (this.whole === undefined || this.isOutrunAnywhere(stamp))
+        this.end(rangeRequest, STATUS.UNAVAILABLE);
+      else if (isAwayInAny(this.proposer.coprocessors, tenant)) this.end(rangeRequest, STATUS.NO_QUORUM);
       else done(outputs);
     });
   }
 
-  private mark(errand: Errand, stamp: Stamp, packetId: number, isReceived: boolean, done: () => void): void {
+  private mark(
+    rangeRequest: RangeRequest,
+    stamp: Stamp,
+    packetId: number,
+    isReceived: boolean,
+    done: () => void,
+  ): void {
     const { tenant, clientId } = stamp;
-    const write: Wording = writer =>
+    const write: CommandEncoder = writer =>
       writeStamp(writer.u8(INBOX_COMMAND.MARK), stamp)
         .u16(packetId)
         .u8(isReceived ? 1 : 0);
-    this.step({ errand, tenant, stamp }, onlyKey(this.keys.client(tenant, clientId)), write, done);
+    this.step({ rangeRequest, tenant, stamp }, onlyKey(this.keys.client(tenant, clientId)), write, done);
   }
 
-  private release(errand: Errand, session: Session, packetId: number): void {
+  private release(rangeRequest: RangeRequest, session: Session, packetId: number): void {
     const { tenant } = session;
-    const stamp = this.stampOf(errand, session);
-    const write: Wording = writer => writeStamp(writer.u8(INBOX_COMMAND.RELEASE_PART), stamp).u16(packetId);
-    this.step({ errand, tenant, stamp }, this.spanOf(tenant), write, () =>
-      this.mark(errand, stamp, packetId, false, () => this.end(errand, STATUS.OK)),
+    const stamp = this.stampOf(rangeRequest, session);
+    const write: CommandEncoder = writer =>
+      writeStamp(writer.u8(INBOX_COMMAND.RELEASE_PART), stamp).u16(packetId);
+    this.step({ rangeRequest, tenant, stamp }, this.spanOf(tenant), write, () =>
+      this.mark(rangeRequest, stamp, packetId, false, () => this.end(rangeRequest, STATUS.OK)),
     );
   }
 
-  private requestOf({ command }: Errand, bodyAt: number): InsertReader {
+  private requestOf({ command }: RangeRequest, bodyAt: number): InsertReader {
     return this.insertion.over(this.reader.over(command, bodyAt));
   }
 
-  private insert(errand: Errand, share: Share, bodyAt: number): void {
-    const request = this.requestOf(errand, bodyAt);
+  private insert(rangeRequest: RangeRequest, share: Chunk, bodyAt: number): void {
+    const request = this.requestOf(rangeRequest, bodyAt);
     const { tenant, source, packetId, isForAll } = request;
     const span = this.spanOf(tenant);
-    if (this.lanes.countIn(span) === 1) return this.lanes.pass(errand, span.start);
+    if (this.proposer.countIn(span) === 1) return this.proposer.pass(rangeRequest, span.start);
     const session = source === 0 ? undefined : this.attachedAs(source);
-    if (source !== 0 && session === undefined) return this.end(errand, STATUS.GONE);
-    if (isAwayInAny(this.lanes.coprocessors, tenant)) return this.end(errand, STATUS.NO_QUORUM);
-    const stamp = session && this.stampOf(errand, session);
+    if (source !== 0 && session === undefined) return this.end(rangeRequest, STATUS.GONE);
+    if (isAwayInAny(this.proposer.coprocessors, tenant)) return this.end(rangeRequest, STATUS.NO_QUORUM);
+    const stamp = session && this.stampOf(rangeRequest, session);
     const isMarked = stamp !== undefined && packetId !== 0;
     const reached = isMarked
-      ? readReach(this.ground.engine.get(this.keys.received(session!, packetId)))
+      ? readDeliveredSet(this.ground.engine.get(this.keys.received(session!, packetId)))
       : NOBODY;
-    const delivery: Delivery = { errand, tenant, stamp, share, reached, bodyAt, said: [] };
-    const answer = () => this.lanes.finish(errand, this.sumOf(delivery.said));
+    const delivery: Delivery = { rangeRequest, tenant, stamp, share, reached, bodyAt, said: [] };
+    const answer = () => this.proposer.finish(rangeRequest, this.sumOf(delivery.said));
     const last =
-      isMarked && share.to === '' ? () => this.mark(errand, stamp, packetId, true, answer) : answer;
+      isMarked && share.to === '' ? () => this.mark(rangeRequest, stamp, packetId, true, answer) : answer;
     const { addressees, will } = request.readRest();
     if (share.from !== '' || addressees.length === 0) this.deliver(delivery, isForAll, [], last);
     // Nothing has to be found out, and a retained message must not fall behind a newer one.
@@ -307,15 +332,15 @@ export class Routing {
     targets: readonly Addressee[],
     done: () => void,
   ): void {
-    const { errand, tenant, stamp, share, reached, bodyAt, said } = delivery;
-    const { messageAt, messageEnd, will } = this.requestOf(errand, bodyAt).readRest();
-    const write: Wording = (writer, { start, end }) => {
+    const { rangeRequest, tenant, stamp, share, reached, bodyAt, said } = delivery;
+    const { messageAt, messageEnd, will } = this.requestOf(rangeRequest, bodyAt).readRest();
+    const write: CommandEncoder = (writer, { start, end }) => {
       writeStamp(writer.u8(INBOX_COMMAND.INSERT_PART).blob(start).blob(end), stamp);
       writer
         .text(share.from)
         .text(share.to)
-        .raw(errand.command, bodyAt, messageAt - 1);
-      writer.u8(isForAll ? 1 : 0).raw(errand.command, messageAt, messageEnd);
+        .raw(rangeRequest.command, bodyAt, messageAt - 1);
+      writer.u8(isForAll ? 1 : 0).raw(rangeRequest.command, messageAt, messageEnd);
       writeAddressees(writer, targets, will, !isNobody(reached));
       if (!isNobody(reached)) writer.raw(bytesOf(reached));
     };
@@ -326,15 +351,15 @@ export class Routing {
   }
 
   private deliverNamed(delivery: Delivery, done: () => void): void {
-    const { errand, tenant, stamp, bodyAt } = delivery;
+    const { rangeRequest, tenant, stamp, bodyAt } = delivery;
     const { whole } = this;
-    if (whole === undefined) return this.end(errand, STATUS.UNAVAILABLE);
-    const request = this.requestOf(errand, bodyAt).readRest();
+    if (whole === undefined) return this.end(rangeRequest, STATUS.UNAVAILABLE);
+    const request = this.requestOf(rangeRequest, bodyAt).readRest();
     const { packetId, will, addressees } = request;
     const { engine } = this.ground;
-    const reaches = this.lanes.coprocessors.map(({ publishers, own }) =>
+    const reaches = this.proposer.coprocessors.map(({ publishers, own }) =>
       stamp === undefined
-        ? readReach(own.wills.get(will, engine))
+        ? readDeliveredSet(own.wills.get(will, engine))
         : publishers.reachOf(stamp, packetId, engine),
     );
     const left = unserved(reaches.reduce(join, delivery.reached), addressees);
@@ -356,13 +381,13 @@ export class Routing {
   /** Has ranges forget publishers; about once a second, at one store, while all ranges are there. */
   sweep(): void {
     const { engine, nowMs } = this.ground;
-    const isOver = (life: Life) =>
-      this.holderOf(life)!.own.newest >= life.instance &&
-      this.sessions.load(life.tenant, life.clientId, engine)?.instance !== life.instance;
-    for (const { publishers, own } of this.lanes.coprocessors) {
+    const isOver = (incarnation: Incarnation) =>
+      this.holderOf(incarnation)!.own.newest >= incarnation.instance &&
+      this.sessions.load(incarnation.tenant, incarnation.clientId, engine)?.instance !== incarnation.instance;
+    for (const { publishers, own } of this.proposer.coprocessors) {
       const command = this.scratch.reset().u8(INBOX_COMMAND.FORGET);
       publishers.sweep(engine, nowMs(), isOver, command);
-      if (command.length > 1) this.lanes.order(own.boundary.start, command.copy());
+      if (command.length > 1) this.proposer.order(own.boundary.start, command.copy());
     }
   }
 }

@@ -10,29 +10,29 @@ import {
   writeDetach,
 } from '../../contract/inbox.js';
 import { writeSeqs } from '../../contract/inbox-messages.js';
-import { type Residence, writeResidence } from '../../contract/placement.js';
+import { type Placement, writePlacement } from '../../contract/placement.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
 import { MOVING_MS_MAX, Withheld } from '../../kv/coprocessor/delayed-refusals.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
-import { isAwayInAny, type Residences } from '../../kv/coprocessor/placements.js';
+import { isAwayInAny, type Placements } from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import type { Boundary } from '../../kv/kv.js';
-import type { Errand, Lanes, LanesOwner } from '../../kv/propose/range-proposer.js';
-import type { Reads } from '../../kv/propose/read-barrier.js';
-import { ONCE_LEVEL } from '../../kv/replicated/records.js';
+import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
+import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
+import { ONCE_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
-import type { InboxCoprocessor, InboxWitness } from '../inbox.js';
+import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
 import { COMMAND_OF, INBOX_COMMAND, OWNER_BYTES, WANTED } from '../state/commands.js';
 import { ATTACH } from '../state/lifecycle.js';
 import type { InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import { nameOf, Sessions } from '../state/sessions.js';
-import { Spread } from './chunked-fanout.js';
-import { Attendant } from './dispatcher.js';
-import { Routing } from './range-router.js';
+import { ChunkedFanout } from './chunked-fanout.js';
+import { Dispatcher } from './dispatcher.js';
+import { RangeRouter } from './range-router.js';
 import { StoredFilters } from './stored-filters.js';
-import { Caretaker } from './sweeper.js';
+import { Sweeper } from './sweeper.js';
 
 export interface InboxServiceOptions {
   /** Where the store here keeps its replica. */
@@ -70,8 +70,8 @@ interface Parked {
 
 /** The store asks itself, or nobody waits any more. */
 const SELF = -1;
-/** From this level of the range on (RANGE_LEVEL in kv/replicated/records.ts) all replicas know shares. */
-const SHARES_LEVEL = 3;
+/** From this level of the range on (RANGE_VERSION in kv/replicated/records.ts) all replicas know shares. */
+const CHUNKS_VERSION = 3;
 /** An ATTACH that was held up for longer is not asked again: its client may have given it up, and it would end the later session. */
 const OUTRUN_MS = 1000;
 const PARKED_MS = 10_000;
@@ -81,22 +81,22 @@ const FORMER_MS = 60_000;
 /**
  * Answers what the mqtt threads of this node ask about persistent sessions: as commands to the cluster's ranges, which are
  * done here as everywhere, and answered when they are. Connections of this node are served from the replica here
- * (`Attendant`); what nobody asks for is seen to by whoever leads (`Caretaker`).
+ * (`Dispatcher`); what nobody asks for is seen to by whoever leads (`Sweeper`).
  *
  * A connection that neither finds nor wants anything stored costs no command.
  */
-export class InboxService implements LanesOwner, InboxWitness {
+export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Set behind the constructor: both tell this. */
-  lanes!: Lanes<InboxCoprocessor>;
-  private reads!: Reads;
-  private routing!: Routing;
+  proposer!: RangeProposer<InboxCoprocessor>;
+  private reads!: ReadBarrier;
+  private routing!: RangeRouter;
   readonly memory: Sessions;
   private readonly options: InboxServiceOptions;
-  private readonly attendant: Attendant;
-  private readonly caretaker: Caretaker;
+  private readonly dispatcher: Dispatcher;
+  private readonly sweeper: Sweeper;
   /** Who is told what stored sessions subscribe to. */
   readonly filters: StoredFilters;
-  private readonly spread: Spread;
+  private readonly spread: ChunkedFanout;
   private readonly out = new FrameBatch();
   readonly prelude: Buffer;
   private parked: Parked[] = [];
@@ -119,21 +119,21 @@ export class InboxService implements LanesOwner, InboxWitness {
       options.stored,
     );
     const order = (write: (command: ByteWriter) => void) => this.order(write);
-    this.caretaker = new Caretaker(mqttPeers, seed, order);
-    this.attendant = new Attendant({
+    this.sweeper = new Sweeper(mqttPeers, seed, order);
+    this.dispatcher = new Dispatcher({
       ...{ send, congested },
       expired: (attachment, seqs) =>
         this.order(command => writeSeqs(command.u8(INBOX_COMMAND.ACKED), attachment, seqs), true),
     });
     this.filters = new StoredFilters(send);
-    this.spread = new Spread({
+    this.spread = new ChunkedFanout({
       shareSessions: options.shareSessions,
       give: (number, from, to, body) => {
-        this.lanes.begin(SELF, number).u8(INBOX_COMMAND.INSERT_SHARE).text(from).text(to).raw(body);
-        this.lanes.end();
+        this.proposer.begin(SELF, number).u8(INBOX_COMMAND.INSERT_SHARE).text(from).text(to).raw(body);
+        this.proposer.end();
       },
-      notesShares: () => this.lanes.level >= ONCE_LEVEL,
-      isAway: tenant => isAwayInAny(this.lanes.coprocessors, tenant),
+      notesShares: () => this.proposer.level >= ONCE_VERSION,
+      isAway: tenant => isAwayInAny(this.proposer.coprocessors, tenant),
       reply: (peer, callId, body) => this.replyWith(peer, callId, body),
     });
     const { queueMessagesMax, queueBytesMax, queueDropPolicy } = limits;
@@ -145,10 +145,10 @@ export class InboxService implements LanesOwner, InboxWitness {
       .copy();
   }
 
-  open(lanes: Lanes<InboxCoprocessor>, reads: Reads): void {
-    this.lanes = lanes;
+  open(proposer: RangeProposer<InboxCoprocessor>, reads: ReadBarrier): void {
+    this.proposer = proposer;
     this.reads = reads;
-    this.routing = new Routing(lanes, this.memory, this.options);
+    this.routing = new RangeRouter(proposer, this.memory, this.options);
   }
 
   /** Undefined while not all ranges are here. */
@@ -156,25 +156,25 @@ export class InboxService implements LanesOwner, InboxWitness {
     return this.routing.whole;
   }
 
-  route(errand: Errand): void {
-    this.routing.route(errand);
+  route(rangeRequest: RangeRequest): void {
+    this.routing.route(rangeRequest);
   }
 
   /** Gives the range a command that nobody waits for. */
   order(write: (command: ByteWriter) => void, canWait = false): void {
-    write(this.lanes.begin(SELF, 0));
-    this.lanes.end(canWait);
+    write(this.proposer.begin(SELF, 0));
+    this.proposer.end(canWait);
   }
 
   /** Undefined while there is no replica here. */
-  get residences(): Residences | undefined {
-    return this.lanes.coprocessors[0]?.residences;
+  get placements(): Placements | undefined {
+    return this.proposer.coprocessors[0]?.placements;
   }
 
   /** Has the range with `key` take a step of a tenant's move. */
-  reside(residence: Residence, key: Uint8Array): void {
-    const command = writeResidence(new ByteWriter(64).u8(INBOX_COMMAND.RESIDE), residence);
-    this.lanes.order(key, command.u53(this.options.nowMs()).view());
+  reside(placement: Placement, key: Uint8Array): void {
+    const command = writePlacement(new ByteWriter(64).u8(INBOX_COMMAND.PLACE), placement);
+    this.proposer.order(key, command.u53(this.options.nowMs()).view());
   }
 
   /** Sessions that the cluster has. */
@@ -184,7 +184,7 @@ export class InboxService implements LanesOwner, InboxWitness {
 
   /** How many steps are done of what a former store hands over. */
   adopted(store: number): number {
-    return stepsInAll(this.lanes.coprocessors, store, this.options.engine);
+    return stepsInAll(this.proposer.coprocessors, store, this.options.engine);
   }
 
   /** Shows how much is held. */
@@ -204,20 +204,25 @@ export class InboxService implements LanesOwner, InboxWitness {
 
   /** What is kept of `body` is copied. */
   handle(peer: number, op: number, callId: number, body: ByteReader): void {
-    if (op === OP.INBOX_PULL) return this.attendant.grant(peer, body);
+    if (op === OP.INBOX_PULL) return this.dispatcher.grant(peer, body);
     const kind = COMMAND_OF[op]!;
     // What has happened has to be noted all the same.
-    const isFull = this.lanes.isFull || (this.spread.isFull && kind === INBOX_COMMAND.INSERT);
+    const isFull = this.proposer.isFull || (this.spread.isFull && kind === INBOX_COMMAND.INSERT);
     if (isFull && WANTED.has(kind)) return this.reply(peer, callId, STATUS.NO_QUORUM);
     if (kind === INBOX_COMMAND.ATTACH) return this.attach(peer, callId, body);
     if (kind === INBOX_COMMAND.INSERT && this.isSpread(peer, callId, body)) return;
-    const command = this.lanes.begin(peer, callId).u8(kind);
+    const command = this.proposer.begin(peer, callId).u8(kind);
     command.raw(body.bytes, body.position, body.end);
-    this.lanes.end(op === OP.INBOX_ACKED);
+    this.proposer.end(op === OP.INBOX_ACKED);
   }
 
   private isSpread(peer: number, callId: number, body: ByteReader): boolean {
-    return this.spread.take(peer, callId, body, this.lanes.level >= SHARES_LEVEL ? this.sessions : undefined);
+    return this.spread.take(
+      peer,
+      callId,
+      body,
+      this.proposer.level >= CHUNKS_VERSION ? this.sessions : undefined,
+    );
   }
 
   private attach(peer: number, callId: number, body: ByteReader): void {
@@ -236,7 +241,7 @@ export class InboxService implements LanesOwner, InboxWitness {
     const { sessions } = this;
     if (sessions === undefined) return true;
     // What it has may be elsewhere.
-    if (this.residences!.isAway(tenant)) return false;
+    if (this.placements!.isAway(tenant)) return false;
     const isThere = sessions.load(tenant, clientId, this.options.engine) !== undefined;
     return !isThere && !sessions.leftWills.has(nameOf(tenant, clientId));
   }
@@ -244,10 +249,10 @@ export class InboxService implements LanesOwner, InboxWitness {
   private claim(peer: number, callId: number, body: Uint8Array): void {
     this.claims = (this.claims + 1) >>> 0;
     const holder = this.routing.holderOf(readAttach(new ByteReader(body)));
-    const command = this.lanes.begin(peer, callId).u8(INBOX_COMMAND.ATTACH);
-    command.u53(this.options.store()).u53(this.lanes.life).u32(this.claims);
+    const command = this.proposer.begin(peer, callId).u8(INBOX_COMMAND.ATTACH);
+    command.u53(this.options.store()).u53(this.proposer.incarnation).u32(this.claims);
     command.u53(holder?.own.newest ?? 0).raw(body);
-    this.lanes.end();
+    this.proposer.end();
   }
 
   // -- What becomes of them ------------------------------------------------------------------------------------
@@ -256,9 +261,9 @@ export class InboxService implements LanesOwner, InboxWitness {
     const kind = command.u8();
     if (kind === INBOX_COMMAND.ATTACH) return this.attached(peer, callId, command, output);
     if (kind === INBOX_COMMAND.INSERT_SHARE) return this.shared(callId, command, output);
-    if (kind === INBOX_COMMAND.DETACH) this.attendant.detach(command.u53());
+    if (kind === INBOX_COMMAND.DETACH) this.dispatcher.detach(command.u53());
     else if (kind === INBOX_COMMAND.WILL_DONE)
-      this.caretaker.willDone({ tenant: command.text(), clientId: command.text(), instance: command.u53() });
+      this.sweeper.willDone({ tenant: command.text(), clientId: command.text(), instance: command.u53() });
     if (peer === SELF || callId === 0) return;
     const { bytes, position, end } = output ?? this.routing.presume(kind, command);
     // The tenant is on its way to other stores, or is there.
@@ -279,8 +284,8 @@ export class InboxService implements LanesOwner, InboxWitness {
     const at = command.position;
     if (output === undefined) {
       // It is done, and what was said is lost: the same owner is told again.
-      this.lanes.begin(peer, callId).u8(INBOX_COMMAND.ATTACH).raw(command.bytes, owner, command.end);
-      return this.lanes.end();
+      this.proposer.begin(peer, callId).u8(INBOX_COMMAND.ATTACH).raw(command.bytes, owner, command.end);
+      return this.proposer.end();
     }
     const outcome = output.u8();
     if (outcome === ATTACH.OUTRUN) {
@@ -305,7 +310,7 @@ export class InboxService implements LanesOwner, InboxWitness {
       if (attachment !== 0) this.letGo(attachment, readAttach(command).expirySeconds, will);
       return;
     }
-    if (attachment !== 0) this.attendant.attach(peer, attachment);
+    if (attachment !== 0) this.dispatcher.attach(peer, attachment);
     this.out.reply(peer, callId, output.bytes, start, output.end);
   }
 
@@ -335,11 +340,11 @@ export class InboxService implements LanesOwner, InboxWitness {
   // -- What the replica here applies ---------------------------------------------------------------------------
 
   readonly queued = (session: Session, seq: number, bytes: Uint8Array, start: number, end: number): void => {
-    this.attendant.queued(session, seq, bytes, start, end);
+    this.dispatcher.queued(session, seq, bytes, start, end);
   };
 
   rangesIn(span: Boundary): number {
-    return this.lanes.countIn(span);
+    return this.proposer.countIn(span);
   }
 
   taken(attachment: number): void {
@@ -347,8 +352,8 @@ export class InboxService implements LanesOwner, InboxWitness {
   }
 
   reset(): void {
-    this.lost = [...this.attendant.attachments];
-    this.attendant.reset();
+    this.lost = [...this.dispatcher.attachments];
+    this.dispatcher.reset();
     this.filters.begin();
   }
 
@@ -358,16 +363,16 @@ export class InboxService implements LanesOwner, InboxWitness {
     this.spread.turned(sessions);
     if (sessions !== undefined) {
       if (!this.hasBegun) this.begin();
-      this.attendant.settled(sessions, options.engine);
-      if (this.lost.length > 0) this.attendant.tellLost(this.lost.splice(0), sessions);
+      this.dispatcher.settled(sessions, options.engine);
+      if (this.lost.length > 0) this.dispatcher.tellLost(this.lost.splice(0), sessions);
       if (this.parked.length > 0) this.unpark(sessions);
       if (
-        this.caretaker.mayPublish(this.lanes.ranges[0]!, options.monotonicMs) &&
+        this.sweeper.mayPublish(this.proposer.ranges[0]!, options.monotonicMs) &&
         sessions.leftWills.size > 0
       )
-        this.caretaker.publish(sessions, options.engine, out);
+        this.sweeper.publish(sessions, options.engine, out);
     }
-    this.filters.flush(this.lanes.coprocessors[0]);
+    this.filters.flush(this.proposer.coprocessors[0]);
     if (out.count > 0) out.sendAll(options.send);
   }
 
@@ -384,7 +389,7 @@ export class InboxService implements LanesOwner, InboxWitness {
     this.filters.complete();
     const { sessions } = this;
     this.options.stored?.complete();
-    const [range] = this.lanes.ranges;
+    const [range] = this.proposer.ranges;
     this.leaveFormer(range?.descriptor?.members.length === 1 && (sessions?.putOff.size ?? 0) > 0);
   }
 
@@ -393,17 +398,17 @@ export class InboxService implements LanesOwner, InboxWitness {
    * from each other the one goes to which nothing was ever said.
    */
   private leaveFormer(isAlone: boolean): void {
-    const { lanes, options, sessions } = this;
+    const { proposer, options, sessions } = this;
     const self = options.store();
     let isLeft = isAlone;
     for (const session of sessions?.attached.values() ?? [])
-      if (session.store === self && session.lane !== lanes.life) isLeft = true;
+      if (session.store === self && session.lane !== proposer.incarnation) isLeft = true;
     if (!isLeft) return;
     this.order(command =>
       command
         .u8(INBOX_COMMAND.DETACH_STORE)
         .u53(self)
-        .u53(lanes.life)
+        .u53(proposer.incarnation)
         .u53(options.nowMs())
         .u8(isAlone ? 1 : 0),
     );
@@ -422,25 +427,25 @@ export class InboxService implements LanesOwner, InboxWitness {
 
   /** Whether there is something to be done that no frame will bring. */
   get behind(): boolean {
-    return (this.attendant.behind && this.lanes.isWhole) || this.spread.behind || this.out.count > 0;
+    return (this.dispatcher.behind && this.proposer.isWhole) || this.spread.behind || this.out.count > 0;
   }
 
   // -- Time and deaths -----------------------------------------------------------------------------------------
 
   /** An answer of an mqtt thread; `body` stands at its status. */
   answered(peer: number, callId: number, body: ByteReader): void {
-    this.caretaker.answered(peer, callId, body, this.out);
+    this.sweeper.answered(peer, callId, body, this.out);
   }
 
   /** About once a second. */
   tick(): void {
     const { sessions, options } = this;
     const nowMs = options.nowMs();
-    this.attendant.nowMs = nowMs;
+    this.dispatcher.nowMs = nowMs;
     this.refused.tick(options.monotonicMs());
     if (options.monotonicMs() < this.formerUntilMs) this.leaveFormer(false);
-    if (sessions === undefined || !this.lanes.leadsFirst || this.lanes.isBehind) return;
-    this.caretaker.tick(sessions, this.lanes.coprocessors[0]!.own, nowMs);
+    if (sessions === undefined || !this.proposer.leadsFirst || this.proposer.isBehind) return;
+    this.sweeper.tick(sessions, this.proposer.coprocessors[0]!.own, nowMs);
     this.routing.sweep();
     const gone = new Set<number>();
     for (const { store } of sessions.attached.values()) if (options.isGone(store)) gone.add(store);
@@ -450,13 +455,13 @@ export class InboxService implements LanesOwner, InboxWitness {
 
   /** An mqtt thread died with its connections. */
   peerLost(peer: number): void {
-    this.lanes.forget(peer);
-    this.caretaker.peerLost(peer, this.out);
+    this.proposer.forget(peer);
+    this.sweeper.peerLost(peer, this.out);
     this.spread.peerLost(peer);
     this.parked = this.parked.filter(one => one.peer !== peer);
     this.refused.forget(peer);
-    for (const attachment of this.attendant.attachmentsOf(peer)) {
-      this.attendant.detach(attachment);
+    for (const attachment of this.dispatcher.attachmentsOf(peer)) {
+      this.dispatcher.detach(attachment);
       const session = this.memory.attached.get(attachment);
       if (session !== undefined) this.letGo(attachment, session.expirySeconds, WILL.KEEP);
     }
@@ -464,7 +469,7 @@ export class InboxService implements LanesOwner, InboxWitness {
 
   /** The store of a node without mqtt threads has a will to be published; `body` is that of INBOX_WILL. */
   publishFor(peer: number, callId: number, body: ByteReader): void {
-    this.caretaker.publishFor({ peer, callId }, body, this.out);
+    this.sweeper.publishFor({ peer, callId }, body, this.out);
   }
 }
 

@@ -34,7 +34,7 @@ class Listener {
 
   open(part: number): void {
     this.isOpen = true;
-    this.frame.reset().u8(OP.DIST_STORED).u32(0).u8(part);
+    this.frame.reset().u8(OP.ROUTES_STORED).u32(0).u8(part);
     this.changes.begin();
   }
 

@@ -2,15 +2,15 @@ import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../ba
 import { OP, STATUS } from '../../contract/contract.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { DIVISION_LEVEL } from '../../kv/replicated/records.js';
+import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { INBOX_COMMAND } from '../state/commands.js';
 import { KIND } from '../state/keys.js';
 import { numberOfWill } from '../state/lifecycle.js';
-import type { Territory } from '../state/range-meta.js';
+import type { RangeMeta } from '../state/range-meta.js';
 import { REKEYED_MAX } from '../state/rekey.js';
 import { type LeftWill, nameOf, type Sessions } from '../state/sessions.js';
-import type { Household } from '../state/tenant-state.js';
+import type { TenantState } from '../state/tenant-state.js';
 
 /** Gives the range a command of this node that nobody waits for. */
 export type Order = (write: (command: ByteWriter) => void) => void;
@@ -54,7 +54,7 @@ interface Call {
  * dropped where it comes again (contract/will.ts), except by shared groups of clean sessions: for their sake a new leader leaves
  * the former one time to say what it has done.
  */
-export class Caretaker {
+export class Sweeper {
   private readonly mqttPeers: readonly number[];
   private readonly order: Order;
   private readonly calls = new Map<number, Call>();
@@ -63,7 +63,7 @@ export class Caretaker {
   /** Wills that a thread has or had, by {@link idOf}; with the tick at which they may be asked for again. */
   private readonly underWay = new Map<string, number>();
   /** Tenants take turns. */
-  private round: Iterator<Household> | undefined;
+  private round: Iterator<TenantState> | undefined;
   private ticks = 0;
   private term = 0;
   private mayPublishMs = 0;
@@ -76,20 +76,20 @@ export class Caretaker {
     this.lastCallId = seed;
   }
 
-  tick(sessions: Sessions, first: Territory, nowMs: number): void {
+  tick(sessions: Sessions, first: RangeMeta, nowMs: number): void {
     this.ticks++;
     let work = 0;
-    let rekeys = first.level < DIVISION_LEVEL ? 0 : REKEYS_PER_TICK;
+    let rekeys = first.level < SPLIT_VERSION ? 0 : REKEYS_PER_TICK;
     for (
-      let left = Math.min(TENANTS_PER_TICK, sessions.households.size);
+      let left = Math.min(TENANTS_PER_TICK, sessions.tenantStates.size);
       left > 0 && work < DUE_PER_TICK;
       left--
     ) {
-      const { tenant, dues, byInstance } = this.nextOf(sessions);
-      const isAway = first.residences.isAway(tenant);
+      const { tenant, deadlines, byInstance } = this.nextOf(sessions);
+      const isAway = first.placements.isAway(tenant);
       for (const [kind, command] of CHORES) {
         if (isAway && kind !== KIND.GARBAGE) continue;
-        const due = dues.get(kind)?.due(nowMs, DUE_PER_TICK) ?? [];
+        const due = deadlines.get(kind)?.due(nowMs, DUE_PER_TICK) ?? [];
         this.give(command, tenant, due, nowMs);
         work += due.length;
       }
@@ -98,10 +98,10 @@ export class Caretaker {
     }
   }
 
-  private nextOf(sessions: Sessions): Household {
+  private nextOf(sessions: Sessions): TenantState {
     const next = this.round?.next();
     if (next?.done === false) return next.value;
-    this.round = sessions.households.values();
+    this.round = sessions.tenantStates.values();
     return this.nextOf(sessions);
   }
 

@@ -31,8 +31,8 @@ export const INBOX_COMMAND = {
   ADD_QUEUED: 16,
   /** Text from, text to, body: for the clients from the one to before the other (service/chunked-fanout.ts). */
   INSERT_SHARE: 17,
-  /** Residence, u53 nowMs: a step of a tenant's move (kv/coprocessor/placements.ts). */
-  RESIDE: 18,
+  /** Placement, u53 nowMs: a step of a tenant's move (kv/coprocessor/placements.ts). */
+  PLACE: 18,
   /** Tenant: see rekey.ts. */
   REKEY: 19,
 
@@ -42,7 +42,7 @@ export const INBOX_COMMAND = {
   NUMBERS: 20,
   /** u53 attachment, then as ATTACH. */
   ATTACH_AS: 21,
-  /** Blob first key, blob end, Stamp, then as INSERT_SHARE with all members drawn, [Reach]: for the clients between those keys. */
+  /** Blob first key, blob end, Stamp, then as INSERT_SHARE with all members drawn, [DeliveredSet]: for the clients between those keys. */
   INSERT_PART: 22,
   /** Stamp, u16 packet id [u8 STATUS]. */
   RELEASE_PART: 23,

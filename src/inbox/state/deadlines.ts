@@ -2,7 +2,7 @@ import { latin1 } from '../../kv/keys.js';
 import { dueMsOf } from './keys.js';
 
 /** Keys of entries that say when something is due, by the second: they lie with their clients, so no scan would find them. */
-export class Dues {
+export class Deadlines {
   /** Those of seconds up to `second`. */
   private readonly ripe = new Set<string>();
   private readonly later = new Map<number, Set<string>>();

@@ -9,20 +9,20 @@ import { type Boundary, covers, union } from '../../kv/kv.js';
  *
  * Layout: u32 n, n × (blob start, blob end), text…
  */
-export interface Reach {
+export interface DeliveredSet {
   /** All who subscribe among the clients of these keys. */
   readonly spans: readonly Boundary[];
   /** Members of shared groups, by {@link memberName}. */
   readonly named: readonly string[];
 }
 
-export const NOBODY: Reach = { spans: [], named: [] };
+export const NOBODY: DeliveredSet = { spans: [], named: [] };
 
-export function isNobody({ spans, named }: Reach): boolean {
+export function isNobody({ spans, named }: DeliveredSet): boolean {
   return spans.length + named.length === 0;
 }
 
-export function readReach(value: Uint8Array | undefined): Reach {
+export function readDeliveredSet(value: Uint8Array | undefined): DeliveredSet {
   if (value === undefined || value.length === 0) return NOBODY;
   const reader = new ByteReader(copyOf(value));
   const spans = Array.from({ length: reader.u32() }, () => ({ start: reader.blob(), end: reader.blob() }));
@@ -32,7 +32,7 @@ export function readReach(value: Uint8Array | undefined): Reach {
 }
 
 /** Never empty; valid until the next call. */
-export function bytesOf({ spans, named }: Reach): Uint8Array {
+export function bytesOf({ spans, named }: DeliveredSet): Uint8Array {
   VALUE.reset().u32(spans.length);
   for (const { start, end } of spans) VALUE.blob(start).blob(end);
   for (const name of named) VALUE.text(name);
@@ -41,7 +41,7 @@ export function bytesOf({ spans, named }: Reach): Uint8Array {
 
 const VALUE = new ByteWriter(128);
 
-export function join(one: Reach, other: Reach): Reach {
+export function join(one: DeliveredSet, other: DeliveredSet): DeliveredSet {
   if (isNobody(other)) return one;
   const spans = [...one.spans];
   for (const span of other.spans) {
@@ -58,12 +58,12 @@ export function memberName({ clientId, group }: Addressee): string {
   return group === '' ? clientId : `${clientId}\0${group}`;
 }
 
-export function hasServed({ named }: Reach, { group }: Addressee): boolean {
+export function hasServed({ named }: DeliveredSet, { group }: Addressee): boolean {
   return named.some(name => name.endsWith(`\0${group}`));
 }
 
-/** Those of whose groups no member has the message. Below ONCE_LEVEL members are noted without groups, and can only be counted. */
-export function unserved(reach: Reach, all: readonly Addressee[]): readonly Addressee[] {
+/** Those of whose groups no member has the message. Below ONCE_VERSION members are noted without groups, and can only be counted. */
+export function unserved(reach: DeliveredSet, all: readonly Addressee[]): readonly Addressee[] {
   if (reach.named.length === 0) return all;
   const isCounted = reach.named.filter(name => !name.includes('\0')).length >= all.length;
   return isCounted ? [] : all.filter(one => !hasServed(reach, one));

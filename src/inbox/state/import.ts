@@ -3,14 +3,14 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { skipTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readSubscriptions, type Subscription, writeSubscriptions } from '../../contract/subscription.js';
-import { type Adopted, peekSource } from '../../kv/coprocessor/import-progress.js';
+import { type ImportProgress, peekSource } from '../../kv/coprocessor/import-progress.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import { bytesOf, type Reach, readReach } from './delivered-set.js';
+import { bytesOf, type DeliveredSet, readDeliveredSet } from './delivered-set.js';
 import { DATA } from './keys.js';
-import { REATTACH_GRACE_MS, type SessionLife } from './lifecycle.js';
+import { REATTACH_GRACE_MS, type SessionLifecycle } from './lifecycle.js';
 import type { Queue } from './queue.js';
-import type { Territory } from './range-meta.js';
+import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
@@ -36,7 +36,7 @@ export interface FormerSession {
   /** In their order; more may follow. */
   readonly queue: readonly QueuedEntry[];
   /** Of a tenant that moves: QoS 2 messages of the client that only some have, by packet id. */
-  readonly begun?: ReadonlyMap<number, Reach>;
+  readonly begun?: ReadonlyMap<number, DeliveredSet>;
 }
 
 export interface FormerWill {
@@ -75,8 +75,8 @@ export function readFormerSession(input: ByteReader): FormerSession {
   const received = Array.from({ length: input.u32() }, () => input.u16());
   const owed = Array.from({ length: input.u32() }, () => input.u53());
   const queue = readEntries(input);
-  const begun = new Map<number, Reach>();
-  while (input.remaining > 0) begun.set(input.u16(), readReach(input.blob()));
+  const begun = new Map<number, DeliveredSet>();
+  while (input.remaining > 0) begun.set(input.u16(), readDeliveredSet(input.blob()));
   return { tenant, clientId, ...left, ...numbers, will, subscriptions, received, owed, queue, begun };
 }
 
@@ -110,16 +110,22 @@ function writeEntries(writer: ByteWriter, entries: readonly QueuedEntry[]): void
  */
 export class Adoption {
   private readonly sessions: Sessions;
-  private readonly own: Territory;
-  private readonly life: SessionLife;
+  private readonly own: RangeMeta;
+  private readonly incarnation: SessionLifecycle;
   private readonly queue: Queue;
-  private readonly adopted: Adopted;
+  private readonly adopted: ImportProgress;
   private readonly message = new Message();
 
-  constructor(sessions: Sessions, own: Territory, life: SessionLife, queue: Queue, adopted: Adopted) {
+  constructor(
+    sessions: Sessions,
+    own: RangeMeta,
+    incarnation: SessionLifecycle,
+    queue: Queue,
+    adopted: ImportProgress,
+  ) {
     this.own = own;
     this.sessions = sessions;
-    this.life = life;
+    this.incarnation = incarnation;
     this.queue = queue;
     this.adopted = adopted;
   }
@@ -129,7 +135,7 @@ export class Adoption {
     if (!this.adopted.begins(input, writer) || input.remaining === 0) return;
     const former = readFormerSession(input);
     const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq } = former;
-    if (!this.own.residences.admits(tenant, source)) return;
+    if (!this.own.placements.admits(tenant, source)) return;
     const known = this.sessions.load(tenant, clientId, writer);
     const session = known ?? this.sessions.create(tenant, clientId, this.own);
     if (known === undefined) {
@@ -137,7 +143,7 @@ export class Adoption {
       this.begin(session, former, writer);
     } else if (session.source !== 0) {
       for (const subscription of former.subscriptions) this.subscribe(session, subscription, writer);
-      this.life.prolong(session, { expirySeconds, detachedAtMs }, writer);
+      this.incarnation.prolong(session, { expirySeconds, detachedAtMs }, writer);
     }
     this.takeQueue(session, source, former.queue, writer);
   }
@@ -151,7 +157,7 @@ export class Adoption {
     const { detachedAtMs } = session;
     if (will !== undefined) {
       const dueMs = will.dueMs || detachedAtMs + REATTACH_GRACE_MS;
-      this.life.leaveWill(session, will.delaySeconds, dueMs, will.value, writer);
+      this.incarnation.leaveWill(session, will.delaySeconds, dueMs, will.value, writer);
     }
     for (const subscription of subscriptions) this.subscribe(session, subscription, writer);
     if (this.own.hasOnceLevel)
@@ -159,7 +165,7 @@ export class Adoption {
         writer.put(keys.received(session, packetId), bytesOf(reach));
     for (const packetId of received) writer.put(keys.received(session, packetId), NO_BYTES);
     for (const seq of owed) writer.put(keys.seq(session, DATA.OWED, seq), NO_BYTES);
-    this.life.schedule(session, writer);
+    this.incarnation.schedule(session, writer);
   }
 
   private subscribe(session: Session, subscription: Subscription, writer: KvWriter): void {
@@ -175,7 +181,7 @@ export class Adoption {
     const source = peekSource(input);
     if (!this.adopted.begins(input, writer) || input.remaining === 0) return;
     const session = this.sessions.load(input.text(), input.text(), writer);
-    if (session !== undefined && this.own.residences.admits(session.tenant, source))
+    if (session !== undefined && this.own.placements.admits(session.tenant, source))
       this.takeQueue(session, source, readEntries(input), writer);
   }
 

@@ -7,32 +7,32 @@ import { copyOf } from '../../kv/keys.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
 import {
   bytesOf,
+  type DeliveredSet,
   hasServed,
   join,
   memberName,
   NOBODY,
-  type Reach,
-  readReach,
+  readDeliveredSet,
   unserved,
 } from './delivered-set.js';
 import { type Publishers, readStamp } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
-import type { Territory } from './range-meta.js';
+import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-import { EVERYBODY, type Share } from './subscriber-chunks.js';
+import { type Chunk, EVERYBODY } from './subscriber-chunks.js';
 import type { Subscribers } from './subscribers.js';
 
 /** Into whose queues a message goes: all who want it, but not those whom it has reached before (delivered-set.ts). */
 export class Insertion {
   private readonly sessions: Sessions;
-  private readonly own: Territory;
+  private readonly own: RangeMeta;
   private readonly publishers: Publishers;
   private readonly queue: Queue;
   private readonly request = new InsertReader();
   private readonly outcome = new InsertOutcome();
 
-  constructor(sessions: Sessions, own: Territory, publishers: Publishers, queue: Queue) {
+  constructor(sessions: Sessions, own: RangeMeta, publishers: Publishers, queue: Queue) {
     this.sessions = sessions;
     this.own = own;
     this.publishers = publishers;
@@ -45,29 +45,34 @@ export class Insertion {
     const outcome = this.outcome.begin(output);
     const session = source === 0 ? undefined : this.sessions.attachedIn(this.own, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
-    if (this.own.residences.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
+    if (this.own.placements.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
     if (session !== undefined && packetId !== 0) this.insertAndMark(session, share, writer);
     else if (will === 0) this.deliver(tenant, share, NOBODY, writer);
     else {
-      const reached = readReach(this.own.wills.get(will, writer));
+      const reached = readDeliveredSet(this.own.wills.get(will, writer));
       this.noteWill(reached, this.reachOf(share, this.deliver(tenant, share, reached, writer)), writer);
     }
     outcome.end(STATUS.OK);
   }
 
-  private insertAndMark(session: Session, share: Share, writer: KvWriter): void {
+  private insertAndMark(session: Session, share: Chunk, writer: KvWriter): void {
     const { keys } = this.sessions;
     const { packetId } = this.request;
     const mark = writer.get(keys.received(session, packetId));
     if (mark?.length === 0) return;
-    const reached = join(readReach(mark), this.publishers.reachOf(session, packetId, writer));
+    const reached = join(readDeliveredSet(mark), this.publishers.reachOf(session, packetId, writer));
     const served = this.deliver(session.tenant, share, reached, writer);
     const note = share.to === '' ? NO_BYTES : bytesOf(join(reached, this.reachOf(share, served)));
     writer.put(keys.received(session, packetId), note);
   }
 
   /** Gives the addressees that were served. */
-  private deliver(tenant: string, share: Share, reached: Reach, writer: KvWriter): readonly Addressee[] {
+  private deliver(
+    tenant: string,
+    share: Chunk,
+    reached: DeliveredSet,
+    writer: KvWriter,
+  ): readonly Addressee[] {
     const { request } = this;
     if (request.isForAll) this.toSubscribers(tenant, share, this.among(tenant, reached), writer);
     if (share.from !== '' || request.addressees.length === 0) return NONE;
@@ -91,11 +96,11 @@ export class Insertion {
       .readRest(own.hasOnceLevel);
     const outcome = this.outcome.begin(output);
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
-    if (own.residences.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
+    if (own.placements.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
     const isMarked = stamp !== undefined && packetId !== 0;
     const reached = isMarked
-      ? join(publishers.reachOf(stamp, packetId, writer), readReach(input.raw(input.remaining)))
-      : readReach(will === 0 ? undefined : own.wills.get(will, writer));
+      ? join(publishers.reachOf(stamp, packetId, writer), readDeliveredSet(input.raw(input.remaining)))
+      : readDeliveredSet(will === 0 ? undefined : own.wills.get(will, writer));
     if (isForAll) this.toSubscribers(tenant, share, this.among(tenant, reached, scope), writer);
     const served = addressees.filter(
       one => contains(scope, sessions.keys.client(tenant, one.clientId)) && !hasServed(reached, one),
@@ -107,7 +112,7 @@ export class Insertion {
   }
 
   /** Which clients of a share are meant; undefined for all. */
-  private among(tenant: string, { spans }: Reach, scope?: Boundary): Among {
+  private among(tenant: string, { spans }: DeliveredSet, scope?: Boundary): Among {
     if (scope === undefined && spans.length === 0) return undefined;
     return clientId => {
       const key = this.sessions.keys.client(tenant, clientId);
@@ -115,7 +120,7 @@ export class Insertion {
     };
   }
 
-  private toSubscribers(tenant: string, share: Share, among: Among, writer: KvWriter): void {
+  private toSubscribers(tenant: string, share: Chunk, among: Among, writer: KvWriter): void {
     const { request } = this;
     for (const wanted of this.sessions.subscribersOf(tenant)?.match(request, share, among) ?? NONE) {
       const result = this.queue.enqueue(tenant, wanted, request, writer);
@@ -129,7 +134,7 @@ export class Insertion {
   }
 
   /** Of the request at hand. */
-  private reachOf({ from, to }: Share, served: readonly Addressee[], within?: Boundary): Reach {
+  private reachOf({ from, to }: Chunk, served: readonly Addressee[], within?: Boundary): DeliveredSet {
     const { tenant, isForAll } = this.request;
     const { keys } = this.sessions;
     const scope = within ?? keys.ofTenant(tenant);
@@ -139,7 +144,7 @@ export class Insertion {
     return { spans, named: served.map(memberName) };
   }
 
-  private noteWill(before: Reach, now: Reach, writer: KvWriter): void {
+  private noteWill(before: DeliveredSet, now: DeliveredSet, writer: KvWriter): void {
     const { will, message } = this.request;
     this.own.wills.put(will, message.publishedAtMs, bytesOf(join(before, now)), writer);
   }

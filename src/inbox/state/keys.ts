@@ -16,14 +16,14 @@ import type { Boundary } from '../../kv/kv.js';
  *   d instance f filter      → u8 options, u32 subscription id
  *   d instance q seq         → u8 QoS, u8 flags, u8 s, s × u32 subscription ids, Message: waiting or in flight
  *   d instance o seq         → nothing: PUBREC came, PUBREL is owed
- *   d instance r packet id   → nothing: QoS 2 publish received, PUBREL not yet; or a Reach (delivered-set.ts): only these have it so far
+ *   d instance r packet id   → nothing: QoS 2 publish received, PUBREL not yet; or a DeliveredSet (delivered-set.ts): only these have it so far
  *   w instance               → text client id, Message: the will
  *   l instance               → the same, of a will that is being published
  *   v due instance           → client id: when the will is due
  *   x due instance           → client id: when the session expires
  *   g 0 instance             → nothing: entries under `d instance` still to be deleted
  *
- * What began below DIVISION_LEVEL lies by instance until it is moved (rekey.ts): the same behind `s tenant 0`, with the client
+ * What began below SPLIT_VERSION lies by instance until it is moved (rekey.ts): the same behind `s tenant 0`, with the client
  * id behind the `s` of the record. `n instance` was an index there, of which entries may be left.
  */
 export const KIND = {
@@ -52,7 +52,7 @@ export interface Client {
 }
 
 /** Where the entries of a session lie. */
-export interface Home extends Client {
+export interface SessionAddress extends Client {
   readonly instance: number;
   readonly isByClient: boolean;
 }
@@ -62,7 +62,11 @@ export class InboxKeys {
   private readonly service: number;
   private readonly writer = new ByteWriter(256);
   /** Messages of one session follow each other: it still has what their keys begin with. */
-  private readonly last = { key: new ByteWriter(256), home: undefined as Home | undefined, bytes: 0 };
+  private readonly last = {
+    key: new ByteWriter(256),
+    home: undefined as SessionAddress | undefined,
+    bytes: 0,
+  };
 
   constructor(service: number = SERVICE.SESSIONS) {
     this.service = service;
@@ -83,7 +87,7 @@ export class InboxKeys {
   }
 
   private begin(
-    { tenant, clientId, isByClient }: Omit<Home, 'instance'>,
+    { tenant, clientId, isByClient }: Omit<SessionAddress, 'instance'>,
     kind: number,
     writer = this.writer,
   ): ByteWriter {
@@ -93,27 +97,27 @@ export class InboxKeys {
       .u8(kind);
   }
 
-  session(home: Omit<Home, 'instance'>): Uint8Array {
+  session(home: Omit<SessionAddress, 'instance'>): Uint8Array {
     const key = this.begin(home, KIND.SESSION);
     return (home.isByClient ? key : rawText(key, home.clientId)).view();
   }
 
   /** For WILL, LEFT_WILL. */
-  ofInstance(home: Home, kind: number): Uint8Array {
+  ofInstance(home: SessionAddress, kind: number): Uint8Array {
     return ordered53(this.begin(home, kind), home.instance).view();
   }
 
   /** For WILL_DUE, EXPIRY, GARBAGE. */
-  due(home: Home, kind: number, dueMs: number): Uint8Array {
+  due(home: SessionAddress, kind: number, dueMs: number): Uint8Array {
     return ordered53(ordered53(this.begin(home, kind), dueMs), home.instance).view();
   }
 
   /** All entries that begin so belong to the session alone. */
-  data(home: Home, writer = this.writer): ByteWriter {
+  data(home: SessionAddress, writer = this.writer): ByteWriter {
     return ordered53(this.begin(home, KIND.DATA, writer), home.instance);
   }
 
-  allData(home: Home): Boundary {
+  allData(home: SessionAddress): Boundary {
     return { start: this.data(home).copy(), end: this.writer.u8(0xff).copy() };
   }
 
@@ -127,7 +131,7 @@ export class InboxKeys {
   }
 
   /** For OWED, QUEUED. */
-  seq(home: Home, kind: number, seq: number): Uint8Array {
+  seq(home: SessionAddress, kind: number, seq: number): Uint8Array {
     const { last } = this;
     if (home !== last.home) {
       last.bytes = this.data(home, last.key).length;
@@ -137,11 +141,11 @@ export class InboxKeys {
     return ordered53(last.key.u8(kind), seq).view();
   }
 
-  filter(home: Home, filter: string): Uint8Array {
+  filter(home: SessionAddress, filter: string): Uint8Array {
     return rawText(this.data(home).u8(DATA.FILTER), filter).view();
   }
 
-  received(home: Home, packetId: number): Uint8Array {
+  received(home: SessionAddress, packetId: number): Uint8Array {
     return this.data(home)
       .u8(DATA.RECEIVED)
       .u8(packetId >>> 8)

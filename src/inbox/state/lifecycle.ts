@@ -11,12 +11,12 @@ import {
   writeAttached,
 } from '../../contract/inbox.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { PHASE, readResidence } from '../../contract/placement.js';
+import { PHASE, readPlacement } from '../../contract/placement.js';
 import { readWillNumber } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
-import { DATA, type Home, KIND } from './keys.js';
-import type { Territory } from './range-meta.js';
+import { DATA, KIND, type SessionAddress } from './keys.js';
+import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type Session } from './session.js';
 import { nameOf, type Sessions } from './sessions.js';
 
@@ -39,13 +39,13 @@ export const ATTACH = {
 } as const;
 
 /** How sessions begin, are left, and end; their wills. */
-export class SessionLife {
+export class SessionLifecycle {
   private readonly sessions: Sessions;
-  private readonly own: Territory;
+  private readonly own: RangeMeta;
   private readonly taken: (attachment: number) => void;
 
   /** `taken`: hears of each connection that has lost its session by what others have said. */
-  constructor(sessions: Sessions, own: Territory, taken: (attachment: number) => void) {
+  constructor(sessions: Sessions, own: RangeMeta, taken: (attachment: number) => void) {
     this.own = own;
     this.sessions = sessions;
     this.taken = taken;
@@ -59,7 +59,7 @@ export class SessionLife {
     const seen = input.u53();
     const request = readAttach(input);
     const { tenant, clientId, cleanStart, nowMs } = request;
-    if (this.own.residences.isAway(tenant)) {
+    if (this.own.placements.isAway(tenant)) {
       writeAttached(output.u8(ATTACH.DONE).u8(STATUS.NO_QUORUM), NOT_ATTACHED);
       return;
     }
@@ -248,7 +248,7 @@ export class SessionLife {
 
   // -- Wills ---------------------------------------------------------------------------------------------------
 
-  private willKey(kind: number, home: Home): Uint8Array {
+  private willKey(kind: number, home: SessionAddress): Uint8Array {
     return this.sessions.keys.ofInstance(home, kind);
   }
 
@@ -299,7 +299,7 @@ export class SessionLife {
     for (let left = input.u32(); left > 0; left--) {
       const tenant = input.text();
       const key = copyOf(input.blob());
-      if (!this.own.has(key) || this.own.residences.isAway(tenant)) continue;
+      if (!this.own.has(key) || this.own.placements.isAway(tenant)) continue;
       const clientId = writer.get(key);
       const session = clientId && this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const instance = readOrdered53(key, key.length - 7);
@@ -359,10 +359,10 @@ export class SessionLife {
       const tenant = input.text();
       const key = copyOf(input.blob());
       const clientId = this.own.has(key) ? writer.get(key) : undefined;
-      if (clientId === undefined || this.own.residences.isAway(tenant)) continue;
+      if (clientId === undefined || this.own.placements.isAway(tenant)) continue;
       const session = this.sessions.load(tenant, readUtf8(clientId, 0), writer);
-      const isSameLife = session?.instance === readOrdered53(key, key.length - 7);
-      if (isSameLife && session.isExpired(nowMs)) this.end(session, writer);
+      const isSameIncarnation = session?.instance === readOrdered53(key, key.length - 7);
+      if (isSameIncarnation && session.isExpired(nowMs)) this.end(session, writer);
     }
   }
 
@@ -370,14 +370,14 @@ export class SessionLife {
 
   /** GONE has to be said until all sessions are deleted. */
   reside(input: ByteReader, writer: KvWriter): void {
-    const residence = readResidence(input);
+    const placement = readPlacement(input);
     const nowMs = input.u53();
-    const { tenant, phase } = residence;
-    if (!this.own.residences.isNext(residence)) return;
+    const { tenant, phase } = placement;
+    if (!this.own.placements.isNext(placement)) return;
     if (phase === PHASE.LEAVING) this.sendAway(tenant, nowMs, writer);
     if (phase === PHASE.GONE && !this.clear(tenant, writer)) return;
-    this.own.residences.set(residence, writer);
-    if (this.own.isFirst) this.sessions.tellResidence(residence);
+    this.own.placements.set(placement, writer);
+    if (this.own.isFirst) this.sessions.tellPlacement(placement);
   }
 
   /** Its clients cannot come back before all is copied, so their wills wait from their arrival on. */

@@ -5,24 +5,24 @@ import { compareKeys, localKey, prefixEnd, SERVICE } from '../../kv/keys.js';
 import {
   type Boundary,
   contains,
-  type Division,
   entriesIn,
   intersection,
   isEmpty,
   overlap,
+  type RangeSplit,
 } from '../../kv/kv.js';
-import { bytesOf, isNobody, join, NOBODY, type Reach, readReach } from './delivered-set.js';
+import { bytesOf, type DeliveredSet, isNobody, join, NOBODY, readDeliveredSet } from './delivered-set.js';
 import type { Client } from './keys.js';
-import type { Territory } from './range-meta.js';
+import type { RangeMeta } from './range-meta.js';
 import type { Sessions } from './sessions.js';
 
 /** A session, by name. */
-export interface Life extends Client {
+export interface Incarnation extends Client {
   readonly instance: number;
 }
 
 /** A connection with a session, for ranges that do not have that: u8 1, then these; or u8 0 for none. */
-export interface Stamp extends Life {
+export interface Stamp extends Incarnation {
   readonly lastAttachment: number;
   readonly nowMs: number;
 }
@@ -55,18 +55,18 @@ const SWEPT_MAX = 512;
  *
  * Entries, behind `L s range 0x70`; the rest of the key is their name:
  *   text tenant, text client id             → u53 lastAttachment, u53 nowMs: what former connections still send is refused
- *   the same, u53 instance, u16 packet id   → the Reach of a QoS 2 message that is not released, among this range's keys
+ *   the same, u53 instance, u16 packet id   → the DeliveredSet of a QoS 2 message that is not released, among this range's keys
  */
 export class Publishers {
   private readonly sessions: Sessions;
-  private readonly own: Territory;
+  private readonly own: RangeMeta;
   private readonly span: Boundary;
   private readonly key = new ByteWriter(128);
   private readonly value = new ByteWriter(128);
   private mayHaveAny = false;
   private nextSwept: Uint8Array;
 
-  constructor(sessions: Sessions, own: Territory) {
+  constructor(sessions: Sessions, own: RangeMeta) {
     this.sessions = sessions;
     this.own = own;
     this.span = spanOf(own.rangeId);
@@ -81,8 +81,8 @@ export class Publishers {
     return this.key.reset().raw(this.span.start).text(tenant).text(clientId);
   }
 
-  private reachKey(life: Life, packetId: number): Uint8Array {
-    return this.keyOf(life).u53(life.instance).u16(packetId).view();
+  private reachKey(incarnation: Incarnation, packetId: number): Uint8Array {
+    return this.keyOf(incarnation).u53(incarnation.instance).u16(packetId).view();
   }
 
   // -- Commands ------------------------------------------------------------------------------------------------
@@ -103,26 +103,26 @@ export class Publishers {
     return lastOf(reader.get(this.keyOf(stamp).view())) > stamp.lastAttachment;
   }
 
-  reachOf(life: Life, packetId: number, reader: KvReader): Reach {
-    return this.mayHaveAny ? readReach(reader.get(this.reachKey(life, packetId))) : NOBODY;
+  reachOf(incarnation: Incarnation, packetId: number, reader: KvReader): DeliveredSet {
+    return this.mayHaveAny ? readDeliveredSet(reader.get(this.reachKey(incarnation, packetId))) : NOBODY;
   }
 
   /** The message has come to these as well. */
-  reach(life: Life, packetId: number, more: Reach, writer: KvWriter): void {
-    this.widen(this.reachKey(life, packetId), more, writer);
+  reach(incarnation: Incarnation, packetId: number, more: DeliveredSet, writer: KvWriter): void {
+    this.widen(this.reachKey(incarnation, packetId), more, writer);
   }
 
-  private widen(key: Uint8Array, more: Reach, writer: KvWriter): void {
-    this.putReach(key, join(readReach(writer.get(key)), more), writer);
+  private widen(key: Uint8Array, more: DeliveredSet, writer: KvWriter): void {
+    this.putReach(key, join(readDeliveredSet(writer.get(key)), more), writer);
   }
 
-  private putReach(key: Uint8Array, reach: Reach, writer: KvWriter): void {
+  private putReach(key: Uint8Array, reach: DeliveredSet, writer: KvWriter): void {
     if (isNobody(reach)) writer.remove(key);
     else writer.put(key, bytesOf(reach));
   }
 
-  release(life: Life, packetId: number, writer: KvWriter): void {
-    if (this.mayHaveAny) writer.remove(this.reachKey(life, packetId));
+  release(incarnation: Incarnation, packetId: number, writer: KvWriter): void {
+    if (this.mayHaveAny) writer.remove(this.reachKey(incarnation, packetId));
   }
 
   releasePart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
@@ -135,14 +135,20 @@ export class Publishers {
   // -- What is needed no more ----------------------------------------------------------------------------------
 
   /** Looks at the next few entries, and writes the body of a FORGET. */
-  sweep(reader: KvReader, nowMs: number, isOver: (life: Life) => boolean, command: ByteWriter): void {
+  sweep(
+    reader: KvReader,
+    nowMs: number,
+    isOver: (incarnation: Incarnation) => boolean,
+    command: ByteWriter,
+  ): void {
     if (!this.mayHaveAny) return;
     const { start, end } = this.span;
     const entries = entriesIn(reader, { start: this.nextSwept, end }, SWEPT_MAX);
     this.nextSwept = entries[SWEPT_MAX - 1]?.[0] ?? start;
     for (const [key, value] of entries) {
-      const life = readName(key, start.length);
-      const isOld = life.instance === 0 ? new ByteReader(value, 8).u53() + KNOWN_MS < nowMs : isOver(life);
+      const incarnation = readName(key, start.length);
+      const isOld =
+        incarnation.instance === 0 ? new ByteReader(value, 8).u53() + KNOWN_MS < nowMs : isOver(incarnation);
       if (isOld) command.blob(key, start.length).blob(value);
     }
   }
@@ -156,7 +162,7 @@ export class Publishers {
 
   // -- Divisions and merges ------------------------------------------------------------------------------------
 
-  divide({ lower, upper, child }: Division, writer: KvWriter): void {
+  divide({ lower, upper, child }: RangeSplit, writer: KvWriter): void {
     this.narrow(this.span, lower, writer);
     this.narrow(spanOf(child), upper, writer);
   }
@@ -166,7 +172,7 @@ export class Publishers {
     for (const [key, value] of entriesIn(writer, entries)) {
       const { tenant, instance } = readName(key, entries.start.length);
       if (instance === 0) continue;
-      const reach = readReach(value);
+      const reach = readDeliveredSet(value);
       const spans = reach.spans
         .filter(span => overlap(span, boundary))
         .map(span => intersection(span, boundary));
@@ -181,18 +187,19 @@ export class Publishers {
     const from = spanOf(absorbed);
     for (const [former, value] of entriesIn(writer, from)) {
       const key = Buffer.concat([this.span.start, former.subarray(from.start.length)]);
-      if (readName(former, from.start.length).instance !== 0) this.widen(key, readReach(value), writer);
+      if (readName(former, from.start.length).instance !== 0)
+        this.widen(key, readDeliveredSet(value), writer);
       else if (lastOf(value) > lastOf(writer.get(key))) writer.put(key, value);
     }
   }
 }
 
 /** What a range has of the messages of a session. */
-export function reachesIn(range: number, { tenant, clientId, instance }: Life, reader: KvReader) {
+export function reachesIn(range: number, { tenant, clientId, instance }: Incarnation, reader: KvReader) {
   const start = new ByteWriter(128).raw(spanOf(range).start).text(tenant).text(clientId).u53(instance).view();
   return entriesIn(reader, { start, end: prefixEnd(start) }).map(([key, value]) => ({
     packetId: new ByteReader(key, start.length).u16(),
-    reach: readReach(value),
+    reach: readDeliveredSet(value),
   }));
 }
 
@@ -201,8 +208,8 @@ function spanOf(range: number): Boundary {
   return { start, end: prefixEnd(start) };
 }
 
-/** The instance is 0 unless it is that of a Reach. */
-function readName(key: Uint8Array, at: number): Life {
+/** The instance is 0 unless it is that of a DeliveredSet. */
+function readName(key: Uint8Array, at: number): Incarnation {
   const name = new ByteReader(key, at);
   return { tenant: name.text(), clientId: name.text(), instance: name.remaining > 0 ? name.u53() : 0 };
 }

@@ -14,7 +14,7 @@ import type { KvWriter } from '../../kv/engine/engine.js';
 import { prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { DATA } from './keys.js';
 import { type Publishers, readStamp } from './publisher-dedup.js';
-import type { Territory } from './range-meta.js';
+import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
@@ -38,11 +38,11 @@ export class Queue {
   /** Of the node whose commands are at hand. */
   limits: InboxLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
   private readonly sessions: Sessions;
-  private readonly own: Territory;
+  private readonly own: RangeMeta;
   private readonly publishers: Publishers;
   private readonly onQueued: QueuedSink;
 
-  constructor(sessions: Sessions, own: Territory, publishers: Publishers, onQueued: QueuedSink) {
+  constructor(sessions: Sessions, own: RangeMeta, publishers: Publishers, onQueued: QueuedSink) {
     this.own = own;
     this.publishers = publishers;
     this.sessions = sessions;
@@ -53,7 +53,7 @@ export class Queue {
   mark(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { tenant, clientId, lastAttachment } = readStamp(input)!;
     const session = this.sessions.load(tenant, clientId, writer);
-    const isOwn = session?.lastAttachment === lastAttachment && !this.own.residences.isAway(tenant);
+    const isOwn = session?.lastAttachment === lastAttachment && !this.own.placements.isAway(tenant);
     output.u8(isOwn ? STATUS.OK : STATUS.GONE);
     if (!isOwn) return;
     const key = this.sessions.keys.received(session, input.u16());

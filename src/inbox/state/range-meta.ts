@@ -1,11 +1,11 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { Residences } from '../../kv/coprocessor/placements.js';
+import { Placements } from '../../kv/coprocessor/placements.js';
 import { SeenWills } from '../../kv/coprocessor/will-dedup.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
-import { ONCE_LEVEL } from '../../kv/replicated/records.js';
-import { bytesOf, join, readReach } from './delivered-set.js';
+import { ONCE_VERSION } from '../../kv/replicated/records.js';
+import { bytesOf, join, readDeliveredSet } from './delivered-set.js';
 import { type Client, InboxKeys } from './keys.js';
 
 const KIND_BOOK = 0x6e;
@@ -16,10 +16,10 @@ const ALL = wholeService(SERVICE.SESSIONS);
  * a division count on from the same number and a merge takes the higher, so for each client numbers only rise. Attachments
  * have to differ between clients as well: the first range hands them out for all.
  */
-export class Territory {
+export class RangeMeta {
   readonly rangeId: number;
-  readonly residences: Residences;
-  /** With the Reach of each. */
+  readonly placements: Placements;
+  /** With the DeliveredSet of each. */
   readonly wills: SeenWills;
   boundary = ALL;
   level = 0;
@@ -33,12 +33,12 @@ export class Territory {
 
   constructor(rangeId: number) {
     this.rangeId = rangeId;
-    this.residences = new Residences(SERVICE.SESSIONS, rangeId);
+    this.placements = new Placements(SERVICE.SESSIONS, rangeId);
     this.wills = new SeenWills(SERVICE.SESSIONS, rangeId);
   }
 
   get hasOnceLevel(): boolean {
-    return this.level >= ONCE_LEVEL;
+    return this.level >= ONCE_VERSION;
   }
 
   get isFirst(): boolean {
@@ -69,13 +69,15 @@ export class Territory {
     this.isOnly = covers(boundary, ALL);
     this.isDirty = false;
     this.newest = this.newestOf(this.rangeId, reader);
-    this.residences.reset(reader);
+    this.placements.reset(reader);
   }
 
   absorb(absorbed: number, writer: KvWriter): void {
     this.nextNumber(Math.max(0, this.newestOf(absorbed, writer) - this.newest));
     this.finish(writer);
-    this.wills.absorb(absorbed, writer, (own, other) => bytesOf(join(readReach(own), readReach(other))));
+    this.wills.absorb(absorbed, writer, (own, other) =>
+      bytesOf(join(readDeliveredSet(own), readDeliveredSet(other))),
+    );
   }
 
   private newestOf(range: number, reader: KvReader): number {

@@ -3,7 +3,7 @@ import { copyOf, kindAt } from '../../kv/keys.js';
 import { entriesIn, overlap } from '../../kv/kv.js';
 import { removeSome } from '../../kv/replicated/spans.js';
 import { KIND } from './keys.js';
-import type { Territory } from './range-meta.js';
+import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
@@ -15,9 +15,9 @@ const ENTRIES_MAX = 256;
  * Moves some sessions of a tenant that lie by instance to where they lie by client (keys.ts), while they are served.
  * Not of a tenant that is being copied: each reading has to find them in the same order.
  */
-export function rekey(sessions: Sessions, own: Territory, tenant: string, writer: KvWriter): void {
+export function rekey(sessions: Sessions, own: RangeMeta, tenant: string, writer: KvWriter): void {
   const records = sessions.keys.ofKind(tenant, KIND.SESSION);
-  if (!overlap(own.boundary, records) || own.residences.isAway(tenant)) return;
+  if (!overlap(own.boundary, records) || own.placements.isAway(tenant)) return;
   if (removeSome(writer, sessions.keys.ofKind(tenant, KIND.NAME), ENTRIES_MAX) === ENTRIES_MAX) return;
   let entries = 0;
   for (const session of sessions.someOf(tenant, records, REKEYED_MAX, writer))
@@ -45,7 +45,7 @@ function move(sessions: Sessions, session: Session, writer: KvWriter): number {
   if (willDueMs > 0) moveDue(keys.due(session, KIND.WILL_DUE, willDueMs));
   writer.remove(keys.session(session));
   session.isByClient = true;
-  sessions.households.get(tenant)!.byInstance--;
+  sessions.tenantStates.get(tenant)!.byInstance--;
   sessions.touch(session);
   return entries.length + 1;
 }

@@ -19,7 +19,7 @@ export class Session {
   /** It was made by this attachment. */
   isNew = false;
   hasWill = false;
-  /** Life without a connection; NEVER_EXPIRES for ever. */
+  /** Incarnation without a connection; NEVER_EXPIRES for ever. */
   expirySeconds = 0;
   willDelaySeconds = 0;
   detachedAtMs = 0;

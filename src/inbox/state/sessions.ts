@@ -2,27 +2,27 @@ import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { WANTS, Want } from '../../contract/interest.js';
-import { PHASE, RESIDENCE_FILTER, type Residence } from '../../contract/placement.js';
+import { PHASE, PLACEMENT_FILTER, type Placement } from '../../contract/placement.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
 import type { Subscription } from '../../contract/subscription.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { kindAt, prefixEnd, readOrdered53, SERVICE, tenantOf } from '../../kv/keys.js';
 import { type Boundary, contains, entriesIn, intersection, overlap, wholeService } from '../../kv/kv.js';
-import { DIVISION_LEVEL } from '../../kv/replicated/records.js';
+import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { clientOf, recordsByClient, walkClients } from './client-walk.js';
-import { type Client, DATA, type Home, InboxKeys, KIND, NUMBER_BYTES } from './keys.js';
-import type { Territory } from './range-meta.js';
+import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES, type SessionAddress } from './keys.js';
+import type { RangeMeta } from './range-meta.js';
 import { Session } from './session.js';
 import { type FilterSink, Subscribers } from './subscribers.js';
-import { Household } from './tenant-state.js';
+import { TenantState } from './tenant-state.js';
 
 /** Sessions that nobody has and that are kept in memory. */
 const DETACHED_MAX = 50_000;
 const ALL = wholeService(SERVICE.SESSIONS);
 
 /** A will whose session has ended, or that is due: it is being published, and nobody has the client id before it is. */
-export type LeftWill = Home;
+export type LeftWill = SessionAddress;
 
 /**
  * The sessions of all ranges of a store: found, made, and written back once per transaction; and what they hold together.
@@ -30,7 +30,7 @@ export type LeftWill = Home;
  */
 export class Sessions {
   readonly keys = new InboxKeys();
-  readonly households = new Map<string, Household>();
+  readonly tenantStates = new Map<string, TenantState>();
   /** By {@link nameOf}, then instance. */
   readonly leftWills = new Map<string, Map<number, LeftWill>>();
   /** With a connection, by attachment. */
@@ -61,32 +61,35 @@ export class Sessions {
     this.stored = stored;
   }
 
-  private householdOf(tenant: string): Household {
-    let household = this.households.get(tenant);
-    if (household === undefined)
-      this.households.set(tenant, (household = new Household(tenant, new InboxKeys().ofTenant(tenant))));
-    return household;
+  private tenantStateOf(tenant: string): TenantState {
+    let tenantState = this.tenantStates.get(tenant);
+    if (tenantState === undefined)
+      this.tenantStates.set(
+        tenant,
+        (tenantState = new TenantState(tenant, new InboxKeys().ofTenant(tenant))),
+      );
+    return tenantState;
   }
 
   // -- Sessions ------------------------------------------------------------------------------------------------
 
-  attachedIn(range: Territory, attachment: number): Session | undefined {
+  attachedIn(range: RangeMeta, attachment: number): Session | undefined {
     const session = this.attached.get(attachment);
     return session !== undefined && range.holds(session) ? session : undefined;
   }
 
   load(tenant: string, clientId: string, reader: KvReader): Session | undefined {
-    const household = this.households.get(tenant);
-    if (household === undefined) return undefined;
+    const tenantState = this.tenantStates.get(tenant);
+    if (tenantState === undefined) return undefined;
     return (
-      household.byClient.get(clientId) ??
-      this.read(household, clientId, true, reader) ??
-      (household.byInstance > 0 ? this.read(household, clientId, false, reader) : undefined)
+      tenantState.byClient.get(clientId) ??
+      this.read(tenantState, clientId, true, reader) ??
+      (tenantState.byInstance > 0 ? this.read(tenantState, clientId, false, reader) : undefined)
     );
   }
 
   private read(
-    { tenant }: Household,
+    { tenant }: TenantState,
     clientId: string,
     isByClient: boolean,
     reader: KvReader,
@@ -102,38 +105,38 @@ export class Sessions {
   }
 
   private keep(session: Session): Session {
-    this.householdOf(session.tenant).byClient.set(session.clientId, session);
+    this.tenantStateOf(session.tenant).byClient.set(session.clientId, session);
     this.kept++;
     return session;
   }
 
-  create(tenant: string, clientId: string, range: Territory): Session {
+  create(tenant: string, clientId: string, range: RangeMeta): Session {
     const session = new Session(tenant, clientId);
     session.instance = range.nextNumber();
-    session.isByClient = range.level >= DIVISION_LEVEL;
+    session.isByClient = range.level >= SPLIT_VERSION;
     this.countSession(session, 1);
     return this.keep(session);
   }
 
   /** Removes its record and its subscriptions from memory; the rest of its entries stay. */
   remove(session: Session, writer: KvWriter): void {
-    const household = this.householdOf(session.tenant);
+    const tenantState = this.tenantStateOf(session.tenant);
     this.attached.delete(session.attachment);
     for (const subscription of this.subscriptions(session, writer)) this.unsubscribed(session, subscription);
     writer.remove(this.keys.session(session));
-    household.byClient.delete(session.clientId);
+    tenantState.byClient.delete(session.clientId);
     this.countSession(session, -1);
     session.isOver = true;
-    if (household.isEmpty) this.households.delete(session.tenant);
+    if (tenantState.isEmpty) this.tenantStates.delete(session.tenant);
   }
 
   private countSession(
     { tenant, clientId, isByClient, queueMessages, queueBytes }: Session,
     sign: 1 | -1,
   ): void {
-    const household = this.householdOf(tenant);
-    this.add(household, sign, sign * queueMessages, sign * queueBytes);
-    if (!isByClient) household.byInstance += sign;
+    const tenantState = this.tenantStateOf(tenant);
+    this.add(tenantState, sign, sign * queueMessages, sign * queueBytes);
+    if (!isByClient) tenantState.byInstance += sign;
     if (sign > 0) this.stored?.add(clientId);
     else this.stored?.remove(clientId);
   }
@@ -143,14 +146,14 @@ export class Sessions {
     session.queueMessages += messages;
     session.queueBytes += bytes;
     assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'what leaves a queue was counted in');
-    this.add(this.householdOf(session.tenant), 0, messages, bytes);
+    this.add(this.tenantStateOf(session.tenant), 0, messages, bytes);
     this.touch(session);
   }
 
-  private add(household: Household, count: number, messages: number, bytes: number): void {
-    household.count += count;
-    household.messages += messages;
-    household.bytes += bytes;
+  private add(tenantState: TenantState, count: number, messages: number, bytes: number): void {
+    tenantState.count += count;
+    tenantState.messages += messages;
+    tenantState.bytes += bytes;
     this.count += count;
     this.messages += messages;
     this.bytes += bytes;
@@ -181,14 +184,14 @@ export class Sessions {
 
   putDue(key: Uint8Array, value: Uint8Array, writer: KvWriter): void {
     writer.put(key, value);
-    this.householdOf(tenantOf(key)).addDue(key);
+    this.tenantStateOf(tenantOf(key)).addDue(key);
   }
 
   removeDue(key: Uint8Array, writer: KvWriter): void {
     writer.remove(key);
-    const household = this.households.get(tenantOf(key));
-    household?.removeDue(key);
-    if (household?.isEmpty) this.households.delete(household.tenant);
+    const tenantState = this.tenantStates.get(tenantOf(key));
+    tenantState?.removeDue(key);
+    if (tenantState?.isEmpty) this.tenantStates.delete(tenantState.tenant);
   }
 
   // -- Subscriptions -------------------------------------------------------------------------------------------
@@ -211,24 +214,24 @@ export class Sessions {
   }
 
   subscribed({ tenant, clientId }: Session, subscription: Subscription): void {
-    const household = this.householdOf(tenant);
-    household.subscribers ??= new Subscribers(tenant, this.hashKeys, this.want, this.onFilter);
-    household.subscribers.add(clientId, subscription);
+    const tenantState = this.tenantStateOf(tenant);
+    tenantState.subscribers ??= new Subscribers(tenant, this.hashKeys, this.want, this.onFilter);
+    tenantState.subscribers.add(clientId, subscription);
   }
 
   unsubscribed({ tenant, clientId }: Session, subscription: Subscription): void {
-    const household = this.householdOf(tenant);
-    household.subscribers?.remove(clientId, subscription);
-    if (household.subscribers?.isEmpty) household.subscribers = undefined;
+    const tenantState = this.tenantStateOf(tenant);
+    tenantState.subscribers?.remove(clientId, subscription);
+    if (tenantState.subscribers?.isEmpty) tenantState.subscribers = undefined;
   }
 
   subscribersOf(tenant: string): Subscribers | undefined {
-    return this.households.get(tenant)?.subscribers;
+    return this.tenantStates.get(tenant)?.subscribers;
   }
 
-  tellResidence({ tenant, phase }: Residence): void {
+  tellPlacement({ tenant, phase }: Placement): void {
     const wants = phase === PHASE.HERE ? WANTS.STORED : 0;
-    this.onFilter(tenant, Object.assign(new Want(), { filter: RESIDENCE_FILTER, wants }));
+    this.onFilter(tenant, Object.assign(new Want(), { filter: PLACEMENT_FILTER, wants }));
   }
 
   // -- Wills that are being published --------------------------------------------------------------------------
@@ -270,7 +273,7 @@ export class Sessions {
   /** Forgets sessions without a connection; what is not here is read again. */
   private trim(): void {
     this.kept = 0;
-    for (const { byClient } of this.households.values())
+    for (const { byClient } of this.tenantStates.values())
       for (const [clientId, session] of byClient) if (!session.isAttached) byClient.delete(clientId);
   }
 
@@ -303,14 +306,15 @@ export class Sessions {
   }
 
   private forget(isDoubtful: (span: Boundary) => boolean): void {
-    const { households, attached, putOff, leftWills } = this;
-    for (const household of households.values()) {
-      if (!isDoubtful(household.span)) continue;
-      this.add(household, -household.count, -household.messages, -household.bytes);
-      households.delete(household.tenant);
+    const { tenantStates, attached, putOff, leftWills } = this;
+    for (const tenantState of tenantStates.values()) {
+      if (!isDoubtful(tenantState.span)) continue;
+      this.add(tenantState, -tenantState.count, -tenantState.messages, -tenantState.bytes);
+      tenantStates.delete(tenantState.tenant);
     }
-    for (const [attachment, { tenant }] of attached) if (!households.has(tenant)) attached.delete(attachment);
-    for (const [name, { tenant }] of putOff) if (!households.has(tenant)) putOff.delete(name);
+    for (const [attachment, { tenant }] of attached)
+      if (!tenantStates.has(tenant)) attached.delete(attachment);
+    for (const [name, { tenant }] of putOff) if (!tenantStates.has(tenant)) putOff.delete(name);
     for (const [name, wills] of leftWills)
       for (const { tenant } of wills.values())
         if (isDoubtful(this.keys.ofTenant(tenant))) leftWills.delete(name);
@@ -360,7 +364,7 @@ export class Sessions {
   private takeOther(tenant: string, key: Uint8Array, at: number, value: Uint8Array): void {
     const kind = key[at];
     if (kind === KIND.EXPIRY || kind === KIND.WILL_DUE || kind === KIND.GARBAGE)
-      this.householdOf(tenant).addDue(key);
+      this.tenantStateOf(tenant).addDue(key);
     if (kind !== KIND.LEFT_WILL) return;
     const clientId = this.reader.over(value).text();
     this.addLeftWill({

@@ -1,16 +1,16 @@
 /** Clients from `from` to before `to`, by the code units of their ids; '' for no end. */
-export interface Share {
+export interface Chunk {
   readonly from: string;
   readonly to: string;
 }
 
-export const EVERYBODY: Share = { from: '', to: '' };
+export const EVERYBODY: Chunk = { from: '', to: '' };
 
 /**
  * The subscriptions that a topic leads to, in sections by client id. A message for very many takes an entry for each share of
  * them (service/chunked-fanout.ts), and to go through all for each share would take as long as storing it.
  */
-export class Audience {
+export class SubscriberChunks {
   private readonly bounds: readonly string[];
   private readonly sections: string[][];
   private readonly clientOf: (subscription: string) => string;
@@ -46,7 +46,7 @@ export class Audience {
     section.splice(section.indexOf(subscription), 1);
   }
 
-  within({ from, to }: Share): string[] {
+  within({ from, to }: Chunk): string[] {
     const near = this.sections.slice(this.placeOf(from), to === '' ? undefined : this.placeOf(to) + 1);
     return near.flat().filter(subscription => {
       const clientId = this.clientOf(subscription);

@@ -11,7 +11,7 @@ import {
   parseFilter,
 } from '../../topic/topic.js';
 import { TopicTrie } from '../../topic/trie.js';
-import { Audience, type Share } from './subscriber-chunks.js';
+import { type Chunk, SubscriberChunks } from './subscriber-chunks.js';
 
 /** Who of a shared group has a persistent session. */
 interface Group {
@@ -55,7 +55,7 @@ export class Subscribers {
   private readonly trie: TopicTrie<string>;
   private readonly groups = new Map<string, Group>();
   /** By topic, from the first share of a message to its last. */
-  private audiences: Map<string, Audience> | undefined;
+  private audiences: Map<string, SubscriberChunks> | undefined;
   private readonly changed: FilterSink;
   private readonly want: Want;
 
@@ -94,7 +94,7 @@ export class Subscribers {
     if (this.trie.sizeFilters < sizeFilters) this.tell(parsed.filter, 0);
   }
 
-  private audiencesOf(filter: string): readonly Audience[] {
+  private audiencesOf(filter: string): readonly SubscriberChunks[] {
     if (this.audiences === undefined) return NOBODY;
     return [...this.audiences].filter(([topic]) => matches(filter, topic)).map(([, audience]) => audience);
   }
@@ -146,7 +146,7 @@ export class Subscribers {
   }
 
   /** Each session once that wants the message, of those that ordinary subscriptions lead to. */
-  match(insert: InsertReader, share: Share, isMeant?: (clientId: string) => boolean): readonly Wanted[] {
+  match(insert: InsertReader, share: Chunk, isMeant?: (clientId: string) => boolean): readonly Wanted[] {
     const { qos, retain: isRetained, topicStart, topicEnd } = insert.message;
     let matched: string[] = [];
     if (share.from === '' && share.to === '')
@@ -166,7 +166,7 @@ export class Subscribers {
     return [...byClient.values()].filter(wanted => wanted.qos > 0);
   }
 
-  private matchShare(topic: string, share: Share): string[] {
+  private matchShare(topic: string, share: Chunk): string[] {
     const audiences = (this.audiences ??= new Map());
     const audience = audiences.get(topic) ?? this.gather(topic);
     // The rest of some may never come.
@@ -177,10 +177,10 @@ export class Subscribers {
     return audience.within(share);
   }
 
-  private gather(topic: string): Audience {
+  private gather(topic: string): SubscriberChunks {
     const matched: string[] = [];
     this.trie.match(topic, matched);
-    const audience = new Audience(boundsOf(matched, SECTION_SUBSCRIPTIONS), clientOf);
+    const audience = new SubscriberChunks(boundsOf(matched, SECTION_SUBSCRIPTIONS), clientOf);
     for (const text of matched) audience.add(text);
     return audience;
   }
@@ -206,7 +206,7 @@ export class Subscribers {
 const AUDIENCES_MAX = 16;
 const SECTION_SUBSCRIPTIONS = 1000;
 const SAMPLES_A_SHARE = 32;
-/** Without it a bound parts ids by their code units just as it parts their keys by bytes, which a Reach goes by. */
+/** Without it a bound parts ids by their code units just as it parts their keys by bytes, which a DeliveredSet goes by. */
 const HIGH_REST = /[\ud800-\uffff].*/s;
 
 function boundsOf(texts: readonly string[], count: number): readonly string[] {

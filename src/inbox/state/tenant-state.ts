@@ -1,19 +1,19 @@
 import { compareKeys } from '../../kv/keys.js';
 import { type Boundary, covers, NO_HINTS, overlap, type RangeHints } from '../../kv/kv.js';
-import { Dues } from './deadlines.js';
+import { Deadlines } from './deadlines.js';
 import { DUE_BYTES } from './keys.js';
 import type { Session } from './session.js';
 import type { Subscribers } from './subscribers.js';
 
 /** What a store has in memory of one tenant, in whichever ranges that lies. */
-export class Household {
+export class TenantState {
   readonly tenant: string;
   /** All its keys. */
   readonly span: Boundary;
   /** Sessions that have a connection, or were read lately. */
   readonly byClient = new Map<string, Session>();
   /** By kind of entry. */
-  readonly dues = new Map<number, Dues>();
+  readonly deadlines = new Map<number, Deadlines>();
   subscribers: Subscribers | undefined;
   /** Sessions, and those of them that do not lie by client. */
   count = 0;
@@ -28,20 +28,20 @@ export class Household {
   }
 
   get isEmpty(): boolean {
-    return this.count + this.dues.size === 0;
+    return this.count + this.deadlines.size === 0;
   }
 
   addDue(key: Uint8Array): void {
     const kind = key[key.length - DUE_BYTES]!;
-    if (!this.dues.has(kind)) this.dues.set(kind, new Dues());
-    this.dues.get(kind)!.add(key);
+    if (!this.deadlines.has(kind)) this.deadlines.set(kind, new Deadlines());
+    this.deadlines.get(kind)!.add(key);
   }
 
   removeDue(key: Uint8Array): void {
     const kind = key[key.length - DUE_BYTES]!;
-    const dues = this.dues.get(kind);
-    dues?.remove(key);
-    if (dues?.isEmpty) this.dues.delete(kind);
+    const deadlines = this.deadlines.get(kind);
+    deadlines?.remove(key);
+    if (deadlines?.isEmpty) this.deadlines.delete(kind);
   }
 }
 
@@ -56,12 +56,12 @@ const SAMPLES_MIN = SAMPLES / 8;
  * division within one makes each of its messages a command for both halves, so that is left to an operator.
  */
 export function weigh(
-  all: Iterable<Household>,
+  all: Iterable<TenantState>,
   boundary: Boundary,
   rangesIn: (span: Boundary) => number,
 ): RangeHints {
   const own = [...all].filter(({ span }) => overlap(span, boundary));
-  const bytesOf = ({ bytes, count, span }: Household) =>
+  const bytesOf = ({ bytes, count, span }: TenantState) =>
     Math.round((bytes + count * SESSION_BYTES) / (covers(boundary, span) ? 1 : rangesIn(span)));
   const bytes = own.reduce((sum, one) => sum + bytesOf(one), 0);
   const sample: Uint8Array[] = [];

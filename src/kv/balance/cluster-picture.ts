@@ -5,11 +5,11 @@ import type { ReplicaId } from '../raft/configuration.js';
 /** What every store knows of all of them: the stores' own accounts, as the overlay's shared map brings them. */
 export interface ClusterPicture {
   /** In the order of their ids. */
-  readonly stores: readonly StoreAccount[];
+  readonly stores: readonly StoreStatus[];
 }
 
 /** What one store says of itself, and the underlay of it. */
-export interface StoreAccount {
+export interface StoreStatus {
   /** Random, kept with its data. */
   readonly store: number;
   /** It runs, and its node is in the underlay's view. The account of one that does not is the last that came. */
@@ -23,13 +23,13 @@ export interface StoreAccount {
   readonly name: string;
   /** Of which it takes ranges (SERVICE in keys.ts). */
   readonly services: readonly number[];
-  /** Up to which it can hold a range (RANGE_LEVEL in replicated/records.ts). */
+  /** Up to which it can hold a range (RANGE_VERSION in replicated/records.ts). */
   readonly level: number;
   /** In the order of the range ids. */
-  readonly replicas: readonly ReplicaAccount[];
+  readonly replicas: readonly ReplicaStatus[];
 }
 
-export interface ReplicaAccount {
+export interface ReplicaStatus {
   readonly range: number;
   /** Raised by each change of the boundary: split, merge. */
   readonly epoch: number;
@@ -89,16 +89,16 @@ export function cost({ writesPerSecond, queriesPerSecond }: RangeLoad): number {
   return 1 + (writesPerSecond * 4 + queriesPerSecond) / 1000;
 }
 
-export function accountOf(picture: ClusterPicture, store: number): StoreAccount | undefined {
+export function accountOf(picture: ClusterPicture, store: number): StoreStatus | undefined {
   return picture.stores.find(account => account.store === store);
 }
 
-export function replicaAt(account: StoreAccount | undefined, range: number): ReplicaAccount | undefined {
+export function replicaAt(account: StoreStatus | undefined, range: number): ReplicaStatus | undefined {
   return account?.replicas.find(replica => replica.range === range);
 }
 
 /** The ranges that `store` leads and that nothing is being done to. */
-export function ledBy(picture: ClusterPicture, store: number): readonly ReplicaAccount[] {
+export function ledBy(picture: ClusterPicture, store: number): readonly ReplicaStatus[] {
   const account = accountOf(picture, store);
   return account === undefined ? [] : account.replicas.filter(replica => replica.leads && !replica.changing);
 }
@@ -162,23 +162,23 @@ export function leadersOf(picture: ClusterPicture): Leaders {
 }
 
 export interface Leadership {
-  readonly account: StoreAccount;
-  readonly replica: ReplicaAccount;
+  readonly account: StoreStatus;
+  readonly replica: ReplicaStatus;
 }
 
 /** Stores that may be given a replica of a range of `service`. */
-export function eligible(picture: ClusterPicture, service: number): readonly StoreAccount[] {
+export function eligible(picture: ClusterPicture, service: number): readonly StoreStatus[] {
   return picture.stores.filter(
     ({ alive, draining, services }) => alive && !draining && services.includes(service),
   );
 }
 
 /** It drains and will not come back: such a store takes ranges of no service any more. */
-export function leavesForGood(account: StoreAccount | undefined): boolean {
+export function leavesForGood(account: StoreStatus | undefined): boolean {
   return account?.draining === true && account.services.length === 0;
 }
 
-export function serviceOf({ boundary }: Pick<ReplicaAccount, 'boundary'>): number {
+export function serviceOf({ boundary }: Pick<ReplicaStatus, 'boundary'>): number {
   return boundary.start[0]!;
 }
 

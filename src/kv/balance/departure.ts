@@ -4,7 +4,7 @@ import {
   eligible,
   leadersOf,
   MEMBER,
-  type ReplicaAccount,
+  type ReplicaStatus,
   serviceOf,
   storesOf,
 } from './cluster-picture.js';
@@ -78,8 +78,8 @@ export function joined(all: readonly Departure[]): Departure {
 }
 
 /** Of each range that one of `stores` has, the leader's account, or its own where there is no leader. */
-function rangesOf(picture: ClusterPicture, stores: readonly number[]): Iterable<ReplicaAccount> {
-  const found = new Map<number, ReplicaAccount>();
+function rangesOf(picture: ClusterPicture, stores: readonly number[]): Iterable<ReplicaStatus> {
+  const found = new Map<number, ReplicaStatus>();
   for (const store of stores)
     for (const replica of accountOf(picture, store)?.replicas ?? [])
       found.set(replica.range, leadersOf(picture).of(replica.range)?.replica ?? replica);

@@ -4,8 +4,8 @@ import {
   eligible,
   ledBy,
   MEMBER,
-  type ReplicaAccount,
-  type StoreAccount,
+  type ReplicaStatus,
+  type StoreStatus,
   serviceOf,
 } from './cluster-picture.js';
 
@@ -34,11 +34,11 @@ export const leaderSpread: Balancer = {
   },
 };
 
-function isLed({ leads }: ReplicaAccount): boolean {
+function isLed({ leads }: ReplicaStatus): boolean {
   return leads;
 }
 
-function isLedOf(replica: ReplicaAccount, service: number): boolean {
+function isLedOf(replica: ReplicaStatus, service: number): boolean {
   return replica.leads && serviceOf(replica) === service;
 }
 
@@ -46,8 +46,8 @@ function isLedOf(replica: ReplicaAccount, service: number): boolean {
 function spread(
   { self, picture }: Sight,
   service: number,
-  own: readonly ReplicaAccount[],
-  isCounted: (replica: ReplicaAccount) => boolean,
+  own: readonly ReplicaStatus[],
+  isCounted: (replica: ReplicaStatus) => boolean,
 ): Decision {
   const led = new Map(picture.stores.map(one => [one.store, one.replicas.filter(isCounted).length]));
   const leadsFewer = (store: number) =>
@@ -57,7 +57,7 @@ function spread(
   const isDraining = accountOf(picture, self)?.draining === true;
   const mean = open.reduce((sum, { store }) => sum + led.get(store)!, 0) / open.length;
   if (!isDraining && mine <= Math.ceil(mean)) return CONTENT;
-  let best: { readonly replica: ReplicaAccount; readonly to: number } | undefined;
+  let best: { readonly replica: ReplicaStatus; readonly to: number } | undefined;
   for (const replica of own)
     for (const to of heirs(self, open, replica)) {
       const its = led.get(to)!;
@@ -72,8 +72,8 @@ function spread(
 /** Stores of other voters that answer. */
 function heirs(
   self: number,
-  open: readonly StoreAccount[],
-  { members, silent }: ReplicaAccount,
+  open: readonly StoreStatus[],
+  { members, silent }: ReplicaStatus,
 ): readonly number[] {
   return members
     .filter(

@@ -4,7 +4,7 @@ import {
   leadersOf,
   ledBy,
   MEMBER,
-  type ReplicaAccount,
+  type ReplicaStatus,
   storesOf,
 } from './cluster-picture.js';
 
@@ -32,7 +32,7 @@ export const merge: Balancer = {
 /** The range on the other side of a boundary, with its leader: of the same service and key space, and left alone. */
 function neighbour(
   { picture }: Sight,
-  { boundary, genesis }: ReplicaAccount,
+  { boundary, genesis }: ReplicaStatus,
   side: 'upper' | 'lower',
 ): Leadership | undefined {
   const leaders = leadersOf(picture);
@@ -45,7 +45,7 @@ function neighbour(
 
 function intoLower(
   sight: Sight,
-  lower: ReplicaAccount,
+  lower: ReplicaStatus,
   { account, replica }: Leadership,
 ): Decision | undefined {
   if (account.store !== sight.self || !sameStores(lower, replica)) return undefined;
@@ -58,7 +58,7 @@ function intoLower(
   return { kind: 'merge', range, epoch, upper: replica.range, upperEpoch: replica.epoch };
 }
 
-function towards(sight: Sight, lower: Leadership, upper: ReplicaAccount): Decision | undefined {
+function towards(sight: Sight, lower: Leadership, upper: ReplicaStatus): Decision | undefined {
   const { account, replica } = lower;
   const wait = coldFrom(sight, replica, upper);
   if (wait === undefined) return undefined;
@@ -73,7 +73,7 @@ function towards(sight: Sight, lower: Leadership, upper: ReplicaAccount): Decisi
 }
 
 /** When the two may be merged; undefined if they are not cold. */
-function coldFrom({ rules }: Sight, one: ReplicaAccount, other: ReplicaAccount): number | undefined {
+function coldFrom({ rules }: Sight, one: ReplicaStatus, other: ReplicaStatus): number | undefined {
   const writes = one.load.writesPerSecond + other.load.writesPerSecond;
   if (one.load.bytes + other.load.bytes >= rules.mergeBytes || writes >= rules.mergeWritesPerSecond)
     return undefined;
@@ -81,7 +81,7 @@ function coldFrom({ rules }: Sight, one: ReplicaAccount, other: ReplicaAccount):
   return Math.max(one.load.epochSinceMs, other.load.epochSinceMs) + rules.settleMs;
 }
 
-function sameStores(one: ReplicaAccount, other: ReplicaAccount): boolean {
+function sameStores(one: ReplicaStatus, other: ReplicaStatus): boolean {
   return [MEMBER.VOTER, MEMBER.LEARNER].every(
     role => storesOf(one.members, role).join() === storesOf(other.members, role).join(),
   );

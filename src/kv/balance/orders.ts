@@ -8,7 +8,7 @@ import {
   leadersOf,
   MEMBER,
   type Member,
-  type StoreAccount,
+  type StoreStatus,
   storesOf,
 } from './cluster-picture.js';
 import type { OrderAnswer, RangeOrder } from './order-codec.js';
@@ -65,7 +65,7 @@ export function obey(order: RangeOrder, context: OrderContext): OrderAnswer {
 function notHere(
   { store, picture }: OrderContext,
   name: string,
-  leader: StoreAccount | undefined,
+  leader: StoreStatus | undefined,
 ): OrderAnswer {
   const here = storeWords(picture, store.id);
   if (leader === undefined || leader.store === store.id)
@@ -183,7 +183,7 @@ function move(
 function recover(
   { range, forced }: RangeOrder & { readonly kind: 'recover' },
   { members }: Subject,
-  leader: StoreAccount | undefined,
+  leader: StoreStatus | undefined,
   { picture, store }: OrderContext,
 ): OrderAnswer {
   const name = rangeWords(range);

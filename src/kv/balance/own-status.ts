@@ -1,9 +1,9 @@
 import type { ReplicaId } from '../raft/configuration.js';
 import { type Descriptor, ROLE } from '../replicated/descriptor.js';
 import type { Replica } from '../replicated/replica.js';
-import { MEMBER, type Member, type RangeLoad, type ReplicaAccount, type Silence } from './cluster-picture.js';
+import { MEMBER, type Member, type RangeLoad, type ReplicaStatus, type Silence } from './cluster-picture.js';
 
-export interface AccountSources {
+export interface StatusSources {
   /** What is known of a range's load here; `epochSinceMs` is filled in. */
   loadOf(range: number): Omit<RangeLoad, 'epochSinceMs'>;
 }
@@ -12,7 +12,7 @@ export interface AccountSources {
 interface Known {
   readonly descriptor: Descriptor;
   readonly epochSinceMs: number;
-  account: ReplicaAccount;
+  account: ReplicaStatus;
   /** Followers of a range that is led here which lack entries: what they have confirmed, and since when it is the same. */
   lagging: Map<ReplicaId, { readonly match: number; readonly sinceMs: number }> | undefined;
   look: number;
@@ -23,18 +23,18 @@ interface Known {
  * that whoever keeps what it made of them need not look again: a thousand quiet replicas cost a look about as many
  * comparisons of each of their figures, and nothing behind it.
  */
-export class OwnAccounts {
-  private readonly sources: AccountSources;
+export class OwnStatus {
+  private readonly sources: StatusSources;
   private readonly byRange = new Map<number, Known>();
-  private list: readonly ReplicaAccount[] = [];
+  private list: readonly ReplicaStatus[] = [];
   private looks = 0;
 
-  constructor(sources: AccountSources) {
+  constructor(sources: StatusSources) {
     this.sources = sources;
   }
 
   /** In the order of the ranges; those without a state are left out. */
-  of(replicas: Iterable<Replica>, nowMs: number): readonly ReplicaAccount[] {
+  of(replicas: Iterable<Replica>, nowMs: number): readonly ReplicaStatus[] {
     const look = ++this.looks;
     let count = 0;
     let isSame = true;
@@ -99,7 +99,7 @@ export class OwnAccounts {
 
 const NOBODY_SILENT: readonly Silence[] = [];
 
-function byRange(one: ReplicaAccount, other: ReplicaAccount): number {
+function byRange(one: ReplicaStatus, other: ReplicaStatus): number {
   return one.range - other.range;
 }
 

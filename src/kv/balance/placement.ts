@@ -5,7 +5,7 @@ import {
   eligible,
   ledBy,
   MEMBER,
-  type ReplicaAccount,
+  type ReplicaStatus,
   serviceOf,
   storesOf,
 } from './cluster-picture.js';
@@ -34,7 +34,7 @@ export const placement: Balancer = {
 function moved(
   { picture, rules }: Sight,
   service: number,
-  own: readonly ReplicaAccount[],
+  own: readonly ReplicaStatus[],
 ): Change | undefined {
   const burden = costs(picture);
   const open = eligible(picture, service)

@@ -6,8 +6,8 @@ import {
   eligible,
   leavesForGood,
   MEMBER,
-  type ReplicaAccount,
-  type StoreAccount,
+  type ReplicaStatus,
+  type StoreStatus,
   serviceOf,
   storesOf,
 } from './cluster-picture.js';
@@ -54,7 +54,7 @@ export const replicaCount: Balancer = {
 };
 
 /** A member's store is lost for so long that it is to be replaced, or forgotten. */
-function isStranded({ picture, rules, nowMs }: Sight, { members }: ReplicaAccount): boolean {
+function isStranded({ picture, rules, nowMs }: Sight, { members }: ReplicaStatus): boolean {
   return members.some(({ store }) => {
     const account = accountOf(picture, store);
     return account === undefined || (!account.alive && nowMs - account.sinceMs >= rules.replaceAfterMs);
@@ -71,7 +71,7 @@ function byCost({ picture }: Sight, service: number): readonly number[] {
 
 function votersWanted(
   sight: Sight,
-  replica: ReplicaAccount,
+  replica: ReplicaStatus,
   candidates: readonly number[],
 ): readonly number[] {
   const { self, rules } = sight;
@@ -105,7 +105,7 @@ function votersWanted(
 
 function learnersWanted(
   sight: Sight,
-  { members, boundary }: ReplicaAccount,
+  { members, boundary }: ReplicaStatus,
   voters: readonly number[],
   candidates: readonly number[],
 ): readonly number[] {
@@ -132,7 +132,7 @@ function standing(sight: Sight, store: number, service: number): number {
 
 /** The same, whether it drains or not. */
 function presence({ picture, rules, nowMs }: Sight, store: number, service: number): number {
-  const account: StoreAccount | undefined = accountOf(picture, store);
+  const account: StoreStatus | undefined = accountOf(picture, store);
   if (account === undefined) return 0;
   // Its node keeps other things only. One that takes nothing at all is about to go, and may come back.
   if (account.services.length > 0 && !account.services.includes(service)) return 0;

@@ -1,5 +1,5 @@
 import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { accountOf, LOAD_WINDOW_MS, ledBy, type RangeLoad, type ReplicaAccount } from './cluster-picture.js';
+import { accountOf, LOAD_WINDOW_MS, ledBy, type RangeLoad, type ReplicaStatus } from './cluster-picture.js';
 import type { Rules } from './rules.js';
 
 /**
@@ -14,7 +14,7 @@ export const split: Balancer = {
     const leads = account.replicas.filter(replica => replica.leads).length;
     if (leads >= account.cores * rules.rangesPerCoreMax) return CONTENT;
     let decision: Decision = CONTENT;
-    let worst: ReplicaAccount | undefined;
+    let worst: ReplicaStatus | undefined;
     let worstExcess = 1;
     for (const replica of ledBy(picture, self)) {
       const excess = excessOf(replica.load, rules);
@@ -46,6 +46,6 @@ function excessOf(load: RangeLoad, rules: Rules): number {
   );
 }
 
-function isInside({ load: { splitKey }, boundary }: ReplicaAccount): boolean {
+function isInside({ load: { splitKey }, boundary }: ReplicaStatus): boolean {
   return Buffer.compare(boundary.start, splitKey) < 0 && Buffer.compare(splitKey, boundary.end) < 0;
 }

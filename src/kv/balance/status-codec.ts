@@ -4,14 +4,14 @@ import { RangeMember } from '../../schema/gen/range-member.js';
 import { ReplicaRecord } from '../../schema/gen/replica-record.js';
 import { StoreRecord } from '../../schema/gen/store-record.js';
 import type { MessageBuilder } from '../../schema/schema.js';
-import { MEMBER, type Member, type ReplicaAccount } from './cluster-picture.js';
+import { MEMBER, type Member, type ReplicaStatus } from './cluster-picture.js';
 
 /**
  * How accounts stand in the shared map of the stores' agent: one entry for a store and one for each of its replicas, so
  * that a change costs as much as what changed. Who is silent stays with the leader: nobody else decides on it. Times
  * are whole milliseconds of the store's wall clock; store-statuses.ts turns them into those of the reader's own.
  */
-export type PublishedReplica = Omit<ReplicaAccount, 'range' | 'silent'>;
+export type PublishedReplica = Omit<ReplicaStatus, 'range' | 'silent'>;
 
 /** A store's own entry. */
 export interface PublishedStore {
@@ -35,7 +35,7 @@ export const MEMBERS_MAX = 64;
 const NAME_LENGTH_MAX = 128;
 const SERVICES_MAX = 32;
 /** Below what an entry of a shared map takes. */
-export const ACCOUNT_BYTES_MAX = 16_384;
+export const STATUS_BYTES_MAX = 16_384;
 
 const replicas = table<PublishedReplica>({
   write(builder, account) {
@@ -144,7 +144,7 @@ export function encodeReplica(account: PublishedReplica): Uint8Array {
 
 /** Undefined for what is none. Never throws. */
 export function decodeReplica(bytes: Uint8Array): PublishedReplica | undefined {
-  return bytes.length > ACCOUNT_BYTES_MAX ? undefined : replicas.decode(bytes);
+  return bytes.length > STATUS_BYTES_MAX ? undefined : replicas.decode(bytes);
 }
 
 /** Fresh bytes. What breaks a limit asserts. */
@@ -155,7 +155,7 @@ export function encodeStore(store: PublishedStore): Uint8Array {
 
 /** Undefined for what is none. Never throws. */
 export function decodeStore(bytes: Uint8Array): PublishedStore | undefined {
-  return bytes.length > ACCOUNT_BYTES_MAX ? undefined : stores.decode(bytes);
+  return bytes.length > STATUS_BYTES_MAX ? undefined : stores.decode(bytes);
 }
 
 /** The key of a store's own entry. */
@@ -169,7 +169,7 @@ export function replicaKey(store: number, range: number): string {
 }
 
 /** The store and range of an entry, range 0 for the store's own; undefined for a key of another form. */
-export function accountKey(key: string): { readonly store: number; readonly range: number } | undefined {
+export function statusKey(key: string): { readonly store: number; readonly range: number } | undefined {
   const parts = /^(?:s\/([0-9a-z]{1,11})|r\/([0-9a-z]{1,11})\/([0-9a-z]{1,11}))$/.exec(key);
   if (parts === null) return undefined;
   const store = Number.parseInt(parts[1] ?? parts[2]!, 36);

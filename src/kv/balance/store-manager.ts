@@ -16,11 +16,11 @@ import {
   STAND_BACK_MS,
 } from './order-codec.js';
 import { commandWords, obey } from './orders.js';
-import { membersOf, OwnAccounts } from './own-status.js';
+import { membersOf, OwnStatus } from './own-status.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_STEERING, rulesOf, type Steering } from './rules-entry.js';
 import type { PublishedStore } from './status-codec.js';
-import { type Publication, StoreAccounts } from './store-statuses.js';
+import { type Publication, StoreStatuses } from './store-statuses.js';
 
 export interface StoreManagerOptions {
   readonly store: RaftStore;
@@ -39,7 +39,7 @@ const COMMAND_MS_MAX = 30_000;
 /** Whether a replica still counts is answered at once, or by nobody. */
 const RETIRE_MS_MAX = 3000;
 
-interface Errand {
+interface RangeRequest {
   readonly command: Command;
   readonly untilMs: number;
   readonly sequence: number;
@@ -54,7 +54,7 @@ interface Errand {
  * for the time that it named.
  */
 export class StoreManager {
-  readonly accounts: StoreAccounts;
+  readonly accounts: StoreStatuses;
   readonly balancerLoop = new BalancerLoop();
   /** Where operators have said nothing else. */
   rules: Rules = DEFAULT_RULES;
@@ -64,8 +64,8 @@ export class StoreManager {
   private readonly spread: number;
   private account: PublishedStore;
   private lastSequence = 0;
-  private errand: Errand | undefined;
-  private readonly ownAccounts: OwnAccounts;
+  private rangeRequest: RangeRequest | undefined;
+  private readonly ownStatus: OwnStatus;
   /** The rules in effect, and what they were made of. */
   private inEffect: { readonly steering: Steering; readonly base: Rules; readonly rules: Rules } | undefined;
   /** The cluster was found, or there is none to be found: only then may key spaces begin. */
@@ -78,8 +78,8 @@ export class StoreManager {
     this.session = randomU53(env.random) + 1;
     this.spread = env.random.u32() / 2 ** 32;
     const { loadOf } = options;
-    this.ownAccounts = new OwnAccounts({ loadOf });
-    this.accounts = new StoreAccounts(env.clock, { id: store.id, account });
+    this.ownStatus = new OwnStatus({ loadOf });
+    this.accounts = new StoreStatuses(env.clock, { id: store.id, account });
   }
 
   /** The host is another one now, or its name. */
@@ -92,11 +92,11 @@ export class StoreManager {
   tick(): void {
     const { store, env, publish } = this.options;
     const nowMs = env.clock.monotonicMs();
-    this.accounts.ownIs(this.account, this.ownAccounts.of(store.replicas, nowMs));
+    this.accounts.ownIs(this.account, this.ownStatus.of(store.replicas, nowMs));
     const changes = this.accounts.publications();
     if (changes.length > 0) publish(changes);
     const picture = this.accounts.picture();
-    this.settleErrand(nowMs);
+    this.settleRangeRequest(nowMs);
     this.steer();
     if (!this.isSettled) return;
     const { spread } = this;
@@ -202,7 +202,7 @@ export class StoreManager {
   private begin(command: Command, nowMs: number): void {
     const sequence = ++this.lastSequence;
     const untilMs = nowMs + (command.kind === 'retire' ? RETIRE_MS_MAX : COMMAND_MS_MAX);
-    if (this.give(command, sequence)) this.errand = { command, untilMs, sequence };
+    if (this.give(command, sequence)) this.rangeRequest = { command, untilMs, sequence };
     else this.balancerLoop.finished(false, nowMs, this.spread);
   }
 
@@ -253,16 +253,16 @@ export class StoreManager {
 
   /** The store refused what it was given under this number: no need to wait. */
   outcome(session: number, sequence: number, outcome: number): void {
-    if (session !== this.session || this.errand?.sequence !== sequence) return;
+    if (session !== this.session || this.rangeRequest?.sequence !== sequence) return;
     if (outcome === OUTCOME.DONE || outcome === OUTCOME.DONE_BEFORE || outcome === OUTCOME.UNKNOWN) return;
     this.end(false, this.options.env.clock.monotonicMs());
   }
 
-  private settleErrand(nowMs: number): void {
-    if (this.errand === undefined) return;
-    const { command } = this.errand;
+  private settleRangeRequest(nowMs: number): void {
+    if (this.rangeRequest === undefined) return;
+    const { command } = this.rangeRequest;
     if (isSeen(command, this.options.store) || this.meetsRival(command)) this.end(true, nowMs);
-    else if (nowMs >= this.errand.untilMs) this.end(false, nowMs);
+    else if (nowMs >= this.rangeRequest.untilMs) this.end(false, nowMs);
   }
 
   /** A newcomer has these keys of another key space, and takes no state before that is gone: other ranges must not wait. */
@@ -279,7 +279,7 @@ export class StoreManager {
   }
 
   private end(isDone: boolean, nowMs: number): void {
-    this.errand = undefined;
+    this.rangeRequest = undefined;
     this.balancerLoop.finished(isDone, nowMs, this.spread);
   }
 }

@@ -1,9 +1,8 @@
 import type { Clock } from '../../base/env.js';
 import { followLevel } from '../replicated/log-records.js';
-import type { ClusterPicture, RangeLoad, ReplicaAccount, StoreAccount } from './cluster-picture.js';
+import type { ClusterPicture, RangeLoad, ReplicaStatus, StoreStatus } from './cluster-picture.js';
 import { decodeSteering, NO_STEERING, RULES_KEY, type Steering } from './rules-entry.js';
 import {
-  accountKey,
   decodeReplica,
   decodeStore,
   encodeReplica,
@@ -11,6 +10,7 @@ import {
   type PublishedReplica,
   type PublishedStore,
   replicaKey,
+  statusKey,
   storeKey,
 } from './status-codec.js';
 
@@ -27,15 +27,15 @@ interface Known {
   /** Since when it was lost last. */
   lostMs: number;
   /** By range. */
-  readonly replicas: Map<number, ReplicaAccount>;
+  readonly replicas: Map<number, ReplicaStatus>;
   /** Made of the above; undefined when that has changed. */
-  account: StoreAccount | undefined;
+  account: StoreStatus | undefined;
 }
 
 /** What was published last of an own replica, and when. */
 interface Published {
   /** The one that was looked at last, whose form is `form`. */
-  account: ReplicaAccount;
+  account: ReplicaStatus;
   form: string;
   load: RangeLoad;
   atMs: number;
@@ -49,13 +49,13 @@ interface Published {
  * {@link RETURN_MS} counts as lost all the time, so that a store that dies whenever it is opened is replaced. Says what is to be published of its own: a change of
  * form at once, a change of figures when it is large enough and the last one some time ago.
  */
-export class StoreAccounts {
+export class StoreStatuses {
   /** 0 if there is no store here. */
   private readonly self: number;
   private readonly clock: Clock;
   private readonly known = new Map<number, Known>();
   private hosts: ReadonlySet<number> = new Set();
-  private own: readonly ReplicaAccount[] = [];
+  private own: readonly ReplicaStatus[] = [];
   private ownStore: PublishedStore | undefined;
   /** By range. */
   private readonly published = new Map<number, Published>();
@@ -83,7 +83,7 @@ export class StoreAccounts {
   /** An entry of the shared map is now this; undefined when it was deleted. False if it is none of ours, or malformed. */
   hear(key: string, bytes: Uint8Array | undefined): boolean {
     if (key === RULES_KEY) return this.hearSteering(bytes);
-    const names = accountKey(key);
+    const names = statusKey(key);
     if (names === undefined) return false;
     const { store, range } = names;
     if (store === this.self) {
@@ -177,7 +177,7 @@ export class StoreAccounts {
     this.seen = undefined;
   }
 
-  private replicaOf(range: number, entry: PublishedReplica, nowMs: number): ReplicaAccount {
+  private replicaOf(range: number, entry: PublishedReplica, nowMs: number): ReplicaStatus {
     // A store that cannot follow the others would wait for ever for what they have.
     if (this.self !== 0) followLevel(entry.level);
     const ageMs = Math.max(0, this.clock.wallMs() - entry.load.epochSinceMs);
@@ -185,7 +185,7 @@ export class StoreAccounts {
   }
 
   /** This store's own account is now this, in the order of the ranges. The same objects as before are no news. */
-  ownIs(store: PublishedStore, replicas: readonly ReplicaAccount[]): void {
+  ownIs(store: PublishedStore, replicas: readonly ReplicaStatus[]): void {
     if (store === this.ownStore && replicas === this.own) return;
     this.ownStore = store;
     this.own = replicas;
@@ -202,7 +202,7 @@ export class StoreAccounts {
     return this.seen;
   }
 
-  private accountOf(id: number, known: Known): StoreAccount {
+  private accountOf(id: number, known: Known): StoreStatus {
     const isSelf = id === this.self;
     const store = isSelf ? this.ownStore : known.store;
     return {
@@ -256,7 +256,7 @@ export class StoreAccounts {
   }
 
   /** Whether an own replica is to be published; then it counts as published. */
-  private isDue(account: ReplicaAccount, nowMs: number, look: number): boolean {
+  private isDue(account: ReplicaStatus, nowMs: number, look: number): boolean {
     const { range, load } = account;
     const before = this.published.get(range);
     if (before === undefined) {
@@ -281,7 +281,7 @@ export class StoreAccounts {
   }
 
   private publishedOf(
-    { range: _range, silent: _silent, ...rest }: ReplicaAccount,
+    { range: _range, silent: _silent, ...rest }: ReplicaStatus,
     nowMs: number,
   ): PublishedReplica {
     const epochSinceMs = Math.max(0, Math.round(this.clock.wallMs() - (nowMs - rest.load.epochSinceMs)));
@@ -304,12 +304,12 @@ function newKnown(nowMs: number, alive: boolean): Known {
   return { store: undefined, alive, sinceMs: nowMs, lostMs: NEVER, replicas: new Map(), account: undefined };
 }
 
-function byId(one: StoreAccount, other: StoreAccount): number {
+function byId(one: StoreStatus, other: StoreStatus): number {
   return one.store - other.store;
 }
 
 /** All of an account that is not a figure. */
-function formOf(replica: ReplicaAccount): string {
+function formOf(replica: ReplicaStatus): string {
   const { range: _range, silent: _silent, load, boundary, ...rest } = replica;
   const keys = [boundary.start, boundary.end, load.splitKey].map(key => Buffer.from(key).toString('latin1'));
   return JSON.stringify([rest, keys, load.epochSinceMs]);

@@ -1,8 +1,8 @@
 import { type Balancer, CONTENT, type Decision } from './balancer.js';
-import { accountOf, ledBy, type ReplicaAccount, type StoreAccount, serviceOf } from './cluster-picture.js';
+import { accountOf, ledBy, type ReplicaStatus, type StoreStatus, serviceOf } from './cluster-picture.js';
 
 /**
- * Raises the level of a range (RANGE_LEVEL in replicated/records.ts) to what all can follow: its members, and whoever takes ranges of
+ * Raises the level of a range (RANGE_VERSION in replicated/records.ts) to what all can follow: its members, and whoever takes ranges of
  * its service. Those that are lost count until they are forgotten: they may be back in a moment, as they were. A level never
  * falls, so nobody can go back to the former release from then on; who stops this balancer before keeps the way open.
  */
@@ -21,6 +21,6 @@ export const upgrade: Balancer = {
   },
 };
 
-function isConcerned({ store, services }: StoreAccount, replica: ReplicaAccount): boolean {
+function isConcerned({ store, services }: StoreStatus, replica: ReplicaStatus): boolean {
   return services.includes(serviceOf(replica)) || replica.members.some(member => member.store === store);
 }

@@ -13,7 +13,7 @@ const KIND_ADOPTED = 0x61;
  *
  * Entries: `L service range 0x61 store` → u53, the last step.
  */
-export class Adopted {
+export class ImportProgress {
   private readonly service: number;
   private readonly rangeId: number;
   private readonly steps = new Map<number, number>();
@@ -90,7 +90,7 @@ export const STEP_END = 1 + 8 + 8;
 
 /** Steps of a store that all ranges have done; 0 without ranges. */
 export function stepsInAll(
-  ranges: readonly { readonly adopted: Adopted }[],
+  ranges: readonly { readonly adopted: ImportProgress }[],
   store: number,
   reader: KvReader,
 ): number {

@@ -1,12 +1,12 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { PHASE, type Residence, readResidence, writeResidence } from '../../contract/placement.js';
+import { PHASE, type Placement, readPlacement, writePlacement } from '../../contract/placement.js';
 import { crc32c } from '../engine/crc32c.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { localKey, prefixEnd, rawText } from '../keys.js';
 
-const KIND_RESIDENCE = 0x73;
+const KIND_PLACEMENT = 0x73;
 
-interface Noted extends Residence {
+interface Noted extends Placement {
   /** Counts the changes of all residences of the range. */
   readonly change: number;
 }
@@ -15,24 +15,24 @@ interface Noted extends Residence {
  * The tenants that have come to a range or left it (contract/placement.ts). A residence only takes its next step, so a
  * command that comes twice, late, or from a rival does nothing.
  *
- * Entries: `L service range 0x73 tenant` → u53 change, Residence.
+ * Entries: `L service range 0x73 tenant` → u53 change, Placement.
  */
-export class Residences {
+export class Placements {
   private readonly prefix: Uint8Array;
   /** In the order of their changes. */
   private readonly byTenant = new Map<string, Noted>();
   private lastChange = 0;
 
   constructor(service: number, rangeId: number) {
-    this.prefix = localKey(new ByteWriter(64), service, rangeId, KIND_RESIDENCE).copy();
+    this.prefix = localKey(new ByteWriter(64), service, rangeId, KIND_PLACEMENT).copy();
   }
 
-  of(tenant: string): Residence | undefined {
+  of(tenant: string): Placement | undefined {
     return this.byTenant.get(tenant);
   }
 
   /** The same as the entries of `reader` have it. */
-  storedIn(reader: KvReader, tenant: string): Residence | undefined {
+  storedIn(reader: KvReader, tenant: string): Placement | undefined {
     const value = reader.get(this.key(tenant));
     return value && readNoted(value);
   }
@@ -49,18 +49,18 @@ export class Residences {
     return found.phase === PHASE.COMING && found.source === source;
   }
 
-  isNext({ tenant, move, phase }: Residence): boolean {
+  isNext({ tenant, move, phase }: Placement): boolean {
     const found = this.of(tenant);
     if (found === undefined) return phase === PHASE.COMING || (phase === PHASE.LEAVING && move === 1);
     if (found.phase === PHASE.GONE) return phase === PHASE.COMING && move > found.move;
     return phase === found.phase + 1 && move === found.move + (phase === PHASE.LEAVING ? 1 : 0);
   }
 
-  set(residence: Residence, writer: KvWriter): void {
+  set(placement: Placement, writer: KvWriter): void {
     const change = ++this.lastChange;
-    this.byTenant.delete(residence.tenant);
-    this.byTenant.set(residence.tenant, { ...residence, change });
-    writer.put(this.key(residence.tenant), writeResidence(new ByteWriter(64).u53(change), residence).view());
+    this.byTenant.delete(placement.tenant);
+    this.byTenant.set(placement.tenant, { ...placement, change });
+    writer.put(this.key(placement.tenant), writePlacement(new ByteWriter(64).u53(change), placement).view());
   }
 
   /** Those that changed after `change`, the oldest first. */
@@ -72,8 +72,8 @@ export class Residences {
   get digest(): number {
     const writer = new ByteWriter(64);
     let digest = 0;
-    for (const residence of this.byTenant.values())
-      digest ^= crc32c(writeResidence(writer.reset(), residence).bytes, 0, writer.length);
+    for (const placement of this.byTenant.values())
+      digest ^= crc32c(writePlacement(writer.reset(), placement).bytes, 0, writer.length);
     return digest;
   }
 
@@ -94,9 +94,9 @@ export class Residences {
 
 function readNoted(value: Uint8Array): Noted {
   const reader = new ByteReader(value);
-  return { change: reader.u53(), ...readResidence(reader) };
+  return { change: reader.u53(), ...readPlacement(reader) };
 }
 
-export function isAwayInAny(ranges: readonly { readonly residences: Residences }[], tenant: string): boolean {
-  return ranges.some(({ residences }) => residences.isAway(tenant));
+export function isAwayInAny(ranges: readonly { readonly placements: Placements }[], tenant: string): boolean {
+  return ranges.some(({ placements }) => placements.isAway(tenant));
 }

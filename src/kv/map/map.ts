@@ -4,7 +4,7 @@ import { VarintReader, VarintWriter } from '../../base/varint.js';
 import { BY_KEY, KeySample } from '../coprocessor/key-sample.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { localKey, SERVICE } from '../keys.js';
-import type { Boundary, Coprocessor, Division, RangeHints } from '../kv.js';
+import type { Boundary, Coprocessor, RangeHints, RangeSplit } from '../kv.js';
 import {
   beginAnswer,
   type Change,
@@ -236,7 +236,7 @@ export class MapCoprocessor implements Coprocessor {
     this.sample.reset(boundary);
   }
 
-  divide({ upper, child }: Division, writer: KvWriter): void {
+  divide({ upper, child }: RangeSplit, writer: KvWriter): void {
     const { book } = this;
     let entries = 0;
     let bytes = 0;

@@ -3,12 +3,12 @@ import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { NOBODY } from '../raft/configuration.js';
 import { OUTCOME } from '../replicated/commands.js';
-import { KNOWN, type Sessions } from '../replicated/proposal-dedup.js';
+import { KNOWN, type ProposalDedup } from '../replicated/proposal-dedup.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
 
 /** Who gave a lane its commands. The readers are valid during the call. */
-export interface LaneOwner<Call = number> {
+export interface ProposalQueueOwner<Call = number> {
   /**
    * The range has done it, and so has the replica here. `output` is what the coprocessor said; undefined if that was lost:
    * what was refused is then not known to be done. `asker` is -1 where nobody waits any more.
@@ -102,12 +102,12 @@ const SILENCE_MS = 1_000;
  *
  * Pure: `flush` is to be called at the end of each turn, before that of the store; `tick` some times a second.
  */
-export class Lane<Call = number> {
+export class ProposalQueue<Call = number> {
   /** Names this lane and no other ever. */
   readonly session: number;
   private readonly store: RaftStore;
   private readonly find: () => Replica | undefined;
-  private readonly owner: LaneOwner<Call>;
+  private readonly owner: ProposalQueueOwner<Call>;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   /** Begins each entry: what the commands in it count on. */
   prelude: Uint8Array | undefined;
@@ -140,7 +140,7 @@ export class Lane<Call = number> {
     session: number,
     store: RaftStore,
     find: () => Replica | undefined,
-    owner: LaneOwner<Call>,
+    owner: ProposalQueueOwner<Call>,
     clock: Pick<Clock, 'monotonicMs'>,
   ) {
     this.session = session;
@@ -329,7 +329,7 @@ export class Lane<Call = number> {
   // -- The end -------------------------------------------------------------------------------------------------
 
   /** The range applies nothing more of this lane. `sessions`: of a range that has come out of it, which knows what it has. */
-  conclude(sessions: Sessions): void {
+  conclude(sessions: ProposalDedup): void {
     const { underWay, session } = this;
     const undone = underWay.find(({ sequence }) => sessions.look(session, sequence) === KNOWN.NEW);
     this.finishBelow(undone?.sequence ?? Number.POSITIVE_INFINITY);

@@ -13,15 +13,15 @@ import type { Descriptor } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
-import { Lane, type LaneOwner, NOBODY_ASKS } from './proposal-queue.js';
+import { NOBODY_ASKS, ProposalQueue, type ProposalQueueOwner } from './proposal-queue.js';
 
-export interface LanesOwner extends LaneOwner {
+export interface RangeProposerOwner extends ProposalQueueOwner {
   /** There are several ranges, or others than when the command was given: it has to be passed on, or asked. */
-  route(errand: Errand): void;
+  route(rangeRequest: RangeRequest): void;
 }
 
 /** A command on its way to the ranges that it concerns. */
-export class Errand {
+export class RangeRequest {
   asker: number;
   readonly callId: number;
   readonly command: Uint8Array;
@@ -45,14 +45,14 @@ export class Errand {
 }
 
 /** Writes what a range with the boundary `range` is asked about the keys of `scope`. Called again when ranges change. */
-export type Wording = (writer: ByteWriter, scope: Boundary, range: Boundary) => unknown;
+export type CommandEncoder = (writer: ByteWriter, scope: Boundary, range: Boundary) => unknown;
 /** What ranges have said; undefined for each whose words were lost. */
 export type Outputs = readonly (Uint8Array | undefined)[];
 
 /** One question to the ranges of some keys. */
 interface Round {
-  readonly errand: Errand;
-  readonly write: Wording;
+  readonly rangeRequest: RangeRequest;
+  readonly write: CommandEncoder;
   readonly done: ((outputs: Outputs) => void) | undefined;
   readonly outputs: (Uint8Array | undefined)[];
   open: number;
@@ -68,7 +68,7 @@ type Call = number | Piece;
 type Shape = Pick<Descriptor, 'id' | 'epoch' | 'boundary'>;
 
 interface Way extends Shape {
-  readonly lane: Lane<Call>;
+  readonly lane: ProposalQueue<Call>;
 }
 
 /**
@@ -81,12 +81,12 @@ interface Way extends Shape {
  *
  * Nothing new is proposed while a range is missing here. Pure, and driven as a lane is.
  */
-export class Lanes<Of extends Coprocessor = Coprocessor> {
+export class RangeProposer<Of extends Coprocessor = Coprocessor> {
   /** Names this life of the store and no other ever. */
-  readonly life: number;
+  readonly incarnation: number;
   private readonly store: RaftStore;
   private readonly service: number;
-  private readonly owner: LanesOwner;
+  private readonly owner: RangeProposerOwner;
   private readonly prelude: Uint8Array | undefined;
   /** In the order of their keys, and together for all. */
   private ways: readonly Way[];
@@ -95,8 +95,8 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
   private readonly begun = { asker: 0, callId: 0, command: new ByteWriter(1024) };
 
   /** `prelude`: as that of a lane. */
-  constructor(store: RaftStore, service: number, owner: LanesOwner, prelude?: Uint8Array) {
-    this.life = randomU53(store.env.random) || 1;
+  constructor(store: RaftStore, service: number, owner: RangeProposerOwner, prelude?: Uint8Array) {
+    this.incarnation = randomU53(store.env.random) || 1;
     this.store = store;
     this.service = service;
     this.owner = owner;
@@ -155,7 +155,13 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
       const replica = store.replica(id);
       return replica?.descriptor?.epoch === epoch ? replica : undefined;
     };
-    const lane = new Lane<Call>(randomU53(store.env.random) || 1, store, find, this.teller, store.env.clock);
+    const lane = new ProposalQueue<Call>(
+      randomU53(store.env.random) || 1,
+      store,
+      find,
+      this.teller,
+      store.env.clock,
+    );
     lane.prelude = this.prelude;
     return { id, epoch, boundary, lane };
   }
@@ -174,7 +180,7 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
     const begun = this.ways.filter(way => !former.includes(way));
     for (const { lane } of begun) lane.dueMs = Math.min(...legacies.map(({ dueMs }) => dueMs));
     for (const { asker, callId, command } of legacies.flatMap(({ left }) => left))
-      if (typeof callId === 'number') this.owner.route(new Errand(asker, callId, command));
+      if (typeof callId === 'number') this.owner.route(new RangeRequest(asker, callId, command));
       else this.hand(take(callId, asker), callId.scope);
     for (const { lane } of begun) {
       lane.cut();
@@ -187,7 +193,7 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
 
   // -- Commands ------------------------------------------------------------------------------------------------
 
-  /** As `Lane.begin`. */
+  /** As `ProposalQueue.begin`. */
   begin(asker: number, callId: number): ByteWriter {
     const { ways, begun } = this;
     if (ways.length === 1) return ways[0]!.lane.begin(asker, callId);
@@ -199,12 +205,12 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
   end(canWait = false): void {
     const { ways, begun } = this;
     if (ways.length === 1) ways[0]!.lane.end(canWait);
-    else this.owner.route(new Errand(begun.asker, begun.callId, begun.command.copy(), canWait));
+    else this.owner.route(new RangeRequest(begun.asker, begun.callId, begun.command.copy(), canWait));
   }
 
   /** A command that nobody waits for, to the range with `key`. */
   order(key: Uint8Array, command: Uint8Array): void {
-    this.ask(new Errand(NOBODY_ASKS, 0, command), onlyKey(key), writer => writer.raw(command));
+    this.ask(new RangeRequest(NOBODY_ASKS, 0, command), onlyKey(key), writer => writer.raw(command));
   }
 
   /** How many ranges would be asked about these keys. */
@@ -216,7 +222,7 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
 
   /** The command is one for the range with `key`, as it is or as `write` has it. It is routed again if that range changes. */
   pass(
-    { asker, callId, command, canWait }: Errand,
+    { asker, callId, command, canWait }: RangeRequest,
     key: Uint8Array,
     write?: (writer: ByteWriter) => unknown,
   ): void {
@@ -228,12 +234,17 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
   }
 
   /** Asks all ranges about their part of `span`; `done` asks on, or calls {@link finish}. What was refused goes no further. */
-  ask(errand: Errand, span: Boundary, write: Wording, done?: (outputs: Outputs) => void): void {
-    this.hand({ errand, write, done, outputs: [], open: 0 }, span);
+  ask(
+    rangeRequest: RangeRequest,
+    span: Boundary,
+    write: CommandEncoder,
+    done?: (outputs: Outputs) => void,
+  ): void {
+    this.hand({ rangeRequest, write, done, outputs: [], open: 0 }, span);
   }
 
   private hand(round: Round, span: Boundary): void {
-    const { asker, canWait, isOwed } = round.errand;
+    const { asker, canWait, isOwed } = round.rangeRequest;
     for (const { boundary, lane } of this.ways) {
       if (!overlap(boundary, span)) continue;
       round.open++;
@@ -245,17 +256,17 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
   }
 
   /** Its owner is told as if one range had said `output`. */
-  finish(errand: Errand, output: Uint8Array | undefined): void {
-    errand.end();
+  finish(rangeRequest: RangeRequest, output: Uint8Array | undefined): void {
+    rangeRequest.end();
     this.owner.applied(
-      errand.asker,
-      errand.callId,
-      new ByteReader(errand.command),
+      rangeRequest.asker,
+      rangeRequest.callId,
+      new ByteReader(rangeRequest.command),
       output && new ByteReader(output),
     );
   }
 
-  private readonly teller: LaneOwner<Call> = {
+  private readonly teller: ProposalQueueOwner<Call> = {
     applied: (asker, call, command, output) => {
       if (typeof call === 'number') return this.owner.applied(asker, call, command, output);
       const round = take(call, asker);
@@ -264,17 +275,21 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
     },
     late: (asker, call, command) => {
       if (typeof call === 'number') return this.owner.late(asker, call, command);
-      const { errand } = call.round;
-      errand.isOwed ??= this.owner.late(asker, errand.callId, new ByteReader(errand.command));
-      errand.asker = NOBODY_ASKS;
-      errand.end();
-      return errand.isOwed;
+      const { rangeRequest } = call.round;
+      rangeRequest.isOwed ??= this.owner.late(
+        asker,
+        rangeRequest.callId,
+        new ByteReader(rangeRequest.command),
+      );
+      rangeRequest.asker = NOBODY_ASKS;
+      rangeRequest.end();
+      return rangeRequest.isOwed;
     },
   };
 
   // -- As of a lane --------------------------------------------------------------------------------------------
 
-  laneOf(session: number): Pick<Lane, 'outcome'> | undefined {
+  proposalQueueOf(session: number): Pick<ProposalQueue, 'outcome'> | undefined {
     for (const { lane } of this.ways) if (lane.session === session) return lane;
     return undefined;
   }
@@ -326,7 +341,7 @@ export class Lanes<Of extends Coprocessor = Coprocessor> {
 /** The piece has left its lane, which knows whether its asker is still there. */
 function take({ round }: Piece, asker: number): Round {
   round.open--;
-  if (asker === NOBODY_ASKS) round.errand.asker = asker;
+  if (asker === NOBODY_ASKS) round.rangeRequest.asker = asker;
   return round;
 }
 

@@ -24,7 +24,7 @@ const WAIT_MS = 1_000;
  *
  * To be flushed behind the lanes, before the store's turn.
  */
-export class Reads {
+export class ReadBarrier {
   private readonly store: RaftStore;
   private readonly ranges: () => readonly Replica[];
   private readonly clock: Pick<Clock, 'monotonicMs'>;

@@ -1,7 +1,7 @@
 import type { Marks } from '../../contract/stores.js';
 
 /** How the store threads of a cluster speak of fences: one a node. */
-export interface FenceWire {
+export interface WriteBarrierWire {
   /** Those of other nodes. */
   peers(): Iterable<number>;
   /** "Tell me when all that you have now is done." */
@@ -63,9 +63,9 @@ const WAIT_MS = 1_000;
  * reading all rings to their ends once more, and from other nodes by asking them to do the same. One round is for all
  * readers that gathered during the last.
  */
-export class Fence {
+export class WriteBarrier {
   private readonly rings: Rings;
-  private readonly wire: FenceWire;
+  private readonly wire: WriteBarrierWire;
   private readonly own: Fenced & Readable;
   private readonly nowMs: () => number;
   private gathered: (() => void)[] = [];
@@ -75,7 +75,7 @@ export class Fence {
   private questions: Question[] = [];
 
   /** `nowMs`: monotonic. */
-  constructor(rings: Rings, wire: FenceWire, own: Fenced & Readable, nowMs: () => number) {
+  constructor(rings: Rings, wire: WriteBarrierWire, own: Fenced & Readable, nowMs: () => number) {
     this.rings = rings;
     this.wire = wire;
     this.own = own;

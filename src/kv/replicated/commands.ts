@@ -73,7 +73,7 @@ export interface CommandHead {
   isInOrder: boolean;
 }
 
-/** Reads into `head` what the entry's data begin with; `sequence` is the entry's. */
+/** ReadBarrier into `head` what the entry's data begin with; `sequence` is the entry's. */
 export function readCommandHead(body: ByteReader, sequence: number, head: CommandHead): void {
   const first = body.u8();
   head.command = first & ~(TELLS_LOWEST | IN_ORDER);
@@ -171,7 +171,7 @@ export function recoverCommand(epoch: number): Uint8Array {
   return beginCommand(new ByteWriter(16), COMMAND.RECOVER, epoch).view();
 }
 
-/** Reads a key as a copy. */
+/** ReadBarrier a key as a copy. */
 export function readKey(body: ByteReader): Uint8Array {
   return copyOf(body.blob());
 }

@@ -1,12 +1,12 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
-import { bookKey, copyOf } from '../keys.js';
+import { copyOf, recordKey } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import { randomU53 } from './identity.js';
 import { readLevel } from './log-records.js';
-import { BOOK, RANGE_LEVEL_FIRST } from './records.js';
+import { RANGE_VERSION_FIRST, RECORD } from './records.js';
 
 /** What a member is to be. `LEAVING` is one until a configuration without it has been applied. */
 export const ROLE = { VOTER: 0, LEARNER: 1, LEAVING: 2 } as const;
@@ -52,7 +52,7 @@ export interface Descriptor {
   readonly genesis: number;
   /** One of SERVICE in keys.ts. */
   readonly service: number;
-  /** What all its replicas can read and apply (RANGE_LEVEL in records.ts). */
+  /** What all its replicas can read and apply (RANGE_VERSION in records.ts). */
   readonly level: number;
   readonly epoch: number;
   readonly boundary: Boundary;
@@ -79,7 +79,7 @@ export function firstRange(boundary: Boundary, store: number, random: Random): D
   const id = () => 1 + (randomU53(random) % (Number.MAX_SAFE_INTEGER - 2));
   return {
     ...{ id: id(), genesis: id(), service: boundary.start[0]!, epoch: 1, boundary },
-    level: RANGE_LEVEL_FIRST,
+    level: RANGE_VERSION_FIRST,
     members: [{ replica: FIRST_REPLICA, store, role: ROLE.VOTER }],
     ...{ membersAt: 1, changing: false, nextReplica: FIRST_REPLICA + 1 },
     ...{ merging: undefined, absorbed: [], pristine: true },
@@ -158,7 +158,7 @@ export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): Byt
   return writer;
 }
 
-/** Reads what {@link writeDescriptor} wrote; keeps no view. */
+/** ReadBarrier what {@link writeDescriptor} wrote; keeps no view. */
 export function readDescriptor(reader: ByteReader): Descriptor {
   const level = readLevel(reader);
   const id = reader.u53();
@@ -195,11 +195,11 @@ const FLAG = { CHANGING: 1, PRISTINE: 2, MERGING: 4 } as const;
 
 export function putDescriptor(writer: KvWriter, descriptor: Descriptor): void {
   const value = writeDescriptor(new ByteWriter(256), descriptor).view();
-  writer.put(bookKey(new ByteWriter(16), BOOK.DESCRIPTOR, descriptor.id).view(), value);
+  writer.put(recordKey(new ByteWriter(16), RECORD.DESCRIPTOR, descriptor.id).view(), value);
 }
 
 /** Undefined for a replica that has no state yet. */
 export function getDescriptor(reader: KvReader, rangeId: number): Descriptor | undefined {
-  const stored = reader.get(bookKey(new ByteWriter(16), BOOK.DESCRIPTOR, rangeId).view());
+  const stored = reader.get(recordKey(new ByteWriter(16), RECORD.DESCRIPTOR, rangeId).view());
   return stored === undefined ? undefined : readDescriptor(new ByteReader(copyOf(stored)));
 }

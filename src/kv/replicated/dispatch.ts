@@ -36,7 +36,7 @@ function readHeld(reader: VarintReader): Held {
   };
 }
 
-export interface MailroomHost {
+export interface MessageDispatchHost {
   /** Something has happened to the replica. */
   touched(replica: Replica): void;
   /** The replica is to end in the next turn; `target`: the range that absorbed its range, or 0. */
@@ -47,12 +47,12 @@ export interface MailroomHost {
  * What other stores say, and who it is for. A replica that the members of its range do not include any more is told so,
  * by whoever it speaks to and whose applied entries say it; it ends then. Items that make no sense are dropped.
  */
-export class Mailroom {
+export class MessageDispatch {
   private readonly own: number;
   private readonly table: ReplicaTable;
   private readonly frames: Frames;
   private readonly sender: SnapshotSender;
-  private readonly host: MailroomHost;
+  private readonly host: MessageDispatchHost;
   private readonly body = new VarintWriter(256);
   private ticks = 0;
   private readonly awaitedSince = new WeakMap<Replica, number>();
@@ -60,7 +60,13 @@ export class Mailroom {
   dropped = 0;
 
   /** `own`: the store's id. */
-  constructor(own: number, table: ReplicaTable, frames: Frames, sender: SnapshotSender, host: MailroomHost) {
+  constructor(
+    own: number,
+    table: ReplicaTable,
+    frames: Frames,
+    sender: SnapshotSender,
+    host: MessageDispatchHost,
+  ) {
     this.own = own;
     this.table = table;
     this.frames = frames;

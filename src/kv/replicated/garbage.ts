@@ -1,9 +1,9 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
-import { BOOK_RANGE_AT, bookKey, bookSpan, copyOf, readOrdered53 } from '../keys.js';
+import { copyOf, RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan } from '../keys.js';
 import { overlap } from '../kv.js';
 import { readVersion } from './log-records.js';
-import { BOOK, BOOKS_VERSION } from './records.js';
+import { RECORD, RECORDS_VERSION } from './records.js';
 import { removeSome, type Span } from './spans.js';
 
 /** Keys that one turn removes. */
@@ -18,14 +18,14 @@ export class Garbage {
 
   open(reader: KvReader): void {
     this.byRange.clear();
-    const { start, end } = bookSpan(BOOK.GARBAGE);
+    const { start, end } = recordSpan(RECORD.GARBAGE);
     reader.scan(start, end, (key, value) => {
       const record = new ByteReader(copyOf(value));
       readVersion(record);
       const spans: Span[] = [];
       for (let left = record.u16(); left > 0; left--)
         spans.push({ start: copyOf(record.blob()), end: copyOf(record.blob()) });
-      this.byRange.set(readOrdered53(key, BOOK_RANGE_AT), spans);
+      this.byRange.set(readOrdered53(key, RECORD_RANGE_AT), spans);
       return true;
     });
   }
@@ -68,12 +68,12 @@ export class Garbage {
   }
 
   private save(writer: KvWriter, rangeId: number, spans: readonly Span[]): void {
-    const value = new ByteWriter(128).u8(BOOKS_VERSION).u16(spans.length);
+    const value = new ByteWriter(128).u8(RECORDS_VERSION).u16(spans.length);
     for (const { start, end } of spans) value.blob(start).blob(end);
     writer.put(garbageKey(rangeId), value.view());
   }
 }
 
 function garbageKey(rangeId: number): Uint8Array {
-  return bookKey(new ByteWriter(16), BOOK.GARBAGE, rangeId).view();
+  return recordKey(new ByteWriter(16), RECORD.GARBAGE, rangeId).view();
 }

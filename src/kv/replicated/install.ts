@@ -2,12 +2,12 @@ import { AssertionError, assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { KEY_BYTES_MAX, type KvReader, type KvWriter } from '../engine/engine.js';
-import { bookKey, copyOf, ordered53 } from '../keys.js';
+import { copyOf, ordered53, recordKey } from '../keys.js';
 import { overlap } from '../kv.js';
 import type { SnapshotMeta } from '../raft/ready.js';
 import { type Descriptor, descriptorFault, readDescriptor, writeDescriptor } from './descriptor.js';
 import { readLevel, readSnapshotMeta, readVersion, writeSnapshotMeta } from './log-records.js';
-import { BOOK, BOOKS_VERSION } from './records.js';
+import { RECORD, RECORDS_VERSION } from './records.js';
 import { removeSome, type Span, stateSpans } from './spans.js';
 import type { Turn } from './turn.js';
 
@@ -102,7 +102,7 @@ export class Install {
 
   /** What a crash left. */
   static open(rangeId: number, reader: KvReader): Install | undefined {
-    const stored = reader.get(bookKey(new ByteWriter(16), BOOK.RECEIVED, rangeId).view());
+    const stored = reader.get(recordKey(new ByteWriter(16), RECORD.RECEIVED, rangeId).view());
     if (stored === undefined) return undefined;
     const record = new ByteReader(copyOf(stored));
     readVersion(record);
@@ -216,8 +216,8 @@ export class Install {
   }
 
   private dropStage(writer: KvWriter): boolean {
-    const start = bookKey(new ByteWriter(16), BOOK.STAGE, this.rangeId).view();
-    const end = bookKey(new ByteWriter(16), BOOK.STAGE, this.rangeId + 1).view();
+    const start = recordKey(new ByteWriter(16), RECORD.STAGE, this.rangeId).view();
+    const end = recordKey(new ByteWriter(16), RECORD.STAGE, this.rangeId + 1).view();
     return removeSome(writer, { start, end }, STAGE_CHUNKS_MAX) < STAGE_CHUNKS_MAX;
   }
 
@@ -233,7 +233,7 @@ export class Install {
   }
 
   private save(writer: KvWriter): void {
-    const value = new ByteWriter(256).u8(BOOKS_VERSION).u53(this.transfer).u8(this.phase);
+    const value = new ByteWriter(256).u8(RECORDS_VERSION).u53(this.transfer).u8(this.phase);
     value.u32(this.received).u32(this.total).u32(this.placed).u16(this.clear.length);
     for (const { start, end } of this.clear) value.blob(start).blob(end);
     if (this.head !== undefined) writeStateHead(value, this.head);
@@ -241,11 +241,11 @@ export class Install {
   }
 
   private recordKey(): Uint8Array {
-    return bookKey(this.key, BOOK.RECEIVED, this.rangeId).view();
+    return recordKey(this.key, RECORD.RECEIVED, this.rangeId).view();
   }
 
   private chunkKey(number: number): Uint8Array {
-    return ordered53(bookKey(this.key, BOOK.STAGE, this.rangeId), number).view();
+    return ordered53(recordKey(this.key, RECORD.STAGE, this.rangeId), number).view();
   }
 }
 

@@ -4,7 +4,7 @@ import { ShoalError } from '../../base/errors.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import type { Entry, HardState, SnapshotMeta } from '../raft/ready.js';
 import { ENTRY_OVERHEAD_BYTES } from '../raft/settings.js';
-import { BOOKS_VERSION, RANGE_LEVEL, RANGE_LEVEL_FIRST } from './records.js';
+import { RANGE_VERSION, RANGE_VERSION_FIRST, RECORDS_VERSION } from './records.js';
 
 /** Layouts of a log's records. Checksums are the engine's. */
 
@@ -21,7 +21,7 @@ export function entryBytes(entry: Entry): number {
 
 export function writeBatchHead(writer: ByteWriter, head: BatchHead): void {
   writer
-    .u8(BOOKS_VERSION)
+    .u8(RECORDS_VERSION)
     .u8(head.hasConfiguration ? 1 : 0)
     .u53(head.term)
     .u32(head.count);
@@ -55,7 +55,7 @@ export interface LogState {
 
 export function writeLogState(writer: ByteWriter, { replica, hardState, snapshot, applied }: LogState): void {
   writer
-    .u8(BOOKS_VERSION)
+    .u8(RECORDS_VERSION)
     .u53(replica)
     .u53(hardState.term)
     .u53(hardState.vote)
@@ -101,8 +101,11 @@ function readReplicas(reader: ByteReader): ReplicaId[] {
 export function readVersion(reader: ByteReader): number {
   const version = reader.u8();
   assert(version > 0, 'a record begins with its version');
-  if (version > BOOKS_VERSION)
-    throw new ShoalError('SHOAL_STORAGE_VERSION', `a record has layout ${version}, this is ${BOOKS_VERSION}`);
+  if (version > RECORDS_VERSION)
+    throw new ShoalError(
+      'SHOAL_STORAGE_VERSION',
+      `a record has layout ${version}, this is ${RECORDS_VERSION}`,
+    );
   return version;
 }
 
@@ -111,14 +114,14 @@ export function readLevel(reader: ByteReader): number {
   const level = reader.u8();
   assert(level > 0, 'what a range is begins with its level');
   followLevel(level);
-  return Math.max(level, RANGE_LEVEL_FIRST);
+  return Math.max(level, RANGE_VERSION_FIRST);
 }
 
 /** Throws SHOAL_STORAGE_VERSION if this release cannot hold a replica of that level. */
 export function followLevel(level: number): void {
-  if (level <= RANGE_LEVEL) return;
+  if (level <= RANGE_VERSION) return;
   throw new ShoalError(
     'SHOAL_STORAGE_VERSION',
-    `what the cluster stores is at level ${level}, and this release follows up to ${RANGE_LEVEL}`,
+    `what the cluster stores is at level ${level}, and this release follows up to ${RANGE_VERSION}`,
   );
 }

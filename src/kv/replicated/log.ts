@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
-import { BOOK_REST_AT, bookKey, copyOf, ordered53, readOrdered53 } from '../keys.js';
+import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
 import { ENTRY, type Entry, type HardState, type SnapshotMeta, type StoredLog } from '../raft/ready.js';
@@ -15,7 +15,7 @@ import {
   writeEntry,
   writeLogState,
 } from './log-records.js';
-import { BOOK } from './records.js';
+import { RECORD } from './records.js';
 
 /** How a log is kept. */
 export interface LogLimits {
@@ -81,7 +81,7 @@ export class RangeLog implements StoredLog {
 
   /** The log that is stored; undefined if the store holds none for the range. */
   static open(rangeId: number, engine: KvReader, limits: LogLimits = LOG_LIMITS): RangeLog | undefined {
-    const stored = engine.get(bookKey(new ByteWriter(16), BOOK.STATE, rangeId).view());
+    const stored = engine.get(recordKey(new ByteWriter(16), RECORD.STATE, rangeId).view());
     if (stored === undefined) return undefined;
     const state = readLogState(new ByteReader(copyOf(stored)));
     const log = new RangeLog(rangeId, engine, state, limits);
@@ -303,13 +303,13 @@ export class RangeLog implements StoredLog {
     if (!this.dirty) return;
     this.dirty = false;
     writeLogState(this.value.reset(), this.state);
-    writer.put(bookKey(this.key, BOOK.STATE, this.rangeId).view(), this.value.view());
+    writer.put(recordKey(this.key, RECORD.STATE, this.rangeId).view(), this.value.view());
   }
 
   // -- Records -------------------------------------------------------------------------------------------------
 
   private batchKey(first: number): Uint8Array {
-    return ordered53(bookKey(this.key, BOOK.LOG, this.rangeId), first).view();
+    return ordered53(recordKey(this.key, RECORD.LOG, this.rangeId), first).view();
   }
 
   /** Position of the batch that holds `index`. */
@@ -376,10 +376,10 @@ export class RangeLog implements StoredLog {
   /** At the opening: finds the records, and what in them must be known. */
   private readBatches(): void {
     const changing: StoredBatch[] = [];
-    const start = bookKey(new ByteWriter(16), BOOK.LOG, this.rangeId).view();
-    const end = bookKey(new ByteWriter(16), BOOK.LOG, this.rangeId + 1).view();
+    const start = recordKey(new ByteWriter(16), RECORD.LOG, this.rangeId).view();
+    const end = recordKey(new ByteWriter(16), RECORD.LOG, this.rangeId + 1).view();
     this.engine.scan(start, end, (key, value) => {
-      const first = readOrdered53(key, BOOK_REST_AT);
+      const first = readOrdered53(key, RECORD_REST_AT);
       const { term, count, hasConfiguration } = readBatchHead(this.reader.over(value));
       const batch = { first, count, term, bytes: value.length };
       const last = first + count - 1;

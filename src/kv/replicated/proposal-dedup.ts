@@ -1,8 +1,8 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
-import { BOOK_REST_AT, bookKey, copyOf, ordered53, readOrdered53 } from '../keys.js';
+import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
 import { readVersion } from './log-records.js';
-import { BOOK, RANGE_LEVEL_FIRST } from './records.js';
+import { RANGE_VERSION_FIRST, RECORD } from './records.js';
 
 /** What a range knows of a proposal's number. */
 export const KNOWN = {
@@ -20,7 +20,7 @@ export const KNOWN = {
  */
 export const RUNS_MAX = 8192;
 /**
- * Sessions kept; the one that was applied longest ago, by index, goes. There must never be more proposers alive, or one
+ * ProposalDedup kept; the one that was applied longest ago, by index, goes. There must never be more proposers alive, or one
  * that was slower than so many others could have a command applied twice.
  */
 export const SESSIONS_MAX = 1024;
@@ -42,7 +42,7 @@ interface Session {
  * again, so all that is known of it goes, and a copy of it that comes late, whether it was applied or not, is not applied.
  * Without that a proposer whose numbers go to several ranges by turns would leave a gap at every second one in each.
  */
-export class Sessions {
+export class ProposalDedup {
   /** The highest `index` of all. */
   latest = 0;
   private readonly rangeId: number;
@@ -76,7 +76,7 @@ export class Sessions {
         const first = record.u53();
         session.runs.push(first, first + record.u32());
       }
-      this.byId.set(readOrdered53(key, BOOK_REST_AT), session);
+      this.byId.set(readOrdered53(key, RECORD_REST_AT), session);
       this.latest = Math.max(this.latest, session.index);
       return true;
     });
@@ -132,7 +132,7 @@ export class Sessions {
   }
 
   /** Knows what `other` knows as well. */
-  merge(other: Sessions, writer: KvWriter): void {
+  merge(other: ProposalDedup, writer: KvWriter): void {
     for (const [id, { floor, runs, index }] of other.byId) {
       const own = this.byId.get(id) ?? { floor: 0, runs: [], index: 0 };
       own.index = Math.max(own.index, index);
@@ -170,21 +170,21 @@ export class Sessions {
   }
 
   private put(id: number, { floor, runs, index }: Session, writer: KvWriter): void {
-    const value = this.value.reset().u8(RANGE_LEVEL_FIRST).u53(index).u53(floor);
+    const value = this.value.reset().u8(RANGE_VERSION_FIRST).u53(index).u53(floor);
     for (let at = 0; at < runs.length; at += 2) value.u53(runs[at]!).u32(runs[at + 1]! - runs[at]!);
     writer.put(this.keyOf(id), value.view());
   }
 
   private keyOf(id: number): Uint8Array {
-    return ordered53(bookKey(this.key, BOOK.SESSIONS, this.rangeId), id).view();
+    return ordered53(recordKey(this.key, RECORD.SESSIONS, this.rangeId), id).view();
   }
 }
 
 /** Keys of all records of a range. */
 export function sessionSpan(rangeId: number): { readonly start: Uint8Array; readonly end: Uint8Array } {
   return {
-    start: copyOf(bookKey(new ByteWriter(16), BOOK.SESSIONS, rangeId).view()),
-    end: copyOf(bookKey(new ByteWriter(16), BOOK.SESSIONS, rangeId + 1).view()),
+    start: copyOf(recordKey(new ByteWriter(16), RECORD.SESSIONS, rangeId).view()),
+    end: copyOf(recordKey(new ByteWriter(16), RECORD.SESSIONS, rangeId + 1).view()),
   };
 }
 

@@ -17,18 +17,18 @@ import {
   splitCommand,
 } from './commands.js';
 import type { Descriptor } from './descriptor.js';
-import { Mailroom } from './dispatch.js';
+import { MessageDispatch } from './dispatch.js';
 import { Frames, readFrameHead } from './frames.js';
 import { openIdentity, randomU53, type StoreIdentity } from './identity.js';
 import { recoverAlone, transferTo } from './leadership.js';
 import { Liveness, NEWS, peerStores, tellOf } from './liveness.js';
-import { besideDriver, DRIVER_TIMING, Driver } from './reconfigurer.js';
+import { besideDriver, DRIVER_TIMING, Reconfigurer } from './reconfigurer.js';
 import type { RangeSink, Replica, ReplicaHost, ReplicaLimits } from './replica.js';
 import { type Doomed, type Founding, ReplicaTable } from './replica-table.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
 import { APPLY_BYTES_MAX, FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
 import { mustWrite, type Share, Turn } from './turn.js';
-import { Held } from './unflushed.js';
+import { Unflushed } from './unflushed.js';
 
 /**
  * The replicas of one store: one engine, one thread, many ranges. Free of threads, timers and time of its own.
@@ -67,9 +67,9 @@ export class RaftStore implements ReplicaHost {
   private readonly outer: RangeSink;
   private readonly frames: Frames;
   private readonly sender: SnapshotSender;
-  private readonly mailroom: Mailroom;
+  private readonly messageDispatch: MessageDispatch;
   private readonly liveness: Liveness;
-  private readonly driver: Driver;
+  private readonly driver: Reconfigurer;
   private readonly current = new Turn();
   /** Something has happened to them since their last turn. */
   private dirty = new Set<Replica>();
@@ -84,7 +84,7 @@ export class RaftStore implements ReplicaHost {
   /** The last transaction of a turn found no room. */
   isStruggling = false;
   private share: Share | undefined;
-  private readonly held: Held;
+  private readonly held: Unflushed;
   private pausedUntilMs = Number.NEGATIVE_INFINITY;
   /** Transactions, and those that found no room. */
   commits = 0;
@@ -107,16 +107,16 @@ export class RaftStore implements ReplicaHost {
     );
     this.frames = new Frames(this.identity.store, this.identity.starts, send);
     this.around = new ReplicaTable(this.id, engine, this, options.coprocessors);
-    this.held = new Held(engine, this.around, this);
+    this.held = new Unflushed(engine, this.around, this);
     this.sender = new SnapshotSender(engine, env, this.frames, { ...SNAPSHOT_LIMITS, ...options.snapshots });
-    this.mailroom = new Mailroom(this.id, this.around, this.frames, this.sender, {
+    this.messageDispatch = new MessageDispatch(this.id, this.around, this.frames, this.sender, {
       touched: replica => this.touch(replica),
       doom: (replica, target) => this.doomed.push({ replica, target }),
     });
     const { heartbeatMs, electionTimeoutMinMs: silenceMs } = this.timing;
     this.liveness = new Liveness({ heartbeatMs, silenceMs });
     const session = randomU53(env.random) || 1;
-    this.driver = new Driver(session, DRIVER_TIMING, this.around, replica => this.touch(replica));
+    this.driver = new Reconfigurer(session, DRIVER_TIMING, this.around, replica => this.touch(replica));
     this.around.open();
     for (const replica of this.around.byRange.values()) this.start(replica);
   }
@@ -256,7 +256,7 @@ export class RaftStore implements ReplicaHost {
    */
   inquire(range: number, other = 0): void {
     const replica = this.replica(range);
-    if (replica !== undefined) this.mailroom.inquire(replica, other);
+    if (replica !== undefined) this.messageDispatch.inquire(replica, other);
     this.frames.flush();
   }
 
@@ -289,7 +289,7 @@ export class RaftStore implements ReplicaHost {
     const news = this.liveness.heard(from, head.starts, nowMs);
     if (news === NEWS.REBORN) this.tellOf(from, false);
     if (news !== NEWS.NONE) this.tellOf(from, true);
-    this.mailroom.open(from, reader);
+    this.messageDispatch.open(from, reader);
   }
 
   tick(): void {
@@ -301,14 +301,14 @@ export class RaftStore implements ReplicaHost {
     for (const replica of this.awake) {
       replica.tick(nowMs);
       this.dirty.add(replica);
-      if (replica.mustInquire) this.mailroom.inquire(replica, 0);
+      if (replica.mustInquire) this.messageDispatch.inquire(replica, 0);
       if (!replica.isMember) {
         if (replica.mustLeave(nowMs)) this.doomed.push({ replica, target: 0 });
       } else if (replica.canSleep) this.awake.delete(replica);
     }
     for (const replica of this.driven) if (!this.driver.drive(replica, nowMs)) this.driven.delete(replica);
     this.sender.tick();
-    this.mailroom.tick();
+    this.messageDispatch.tick();
     this.held.tick();
     this.frames.flush();
   }
@@ -365,7 +365,7 @@ export class RaftStore implements ReplicaHost {
       if (replica.isDestroyed) continue;
       if (replica.take()) active.push(replica);
       // A state that is whole waits for others to make room, and is asked for.
-      else if (this.mailroom.answerState(replica)) this.dirty.add(replica);
+      else if (this.messageDispatch.answerState(replica)) this.dirty.add(replica);
     }
     for (const replica of active) this.post(replica, replica.ready?.messages);
     this.frames.flush();
@@ -427,7 +427,7 @@ export class RaftStore implements ReplicaHost {
       this.post(replica, ready?.afterDurable);
       replica.settle();
       for (const to of ready?.snapshotsWanted ?? []) this.sender.begin(replica, to, replica.memberStore(to));
-      this.mailroom.answerState(replica);
+      this.messageDispatch.answerState(replica);
       this.dirty.add(replica);
     }
     this.settleTable();

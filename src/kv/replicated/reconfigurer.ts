@@ -15,7 +15,7 @@ import type { ReplicaTable } from './replica-table.js';
 import type { RangeState } from './state.js';
 import { RECOVERY_STEP } from './transitions.js';
 
-export interface DriverTiming {
+export interface ReconfigurerTiming {
   /** How often a step that has no effect yet is asked for again. */
   readonly retryMs: number;
   /** A merge that is not committed after this long is given up. */
@@ -24,12 +24,16 @@ export interface DriverTiming {
   readonly gatherTimeoutMs: number;
 }
 
-export const DRIVER_TIMING: DriverTiming = { retryMs: 500, mergeTimeoutMs: 10_000, gatherTimeoutMs: 1000 };
+export const DRIVER_TIMING: ReconfigurerTiming = {
+  retryMs: 500,
+  mergeTimeoutMs: 10_000,
+  gatherTimeoutMs: 1000,
+};
 
 /** Entries that a learner may be behind when it is made a voter. */
 const CATCH_UP_ENTRIES_MAX = 100;
 
-interface Errand {
+interface RangeRequest {
   /** What it is for: a new one begins when this changes. */
   readonly purpose: string;
   readonly sinceMs: number;
@@ -45,20 +49,25 @@ interface Errand {
  * Brings about what descriptors say is to be: members that are wanted and not there yet, merges that are prepared. Runs
  * at the store of a range's leader. It keeps nothing that matters: whoever leads next reads the same descriptor.
  */
-export class Driver {
+export class Reconfigurer {
   /** Under which the driver proposes; its outcomes go to `outcome`. */
   readonly session: number;
-  private readonly timing: DriverTiming;
+  private readonly timing: ReconfigurerTiming;
   private readonly table: ReplicaTable;
   private readonly asked: (replica: Replica) => void;
-  private readonly errands = new Map<number, Errand>();
+  private readonly rangeRequests = new Map<number, RangeRequest>();
   /** Ranges whose quorum was given up, and their epoch then. */
   private readonly recovering = new Map<number, number>();
   private readonly hopeless = new Set<number>();
   private sequence = 0;
 
   /** `asked` is called for each replica that the driver gave something to do. */
-  constructor(session: number, timing: DriverTiming, table: ReplicaTable, asked: (replica: Replica) => void) {
+  constructor(
+    session: number,
+    timing: ReconfigurerTiming,
+    table: ReplicaTable,
+    asked: (replica: Replica) => void,
+  ) {
     this.session = session;
     this.timing = timing;
     this.table = table;
@@ -94,7 +103,7 @@ export class Driver {
       isOurs &&
       (state.descriptor.changing || state.descriptor.merging !== undefined || this.recovering.has(rangeId));
     if (!isWanted) {
-      this.errands.delete(rangeId);
+      this.rangeRequests.delete(rangeId);
       this.hopeless.delete(rangeId);
       if (!isOurs) this.recovering.delete(rangeId);
       return false;
@@ -108,34 +117,34 @@ export class Driver {
 
   /** Of a proposal of the driver's own. */
   outcome(range: number, sequence: number, outcome: number): void {
-    for (const errand of this.errands.values()) {
-      if (errand.sequence !== sequence || errand.asked !== range) continue;
+    for (const rangeRequest of this.rangeRequests.values()) {
+      if (rangeRequest.sequence !== sequence || rangeRequest.asked !== range) continue;
       // Refused or at another epoch: this commit has come to nothing for good.
       const isFinal = outcome === OUTCOME.REFUSED || outcome === OUTCOME.WRONG_RANGE;
-      if (isFinal && errand.purpose.startsWith('merge')) errand.isHopeless = true;
+      if (isFinal && rangeRequest.purpose.startsWith('merge')) rangeRequest.isHopeless = true;
       // Another attempt gets another number, unless this one may still be applied.
-      if (outcome !== OUTCOME.UNKNOWN) errand.sequence = ++this.sequence;
+      if (outcome !== OUTCOME.UNKNOWN) rangeRequest.sequence = ++this.sequence;
     }
   }
 
-  private errand(range: number, purpose: string, nowMs: number): Errand {
-    let errand = this.errands.get(range);
-    if (errand?.purpose !== purpose) {
+  private rangeRequest(range: number, purpose: string, nowMs: number): RangeRequest {
+    let rangeRequest = this.rangeRequests.get(range);
+    if (rangeRequest?.purpose !== purpose) {
       const sequence = ++this.sequence;
-      errand = {
+      rangeRequest = {
         ...{ purpose, sinceMs: nowMs, sequence },
         ...{ askedMs: Number.NEGATIVE_INFINITY, asked: 0, isHopeless: false },
       };
-      this.errands.set(range, errand);
+      this.rangeRequests.set(range, rangeRequest);
     }
-    return errand;
+    return rangeRequest;
   }
 
-  private ask(errand: Errand, replica: Replica, data: Uint8Array, nowMs: number): void {
-    if (nowMs - errand.askedMs < this.timing.retryMs) return;
-    errand.askedMs = nowMs;
-    errand.asked = replica.rangeId;
-    replica.proposeCommand(this.session, errand.sequence, data);
+  private ask(rangeRequest: RangeRequest, replica: Replica, data: Uint8Array, nowMs: number): void {
+    if (nowMs - rangeRequest.askedMs < this.timing.retryMs) return;
+    rangeRequest.askedMs = nowMs;
+    rangeRequest.asked = replica.rangeId;
+    replica.proposeCommand(this.session, rangeRequest.sequence, data);
     this.asked(replica);
   }
 
@@ -171,8 +180,8 @@ export class Driver {
       this.recovering.delete(rangeId);
       return;
     }
-    const errand = this.errand(rangeId, 'recover', nowMs);
-    this.ask(errand, replica, recoverCommand(descriptor.epoch), nowMs);
+    const rangeRequest = this.rangeRequest(rangeId, 'recover', nowMs);
+    this.ask(rangeRequest, replica, recoverCommand(descriptor.epoch), nowMs);
   }
 
   // -- Merges --------------------------------------------------------------------------------------------------
@@ -189,7 +198,7 @@ export class Driver {
         : held.epoch > targetEpoch || held.membersAt > targetMembersAt;
     if (isPast) {
       // Nobody can commit it any more, and it was not committed: the source would not be here.
-      const back = this.errand(rangeId, `back ${merging.at}`, nowMs);
+      const back = this.rangeRequest(rangeId, `back ${merging.at}`, nowMs);
       this.ask(back, source, rollBackMergeCommand(descriptor.epoch, merging.at), nowMs);
       return;
     }
@@ -197,17 +206,17 @@ export class Driver {
     if (target === undefined || held === undefined) return;
     if (held.epoch < targetEpoch || held.membersAt < targetMembersAt) return;
     if (!this.hopeless.has(rangeId)) {
-      const errand = this.errand(rangeId, `merge ${merging.at}`, nowMs);
+      const rangeRequest = this.rangeRequest(rangeId, `merge ${merging.at}`, nowMs);
       const isGathered = storesOf(held) === storesOf(descriptor) && everyoneHas(source, merging.at);
       const timeoutMs = isGathered ? this.timing.mergeTimeoutMs : this.timing.gatherTimeoutMs;
-      if (!errand.isHopeless && nowMs - errand.sinceMs < timeoutMs) {
+      if (!rangeRequest.isHopeless && nowMs - rangeRequest.sinceMs < timeoutMs) {
         if (isGathered)
-          this.ask(errand, target, commitMergeCommand(descriptor, merging, source.terms), nowMs);
+          this.ask(rangeRequest, target, commitMergeCommand(descriptor, merging, source.terms), nowMs);
         return;
       }
       this.hopeless.add(rangeId);
     }
-    const fence = this.errand(rangeId, `fence ${merging.at}`, nowMs);
+    const fence = this.rangeRequest(rangeId, `fence ${merging.at}`, nowMs);
     this.ask(fence, target, fenceCommand(targetEpoch), nowMs);
   }
 }
@@ -215,7 +224,7 @@ export class Driver {
 /** What goes to `outer`, but for the driver's own outcomes; the store hears first what has changed. */
 export function besideDriver(
   outer: RangeSink,
-  driver: () => Driver,
+  driver: () => Reconfigurer,
   changed: (range: number) => void,
 ): RangeSink {
   return {

@@ -1,8 +1,8 @@
 /**
- * Kinds of records that a store keeps about its replicas, under {@link bookKey}. Each record begins with the version
+ * Kinds of records that a store keeps about its replicas, under {@link recordKey}. Each record begins with the version
  * of its layout; a store with a newer one in its identity is not opened at all (identity.ts).
  */
-export const BOOK = {
+export const RECORD = {
   /** Term, vote, commit, applied, and what the log begins after: one record, as all of it changes together (log.ts). */
   STATE: 0x73,
   /** Batches of entries, by the first one's index (log.ts). */
@@ -28,7 +28,7 @@ export const BOOK = {
  *
  *   2  a command may tell the lowest number that its proposer has no answer to (commands.ts)
  */
-export const BOOKS_VERSION = 2;
+export const RECORDS_VERSION = 2;
 
 /**
  * The highest level of a range that this release can hold. A level stands for what replicas have in common whatever their
@@ -43,10 +43,10 @@ export const BOOKS_VERSION = 2;
  *   5  sessions lie by client, and ranges of sessions and of retained messages divide (propose/range-proposer.ts)
  *   6  ranges know wills by number, and whom a QoS 2 message in shares has reached (inbox/state/delivered-set.ts)
  */
-export const RANGE_LEVEL = 6;
-export const ONCE_LEVEL = 6;
-export const DIVISION_LEVEL = 5;
-export const BELOW_DIVISION_LEVEL = 'that takes all nodes to run this release';
+export const RANGE_VERSION = 6;
+export const ONCE_VERSION = 6;
+export const SPLIT_VERSION = 5;
+export const BELOW_SPLIT_VERSION = 'that takes all nodes to run this release';
 /** From here on tenants can be placed with the stores of another group. */
-export const RESIDENCE_LEVEL = 4;
-export const RANGE_LEVEL_FIRST = 2;
+export const PLACEMENT_VERSION = 4;
+export const RANGE_VERSION_FIRST = 2;

@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Engine, KvWriter } from '../engine/engine.js';
-import { BOOK_RANGE_AT, bookKey, bookSpan, copyOf, readOrdered53 } from '../keys.js';
+import { copyOf, RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan } from '../keys.js';
 import { type Coprocessor, overlap } from '../kv.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import type { HardState } from '../raft/ready.js';
@@ -17,7 +17,7 @@ import { Garbage } from './garbage.js';
 import { Install } from './install.js';
 import { RangeLog } from './log.js';
 import { readVersion } from './log-records.js';
-import { BOOK, BOOKS_VERSION } from './records.js';
+import { RECORD, RECORDS_VERSION } from './records.js';
 import { Replica, type ReplicaHost } from './replica.js';
 import { ownSpans, type Span, stateSpans } from './spans.js';
 import { RangeState } from './state.js';
@@ -98,9 +98,9 @@ export class ReplicaTable implements Surroundings {
     this.begotten = [];
     this.garbage.open(engine);
     const ranges: number[] = [];
-    const { start, end } = bookSpan(BOOK.STATE);
+    const { start, end } = recordSpan(RECORD.STATE);
     engine.scan(start, end, key => {
-      ranges.push(readOrdered53(key, BOOK_RANGE_AT));
+      ranges.push(readOrdered53(key, RECORD_RANGE_AT));
       return true;
     });
     for (const rangeId of ranges) {
@@ -148,7 +148,7 @@ export class ReplicaTable implements Surroundings {
   }
 
   private tombstone(rangeId: number): Tombstone {
-    const stored = this.engine.get(bookKey(new ByteWriter(16), BOOK.TOMBSTONE, rangeId).view());
+    const stored = this.engine.get(recordKey(new ByteWriter(16), RECORD.TOMBSTONE, rangeId).view());
     if (stored === undefined) return { floor: 0, target: 0 };
     const record = new ByteReader(copyOf(stored));
     readVersion(record);
@@ -252,10 +252,10 @@ export class ReplicaTable implements Surroundings {
     absorber?: Descriptor,
   ): void {
     const { rangeId } = replica;
-    const value = new ByteWriter(32).u8(BOOKS_VERSION).u53(floor).u53(target);
-    writer.put(bookKey(new ByteWriter(16), BOOK.TOMBSTONE, rangeId).view(), value.view());
-    for (const kind of [BOOK.STATE, BOOK.DESCRIPTOR, BOOK.RECEIVED])
-      writer.remove(bookKey(new ByteWriter(16), kind, rangeId).view());
+    const value = new ByteWriter(32).u8(RECORDS_VERSION).u53(floor).u53(target);
+    writer.put(recordKey(new ByteWriter(16), RECORD.TOMBSTONE, rangeId).view(), value.view());
+    for (const kind of [RECORD.STATE, RECORD.DESCRIPTOR, RECORD.RECEIVED])
+      writer.remove(recordKey(new ByteWriter(16), kind, rangeId).view());
     this.garbage.add(writer, rangeId, garbage);
     this.byRange.delete(rangeId);
     replica.isDestroyed = true;

@@ -91,7 +91,7 @@ export class Replica {
   private readonly host: ReplicaHost;
   private readonly pending = new Pending();
   private queue: Entry[] = [];
-  /** Reads without answer: the index that must be applied first, or -1 while the machine has not said. */
+  /** ReadBarrier without answer: the index that must be applied first, or -1 while the machine has not said. */
   private readonly reads = new Map<number, number>();
   private readsConfirmed = 0;
   private compactedTo: number;

@@ -244,7 +244,7 @@ export class SnapshotSender {
     if (!transfer.replica.isDestroyed) transfer.replica.raft.snapshotSent(transfer.to, transfer.index, ok);
   }
 
-  /** Reads one chunk if the window has room: what the store is asked goes on between two of them. */
+  /** ReadBarrier one chunk if the window has room: what the store is asked goes on between two of them. */
   private fill(transfer: Transfer): void {
     if (transfer.isRead || transfer.window.length >= this.limits.windowChunksMax) return;
     const bytes = this.read(transfer);

@@ -1,9 +1,9 @@
 import { ByteWriter } from '../../base/bytes.js';
 import type { KvWriter } from '../engine/engine.js';
-import { bookKey, copyOf, localPrefix } from '../keys.js';
+import { copyOf, localPrefix, recordKey } from '../keys.js';
 import type { Descriptor } from './descriptor.js';
 import { sessionSpan } from './proposal-dedup.js';
-import { BOOK } from './records.js';
+import { RECORD } from './records.js';
 
 /** Keys from `start` on and below `end`, which may be longer than any range's. */
 export interface Span {
@@ -21,7 +21,7 @@ export function localSpan(service: number, rangeId: number): Span {
 /** All of a range that its replicas have in common, in the order in which it is sent: the descriptor comes first. */
 export function stateSpans(descriptor: Pick<Descriptor, 'id' | 'service' | 'boundary'>): readonly Span[] {
   const { id, service, boundary } = descriptor;
-  const record = bookKey(new ByteWriter(16), BOOK.DESCRIPTOR, id).copy();
+  const record = recordKey(new ByteWriter(16), RECORD.DESCRIPTOR, id).copy();
   return [
     { start: record, end: Buffer.concat([record, Uint8Array.of(0)]) },
     sessionSpan(id),
@@ -32,9 +32,9 @@ export function stateSpans(descriptor: Pick<Descriptor, 'id' | 'service' | 'boun
 
 /** What a replica has for itself: its log, and what it is receiving. */
 export function ownSpans(rangeId: number): readonly Span[] {
-  return [BOOK.STATE, BOOK.LOG, BOOK.STAGE, BOOK.RECEIVED].map(kind => ({
-    start: bookKey(new ByteWriter(16), kind, rangeId).copy(),
-    end: bookKey(new ByteWriter(16), kind, rangeId + 1).copy(),
+  return [RECORD.STATE, RECORD.LOG, RECORD.STAGE, RECORD.RECEIVED].map(kind => ({
+    start: recordKey(new ByteWriter(16), kind, rangeId).copy(),
+    end: recordKey(new ByteWriter(16), kind, rangeId + 1).copy(),
   }));
 }
 

@@ -14,8 +14,8 @@ import {
   wantedConfiguration,
   writeDescriptor,
 } from './descriptor.js';
-import { KNOWN, Sessions } from './proposal-dedup.js';
-import { DIVISION_LEVEL } from './records.js';
+import { KNOWN, ProposalDedup } from './proposal-dedup.js';
+import { SPLIT_VERSION } from './records.js';
 import { applyTransition, type Surroundings } from './transitions.js';
 import { NO_OUTCOME, type Turn } from './turn.js';
 
@@ -28,7 +28,7 @@ export class RangeState {
   /** Of the applied entries; what Raft goes by may be ahead. */
   configuration: Configuration;
   readonly coprocessor: Coprocessor;
-  readonly sessions: Sessions;
+  readonly sessions: ProposalDedup;
   private dirty = false;
   private readonly reader = new ByteReader();
   private readonly one = new ByteReader();
@@ -38,7 +38,7 @@ export class RangeState {
     this.descriptor = descriptor;
     this.configuration = configuration;
     this.coprocessor = coprocessor;
-    this.sessions = new Sessions(descriptor.id);
+    this.sessions = new ProposalDedup(descriptor.id);
   }
 
   /** Builds memory from what is stored. `isReshaped`: as in `Coprocessor.reset`. */
@@ -88,7 +88,7 @@ export class RangeState {
 
   /** What a range has inherited of other logs must not look newer than what it applies itself. */
   private recencyOf({ index }: Entry): number {
-    return this.descriptor.level < DIVISION_LEVEL ? index : Math.max(index, this.sessions.latest + 1);
+    return this.descriptor.level < SPLIT_VERSION ? index : Math.max(index, this.sessions.latest + 1);
   }
 
   /** Commands as blobs; what each says is a blob as well. An empty one was withdrawn. */

@@ -5,7 +5,7 @@ import type { ReplicaTable } from './replica-table.js';
 import type { Share } from './turn.js';
 
 /** The store, as far as a held turn needs it. */
-export interface HeldHost {
+export interface UnflushedHost {
   isCommitting: boolean;
   /** What the turn wants written. */
   write(writer: KvWriter): void;
@@ -22,7 +22,7 @@ export interface HeldHost {
  * (`Engine.hold`), tells outcomes and lets reads run, and what it wrote is flushed with the next turn's entries: one flush
  * a put at the leader where there were two, and none at a follower that hears that what it has is committed.
  *
- * Held is only what commands make of the state: their records, sessions, how far the range is applied, and, in the same
+ * Unflushed is only what commands make of the state: their records, sessions, how far the range is applied, and, in the same
  * transaction, what compaction removes. It is safe since
  * - the entries are in this store's own log, durably: a turn whose ready stores anything, an entry, a term, a vote, a
  *   received state, is written and flushed before anything of it leaves, as is that of a group of one, whose entries are
@@ -35,10 +35,10 @@ export interface HeldHost {
  *
  * A transaction without room takes what was held with it, whoever made it: then these replicas are opened again.
  */
-export class Held {
+export class Unflushed {
   private readonly engine: Engine;
   private readonly around: ReplicaTable;
-  private readonly host: HeldHost;
+  private readonly host: UnflushedHost;
   private readonly replicas = new Set<Replica>();
   private turns = 0;
   private ticks = 0;
@@ -49,7 +49,7 @@ export class Held {
   /** What the turn has to write is in the transaction that is open. */
   isWritten = false;
 
-  constructor(engine: Engine, around: ReplicaTable, host: HeldHost) {
+  constructor(engine: Engine, around: ReplicaTable, host: UnflushedHost) {
     this.engine = engine;
     this.around = around;
     this.host = host;

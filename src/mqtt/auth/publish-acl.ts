@@ -2,12 +2,12 @@ import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import type { Topic } from '../tenant.js';
 
 /** Topics whose permission a session remembers. */
-const PERMITS_MAX = 1024;
+const DECISIONS_MAX = 1024;
 /** QoS 0 to 2, with and without RETAIN: an authorizer may tell them apart. */
 const VARIANTS = 6;
 
 /** Where one client may publish, as the authorizer said; asked again whenever its `version` changes. */
-export class Permits {
+export class PublishAcl {
   private version = -1;
   /** By topic: a bit for each variant that is known, and above them one for each that is allowed. */
   private known = new Map<Topic, number>();
@@ -28,7 +28,7 @@ export class Permits {
     if ((bits & variant) === 0) {
       bits |= variant;
       if (authorizer.mayPublish(identity, topic.name, qos, retain)) bits |= variant << VARIANTS;
-      if (this.known.size >= PERMITS_MAX) this.known = new Map();
+      if (this.known.size >= DECISIONS_MAX) this.known = new Map();
       this.known.set(topic, bits);
     }
     if ((bits & (variant << VARIANTS)) === 0) return false;

@@ -9,7 +9,7 @@ const TOPICS_MAX = 1024;
  * it may not read is left out where the receivers of a topic are looked up (`Router.resolve`), so that a message costs
  * nothing more, and where messages wait for it.
  */
-export class Reads {
+export class ReadAcl {
   private readonly session: Session;
   private known = new Map<string, boolean>();
 

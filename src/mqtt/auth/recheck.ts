@@ -4,7 +4,7 @@ import { REASON } from '../codec/packet.js';
 import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 import { drop } from '../session/subscribe.js';
-import { Reads } from './read-acl.js';
+import { ReadAcl } from './read-acl.js';
 
 /** Rules and users as they were at some time. The same object as long as neither has changed. */
 export interface Rights {
@@ -33,7 +33,7 @@ export function recheck(session: Session, now: Rights): void {
 /** The same user with other attributes: permissions may differ. */
 export function reidentify(session: Session, identity: Identity): void {
   session.identity = identity;
-  session.permits?.forget();
+  session.publishAcl?.forget();
   if (!session.shard.permitsAll) narrow(session);
 }
 
@@ -53,6 +53,6 @@ export function narrow(session: Session): void {
     if (filter.kind !== 'shared') ordinary.push(filter.filter);
     else if (isWider) drop(session, text);
   }
-  session.reads = isNarrow ? new Reads(session) : null;
+  session.reads = isNarrow ? new ReadAcl(session) : null;
   if (isNarrow || wasNarrow) for (const filter of ordinary) router.invalidateLocals(tenant, filter);
 }

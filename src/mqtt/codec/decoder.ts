@@ -219,7 +219,7 @@ export class Decoder {
   }
 
   /**
-   * Reads the fixed header at `at`. Returns where its packet ends, which may be past `end`; 0 if the header is not
+   * ReadAcl the fixed header at `at`. Returns where its packet ends, which may be past `end`; 0 if the header is not
    * complete or was refused.
    */
   private readHeader(buffer: Buffer, at: number, end: number, sink: PacketSink): number {

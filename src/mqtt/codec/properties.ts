@@ -99,7 +99,7 @@ export class Properties {
   forwarded: Buffer = NO_BYTES;
 }
 
-/** Reads a Property Length and the properties that it measures; what is wrong is left in `reader.violation`. */
+/** ReadAcl a Property Length and the properties that it measures; what is wrong is left in `reader.violation`. */
 export function readProperties(reader: FieldReader, allowed: PropertySet): Properties {
   const into = new Properties();
   const length = reader.variableInteger();

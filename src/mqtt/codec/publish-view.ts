@@ -54,7 +54,7 @@ export class PublishView {
   private topicAliasAt = -1;
 
   /**
-   * Reads the PUBLISH at [packetStart, packetEnd), whose fixed header is right and whose variable header begins at
+   * ReadAcl the PUBLISH at [packetStart, packetEnd), whose fixed header is right and whose variable header begins at
    * `bodyStart`. Returns what is wrong with it, or null.
    */
   read(

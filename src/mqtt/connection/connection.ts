@@ -373,7 +373,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     if (peer === null) return;
     this.shard.outbox.flushOne(this);
     this.gone(farewell);
-    if (whenLeft) this.shard.leavers.whenGone(this.id, () => peer.end(this.hasLeft));
+    if (whenLeft) this.shard.closingSessions.whenGone(this.id, () => peer.end(this.hasLeft));
     else peer.end(this.hasLeft);
   }
 
@@ -426,7 +426,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     this.shard.forget(this);
     if (session !== null) {
       // What a session that persists had subscribed to is to be stored before it is left.
-      if (session.outlet !== null) session.beginSteps();
+      if (session.inboxConsumer !== null) session.beginSteps();
       this.shard.depart(session, farewell);
       this.shard.observer?.disconnected?.(session.identity);
     } else connect?.abandon();

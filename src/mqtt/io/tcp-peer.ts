@@ -176,7 +176,7 @@ export class HandlePeer implements Peer {
     this.#updateReading();
   }
 
-  /** Reads the PROXY header before there is a handler. */
+  /** ReadAcl the PROXY header before there is a handler. */
   startHeader(timeoutMs: number): void {
     this.#readPeerName(); // Who is turned away is named, and a closed socket does not know any more.
     this.setTimer(timeoutMs);

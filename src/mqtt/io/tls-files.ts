@@ -13,7 +13,7 @@ export interface TlsFiles {
   readonly passphrase?: string | undefined;
 }
 
-/** Reads the files and makes sure that they belong together. Throws SHOAL_TLS_CERTIFICATE naming the file. */
+/** ReadAcl the files and makes sure that they belong together. Throws SHOAL_TLS_CERTIFICATE naming the file. */
 export async function checkTlsFiles(files: TlsFiles): Promise<SecureContextOptions> {
   const key = await readPart('key', files.keyFile);
   const cert = await readPart('certificate', files.certificateFile);

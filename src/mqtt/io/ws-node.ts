@@ -39,7 +39,7 @@ const CLOSED_WITHOUT_FRAME = 1006;
 const PEER = Symbol('peer');
 const VISIT = Symbol('visit');
 type PeerWebSocket = WebSocket & { [PEER]?: NodePeer };
-type Guest = Socket & { [PEER]?: NodePeer; [VISIT]?: Visit };
+type UpgradeSocket = Socket & { [PEER]?: NodePeer; [VISIT]?: Visit };
 
 /** How a connection came in. */
 interface Visit {
@@ -51,7 +51,7 @@ interface Visit {
 
 class NodePeer extends WsPeer {
   readonly #ws: PeerWebSocket;
-  readonly #socket: Guest;
+  readonly #socket: UpgradeSocket;
   readonly #certificate: PeerCertificate | undefined;
   readonly #onWritten = (): void => {
     if (!this.#socket.destroyed && this.#socket.errored === null) this.drained();
@@ -60,7 +60,7 @@ class NodePeer extends WsPeer {
   constructor(
     owner: WsPeerOwner,
     ws: WebSocket,
-    socket: Guest,
+    socket: UpgradeSocket,
     { origin, certificate }: Visit,
     address: string | undefined,
   ) {
@@ -160,7 +160,9 @@ class NodeListener implements Listener, WsPeerOwner {
     });
     this.#http = createServer({ maxHeaderSize: HEADER_BYTES_MAX });
     this.#http.on('request', (request, response) => this.#request(request, response));
-    this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket as Guest, head));
+    this.#http.on('upgrade', (request, socket, head) =>
+      this.#upgrade(request, socket as UpgradeSocket, head),
+    );
     this.#http.on('clientError', (_error, socket) => this.#refuse(socket, REFUSALS.noHttp));
     const greet = this.#greet;
     const take: TakeSocket =
@@ -239,7 +241,7 @@ class NodeListener implements Listener, WsPeerOwner {
       socket.destroy();
     }, this.#options.handshakeTimeoutMs);
     socket.on('close', () => clearTimeout(timer));
-    (socket as Guest)[VISIT] = { origin, certificate, timer };
+    (socket as UpgradeSocket)[VISIT] = { origin, certificate, timer };
     this.#http.emit('connection', socket);
     socket.resume();
   };
@@ -259,7 +261,7 @@ class NodeListener implements Listener, WsPeerOwner {
     return path === '/' || path === this.#options.path;
   }
 
-  #upgrade(request: IncomingMessage, socket: Guest, head: Buffer): void {
+  #upgrade(request: IncomingMessage, socket: UpgradeSocket, head: Buffer): void {
     const { headers } = request;
     if (!this.#serves(request)) {
       this.#refuse(socket, wrongPath(this.#options.path));
@@ -277,7 +279,7 @@ class NodeListener implements Listener, WsPeerOwner {
     this.#upgrades.handleUpgrade(request, socket, head, ws => this.#welcome(ws, socket, headers));
   }
 
-  #welcome(ws: PeerWebSocket, socket: Guest, headers: IncomingHttpHeaders): void {
+  #welcome(ws: PeerWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
     const visit = socket[VISIT]!;
     clearTimeout(visit.timer);
     const { addressHeader } = this.#options;
@@ -315,7 +317,7 @@ function onClose(this: PeerWebSocket, code: number): void {
   this[PEER]!.hasClosed(code);
 }
 
-function onSocketError(this: Guest, error: NodeJS.ErrnoException): void {
+function onSocketError(this: UpgradeSocket, error: NodeJS.ErrnoException): void {
   this[PEER]!.failed({ kind: 'error', code: error.code ?? 'EUNKNOWN' });
 }
 

@@ -35,7 +35,7 @@ export class Caller {
   private readonly writer = new ByteWriter(4096);
   private readonly reader = new ByteReader();
   private readonly waiting: CallTable<Waiting>;
-  private readonly lives = new Map<number, number>();
+  private readonly incarnations = new Map<number, number>();
   private lastId = 0;
   private call: Call | null = null;
   private op = 0;
@@ -115,13 +115,13 @@ export class Caller {
   }
 
   /** Changes when the peer is replaced; for {@link reply}. */
-  lifeOf(peer: number): number {
-    return this.lives.get(peer) ?? 0;
+  incarnationOf(peer: number): number {
+    return this.incarnations.get(peer) ?? 0;
   }
 
-  /** Answers a request that came in the peer's life `life`; its successor knows nothing of it and is not answered. */
-  reply(peer: number, life: number, callId: number, status: number): void {
-    if (this.lifeOf(peer) !== life) return;
+  /** Answers a request that came in the peer's life `incarnation`; its successor knows nothing of it and is not answered. */
+  reply(peer: number, incarnation: number, callId: number, status: number): void {
+    if (this.incarnationOf(peer) !== incarnation) return;
     this.beginReply(callId, status);
     this.send(peer);
   }
@@ -138,7 +138,7 @@ export class Caller {
 
   /** Gives up all that waits for a dead peer. Those told may call again at once: what they send goes to its successor. */
   peerLost(peer: number): void {
-    this.lives.set(peer, this.lifeOf(peer) + 1);
+    this.incarnations.set(peer, this.incarnationOf(peer) + 1);
     this.giveUp(peer, () => true);
   }
 

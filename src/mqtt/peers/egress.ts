@@ -5,9 +5,9 @@ import { WANTS } from '../../contract/interest.js';
 import {
   ASKS_NAME,
   isPacket,
-  NAMES_LEVEL,
+  NAMES_VERSION,
   readStatuses,
-  STATUSES_LEVEL,
+  STATUSES_VERSION,
   writeHostPublish,
 } from '../../contract/remote.js';
 import type { Publication } from '../publish/publication.js';
@@ -143,7 +143,7 @@ export class Egress {
       return false;
     if (call !== null) {
       if (call.isDone || call.source !== source) return false;
-      if (offer !== null && this.remote.levelOf(peer) < STATUSES_LEVEL) return false;
+      if (offer !== null && this.remote.levelOf(peer) < STATUSES_VERSION) return false;
     }
     const { buffer, passStart, passEnd } = publication;
     if (!this.remote.extend(peer, frame.id, buffer, passStart, passEnd)) return false;
@@ -169,7 +169,7 @@ export class Egress {
   }
 
   knowsNames(peer: number): boolean {
-    return this.remote.levelOf(peer) >= NAMES_LEVEL;
+    return this.remote.levelOf(peer) >= NAMES_VERSION;
   }
 
   /** What was written, to `peer`. */

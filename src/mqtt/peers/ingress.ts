@@ -12,7 +12,7 @@ import type { Tenant, Topic } from '../tenant.js';
 import type { Remote } from './remote.js';
 
 /** Sources of one link share so many queues. */
-const LANES = 64;
+const SOURCE_QUEUES = 64;
 /** What may wait of one link before it is read no further; it goes on at half of it. */
 const PENDING_MAX = 16_384;
 const PENDING_BYTES_MAX = 8 * 1024 * 1024;
@@ -22,7 +22,7 @@ const TAKEN_BYTES_MAX = 64 * 1024;
 /** Messages that come by one link from a thread of another node. */
 class IncomingLink {
   readonly peer: number;
-  readonly lanes: (Lane | undefined)[] = [];
+  readonly sourceQueues: (SourceQueue | undefined)[] = [];
   pending = 0;
   pendingBytes = 0;
   isHeld = false;
@@ -46,7 +46,7 @@ class IncomingLink {
  * The publishers behind one link whose source keys fall together: their messages are dispatched and answered in their
  * order. So a topic that has to be matched holds up a part of what comes by the link.
  */
-class Lane extends Publisher {
+class SourceQueue extends Publisher {
   readonly sourceKey = 0;
   readonly clientId = '';
   readonly hearsReasons = true;
@@ -62,14 +62,14 @@ class Lane extends Publisher {
   }
 
   protected acknowledge(publication: Publication): void {
-    const { replyPeer, replyLife, replyCall, replyStatuses } = publication;
+    const { replyPeer, replyIncarnation, replyCall, replyStatuses } = publication;
     if (replyCall === 0 && replyStatuses === null) return;
     // No member of a shared group here: another node is asked.
     const isRefused = publication.take >= 0 && publication.failure === STATUS.LIMIT;
     const status = isRefused ? STATUS.LIMIT : statusOf(publication);
     if (replyCall === 0) return replyStatuses!.add(status, publication.count);
     const { caller } = this.router;
-    if (caller.lifeOf(replyPeer) !== replyLife) return;
+    if (caller.incarnationOf(replyPeer) !== replyIncarnation) return;
     const writer = caller.beginReply(replyCall, status);
     if (status === STATUS.NAMED) writeTarget(writer, publication.member!);
     else if (replyStatuses !== null) replyStatuses.write(writer);
@@ -108,7 +108,7 @@ export class Ingress {
   /** The frame at hand: who sent it, whether it wants an answer, for which shared group it is, and its bytes. */
   private readonly from = {
     peer: 0,
-    life: 0,
+    incarnation: 0,
     callId: 0,
     group: null as string | null,
     statuses: null as FrameStatuses | null,
@@ -139,14 +139,18 @@ export class Ingress {
     if (link === undefined) this.links.set(peer, (link = new IncomingLink(peer)));
     const tenant = this.tenantOf(link, bytes);
     from.peer = peer;
-    from.life = callId === 0 ? 0 : this.router.caller.lifeOf(peer);
+    from.incarnation = callId === 0 ? 0 : this.router.caller.incarnationOf(peer);
     from.callId = callId;
     from.group = view.take < 0 ? null : bytes.toString('utf8', view.groupStart, view.groupEnd);
     from.statuses = null;
-    const lane = (link.lanes[view.source % LANES] ??= new Lane(this, link, this.router));
+    const sourceQueue = (link.sourceQueues[view.source % SOURCE_QUEUES] ??= new SourceQueue(
+      this,
+      link,
+      this.router,
+    ));
     const isWhole = view.hasPackets
-      ? this.takePackets(lane, tenant, bytes, end)
-      : this.takeMessage(lane, tenant, bytes, end);
+      ? this.takePackets(sourceQueue, tenant, bytes, end)
+      : this.takeMessage(sourceQueue, tenant, bytes, end);
     if (link.isFull || this.isCongested()) this.hold(link);
     return isWhole;
   }
@@ -163,7 +167,7 @@ export class Ingress {
     return (link.tenant = this.router.tenant(bytes.toString('utf8', tenantStart, tenantEnd)));
   }
 
-  private takeMessage(lane: Lane, tenant: Tenant, bytes: Buffer, end: number): true {
+  private takeMessage(sourceQueue: SourceQueue, tenant: Tenant, bytes: Buffer, end: number): true {
     const { view } = this;
     const { propertiesStart, propertiesEnd } = view;
     const topic = this.router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);
@@ -174,12 +178,12 @@ export class Ingress {
     publication.payloadEnd = at + end - propertiesStart;
     publication.passEnd = 0;
     publication.passIsV5 = true; // for all that is known
-    this.submit(lane, publication);
+    this.submit(sourceQueue, publication);
     return true;
   }
 
   /** Messages of one publisher to one topic, which may go on in the bytes in which they came. */
-  private takePackets(lane: Lane, tenant: Tenant, bytes: Buffer, end: number): boolean {
+  private takePackets(sourceQueue: SourceQueue, tenant: Tenant, bytes: Buffer, end: number): boolean {
     const { view, from } = this;
     const isEachTold = (from.group !== null || view.isV5) && from.callId !== 0;
     const shift = this.copy(bytes, view.packetStart, end) - view.packetStart;
@@ -196,7 +200,7 @@ export class Ingress {
       publication.passStart = start + shift;
       publication.passIsV5 = view.isV5;
       publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd + shift;
-      if (next < end && from.group === null && lane.dispatchesAtOnce(topic)) {
+      if (next < end && from.group === null && sourceQueue.dispatchesAtOnce(topic)) {
         lengthen(
           publication,
           end + shift,
@@ -206,7 +210,7 @@ export class Ingress {
       }
       // Messages of a lane are done in their order: the last one answers for all.
       if (next < end) publication.replyCall = 0;
-      this.submit(lane, publication);
+      this.submit(sourceQueue, publication);
       start = next;
     }
     return true;
@@ -236,7 +240,7 @@ export class Ingress {
     publication.source = view.source;
     publication.onlyGroup = from.group;
     publication.replyPeer = from.peer;
-    publication.replyLife = from.life;
+    publication.replyIncarnation = from.incarnation;
     publication.replyCall = from.callId;
     publication.replyStatuses = from.statuses;
     // Most come in one frame: looking is cheaper than the write barrier of the garbage collector.
@@ -250,11 +254,11 @@ export class Ingress {
     return publication;
   }
 
-  private submit(lane: Lane, publication: Publication): void {
-    if (!lane.submit(publication)) return;
+  private submit(sourceQueue: SourceQueue, publication: Publication): void {
+    if (!sourceQueue.submit(publication)) return;
     this.fast = new Publication();
     publication.holdIn(this.outbox.received);
-    lane.count();
+    sourceQueue.count();
   }
 
   // -- reading held and released -----------------------------------------------------------------------------

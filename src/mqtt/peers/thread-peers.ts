@@ -9,7 +9,7 @@ export interface Links {
   /** The mesh peer of each mqtt shard, by shard number. */
   readonly shards: readonly number[];
   readonly main: number;
-  readonly dist: number;
+  readonly routesPeer: number;
   /** Keeps sessions and retained messages of all tenants that are not placed elsewhere. */
   readonly store: number;
   readonly places: StorePeers;

@@ -34,8 +34,8 @@ export class BrokerPublisher extends Publisher {
 
   protected acknowledge(publication: Publication): void {
     if (publication.replyPeer < 0) return;
-    const { replyPeer, replyLife, replyCall } = publication;
-    this.router.caller.reply(replyPeer, replyLife, replyCall, statusOf(publication));
+    const { replyPeer, replyIncarnation, replyCall } = publication;
+    this.router.caller.reply(replyPeer, replyIncarnation, replyCall, statusOf(publication));
   }
 
   protected onRoom(): void {}
@@ -51,7 +51,7 @@ export function publishLeftWill(router: Router, peer: number, callId: number, re
   if (peer !== router.links.main) publication.will = router.wills.ofStored(publication);
   publication.publishedAtMs = router.wallMs();
   publication.replyPeer = peer;
-  publication.replyLife = router.caller.lifeOf(peer);
+  publication.replyIncarnation = router.caller.incarnationOf(peer);
   publication.replyCall = callId;
   router.counters.values[WILLS]! += 1;
   new BrokerPublisher(router).publish(tenant, publication);

@@ -83,7 +83,7 @@ export class Publication {
   isRemote = false;
   /** The request that this message came with is to be answered when it is published; replyPeer -1 when none. */
   replyPeer = -1;
-  replyLife = 0;
+  replyIncarnation = 0;
   replyCall = 0;
   /** Gathers what the answer says of the messages that came in one frame for a shared group; null when it says nothing. */
   replyStatuses: FrameStatuses | null = null;

@@ -76,12 +76,12 @@ export abstract class Publisher implements Source {
   /** Whether `submit` would dispatch a message to the topic before it returns. */
   dispatchesAtOnce(topic: Topic): boolean {
     const isFree = this.next === this.queue.length && this.stepsUnderWay === 0 && !this.advancing;
-    return isFree && topic.routed && this.router.standstill.isCurrent;
+    return isFree && topic.routed && this.router.cacheLease.isCurrent;
   }
 
   /** Takes a message; its topic is set. False when it is finished already and the object may be filled anew. */
   submit(publication: Publication): boolean {
-    if (this.head === this.queue.length && publication.topic!.routed && this.router.standstill.isCurrent) {
+    if (this.head === this.queue.length && publication.topic!.routed && this.router.cacheLease.isCurrent) {
       this.dispatch(publication);
       if (isFinished(publication)) {
         this.acknowledge(publication);
@@ -163,8 +163,8 @@ export abstract class Publisher implements Source {
         this.router.match(topic, this);
         break;
       }
-      if (!this.router.standstill.isCurrent) {
-        this.router.standstill.hold(this);
+      if (!this.router.cacheLease.isCurrent) {
+        this.router.cacheLease.hold(this);
         break;
       }
       this.next++;

@@ -135,7 +135,7 @@ export class InsertCall extends AckCall {
   /** Before it is sent. */
   add(target: InboxTarget): this {
     this.targets = [...this.targets, target];
-    if (target.outlet !== undefined) target.outlet.promised++;
+    if (target.inboxConsumer !== undefined) target.inboxConsumer.promised++;
     return this;
   }
 
@@ -155,7 +155,7 @@ export class InsertCall extends AckCall {
 
   /** The windows of chosen members count the message from now on, when the inbox pushes it. */
   private settlePromises(): void {
-    for (const { outlet } of this.targets) if (outlet !== undefined) outlet.promised--;
+    for (const { inboxConsumer } of this.targets) if (inboxConsumer !== undefined) inboxConsumer.promised--;
   }
 
   /** It is not sent. */

@@ -16,11 +16,11 @@ export interface Held {
  *
  * A node without others trusts itself always.
  */
-export class Standstill {
+export class CacheLease {
   /** As of the last `look`. */
   isCurrent = true;
   private readonly caller: Caller;
-  private readonly dist: number;
+  private readonly routesPeer: number;
   /** Null where there are no other nodes. */
   private nowMs: (() => number) | null = null;
   private hasBegun = false;
@@ -31,9 +31,9 @@ export class Standstill {
   private asked = 0;
   private held: Held[] = [];
 
-  constructor(caller: Caller, dist: number) {
+  constructor(caller: Caller, routesPeer: number) {
     this.caller = caller;
-    this.dist = dist;
+    this.routesPeer = routesPeer;
   }
 
   /** There are other nodes. `nowMs` is a monotonic clock. */
@@ -69,15 +69,15 @@ export class Standstill {
     this.hasBegun = true;
     this.trustedUntilMs = Number.NEGATIVE_INFINITY;
     this.isCurrent = false;
-    this.caller.begin(OP.DIST_TOLD, null);
-    this.caller.send(this.dist);
+    this.caller.begin(OP.ROUTES_SYNCED, null);
+    this.caller.send(this.routesPeer);
   }
 
   private ask(nowMs: number): void {
     this.askedMs = nowMs;
     this.asked++;
-    this.caller.begin(OP.DIST_CONFIRM, this.answerTo(nowMs));
-    this.caller.send(this.dist);
+    this.caller.begin(OP.ROUTES_CONFIRM, this.answerTo(nowMs));
+    this.caller.send(this.routesPeer);
   }
 
   private answerTo(askedMs: number): Call {

@@ -19,9 +19,9 @@ export function deliver(
       if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
     }
     const effective = qos < subscription.qos ? qos : subscription.qos;
-    if (retain && (effective === 0 || session.outlet === null)) session.feed?.saw(publication);
+    if (retain && (effective === 0 || session.inboxConsumer === null)) session.feed?.saw(publication);
     if (effective === 0) session.deliverQos0(publication, subscription);
-    else if (session.outlet === null && !session.deliver(publication, subscription, effective))
+    else if (session.inboxConsumer === null && !session.deliver(publication, subscription, effective))
       tellFull(publication, publisher);
     // A persistent session gets QoS 1 and 2 from its inbox.
   }

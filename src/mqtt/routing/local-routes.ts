@@ -113,8 +113,8 @@ export class RouteChange implements Call {
   }
 
   private send(): void {
-    writeRouteChange(this.routes.caller.begin(OP.DIST_ADD, this), this.tenant.name, this.added);
-    this.routes.caller.send(this.routes.dist);
+    writeRouteChange(this.routes.caller.begin(OP.ROUTES_ADD, this), this.tenant.name, this.added);
+    this.routes.caller.send(this.routes.routesPeer);
   }
 
   onReply(_status: number, body: ByteReader): void {
@@ -151,12 +151,12 @@ export class RouteChange implements Call {
 /** What this shard has told dist about itself. */
 export class LocalRoutes {
   readonly caller: Caller;
-  readonly dist: number;
+  readonly routesPeer: number;
   private readonly shard: number;
 
-  constructor(caller: Caller, dist: number, shard: number) {
+  constructor(caller: Caller, routesPeer: number, shard: number) {
     this.caller = caller;
-    this.dist = dist;
+    this.routesPeer = routesPeer;
     this.shard = shard;
   }
 
@@ -171,14 +171,14 @@ export class LocalRoutes {
     route.count--;
     if (route.count === 0) {
       tenant.routes.delete(route.key);
-      this.send(OP.DIST_REMOVE, tenant, this.shardRoute(route));
-    } else if (group !== '') this.send(OP.DIST_ADD, tenant, this.shardRoute(route));
+      this.send(OP.ROUTES_REMOVE, tenant, this.shardRoute(route));
+    } else if (group !== '') this.send(OP.ROUTES_ADD, tenant, this.shardRoute(route));
   }
 
   /** Dist was restarted and has forgotten all shards: it is told again. */
   repeatAll(tenants: Iterable<Tenant>): void {
     for (const tenant of tenants)
-      for (const route of tenant.routes.values()) this.send(OP.DIST_ADD, tenant, this.shardRoute(route));
+      for (const route of tenant.routes.values()) this.send(OP.ROUTES_ADD, tenant, this.shardRoute(route));
   }
 
   shardRoute(route: LocalRoute): Route {
@@ -195,7 +195,7 @@ export class LocalRoutes {
   private send(op: number, tenant: Tenant, route: Route): void {
     const { caller } = this;
     writeRouteChange(caller.begin(op, new Unanswered(this, op, tenant, route)), tenant.name, [route]);
-    caller.send(this.dist);
+    caller.send(this.routesPeer);
   }
 
   /** Said again to the successor of a match thread that died. */

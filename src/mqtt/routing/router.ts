@@ -38,7 +38,7 @@ import { AckCall, InsertCall, RetainCall, UnwaitedRetain } from '../publish/stor
 import type { DropLog } from '../session/drop-log.js';
 import type { WillNumbers } from '../session/will.js';
 import { HostTarget, type InboxTarget, type Subscription, Tenant, Topic } from '../tenant.js';
-import { Standstill } from './cache-lease.js';
+import { CacheLease } from './cache-lease.js';
 import { deliver, deliverRun, onePerSession } from './deliver.js';
 import { LocalRoutes } from './local-routes.js';
 import { TopicGroup } from './shared-group.js';
@@ -56,7 +56,7 @@ export class Router {
   private places: StorePeers;
   readonly routes: LocalRoutes;
   readonly shared: SharedRouter;
-  readonly standstill: Standstill;
+  readonly cacheLease: CacheLease;
   readonly wills: WillNumbers;
   readonly parts = new RunParts();
   readonly wallMs: () => number;
@@ -87,7 +87,7 @@ export class Router {
     { topicCacheEntriesMax, topicCacheBytesMax }: Pick<Limits, 'topicCacheEntriesMax' | 'topicCacheBytesMax'>,
   ) {
     this.wallMs = wallMs;
-    this.standstill = new Standstill(caller, links.dist);
+    this.cacheLease = new CacheLease(caller, links.routesPeer);
     this.links = links;
     this.places = links.places;
     this.caller = caller;
@@ -97,7 +97,7 @@ export class Router {
     this.wills = wills;
     this.cacheEntriesMax = topicCacheEntriesMax;
     this.cacheBytesMax = topicCacheBytesMax;
-    this.routes = new LocalRoutes(caller, links.dist, links.shard);
+    this.routes = new LocalRoutes(caller, links.routesPeer, links.shard);
     this.shared = new SharedRouter(this);
   }
 
@@ -196,16 +196,16 @@ export class Router {
     if (!topic.waiting.includes(publisher)) topic.waiting.push(publisher);
     if (topic.matching) return;
     topic.matching = true;
-    this.askDist(topic);
+    this.askRoutes(topic);
   }
 
-  private askDist(topic: Topic): void {
+  private askRoutes(topic: Topic): void {
     const call = callback(
       (status, body) => this.onMatched(topic, status, body),
-      () => this.askDist(topic),
+      () => this.askRoutes(topic),
     );
-    writeMatch(this.caller.begin(OP.DIST_MATCH, call), topic.tenant.name, topic.name);
-    this.caller.send(this.links.dist);
+    writeMatch(this.caller.begin(OP.ROUTES_MATCH, call), topic.tenant.name, topic.name);
+    this.caller.send(this.links.routesPeer);
   }
 
   private onMatched(topic: Topic, status: number, body: ByteReader): void {
@@ -297,10 +297,10 @@ export class Router {
   }
 
   /** Dist's thread was replaced: it is told our routes, and what the former one knew may have changed unheard. */
-  distReplaced(): void {
+  routesReplaced(): void {
     this.routes.repeatAll(this.allTenants);
     this.invalidateAll();
-    this.standstill.begin();
+    this.cacheLease.begin();
   }
 
   private resolve(topic: Topic): void {

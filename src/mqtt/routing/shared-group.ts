@@ -110,7 +110,7 @@ export class LocalGroup {
 function hasRoom(member: Subscription, qos: number): boolean {
   const { session } = member;
   const effective = Math.min(qos, member.qos);
-  return session.hasRoom(effective) && (effective === 0 || (session.outlet?.hasRoomToPromise ?? true));
+  return session.hasRoom(effective) && (effective === 0 || (session.inboxConsumer?.hasRoomToPromise ?? true));
 }
 
 /** A uniform 32-bit number for a pair (Thaler and Ravishankar's highest random weight). */

@@ -135,7 +135,7 @@ export class SharedRouter {
 
   private store(publication: Publication, publisher: Source, member: InboxTarget): void {
     if (publication.take < ASKS_NAME) return this.router.insertShared(publication, publisher, member);
-    member.outlet?.expectNamed();
+    member.inboxConsumer?.expectNamed();
     publication.member = member;
     publication.refuse(STATUS.NAMED);
   }
@@ -178,14 +178,14 @@ export class SharedRouter {
     const { session } = member;
     const effective = Math.min(publication.qos, member.qos);
     if (effective === 0) session.deliverQos0(publication, member);
-    else if (session.outlet !== null)
+    else if (session.inboxConsumer !== null)
       this.store(publication, publisher, inboxOf(member, effective, publication.retain));
     else if (!session.deliver(publication, member, effective)) tellFull(publication, publisher);
   }
 
   /** Another shard offers a message to our members. */
   onOffer(peer: number, callId: number, reader: ByteReader): void {
-    const life = this.router.caller.lifeOf(peer);
+    const incarnation = this.router.caller.incarnationOf(peer);
     const { tenant: name, key, take, source: sourceKey } = this.offered.over(reader);
     const tenant = this.router.tenant(name);
     const publication = Publication.of(readMessage(reader, this.message));
@@ -193,13 +193,13 @@ export class SharedRouter {
     const member =
       group === undefined ? undefined : this.pick(group, publication.qos, sourceKey, take % ASKS_NAME);
     if (member === undefined) {
-      this.reply(peer, life, callId, STATUS.LIMIT);
+      this.reply(peer, incarnation, callId, STATUS.LIMIT);
       return;
     }
     const bytes = publication.topicBytes;
     publication.take = take;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
-    const answer = new OfferAnswer(this, publication, peer, life, callId, sourceKey);
+    const answer = new OfferAnswer(this, publication, peer, incarnation, callId, sourceKey);
     this.give(publication, answer, member);
     if (publication.waits > 0) return;
     const writer = this.router.caller.beginReply(callId, statusOf(publication));
@@ -207,8 +207,8 @@ export class SharedRouter {
     this.router.caller.send(peer);
   }
 
-  reply(peer: number, life: number, callId: number, status: number): void {
-    this.router.caller.reply(peer, life, callId, status);
+  reply(peer: number, incarnation: number, callId: number, status: number): void {
+    this.router.caller.reply(peer, incarnation, callId, status);
   }
 }
 
@@ -238,9 +238,17 @@ function inboxOf(
   qos: number,
   isRetained: boolean,
 ): InboxTarget {
-  const { clientId, outlet } = session;
+  const { clientId, inboxConsumer } = session;
   const retain = isRetained && retainAsPublished;
-  return { clientId, group: group!.key, draw: 0, qos, retain, ids: ids ?? NO_IDS, outlet: outlet! };
+  return {
+    clientId,
+    group: group!.key,
+    draw: 0,
+    qos,
+    retain,
+    ids: ids ?? NO_IDS,
+    inboxConsumer: inboxConsumer!,
+  };
 }
 
 /** So many times the patience of peers/egress.ts a node has to answer for a group with persistent members. */
@@ -358,21 +366,21 @@ class OfferAnswer implements Source {
   private readonly shared: SharedRouter;
   private readonly publication: Publication;
   private readonly peer: number;
-  private readonly life: number;
+  private readonly incarnation: number;
   private readonly callId: number;
 
   constructor(
     shared: SharedRouter,
     publication: Publication,
     peer: number,
-    life: number,
+    incarnation: number,
     callId: number,
     sourceKey: number,
   ) {
     this.shared = shared;
     this.publication = publication;
     this.peer = peer;
-    this.life = life;
+    this.incarnation = incarnation;
     this.callId = callId;
     this.sourceKey = sourceKey;
   }
@@ -380,7 +388,7 @@ class OfferAnswer implements Source {
   settle(publication: Publication): void {
     publication.waits--;
     if (publication.waits > 0) return;
-    this.shared.reply(this.peer, this.life, this.callId, statusOf(this.publication));
+    this.shared.reply(this.peer, this.incarnation, this.callId, statusOf(this.publication));
   }
 
   onStoreLost(): void {}

@@ -1,5 +1,5 @@
 /** Connections that have ended and still own their client ids, with those who wait until they do not. */
-export class Leavers {
+export class ClosingSessions {
   private readonly waiting = new Map<number, (() => void)[]>();
 
   begin(connection: number): void {

@@ -44,7 +44,7 @@ import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { clampExpiry } from './disconnect.js';
-import { Outlet } from './inbox-consumer.js';
+import { InboxConsumer } from './inbox-consumer.js';
 import { refusalKind } from './refusal-kind.js';
 import { Session } from './session.js';
 import { addShardRoute, attach, drop } from './subscribe.js';
@@ -348,7 +348,8 @@ export class Connect {
     session.will = this.will ?? packet!.will;
     session.authMethod = packet!.authenticationMethod;
     session.restoreReceived(received);
-    if (attachment !== 0) session.outlet = new Outlet(session, store, attachment, sentSeq, session.windowMax);
+    if (attachment !== 0)
+      session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.windowMax);
     if (this.over) return this.detachAgain(store, attachment, present);
     this.waits = false;
     this.session = session;
@@ -366,7 +367,7 @@ export class Connect {
       this.accept(session, present, owed);
     });
     for (const { parsed, options } of this.stored)
-      addShardRoute(change, parsed, true, wantsOf(session.outlet !== null, options & 3));
+      addShardRoute(change, parsed, true, wantsOf(session.inboxConsumer !== null, options & 3));
     change.commit();
   }
 
@@ -428,10 +429,11 @@ export class Connect {
     const connack = encodeConnack(version, this.connack(session, present, agreed), connection.packetBytesMax);
     if (connack === null) return connection.close('drop-will'); // larger than the client takes [MQTT-3.1.2-24]
     connection.sendPacket(CONNACK, connack);
-    session.outlet?.start(owed);
+    session.inboxConsumer?.start(owed);
     connection.releaseConnecting();
     // Its tenant was placed elsewhere while it connected.
-    if (session.outlet !== null && session.outlet.store !== session.tenant.store) session.onStoreLost();
+    if (session.inboxConsumer !== null && session.inboxConsumer.store !== session.tenant.store)
+      session.onStoreLost();
     shard.endTurn();
   }
 
@@ -487,7 +489,7 @@ export class Connect {
       this.attachStored(session);
       shard.depart(session, 'drop-will');
     } else if (this.claimed) {
-      shard.leavers.begin(id);
+      shard.closingSessions.begin(id);
       if (!this.waits) this.letGo();
     }
   }

@@ -30,7 +30,7 @@ export function onDisconnect(session: Session, packet: DisconnectPacket): void {
   // Only the normal disconnection takes the will away [MQTT-3.14.4-3].
   if (packet.reasonCode !== REASON.success) return connection.close('keep-will');
   // Whoever sees the end of the connection relies on that, so a will that is stored is to be gone from there.
-  connection.close('drop-will', session.will !== null && session.outlet !== null);
+  connection.close('drop-will', session.will !== null && session.inboxConsumer !== null);
 }
 
 /** The session expiry that the settings allow; "never" is allowed only where the limit says so too. */
@@ -44,18 +44,18 @@ export function clampExpiry(seconds: number, secondsMax: number): number {
  * what a successor publishes comes after it.
  */
 export function depart(session: Session, farewell: Farewell, done: () => void): void {
-  const { shard, tenant, outlet, clientId } = session;
+  const { shard, tenant, inboxConsumer, clientId } = session;
   session.ended = true;
   if (tenant.sessions.get(clientId) === session) tenant.sessions.delete(clientId);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   for (const { publication, group } of session.takeShared()) shard.broker.reroute(tenant, publication, group);
   const { will } = session;
-  const persists = outlet !== null && session.expirySeconds > 0;
+  const persists = inboxConsumer !== null && session.expirySeconds > 0;
   const isPutOff = farewell === 'put-off-will';
   const isDelayed = will !== null && (will.delaySeconds > 0 || isPutOff) && persists;
   // Nothing can wait for a client that keeps no session; what its will says for good is said now.
   const isDue = farewell === 'keep-will' || (isPutOff && will?.retain === true);
-  outlet?.flushFinished();
+  inboxConsumer?.flushFinished();
   if (will === null || !isDue || isDelayed) {
     const keep = isPutOff ? WILL.PUT_OFF : WILL.KEEP;
     const fate = isDelayed && farewell !== 'drop-will' ? keep : WILL.DISCARD;
@@ -69,9 +69,9 @@ export function depart(session: Session, farewell: Farewell, done: () => void): 
   );
 }
 
-function leave({ shard, outlet, expirySeconds }: Session, will: number, done: () => void): void {
-  if (outlet === null) return done();
-  const { attachment, sentSeq, store } = outlet;
+function leave({ shard, inboxConsumer, expirySeconds }: Session, will: number, done: () => void): void {
+  if (inboxConsumer === null) return done();
+  const { attachment, sentSeq, store } = inboxConsumer;
   const writer = shard.caller.begin(OP.INBOX_DETACH, callback(done, done));
   writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: shard.wallMs(), will });
   shard.caller.send(store);

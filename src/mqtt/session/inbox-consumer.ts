@@ -45,7 +45,7 @@ class Waiting {
  * message follows from its sequence number (contract/inbox), so a message sent again after a reconnect or a crash
  * has the id that it had [MQTT-4.4.0-1]. The inbox keeps each message until it is finished.
  */
-export class Outlet {
+export class InboxConsumer {
   /** Names this connection to the inbox. */
   readonly attachment: number;
   /** The thread that has the session. */

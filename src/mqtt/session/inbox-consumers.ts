@@ -1,32 +1,33 @@
-import type { Outlet } from './inbox-consumer.js';
+import type { InboxConsumer } from './inbox-consumer.js';
 
 /** Above all mesh peers. */
 const PEERS = 1024;
 
 /** The connections of a shard that have stored sessions, as their stores name them. */
-export class Outlets {
-  private readonly byName = new Map<number, Outlet>();
+export class InboxConsumers {
+  private readonly byName = new Map<number, InboxConsumer>();
 
-  add(outlet: Outlet): void {
-    this.byName.set(nameOf(outlet), outlet);
+  add(inboxConsumer: InboxConsumer): void {
+    this.byName.set(nameOf(inboxConsumer), inboxConsumer);
   }
 
-  remove(outlet: Outlet): void {
-    const name = nameOf(outlet);
-    if (this.byName.get(name) === outlet) this.byName.delete(name);
+  remove(inboxConsumer: InboxConsumer): void {
+    const name = nameOf(inboxConsumer);
+    if (this.byName.get(name) === inboxConsumer) this.byName.delete(name);
   }
 
-  find(store: number, attachment: number): Outlet | undefined {
+  find(store: number, attachment: number): InboxConsumer | undefined {
     return this.byName.get(nameOf({ store, attachment }));
   }
 
   /** Those clients come back, and find their sessions where they are then. */
-  lose(isLost: (outlet: Outlet) => boolean): void {
-    for (const outlet of [...this.byName.values()]) if (isLost(outlet)) outlet.session.onStoreLost();
+  lose(isLost: (inboxConsumer: InboxConsumer) => boolean): void {
+    for (const inboxConsumer of [...this.byName.values()])
+      if (isLost(inboxConsumer)) inboxConsumer.session.onStoreLost();
   }
 }
 
 /** Each store counts for itself. */
-function nameOf({ store, attachment }: Pick<Outlet, 'store' | 'attachment'>): number {
+function nameOf({ store, attachment }: Pick<InboxConsumer, 'store' | 'attachment'>): number {
   return attachment * PEERS + store;
 }

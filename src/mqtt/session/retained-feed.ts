@@ -98,7 +98,7 @@ export class RetainedFeed implements Source {
 
   /** Whether a message that has waited in the session's queue is still to be sent; `retain`: with that flag. */
   lets(publication: Publication, retain: number): boolean {
-    const isInbox = this.session.outlet !== null;
+    const isInbox = this.session.inboxConsumer !== null;
     if (isInbox && publication.retain) this.saw(publication);
     if (publication.retain || retain === 0) return true;
     if (isInbox && this.inInbox > 0) this.inInbox--;
@@ -203,7 +203,8 @@ export class RetainedFeed implements Source {
     const { session } = this;
     const qos = Math.min(publication.qos, subscription.qos);
     publication.retain = false;
-    if (qos === 0 || session.outlet === null) return session.deliverRetained(publication, subscription, qos);
+    if (qos === 0 || session.inboxConsumer === null)
+      return session.deliverRetained(publication, subscription, qos);
     publication.topic = this.topic;
     this.inInbox++;
     const ids = subscription.ids ?? NO_IDS;

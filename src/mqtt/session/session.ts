@@ -2,8 +2,8 @@ import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { tellPublished } from '../auth/async-acl.js';
-import { Permits } from '../auth/publish-acl.js';
-import type { Reads } from '../auth/read-acl.js';
+import { PublishAcl } from '../auth/publish-acl.js';
+import type { ReadAcl } from '../auth/read-acl.js';
 import type { Rights } from '../auth/recheck.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
@@ -16,7 +16,7 @@ import { Publisher, type Step } from '../publish/publisher.js';
 import { count, fill, fillRefused, takeRun } from '../publish/received-publish.js';
 import type { Shard } from '../shard.js';
 import type { Subscription, Tenant, Topic } from '../tenant.js';
-import type { Outlet } from './inbox-consumer.js';
+import type { InboxConsumer } from './inbox-consumer.js';
 import { Inbound } from './inflight-in.js';
 import { AWAITING, Window } from './inflight-out.js';
 import { Backlog, Queued, takeShared, type Unshared } from './queue.js';
@@ -26,7 +26,7 @@ import { Retaining, type Will } from './will.js';
 
 /**
  * What an accepted connection means: its subscriptions, what it publishes and what it is owed. It lives as long as
- * the connection; what outlives that is in the inbox (`outlet` is not null then).
+ * the connection; what outlives that is in the inbox (`inboxConsumer` is not null then).
  */
 export class Session extends Publisher {
   readonly shard: Shard;
@@ -41,7 +41,7 @@ export class Session extends Publisher {
   will: Will | null = null;
   /** Seconds that the session outlives its connection. */
   expirySeconds = 0;
-  outlet: Outlet | null = null;
+  inboxConsumer: InboxConsumer | null = null;
   /** Retained messages being sent; null when none are. */
   feed: RetainedFeed | null = null;
   /** CONNACK has been sent. */
@@ -57,13 +57,13 @@ export class Session extends Publisher {
   /** Its QoS 1 and 2 messages; null before the first. */
   private inbound: Inbound | null = null;
   private published: PublishedTopics | null = null;
-  permits: Permits | null = null;
+  publishAcl: PublishAcl | null = null;
   /** `Authorizer.decide` refuses the PUBLISH at hand. */
   isRefused = false;
   /** By which it was last looked at whether it may read what it is subscribed to. */
   rights: Rights;
   /** What it may read, where that is not all that it is subscribed to; else null. */
-  reads: Reads | null = null;
+  reads: ReadAcl | null = null;
   /** Messages of shared groups in flight, to be given to another member if this one goes. */
   private sharedInFlight: Map<number, Queued> | null = null;
   /** Once it has ended: its last message, and who waits for that. */
@@ -109,7 +109,8 @@ export class Session extends Publisher {
     const publication = shard.fast;
     fill(publication, view, topic, shard.wallMs());
     if (view.packetEnd < view.runLimit && takesRuns(topic, view.qos)) this.beginRun(publication, view);
-    if (view.qos === 2 && this.outlet !== null) publication.markInstance = this.outlet.attachment;
+    if (view.qos === 2 && this.inboxConsumer !== null)
+      publication.markInstance = this.inboxConsumer.attachment;
     if (this.submit(publication)) shard.replaceFast();
     if (this.pendingCount > limits.pendingPublishMax || this.pendingBytes > limits.pendingPublishBytesMax)
       connection.holdReading();
@@ -150,7 +151,7 @@ export class Session extends Publisher {
 
   /** Without a will. The store refuses what a connection sends after it has left its session, so that has to wait. */
   whenPublished(done: () => void): void {
-    const publication = this.outlet === null ? undefined : this.lastUnanswered;
+    const publication = this.inboxConsumer === null ? undefined : this.lastUnanswered;
     if (publication === undefined) done();
     else this.last = { publication, done };
   }
@@ -191,8 +192,8 @@ export class Session extends Publisher {
 
   private mayPublish(topic: Topic, qos: number, retain: boolean): boolean {
     if (this.isRefused) return false;
-    this.permits ??= new Permits();
-    return this.permits.mayPublish(this.shard.authorizer, this.identity, topic, qos, retain);
+    this.publishAcl ??= new PublishAcl();
+    return this.publishAcl.mayPublish(this.shard.authorizer, this.identity, topic, qos, retain);
   }
 
   mayRead(publication: Publication): boolean {
@@ -206,18 +207,18 @@ export class Session extends Publisher {
   }
 
   override get attachment(): number {
-    return this.outlet?.attachment ?? 0;
+    return this.inboxConsumer?.attachment ?? 0;
   }
 
   get endsByRefusal(): boolean {
-    return this.outlet !== null && (this.ended || this.holdsBack);
+    return this.inboxConsumer !== null && (this.ended || this.holdsBack);
   }
 
   /** MQTT 5 is told why; before MQTT 5 a message that is refused is acknowledged and dropped [MQTT-3.3.5-2]. */
   private refusePublish(view: PublishView, reasonCode: number): void {
     if (view.qos === 0) return;
     // An earlier attempt may have reached some, who would be passed over when the packet id is used anew.
-    if (view.qos === 2 && view.dup === 1) this.outlet?.release(view.packetId, () => undefined);
+    if (view.qos === 2 && view.dup === 1) this.inboxConsumer?.release(view.packetId, () => undefined);
     const publication = this.shard.fast;
     fillRefused(publication, view, reasonCode);
     if (this.submitRefused(publication)) this.shard.replaceFast();
@@ -234,7 +235,7 @@ export class Session extends Publisher {
     if (publication.failure === 0 || publication.waits > 1 || markInstance === 0 || publication.late !== null)
       return super.settle(publication);
     publication.markInstance = 0;
-    this.outlet!.release(publication.packetId, status => {
+    this.inboxConsumer!.release(publication.packetId, status => {
       if (status !== STATUS.OK) this.onStoreLost();
       super.settle(publication);
     });
@@ -282,9 +283,9 @@ export class Session extends Publisher {
 
   /** Nothing that is not known to be stored may be acknowledged: the client comes back and sends it again. */
   onStoreLost(): void {
-    if (this.outlet !== null) this.failHeld();
+    if (this.inboxConsumer !== null) this.failHeld();
     // It is not the client that died.
-    const farewell = this.outlet === null ? 'keep-will' : 'put-off-will';
+    const farewell = this.inboxConsumer === null ? 'keep-will' : 'put-off-will';
     if (!this.ended) this.connection.fail(REASON.serverBusy, '4.13', 'its store was restarted', farewell);
   }
 
@@ -292,14 +293,20 @@ export class Session extends Publisher {
 
   onAck(type: number, packetId: number, reasonCode: number): void {
     if (type === PUBREL) this.onPubrel(packetId);
-    else if (this.outlet !== null) this.onOutletAck(this.outlet, type, packetId, reasonCode);
+    else if (this.inboxConsumer !== null)
+      this.onInboxConsumerAck(this.inboxConsumer, type, packetId, reasonCode);
     else this.onTransientAck(type, packetId, reasonCode);
   }
 
-  private onOutletAck(outlet: Outlet, type: number, packetId: number, reasonCode: number): void {
-    if (type === PUBACK) outlet.onPuback(packetId);
-    else if (type === PUBCOMP) outlet.onPubcomp(packetId);
-    else if (!outlet.onPubrec(packetId, reasonCode)) this.sendUnknownPubrel(packetId, reasonCode);
+  private onInboxConsumerAck(
+    inboxConsumer: InboxConsumer,
+    type: number,
+    packetId: number,
+    reasonCode: number,
+  ): void {
+    if (type === PUBACK) inboxConsumer.onPuback(packetId);
+    else if (type === PUBCOMP) inboxConsumer.onPubcomp(packetId);
+    else if (!inboxConsumer.onPubrec(packetId, reasonCode)) this.sendUnknownPubrel(packetId, reasonCode);
     if (this.feed !== null) this.feed.pump();
   }
 
@@ -338,12 +345,12 @@ export class Session extends Publisher {
     const { inbound } = this;
     if (!inbound?.hasReceived(packetId))
       return this.sendAck(PUBCOMP, packetId, REASON.packetIdentifierNotFound);
-    if (this.outlet === null) {
+    if (this.inboxConsumer === null) {
       inbound.release(packetId);
       return this.sendAck(PUBCOMP, packetId, 0);
     }
     // Were PUBCOMP sent before the release is durable, the client could use the id anew and lose that message.
-    this.outlet.release(packetId, status => {
+    this.inboxConsumer.release(packetId, status => {
       if (this.ended) return;
       if (status !== STATUS.OK) return this.onStoreLost();
       inbound.release(packetId);
@@ -375,7 +382,7 @@ export class Session extends Publisher {
   hasRoom(qos: number): boolean {
     if (this.ended || !this.canWrite()) return false;
     if (qos === 0) return true;
-    if (this.outlet !== null) return this.outlet.hasRoom;
+    if (this.inboxConsumer !== null) return this.inboxConsumer.hasRoom;
     return this.window.count < this.windowMax && this.queuedCount === 0;
   }
 
@@ -404,7 +411,7 @@ export class Session extends Publisher {
 
   /** How many messages of QoS 1 could be sent at once, in a run of `bytes` that begins with `first`. */
   roomForRun(first: Publication, { qos, ids }: Subscription, bytes: number): number {
-    const isPlain = qos > 0 && ids === null && this.outlet === null && this.queuedCount === 0;
+    const isPlain = qos > 0 && ids === null && this.inboxConsumer === null && this.queuedCount === 0;
     return isPlain && this.connection.takesRun(first, bytes) ? this.windowMax - this.window.count : 0;
   }
 
@@ -459,7 +466,7 @@ export class Session extends Publisher {
   /** The window or the socket has room again. */
   pump(): void {
     if (this.ended) return;
-    if (this.outlet !== null) this.outlet.pump();
+    if (this.inboxConsumer !== null) this.inboxConsumer.pump();
     while (this.queuedCount > 0 && this.window.count < this.windowMax && this.canWrite()) {
       const { publication, subscription, qos, retain } = this.backlog!.shift();
       const isWanted = this.feed?.lets(publication, retain) !== false && this.mayRead(publication);

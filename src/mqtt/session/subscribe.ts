@@ -4,7 +4,7 @@ import { writeAttachment } from '../../contract/inbox.js';
 import { writeFilters, writeSubscriptions } from '../../contract/subscription.js';
 import { groupKey, type ParsedFilter, parseFilter } from '../../topic/topic.js';
 import { decideFilters, whenDecided } from '../auth/async-acl.js';
-import { Reads } from '../auth/read-acl.js';
+import { ReadAcl } from '../auth/read-acl.js';
 import { encodeSuback, encodeUnsuback } from '../codec/encoder.js';
 import {
   REASON,
@@ -20,7 +20,7 @@ import { Step } from '../publish/publisher.js';
 import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../routing/local-routes.js';
 import { LocalGroup } from '../routing/shared-group.js';
 import { Subscription } from '../tenant.js';
-import type { Outlet } from './inbox-consumer.js';
+import type { InboxConsumer } from './inbox-consumer.js';
 import { explainRefusals } from './reason-string.js';
 import { RetainedFeed } from './retained-feed.js';
 import type { Session } from './session.js';
@@ -187,7 +187,7 @@ function refusal(
   if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
   if (isDecided && authorizer.maySubscribe(session.identity, filter.filter, request.qos)) return 0;
   if (isDecided && authorizer.takesWider && filter.kind !== 'shared') {
-    session.reads ??= new Reads(session);
+    session.reads ??= new ReadAcl(session);
     return 0;
   }
   counters.values[ACL_DENIALS + 1]! += 1;
@@ -232,7 +232,7 @@ export function detach(session: Session, text: string): boolean {
 /** Ends a subscription that the client has not given up. */
 export function drop(session: Session, text: string): void {
   detach(session, text);
-  if (session.outlet !== null) forget(session, session.outlet, [text], () => {});
+  if (session.inboxConsumer !== null) forget(session, session.inboxConsumer, [text], () => {});
 }
 
 function unlink(session: Session, subscription: Subscription, filter: string): void {
@@ -257,9 +257,9 @@ function makeEffective(
   id: number,
   done: (refused: readonly string[]) => void,
 ): void {
-  const { router, tenant, outlet } = session;
+  const { router, tenant, inboxConsumer } = session;
   let refused: readonly string[] = [];
-  let waits = outlet === null ? 1 : 2;
+  let waits = inboxConsumer === null ? 1 : 2;
   const isDone = () => {
     if (--waits === 0) done(refused);
   };
@@ -268,14 +268,14 @@ function makeEffective(
     isDone();
   });
   for (const { filter, isNew, options } of granted)
-    addShardRoute(live, filter, isNew, wantsOf(outlet !== null, options & 3));
-  if (outlet !== null) {
+    addShardRoute(live, filter, isNew, wantsOf(inboxConsumer !== null, options & 3));
+  if (inboxConsumer !== null) {
     const subscriptions = granted.map(({ request, options }) => {
       return { filter: request.filter, options, subscriptionId: id };
     });
     const writer = router.caller.begin(OP.INBOX_SUBSCRIBE, storeCall(session, isDone));
-    writeSubscriptions(writeAttachment(writer, outlet.attachment), subscriptions);
-    router.caller.send(outlet.store);
+    writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), subscriptions);
+    router.caller.send(inboxConsumer.store);
   }
   live.commit();
 }
@@ -290,11 +290,16 @@ function storeCall(session: Session, done: () => void): Call {
 }
 
 /** Takes subscriptions out of the inbox; `done` when they are not in effect any more. */
-function forget(session: Session, outlet: Outlet, texts: readonly string[], done: () => void): void {
+function forget(
+  session: Session,
+  inboxConsumer: InboxConsumer,
+  texts: readonly string[],
+  done: () => void,
+): void {
   const { caller } = session.router;
   const writer = caller.begin(OP.INBOX_UNSUBSCRIBE, storeCall(session, done));
-  writeFilters(writeAttachment(writer, outlet.attachment), texts);
-  caller.send(outlet.store);
+  writeFilters(writeAttachment(writer, inboxConsumer.attachment), texts);
+  caller.send(inboxConsumer.store);
 }
 
 /** This shard's route for a subscription; one that is not new waits until it is in effect. */
@@ -335,8 +340,8 @@ export class Unsubscribing extends Control {
       if (filter.kind === 'invalid') codes.push(REASON.topicFilterInvalid);
       else codes.push(detach(session, text) ? REASON.success : REASON.noSubscriptionExisted);
     }
-    if (session.outlet === null) this.goOn();
-    else forget(session, session.outlet, texts, () => this.goOn());
+    if (session.inboxConsumer === null) this.goOn();
+    else forget(session, session.inboxConsumer, texts, () => this.goOn());
     return true;
   }
 

@@ -41,7 +41,7 @@ export function settledAtMs({ hasFound, hasSeeds, sinceMs }: Prospect): number {
  * (kv/balance/redundant.ts). A node that has ever seen a key space begins none alone or with others who have not: that is
  * remembered in its data directory (bootstrap-marker.ts), since after a loss of power those that hold it may be the last to come.
  */
-export class KvStandings implements Closable {
+export class BootstrapGate implements Closable {
   private readonly machine: UnderlayMachine;
   private readonly seeds: () => readonly SeedResolution[];
   private readonly clock: Clock;

@@ -13,7 +13,7 @@ import type { Log } from '../../base/env.js';
  * If all of them are gone for good, with their disks, what they had is lost, and an operator has to say so before
  * anything begins anew: by removing that file from one stopped node.
  */
-export class KvBegun {
+export class BootstrapMarker {
   private readonly dataDir: string;
   private readonly log: Log;
   private readonly services = new Set<number>();

@@ -5,7 +5,7 @@ import type { AgentOutput } from '../../overlay/agent.js';
 import { rpcFailure } from '../../rpc/failure.js';
 import type { Pipeline } from '../../rpc/pipeline.js';
 import type { Rpc } from '../../rpc/rpc.js';
-import { NOTE_LEVEL } from '../../session-dict/notes.js';
+import { NOTE_VERSION } from '../../session-dict/notes.js';
 import { dictService } from '../../session-dict/service.js';
 import type { SessionDict } from '../../session-dict/session-dict.js';
 import type { HostEvent } from '../../underlay/underlay.js';
@@ -53,7 +53,7 @@ export class ClientIds implements ClusterPart, Closable {
         else reply.done(answer);
       },
     });
-    const attributes = { level: String(NOTE_LEVEL), ...(publishers.length > 0 && { wills: 'yes' }) };
+    const attributes = { level: String(NOTE_VERSION), ...(publishers.length > 0 && { wills: 'yes' }) };
     own(rpc.serve(dictService, { notes }, { id: String(self), attributes }));
     this.lookAtServers();
   }

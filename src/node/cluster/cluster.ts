@@ -39,10 +39,10 @@ import { type HostEvent, Underlay, type UnderlayTiming } from '../../underlay/un
 import { clusterMetrics } from '../metrics/cluster.js';
 import type { CollectedMetric } from '../metrics/prometheus.js';
 import { overlayMetrics, rpcMetrics } from '../metrics/rpc.js';
-import type { TimeKeeper } from '../process/persistent-clock.js';
+import type { PersistentClock } from '../process/persistent-clock.js';
 import { packageVersion } from '../process/version.js';
 import { advertisedAddress } from './address.js';
-import { KvStandings } from './bootstrap-gate.js';
+import { BootstrapGate } from './bootstrap-gate.js';
 import { logHostEvent } from './host-events.js';
 import type { ClusterGround, ClusterPart } from './part.js';
 import { RpcHost } from './rpc-host.js';
@@ -79,7 +79,7 @@ export async function makeCluster(config: Config, env: Env, options: ClusterOpti
 export interface ClusterOptions {
   /** Of this process; no other ever has it. */
   readonly id: HostId;
-  readonly time: TimeKeeper;
+  readonly time: PersistentClock;
   readonly load: () => NodeLoad;
   readonly stores: ClusterStores;
   readonly links: () => Reaching;
@@ -112,7 +112,7 @@ export class Cluster implements Closable {
   private readonly links: () => Reaching;
   private readonly modules: () => Modules;
   private readonly evicted: () => void;
-  private readonly standings: KvStandings;
+  private readonly standings: BootstrapGate;
   private readonly machine: Overlay;
   private readonly driver: UnderlayDriver;
   private readonly counts = new Map<string, number>();
@@ -180,7 +180,7 @@ export class Cluster implements Closable {
       { event: event => this.onEvent(event), payload: () => undefined, crdt: () => undefined },
     );
     const { machine, driver, counts } = this;
-    this.standings = new KvStandings(
+    this.standings = new BootstrapGate(
       machine,
       () => driver.seeds(),
       env.clock,

@@ -9,7 +9,7 @@ import {
   writeHostPorts,
 } from '../../contract/host-ports.js';
 import {
-  FRAME_LEVEL,
+  FRAME_VERSION,
   type HostList,
   type RemoteHost,
   SOLE_THREAD,
@@ -162,7 +162,7 @@ export class RemoteHosts implements ClusterPart {
     const shards = [...own.keys()].filter(shard => shard >= 0).sort((left, right) => left - right);
     const writer = new ByteWriter(64);
     writeHostPorts(writer, {
-      level: FRAME_LEVEL,
+      level: FRAME_VERSION,
       address: ground.address,
       matchPort: own.get(SOLE_THREAD.MATCH) ?? 0,
       mqttPorts: shards.map(shard => own.get(shard)!),

@@ -3,11 +3,11 @@ import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { decodeSteering, encodeSteering, NO_STEERING, RULES_KEY } from '../../kv/balance/rules-entry.js';
-import type { Publication, StoreAccounts } from '../../kv/balance/store-statuses.js';
+import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 
 /** Where the rules of a cluster are heard and told. */
 export interface RulesSource {
-  readonly accounts: StoreAccounts;
+  readonly accounts: StoreStatuses;
   publish(changes: readonly Publication[]): void;
 }
 
@@ -19,7 +19,7 @@ const LOOK_MS = 1_000;
  * have stopped; and tells the map again when it does not know it. A file that cannot be written is told in the log: the
  * rules are in effect, but may be forgotten.
  */
-export class RulesKeeper implements Closable {
+export class RulesFile implements Closable {
   private readonly file: string;
   private readonly kv: RulesSource;
   private readonly log: Log;

@@ -15,7 +15,7 @@ const LOOK_MS = 200;
 const DIRECTIVES_MS = 2_000;
 const WITH_STORE_THREADS = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN;
 
-export interface PlacementOptions {
+export interface TenantMoverOptions {
   readonly env: Env;
   readonly groups: StoreGroups;
   readonly hosts: () => HostList;
@@ -27,16 +27,16 @@ export interface PlacementOptions {
  * Drives {@link Places} in a node: tells its mqtt threads which store thread serves a tenant, and, in the node with the lowest
  * id, moves tenants. A node without `storage.groups` looks once, at its start.
  */
-export class Placement implements ClusterPart, Closable {
+export class TenantMover implements ClusterPart, Closable {
   readonly places: Places;
   /** What mqtt threads were last told. */
   peers: StorePeers = new Map();
-  private readonly options: PlacementOptions;
+  private readonly options: TenantMoverOptions;
   private readonly closed = new AbortController();
   private directives: ServiceView | undefined;
   private directedMs = 0;
 
-  constructor(options: PlacementOptions) {
+  constructor(options: TenantMoverOptions) {
     this.options = options;
     this.places = new Places({
       env: options.env,

@@ -12,13 +12,13 @@ import { recordsOf } from '../../store/transfer/export.js';
 import { PRESENT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
 import { RANGES } from '../threads/open-engine.js';
-import { FORMER, FORMER_LAYOUT, FormerStore } from './v2-store.js';
+import { FORMER, FORMER_LAYOUT, V2Store } from './v2-store.js';
 
 /**
  * The data directory of a node that does not run, of this release or an older one, to be read by whoever brings what is in
  * it to a cluster. It stays as it is.
  */
-export class FormerDir implements Closable {
+export class V2DataDir implements Closable {
   /** Names what it holds to the cluster: another number as soon as that has changed. */
   readonly source: number;
   /** Of each group of stores that the node kept. */
@@ -32,7 +32,7 @@ export class FormerDir implements Closable {
   }
 
   /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE, and what LmdbEngine throws. */
-  static async open(dataDir: string): Promise<FormerDir> {
+  static async open(dataDir: string): Promise<V2DataDir> {
     refuseUsed(dataDir);
     const isKnown = versionOf(dataDir) !== undefined;
     const present = databasesIn([dataDir, ...groupFolders(dataDir)], RANGES);
@@ -41,7 +41,7 @@ export class FormerDir implements Closable {
       throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `${dataDir} is no data directory of a ShoalMQ`, {
         remedy: 'Name the folder that was node.dataDir: a file "version" is in it.',
       });
-    if (FormerStore.isWaiting(dataDir))
+    if (V2Store.isWaiting(dataDir))
       throw new ShoalError(
         'SHOAL_DATA_DIR_UNUSABLE',
         `the node of ${dataDir} was stopped while it took over what an older release had stored`,
@@ -49,7 +49,7 @@ export class FormerDir implements Closable {
           remedy: 'Start this node once more, and stop it when its log says that all is taken over.',
         },
       );
-    const opened = new FormerDir(paths, present.length > 0, await numberOf(paths));
+    const opened = new V2DataDir(paths, present.length > 0, await numberOf(paths));
     if (!opened.hasTenantTwice()) return opened;
     await opened.close();
     throw new ShoalError(

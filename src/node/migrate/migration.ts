@@ -4,7 +4,7 @@ import { INBOX_COMMAND } from '../../inbox/state/commands.js';
 import { writeFormerQueue, writeFormerSession } from '../../inbox/state/import.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import type { StoreRanges } from '../../store/store.js';
-import type { FormerStore } from './v2-store.js';
+import type { V2Store } from './v2-store.js';
 
 /** Handed in by one turn, before others have theirs. */
 const TURN_MS = 20;
@@ -19,8 +19,8 @@ const DONE_MS_MAX = 60_000;
  *
  * Of two retained messages of a topic the newer one stays; of sessions see inbox/state/import.ts.
  */
-export class Takeover implements Closable {
-  private readonly former: FormerStore;
+export class Migration implements Closable {
+  private readonly former: V2Store;
   private readonly ranges: StoreRanges;
   private readonly log: Log;
   private readonly nowMs: () => number;
@@ -37,7 +37,7 @@ export class Takeover implements Closable {
   isDone = false;
 
   constructor(
-    former: FormerStore,
+    former: V2Store,
     ranges: StoreRanges,
     log: Log,
     { nowMs, monotonicMs }: { readonly nowMs: () => number; readonly monotonicMs: () => number },
@@ -124,8 +124,8 @@ export class Takeover implements Closable {
     }
     former.done();
     this.isDone = true;
-    const { residences } = this.ranges.inbox;
-    const tenants = [...this.tenants].filter(tenant => residences?.isAway(tenant));
+    const { placements } = this.ranges.inbox;
+    const tenants = [...this.tenants].filter(tenant => placements?.isAway(tenant));
     if (tenants.length > 0)
       this.log.warn(
         { tenants },

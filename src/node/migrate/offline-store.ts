@@ -70,12 +70,12 @@ export class OfflineStore {
         ...{ mqttPeers: [ASKER], matchPeer: MATCH, send: this.onFrame, congested: () => false },
         rings: { polls: 0, more: false, pollsMax: 0 },
         sendFrame: () => undefined,
-        fenceWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
+        writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
         flush: () => undefined,
         isGone: () => false,
       });
       for (let turns = 0; turns < TURNS_MAX && !this.ranges.isStored; turns++) this.ranges.turn();
-      if (this.ranges.inbox.residences?.isAway(DEFAULT_TENANT))
+      if (this.ranges.inbox.placements?.isAway(DEFAULT_TENANT))
         throw new ShoalError(
           'SHOAL_DATA_DIR_UNUSABLE',
           `${node.dataDir} has the tenant ${DEFAULT_TENANT} in a group of stores`,

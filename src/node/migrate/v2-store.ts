@@ -15,11 +15,11 @@ import { ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
-import { BOOK_RANGE_AT, bookSpan, copyOf, readOrdered53, SERVICE } from '../../kv/keys.js';
+import { copyOf, RECORD_RANGE_AT, readOrdered53, recordSpan, SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { readDescriptor } from '../../kv/replicated/descriptor.js';
 import { randomU53 } from '../../kv/replicated/identity.js';
-import { BOOK } from '../../kv/replicated/records.js';
+import { RECORD } from '../../kv/replicated/records.js';
 import { type StateLayout, StoredState } from '../../store/transfer/reader.js';
 
 /** Of the data directory, in storage versions 1 and 2: what the node had for itself, and its part of the map. */
@@ -37,9 +37,14 @@ export const FORMER_LAYOUT: StateLayout = {
     const flags = record.u8();
     const [instance, expirySeconds, willDelaySeconds] = [record.u53(), record.u32(), record.u32()];
     const [detachedAtMs, willDueMs] = [record.u53(), record.u53()];
-    const life = { instance, expirySeconds, willDelaySeconds, detachedAtMs, willDueMs };
+    const incarnation = { instance, expirySeconds, willDelaySeconds, detachedAtMs, willDueMs };
     const numbers = { nextSeq: record.u53(), sentSeq: record.u53() };
-    return { ...life, ...numbers, isAttached: (flags & ATTACHED) !== 0, hasWill: (flags & HAS_WILL) !== 0 };
+    return {
+      ...incarnation,
+      ...numbers,
+      isAttached: (flags & ATTACHED) !== 0,
+      hasWill: (flags & HAS_WILL) !== 0,
+    };
   },
 };
 const ATTACHED = 1;
@@ -81,10 +86,10 @@ function openFormer(dataDir: string): LmdbEngine {
 /** Who the store is, and its replicas of the map: books, entries, and what is kept of each range as a whole. */
 function copyMap(from: KvReader, to: KvWriter): void {
   const ranges = new Set([0]);
-  const descriptors = bookSpan(BOOK.DESCRIPTOR);
+  const descriptors = recordSpan(RECORD.DESCRIPTOR);
   from.scan(descriptors.start, descriptors.end, (key, value) => {
     const descriptor = readDescriptor(new ByteReader(copyOf(value)));
-    if (descriptor.service === SERVICE.MAP) ranges.add(readOrdered53(key, BOOK_RANGE_AT));
+    if (descriptor.service === SERVICE.MAP) ranges.add(readOrdered53(key, RECORD_RANGE_AT));
     return true;
   });
   const copy = (start: Uint8Array, end: Uint8Array, isWanted = (_: Uint8Array) => true) => {
@@ -95,9 +100,9 @@ function copyMap(from: KvReader, to: KvWriter): void {
     });
     for (const { key, value } of found) to.put(key, value);
   };
-  for (const kind of Object.values(BOOK)) {
-    const { start, end } = bookSpan(kind);
-    copy(start, end, key => ranges.has(readOrdered53(key, BOOK_RANGE_AT)));
+  for (const kind of Object.values(RECORD)) {
+    const { start, end } = recordSpan(kind);
+    copy(start, end, key => ranges.has(readOrdered53(key, RECORD_RANGE_AT)));
   }
   const map = wholeService(SERVICE.MAP);
   copy(map.start, map.end);
@@ -123,7 +128,7 @@ function syncDirectory(path: string): void {
 }
 
 /** What a node had stored by itself in storage versions 1 and 2. */
-export class FormerStore implements Closable {
+export class V2Store implements Closable {
   /** Names it to the cluster. */
   readonly source: number;
   readonly state: StoredState;
@@ -138,10 +143,10 @@ export class FormerStore implements Closable {
   }
 
   /** Undefined where there is none that is still to be taken over. */
-  static open(dataDir: string): FormerStore | undefined {
+  static open(dataDir: string): V2Store | undefined {
     const marker = join(dataDir, MARKER);
     if (!existsSync(marker)) return undefined;
-    return new FormerStore(dataDir, Number(readFileSync(marker, 'utf8')));
+    return new V2Store(dataDir, Number(readFileSync(marker, 'utf8')));
   }
 
   /** Whether there is something that was not taken over yet. */

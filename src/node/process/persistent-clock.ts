@@ -33,7 +33,7 @@ interface Noted {
  *
  * File `time` in the data directory. Without it our time begins as the wall clock's.
  */
-export class TimeKeeper implements Closable {
+export class PersistentClock implements Closable {
   readonly origin: TimeOrigin;
   private readonly file: string | undefined;
   private readonly log: Log;

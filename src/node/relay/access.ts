@@ -2,7 +2,7 @@ import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { NODE_AGENT } from '../../contract/host-ports.js';
 import type { ClusterPicture } from '../../kv/balance/cluster-picture.js';
-import type { Publication, StoreAccounts } from '../../kv/balance/store-statuses.js';
+import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 import { type CallSink, KvClient } from '../../kv/client/client.js';
 import { Route } from '../../kv/client/range-cache.js';
 import { kvService } from '../../kv/client/service.js';
@@ -22,7 +22,7 @@ export class KvMap implements Closable {
   private readonly overlay: AgentHost;
   private readonly name: string;
   private readonly agent: Agent;
-  private readonly accounts: StoreAccounts;
+  private readonly accounts: StoreStatuses;
   private readonly onChanged: (keys: readonly string[]) => void;
   /** Entries that found no room; they are written again when their account changes. */
   refused = 0;
@@ -30,7 +30,7 @@ export class KvMap implements Closable {
   /** `group`: of which the stores are; '' for those of tenants that are in none. */
   constructor(
     overlay: AgentHost,
-    accounts: StoreAccounts,
+    accounts: StoreStatuses,
     onChanged: (keys: readonly string[]) => void,
     group = '',
   ) {
@@ -79,7 +79,7 @@ export class KvMap implements Closable {
 export class KvAccess implements Closable {
   readonly client: KvClient;
   private readonly env: Env;
-  private readonly accounts: StoreAccounts;
+  private readonly accounts: StoreStatuses;
   private readonly route = new Route();
   private readonly calls: StoreCalls;
   private seen: ClusterPicture | undefined;
@@ -92,7 +92,7 @@ export class KvAccess implements Closable {
     env,
     rpc,
     accounts,
-  }: { readonly env: Env; readonly rpc: Rpc; readonly accounts: StoreAccounts }) {
+  }: { readonly env: Env; readonly rpc: Rpc; readonly accounts: StoreStatuses }) {
     this.env = env;
     this.accounts = accounts;
     const session = 1 + (randomU53(env.random) % (Number.MAX_SAFE_INTEGER - 1));

@@ -6,20 +6,20 @@ import { OP } from '../../contract/contract.js';
 import { readEntries, readFrameTo, readOpen } from '../../contract/kv-relay.js';
 import { decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
 import {
-  accountKey,
   decodeReplica,
   decodeStore,
   encodeStore,
   NO_HOST,
+  statusKey,
   storeKey,
 } from '../../kv/balance/status-codec.js';
-import { type Publication, StoreAccounts } from '../../kv/balance/store-statuses.js';
+import { type Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 import { kvService, serverIdOf } from '../../kv/client/service.js';
 import { StoreLinks } from '../../kv/client/store-links.js';
 import type { AgentOutput } from '../../overlay/agent.js';
 import { type RpcResult, rpcFailure } from '../../rpc/failure.js';
 import type { AgentHost, Rpc, RunningServer } from '../../rpc/rpc.js';
-import type { KvBegun } from '../cluster/bootstrap-marker.js';
+import type { BootstrapMarker } from '../cluster/bootstrap-marker.js';
 import { KvAccess, KvMap } from './access.js';
 import { type KvStanding, KvStoreThread, type RelayWire } from './main-side.js';
 
@@ -67,7 +67,7 @@ interface OwnStore {
  */
 export class KvRelay implements Closable {
   /** All stores of the cluster, and their ranges. */
-  readonly accounts: StoreAccounts;
+  readonly accounts: StoreStatuses;
   private readonly env: Env;
   private readonly wire: RelayWire;
   private readonly byPeer = new Map<number, OwnStore>();
@@ -77,7 +77,7 @@ export class KvRelay implements Closable {
   /** The shared map of a node that is in no cluster. */
   private readonly lone = new Map<string, Uint8Array>();
   private standing: KvStanding | undefined;
-  private begun: KvBegun | undefined;
+  private begun: BootstrapMarker | undefined;
   /** Ranges of the shared map whose service is known here. */
   private readonly known = new Set<number>();
   private uplink: Uplink | undefined;
@@ -92,7 +92,7 @@ export class KvRelay implements Closable {
     this.group = group;
     this.env = env;
     this.wire = wire;
-    this.accounts = new StoreAccounts(env.clock);
+    this.accounts = new StoreStatuses(env.clock);
     if (standing !== undefined) this.standingIs(standing);
   }
 
@@ -149,7 +149,7 @@ export class KvRelay implements Closable {
   }
 
   /** What was seen to have begun is kept there; stores that open afterwards are told. */
-  remember(begun: KvBegun): void {
+  remember(begun: BootstrapMarker): void {
     this.begun = begun;
   }
 
@@ -213,7 +213,7 @@ export class KvRelay implements Closable {
     const { begun, known } = this;
     if (begun === undefined) return;
     for (const key of keys) {
-      const range = accountKey(key)?.range ?? 0;
+      const range = statusKey(key)?.range ?? 0;
       if (range === 0 || known.has(range)) continue;
       const bytes = this.entryOf(key);
       const account = bytes === undefined ? undefined : decodeReplica(bytes);

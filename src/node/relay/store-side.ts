@@ -20,7 +20,7 @@ import type { Publication } from '../../kv/balance/store-statuses.js';
 import { CallsHandler, type StoreHandler } from '../../kv/client/store-server.js';
 import type { BidiWriter, Caller } from '../../rpc/handler.js';
 import type { KvHost } from '../../store/io/driver.js';
-import type { StateDesk } from '../../store/transfer/handler.js';
+import type { TransferHandler } from '../../store/transfer/handler.js';
 
 /** The ring to main. */
 export interface KvThreadWire {
@@ -52,7 +52,7 @@ export class KvThread implements Closable {
   dropped = 0;
   private readonly wire: KvThreadWire;
   private host: KvHost | undefined;
-  private desk: StateDesk | undefined;
+  private desk: TransferHandler | undefined;
   private readonly callers = new Map<number, RelayedCaller>();
   private gathered: (() => void)[] = [];
   private readonly writer = new ByteWriter(64 * 1024);
@@ -62,7 +62,7 @@ export class KvThread implements Closable {
   }
 
   /** The store serves: main is told so. */
-  open(host: KvHost, services: readonly number[], desk?: StateDesk): void {
+  open(host: KvHost, services: readonly number[], desk?: TransferHandler): void {
     this.host = host;
     this.desk = desk;
     this.send(writeOpen(this.begin(OP.KV_OPEN), host.store.id, services));

@@ -89,7 +89,7 @@ export class ThreadInputs {
   }
 
   private linksOf(shard: number, places: StorePeers): Links {
-    const [dist] = this.peersOf('match');
+    const [routesPeer] = this.peersOf('match');
     const [store] = this.peersOf('apply');
     const { node } = this.options.config;
     return {
@@ -97,7 +97,7 @@ export class ThreadInputs {
       shard,
       shards: this.peersOf('mqtt'),
       main: 0,
-      dist: dist!,
+      routesPeer: routesPeer!,
       store: store!,
       places,
     };

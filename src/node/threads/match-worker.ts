@@ -8,7 +8,7 @@ import { type HostList, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { INTEREST_TICK_MS } from '../../routes/interest.js';
 import { Origin } from '../../routes/origin.js';
-import { DistService } from '../../routes/service.js';
+import { RoutesService } from '../../routes/service.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { Mesh } from '../../shard/mesh.js';
@@ -55,7 +55,7 @@ class MatchWorker {
   private readonly counters: CounterBlock;
   private readonly mesh: Mesh;
   private readonly storePeers: readonly number[];
-  private readonly dist: DistService;
+  private readonly routesPeer: RoutesService;
   private readonly links: ThreadLinks | undefined;
   private readonly loop: TurnLoop;
   private hasLaggards = false;
@@ -84,7 +84,7 @@ class MatchWorker {
     const env = envOf(this.port, new SteadyClock(input.origin));
     const origin = input.remote && new Origin(input.remote.hosts.self.id);
     if (linkPort !== undefined) this.links = scope.own(this.openLinks(input, linkPort, env));
-    this.dist = new DistService({
+    this.routesPeer = new RoutesService({
       ...{
         keys: hashKeys(input.hashSeed),
         shardPeers: mqttPeers,
@@ -96,7 +96,8 @@ class MatchWorker {
       cluster: origin && { env, counters: this.counters, origin, wire: this.links!.deliverer },
     });
     this.loop = scope.own(new TurnLoop(mesh, this.endTurn));
-    if (this.dist.interest !== null) scope.own(everyTick(INTEREST_TICK_MS, this.guard(this.tickInterest)));
+    if (this.routesPeer.interest !== null)
+      scope.own(everyTick(INTEREST_TICK_MS, this.guard(this.tickInterest)));
     scope.own(everyTick(TICK_MS, this.guard(this.tick)));
     this.port.on('message', this.onControl);
     post(this.port, { kind: 'ready' });
@@ -114,12 +115,12 @@ class MatchWorker {
       report: report => post(this.port, report),
       handler: {
         onFrame: (peer, bytes, start, end) => {
-          this.dist.interest!.onFrame(peer, bytes, start, end);
+          this.routesPeer.interest!.onFrame(peer, bytes, start, end);
           this.loop.schedule();
         },
         onLost: () => undefined, // its list says so
-        onReset: peer => this.dist.interest!.reset(peer),
-        onDrained: peer => this.dist.interest!.drained(peer),
+        onReset: peer => this.routesPeer.interest!.reset(peer),
+        onDrained: peer => this.routesPeer.interest!.drained(peer),
       },
     });
   }
@@ -138,11 +139,11 @@ class MatchWorker {
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
     try {
       // A client that has just gone may have stored a subscription: that has to be known before its route goes.
-      if (bytes[start] === OP.DIST_REMOVE)
+      if (bytes[start] === OP.ROUTES_REMOVE)
         for (const store of this.storePeers) this.mesh.port(store)?.drain(ALL, ALL);
-      if (bytes[start] !== OP.DIST_MATCH) return this.dist.handleFrame(peer, bytes, start, end);
+      if (bytes[start] !== OP.ROUTES_MATCH) return this.routesPeer.handleFrame(peer, bytes, start, end);
       const startedMs = performance.now();
-      this.dist.handleFrame(peer, bytes, start, end);
+      this.routesPeer.handleFrame(peer, bytes, start, end);
       this.counters.observe(MATCH_SECONDS, (performance.now() - startedMs) / 1000);
     } catch (error) {
       this.fail(error);
@@ -151,27 +152,27 @@ class MatchWorker {
 
   private readonly endTurn = (): void => {
     try {
-      this.dist.endTurn();
+      this.routesPeer.endTurn();
     } catch (error) {
       this.loop.close();
       this.fail(error);
       return;
     }
     this.links?.deliverer.flush();
-    if (this.isOpen || this.dist.interest?.isOpen !== true) return;
+    if (this.isOpen || this.routesPeer.interest?.isOpen !== true) return;
     this.isOpen = true;
     post(this.port, { kind: 'open' });
   };
 
   private readonly tickInterest = (): void => {
-    this.dist.interest!.tick();
+    this.routesPeer.interest!.tick();
     this.loop.schedule();
   };
 
   private readonly tick = (): void => {
-    this.dist.tick();
-    this.counters.values[ROUTES] = this.dist.size;
-    const laggards = this.dist.interest?.laggards() ?? [];
+    this.routesPeer.tick();
+    this.counters.values[ROUTES] = this.routesPeer.size;
+    const laggards = this.routesPeer.interest?.laggards() ?? [];
     if (laggards.length > 0 || this.hasLaggards) post(this.port, { kind: 'laggards', laggards });
     this.hasLaggards = laggards.length > 0;
     sampleRings(this.mesh, this.counters);
@@ -182,9 +183,9 @@ class MatchWorker {
     if (control.kind === 'stop') return this.stop();
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.links?.onControl(control);
-      if (control.kind === 'hosts') this.dist.hosts(withMatchThread(control));
+      if (control.kind === 'hosts') this.routesPeer.hosts(withMatchThread(control));
     } else {
-      this.guard(() => this.dist.peerLost(control.peer))();
+      this.guard(() => this.routesPeer.peerLost(control.peer))();
       if (control.kind === 'peer-replaced') this.mesh.replace(control.peer, control.link);
       else this.mesh.remove(control.peer);
     }

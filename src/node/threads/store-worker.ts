@@ -24,16 +24,16 @@ import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { EVERYWHERE, SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { TurnLoop } from '../../shard/io/loop.js';
-import { RoomKeeper } from '../../store/io/disk-guard.js';
+import { DiskGuard } from '../../store/io/disk-guard.js';
 import { KvHost } from '../../store/io/driver.js';
 import { StoreWire } from '../../store/peer-links.js';
-import { Neighbours } from '../../store/proxy/proxy.js';
+import { StoreProxy } from '../../store/proxy/proxy.js';
 import { StoreRanges } from '../../store/store.js';
-import { StateDesk } from '../../store/transfer/handler.js';
+import { TransferHandler } from '../../store/transfer/handler.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
-import type { Takeover } from '../migrate/migration.js';
+import type { Migration } from '../migrate/migration.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
 import { KvThread } from '../relay/store-side.js';
 import { everyTick } from './every-tick.js';
@@ -85,17 +85,17 @@ class StoreWorker {
   private readonly kv: KvThread;
   private readonly host: KvHost;
   private readonly ranges: StoreRanges;
-  private readonly room: RoomKeeper | undefined;
+  private readonly room: DiskGuard | undefined;
   private readonly links: ThreadLinks | undefined;
   private readonly wire: StoreWire | undefined;
-  private readonly neighbours: Neighbours | undefined;
+  private readonly storeProxy: StoreProxy | undefined;
   private readonly modules: number;
   private readonly matchPeer: number;
   private readonly loop: TurnLoop;
   private readonly kvReader = new ByteReader();
   private readonly scope: Scope;
   private readonly dataDir: string;
-  private takeover: Takeover | undefined;
+  private takeover: Migration | undefined;
   private isTakenOver: boolean;
   /** Steps of that which were done a second ago. */
   private adopted = 0;
@@ -130,7 +130,7 @@ class StoreWorker {
     });
     scope.own(this.port);
     const isBehind = () => this.ranges.isBehind;
-    const isHeld = () => this.neighbours?.isBehind === true;
+    const isHeld = () => this.storeProxy?.isBehind === true;
     this.mesh = scope.own(new StoreMesh(part, POLL_FRAMES_MAX, this.onFrame, isBehind, isHeld));
     this.mesh.onDrained = peer => {
       if (peer === MAIN) this.kv.drained();
@@ -145,17 +145,17 @@ class StoreWorker {
         detour: this.kv.frame,
         onFrame: frame => this.host.frame(frame),
         fence: () => this.ranges.fence,
-        neighbours: () => this.neighbours!,
+        storeProxy: () => this.storeProxy!,
         onWill: (peer, callId, body) => this.ranges.inbox.publishFor(peer, callId, body),
         onReply: (peer, bytes, start, end) => this.ranges.handle(peer, bytes, start, end),
       });
-      this.neighbours = this.openNeighbours(input, this.links.deliverer);
+      this.storeProxy = this.openStoreProxy(input, this.links.deliverer);
     }
     this.ranges = this.openRanges(input, new MeteredEngine(engine, this.counters));
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
     const { storage, node } = config;
-    const threads = this.neighbours ?? this.mesh;
-    if (storage.kind === 'disk') this.room = new RoomKeeper(engine, node.dataDir, this.counters, threads);
+    const threads = this.storeProxy ?? this.mesh;
+    if (storage.kind === 'disk') this.room = new DiskGuard(engine, node.dataDir, this.counters, threads);
     this.host = this.openHost(input);
     this.loop = scope.own(new TurnLoop(this.mesh, this.endTurn));
     scope.own(everyTick(TICK_MS, this.tick));
@@ -168,8 +168,8 @@ class StoreWorker {
 
   /** What an older release had stored here. */
   async takeOver(): Promise<void> {
-    const { FormerStore } = await import('../migrate/v2-store.js');
-    const former = FormerStore.open(this.dataDir);
+    const { V2Store } = await import('../migrate/v2-store.js');
+    const former = V2Store.open(this.dataDir);
     if (former === undefined) {
       this.isTakenOver = true;
       this.tellStored();
@@ -180,10 +180,10 @@ class StoreWorker {
         'SHOAL_CONFIG_INVALID',
         `${this.dataDir} holds sessions and retained messages of an older release, which a node with all modules has to take over: start it once with services.inbox.enabled and services.retain.enabled`,
       );
-    const { Takeover } = await import('../migrate/migration.js');
+    const { Migration } = await import('../migrate/migration.js');
     const { time, env } = this;
     const clocks = { nowMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() };
-    this.takeover = this.scope.own(new Takeover(former, this.ranges, env.log, clocks));
+    this.takeover = this.scope.own(new Migration(former, this.ranges, env.log, clocks));
     this.turnSoon();
   }
 
@@ -206,9 +206,9 @@ class StoreWorker {
     (this.loop as TurnLoop | undefined)?.schedule();
   }
 
-  private openNeighbours({ mqttPeers, matchPeer }: StoreWorkerInput, deliverer: Deliverer): Neighbours {
+  private openStoreProxy({ mqttPeers, matchPeer }: StoreWorkerInput, deliverer: Deliverer): StoreProxy {
     const { env, mesh, modules } = this;
-    return new Neighbours({
+    return new StoreProxy({
       ...{ env, deliverer, mesh, modules, mqttPeers, matchPeer },
       stateOf: module => this.ranges.stateOf(servicesOf(module)),
       joins: peer => this.ranges.inbox.filters.join(peer),
@@ -221,14 +221,14 @@ class StoreWorker {
   }
 
   private openRanges(input: StoreWorkerInput, engine: SnapshotEngine): StoreRanges {
-    const { mesh, env, time, wire, kv, neighbours, modules } = this;
+    const { mesh, env, time, wire, kv, storeProxy, modules } = this;
     const { limits } = input.config;
     const { mqttPeers, matchPeer, stored } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
     return new StoreRanges({
-      ...{ engine, env, services, rings: mesh, elsewhere: neighbours },
-      mqttPeers: neighbours?.publishers ?? mqttPeers,
+      ...{ engine, env, services, rings: mesh, elsewhere: storeProxy },
+      mqttPeers: storeProxy?.publishers ?? mqttPeers,
       matchPeer: matchPeer !== 0 && services.has(SERVICE.SESSIONS) ? matchPeer : undefined,
       nowMs: () => time.nowMs(),
       limits: {
@@ -237,10 +237,10 @@ class StoreWorker {
       },
       hashKeys: keys,
       stored: stored && new StoredClients(stored, keys),
-      send: neighbours?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
-      congested: neighbours?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
+      send: storeProxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
+      congested: storeProxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
       sendFrame: wire?.frame ?? kv.frame,
-      fenceWire: wire ?? NOBODY,
+      writeBarrierWire: wire ?? NOBODY,
       flush: () => {
         this.links?.deliverer.flush();
         mesh.publish(MAIN);
@@ -265,7 +265,7 @@ class StoreWorker {
     });
     // One that keeps nothing, and has nothing left to be handed over, is no store to anybody.
     if (kept.size > 0 || ranges.raft.replicas[Symbol.iterator]().next().done !== true)
-      kv.open(host, services, new StateDesk(ranges, env.clock, () => this.time.nowMs()));
+      kv.open(host, services, new TransferHandler(ranges, env.clock, () => this.time.nowMs()));
     return host;
   }
 
@@ -296,7 +296,7 @@ class StoreWorker {
     const op = bytes[start]!;
     try {
       if (KvThread.owns(op)) this.control(bytes, start, end);
-      else if (this.neighbours?.takes(peer, bytes, start, end) !== true)
+      else if (this.storeProxy?.takes(peer, bytes, start, end) !== true)
         this.request(peer, bytes, start, end);
     } catch (error) {
       this.fail(error);
@@ -307,7 +307,7 @@ class StoreWorker {
     this.kv.onFrame(this.kvReader.over(bytes, start, end));
     const { isLeaving } = this.host;
     // Once: whoever finds no other home comes back.
-    if (isLeaving && !this.isLeaving) this.neighbours?.guests.sendAway();
+    if (isLeaving && !this.isLeaving) this.storeProxy?.proxyServer.sendAway();
     this.isLeaving = isLeaving;
   }
 
@@ -324,7 +324,7 @@ class StoreWorker {
       ranges.turn();
       this.room?.look(ranges.raft.failures);
       this.kv.turned();
-      this.neighbours?.turned();
+      this.storeProxy?.turned();
       this.links?.deliverer.flush();
       // The match thread is to know what is stored before the client hears that it is.
       this.mesh.publish(this.matchPeer);
@@ -343,7 +343,7 @@ class StoreWorker {
   private tellStored(): void {
     if (this.takeover?.isDone === true) this.isTakenOver = true;
     if (this.isStored || !this.isTakenOver || !this.ranges.isStored) return;
-    if (this.neighbours?.isStored === false) return;
+    if (this.storeProxy?.isStored === false) return;
     this.isStored = true;
     post(this.port, { kind: 'stored' });
   }
@@ -351,7 +351,7 @@ class StoreWorker {
   private readonly tick = (): void => {
     try {
       this.ranges.tick();
-      this.neighbours?.tick();
+      this.storeProxy?.tick();
       if (++this.ticks % TICKS_A_SECOND === 0) this.second();
     } catch (error) {
       this.fail(error);
@@ -364,7 +364,7 @@ class StoreWorker {
   private lookForMajority(): void {
     if (!this.isStored) return;
     const wasThere = this.leaderlessSeconds < LEADERLESS_SECONDS;
-    const isLed = this.ranges.isLed && this.neighbours?.isLed !== false;
+    const isLed = this.ranges.isLed && this.storeProxy?.isLed !== false;
     this.leaderlessSeconds = isLed ? 0 : this.leaderlessSeconds + 1;
     const isThere = this.leaderlessSeconds < LEADERLESS_SECONDS;
     if (isThere !== wasThere) post(this.port, { kind: 'majority', isThere });
@@ -399,7 +399,7 @@ class StoreWorker {
       this.links?.onControl(control);
       if (control.kind === 'hosts') {
         this.wire?.hosts(control);
-        this.neighbours?.hosts(control);
+        this.storeProxy?.hosts(control);
       }
       this.turnSoon();
       return;
@@ -413,7 +413,7 @@ class StoreWorker {
     }
     try {
       this.ranges.peerLost(control.peer);
-      this.neighbours?.threadLost(control.peer);
+      this.storeProxy?.threadLost(control.peer);
     } catch (error) {
       this.fail(error);
     }

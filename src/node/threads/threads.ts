@@ -41,7 +41,7 @@ export class Thread {
   private readonly log: Log;
   private port: MessagePort | undefined;
   private running: Promise<TaskEnd> | undefined;
-  private life = new AbortController();
+  private incarnation = new AbortController();
   /** Takes the reports that nobody waits for. */
   onReport: (report: Report) => void = () => undefined;
 
@@ -78,15 +78,15 @@ export class Thread {
       else this.onReport(report);
     });
     const whole = { ...input, metrics: this.block.memory, port: port2 };
-    this.life = new AbortController();
-    this.running = this.pool.run(whole, { transferList: [port2], signal: this.life.signal });
+    this.incarnation = new AbortController();
+    this.running = this.pool.run(whole, { transferList: [port2], signal: this.incarnation.signal });
     const failed = this.running.then(end => {
       throw errorOf(end, this.name);
     });
     failed.catch(() => undefined);
     const ready = Promise.race([this.next('ready'), failed]);
     if (await isDoneWithin(ready, timeoutMs)) return;
-    this.life.abort();
+    this.incarnation.abort();
     throw new Error(`thread ${this.name} was not ready within ${timeoutMs} ms`);
   }
 
@@ -120,7 +120,7 @@ export class Thread {
     const ended = this.ended.catch(() => undefined);
     if (!(await isDoneWithin(ended, timeoutMs))) {
       this.log.error({ thread: this.name, timeoutMs }, 'a thread does not stop in time and is ended');
-      this.life.abort();
+      this.incarnation.abort();
     }
     this.port?.close();
     this.port = undefined;

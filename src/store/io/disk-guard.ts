@@ -15,7 +15,7 @@ const FAILURE_MS = 10_000;
  * Refuses new messages while a store has next to no room. A transaction that fails is undone with all that is in it, and
  * deletions would be among that: so who comes may still read, acknowledge, and empty what is retained.
  */
-export class RoomKeeper {
+export class DiskGuard {
   private readonly engine: Pick<SnapshotEngine, 'roomBytes'>;
   private readonly reserveBytes: number;
   private readonly counters: CounterBlock;

@@ -3,14 +3,14 @@ import type { Closable } from '../../base/scope.js';
 import { VarintReader } from '../../base/varint.js';
 import { BOUNDARY_BYTES_MAX } from '../../kv/balance/status-codec.js';
 import { StoreManager } from '../../kv/balance/store-manager.js';
-import type { Publication, StoreAccounts } from '../../kv/balance/store-statuses.js';
+import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { Attempts } from '../../kv/client/attempts.js';
 import type { Attempt } from '../../kv/client/client.js';
 import type { AttemptCaller, StoreHandler } from '../../kv/client/store-server.js';
 import { type Boundary, NO_HINTS, type RangeHints } from '../../kv/kv.js';
 import { readFrameHead } from '../../kv/replicated/frames.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { RANGE_LEVEL } from '../../kv/replicated/records.js';
+import { RANGE_VERSION } from '../../kv/replicated/records.js';
 import type { RangeState } from '../../kv/replicated/state.js';
 import type { HostId } from '../../underlay/message.js';
 
@@ -85,7 +85,7 @@ export class KvHost implements Closable, StoreHandler {
         return mayBegin();
       },
       account: {
-        ...{ host: 0, name, cores, draining: options.isLeftOver === true, level: RANGE_LEVEL },
+        ...{ host: 0, name, cores, draining: options.isLeftOver === true, level: RANGE_VERSION },
         services: services.map(({ start }) => start[0]!),
       },
       loadOf: range => ({ ...this.hintsOf(range), ...attempts.load.of(range) }),
@@ -102,7 +102,7 @@ export class KvHost implements Closable, StoreHandler {
     return this.manager.isLeaving;
   }
 
-  get accounts(): StoreAccounts {
+  get accounts(): StoreStatuses {
     return this.manager.accounts;
   }
 

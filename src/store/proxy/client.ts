@@ -3,13 +3,13 @@ import type { Clock, Log } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contract/hosts.js';
-import { beginGuestFrame, HOME_STATE, writeThreads } from '../../contract/store-proxy.js';
+import { BACKEND_STATE, beginProxyFrame, writeThreads } from '../../contract/store-proxy.js';
 import { beginStoreFrame, type Marks } from '../../contract/stores.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { Fenced } from '../../kv/propose/write-barrier.js';
-import { GuestFlow } from './credit.js';
+import { ProxyCredit } from './credit.js';
 
-export interface LodgingOptions {
+export interface StoreProxyClientOptions {
   /** What this node lacks: MODULE.INBOX or MODULE.RETAIN. */
   readonly module: number;
   readonly wire: Pick<Deliverer, 'send' | 'congested' | 'isUp'>;
@@ -54,32 +54,32 @@ const ROUND_BASE = 0x8000_0000;
  * there, and what comes back is handed to them. Its threads notice nothing.
  *
  * Homes are spread over those nodes that have the module. When one dies, leaves, or cannot be reached any more, another is
- * taken, and the threads hear HOME_LOST, which is to them what the death of their own store thread would be: connections with
+ * taken, and the threads hear BACKEND_LOST, which is to them what the death of their own store thread would be: connections with
  * persistent sessions are closed and come back, what was asked is refused or asked again, and nothing is acknowledged that is
  * not kept. While there is no home, what is asked waits for ten seconds, as without a majority.
  *
  * Pure: `tick` some times a second.
  */
-export class Lodging implements Fenced {
+export class StoreProxyClient implements Fenced {
   readonly module: number;
-  private readonly options: LodgingOptions;
+  private readonly options: StoreProxyClientOptions;
   private candidates: readonly RemoteHost[] = [];
   /** Which of the nodes that need a home this one is, by name. */
   private place = 0;
   /** As a peer; 0 for none. */
-  private home = 0;
-  private stay = 0;
+  private backend = 0;
+  private epoch = 0;
   private state = 0;
   /** The home has answered: what it says is of this stay. */
   private isWelcome = false;
-  private hadHome = false;
-  private flow = new GuestFlow();
+  private hadBackend = false;
+  private flow = new ProxyCredit();
   private heardMs = Number.NEGATIVE_INFINITY;
   private upMs = 0;
   private readonly avoided = new Map<number, number>();
   private readonly waiting = new Fifo<Waiting>();
   private heldBytes = 0;
-  /** Threads that have not answered HOME_LOST yet, by its call: what they sent before is thrown away. */
+  /** Threads that have not answered BACKEND_LOST yet, by its call: what they sent before is thrown away. */
   private readonly deaf = new Map<number, number>();
   private lastCall: number;
   private readonly rounds = new Map<number, Round>();
@@ -87,7 +87,7 @@ export class Lodging implements Fenced {
   private readonly known = new Map<number, number>();
   private readonly writer = new ByteWriter(64 * 1024);
 
-  constructor(options: LodgingOptions) {
+  constructor(options: StoreProxyClientOptions) {
     this.options = options;
     this.module = options.module;
     // Apart from those of another lodging, and of what the store here asks its threads.
@@ -98,7 +98,7 @@ export class Lodging implements Fenced {
 
   hosts({ self, hosts }: HostList): void {
     const { module } = this;
-    const wanted = module | MODULE.GUESTS;
+    const wanted = module | MODULE.STORE_PROXY;
     this.candidates = hosts
       .filter(({ modules, storePort }) => (modules & wanted) === wanted && storePort > 0)
       .sort(byName);
@@ -108,45 +108,45 @@ export class Lodging implements Fenced {
   }
 
   private choose(): void {
-    if (this.home !== 0) return;
+    if (this.backend !== 0) return;
     const { clock, log } = this.options;
     const nowMs = clock.monotonicMs();
     const open = this.candidates.filter(({ number }) => (this.avoided.get(HOST_PEER + number) ?? 0) <= nowMs);
-    const home = open[this.place % open.length];
-    if (home === undefined) return;
-    this.home = HOST_PEER + home.number;
-    this.hadHome = true;
+    const backend = open[this.place % open.length];
+    if (backend === undefined) return;
+    this.backend = HOST_PEER + backend.number;
+    this.hadBackend = true;
     this.upMs = this.heardMs = nowMs;
-    this.flow = new GuestFlow();
+    this.flow = new ProxyCredit();
     const { mqttPeers, matchPeer } = this.options;
     const match = this.module === MODULE.INBOX ? matchPeer : 0;
-    writeThreads(this.begin(OP.GUEST_COME).u32(++this.stay), [match, ...mqttPeers]);
+    writeThreads(this.begin(OP.PROXY_OPEN).u32(++this.epoch), [match, ...mqttPeers]);
     this.post();
     log.info(
-      { home: home.name, keeps: WORDS[this.module] },
+      { backend: backend.name, keeps: WORDS[this.module] },
       'another node keeps for this one what it keeps not',
     );
     this.pump();
   }
 
   private begin(op: number): ByteWriter {
-    return beginGuestFrame(this.writer, op, this.module);
+    return beginProxyFrame(this.writer, op, this.module);
   }
 
   private post(): void {
-    this.options.wire.send(this.home, this.writer.bytes, 0, this.writer.length);
+    this.options.wire.send(this.backend, this.writer.bytes, 0, this.writer.length);
   }
 
   /** The host left, or its store thread was replaced. */
   lost(host: number): void {
-    if (host === this.home) this.leave();
+    if (host === this.backend) this.leave();
   }
 
   private leave(): void {
     const { mqttPeers, matchPeer, send, clock, log } = this.options;
     log.warn({ keeps: WORDS[this.module] }, 'the node that keeps it for this one is lost; another is asked');
-    this.avoided.set(this.home, clock.monotonicMs() + AVOIDED_MS);
-    this.home = this.state = 0;
+    this.avoided.set(this.backend, clock.monotonicMs() + AVOIDED_MS);
+    this.backend = this.state = 0;
     this.isWelcome = false;
     this.waiting.takeAll();
     this.heldBytes = 0;
@@ -154,7 +154,7 @@ export class Lodging implements Fenced {
     this.rounds.clear();
     for (const { run } of rounds) run();
     const tell = (peer: number, callId: number) => {
-      const { bytes, length } = this.writer.reset().u8(OP.HOME_LOST).u32(callId).u8(this.module);
+      const { bytes, length } = this.writer.reset().u8(OP.BACKEND_LOST).u32(callId).u8(this.module);
       send(peer, bytes, 0, length);
     };
     for (const peer of mqttPeers) {
@@ -166,11 +166,11 @@ export class Lodging implements Fenced {
   }
 
   get isStored(): boolean {
-    return (this.state & HOME_STATE.STORED) !== 0;
+    return (this.state & BACKEND_STATE.STORED) !== 0;
   }
 
   get isLed(): boolean {
-    return (this.state & HOME_STATE.LED) !== 0;
+    return (this.state & BACKEND_STATE.LED) !== 0;
   }
 
   // -- What this node's threads ask ----------------------------------------------------------------------------
@@ -190,11 +190,11 @@ export class Lodging implements Fenced {
   }
 
   private get mayPass(): boolean {
-    return this.home !== 0 && !this.flow.isFull && !this.options.wire.congested(this.home);
+    return this.backend !== 0 && !this.flow.isFull && !this.options.wire.congested(this.backend);
   }
 
   private get dueMs(): number {
-    return this.options.clock.monotonicMs() + (this.hadHome ? WITHHELD_MS : BEGINNING_MS);
+    return this.options.clock.monotonicMs() + (this.hadBackend ? WITHHELD_MS : BEGINNING_MS);
   }
 
   private hold(one: Waiting): void {
@@ -203,7 +203,7 @@ export class Lodging implements Fenced {
   }
 
   private pass(peer: number, bytes: Uint8Array, start: number, end: number): void {
-    this.begin(OP.GUEST_FRAME).u16(peer).raw(bytes, start, end);
+    this.begin(OP.PROXY_FRAME).u16(peer).raw(bytes, start, end);
     this.flow.sends(end - start);
     this.post();
   }
@@ -232,7 +232,7 @@ export class Lodging implements Fenced {
     return WANTED.has(frame[0]!);
   }
 
-  /** An answer to HOME_LOST. False: it is one to somebody else. */
+  /** An answer to BACKEND_LOST. False: it is one to somebody else. */
   answered(peer: number, callId: number): boolean {
     if (this.deaf.get(peer) !== callId) return false;
     this.deaf.delete(peer);
@@ -246,8 +246,8 @@ export class Lodging implements Fenced {
       this.heldBytes -= one.frame.length;
       if (one.peer !== peer) this.hold(one);
     }
-    if (this.home === 0) return;
-    this.begin(OP.GUEST_LOST).u16(peer);
+    if (this.backend === 0) return;
+    this.begin(OP.PROXY_LOST).u16(peer);
     this.post();
   }
 
@@ -255,20 +255,20 @@ export class Lodging implements Fenced {
 
   /** A frame from behind its head. */
   receive(host: number, op: number, body: ByteReader): void {
-    if (host !== this.home) return;
-    if (op === OP.GUEST_STATE && body.u32() === this.stay) {
+    if (host !== this.backend) return;
+    if (op === OP.PROXY_STATE && body.u32() === this.epoch) {
       this.isWelcome = true;
       this.state = body.u8();
-    } else if (op === OP.GUEST_GONE) {
-      const stay = body.u32();
-      if (stay === this.stay || (stay === 0 && this.isWelcome)) this.leave();
+    } else if (op === OP.PROXY_CLOSE) {
+      const epoch = body.u32();
+      if (epoch === this.epoch || (epoch === 0 && this.isWelcome)) this.leave();
     }
     if (!this.isWelcome) return;
     this.heardMs = this.options.clock.monotonicMs();
-    if (op === OP.GUEST_TAKEN) {
+    if (op === OP.PROXY_ACK) {
       this.flow.hears(body.u53());
       this.pump();
-    } else if (op === OP.GUEST_FRAME) {
+    } else if (op === OP.PROXY_FRAME) {
       const peer = body.u16();
       this.flow.takes(body.remaining);
       this.options.send(peer, body.bytes, body.position, body.end);
@@ -278,7 +278,7 @@ export class Lodging implements Fenced {
   /** This thread has had its turn. `isCongested`: others of its node are behind with what they are told. */
   turned(isCongested: boolean): void {
     this.pump();
-    if (this.home !== 0 && !isCongested && this.flow.tell(this.writer, this.module)) this.post();
+    if (this.backend !== 0 && !isCongested && this.flow.tell(this.writer, this.module)) this.post();
   }
 
   // -- Fences --------------------------------------------------------------------------------------------------
@@ -290,7 +290,7 @@ export class Lodging implements Fenced {
       beginStoreFrame(this.writer, OP.STORE_FENCE).u32(this.lastRound);
       this.post();
     };
-    if (this.home === 0) run();
+    if (this.backend === 0) run();
     else if (this.waiting.length === 0) ask();
     else this.hold({ peer: 0, frame: NO_FRAME, dueMs, fence: ask });
   }
@@ -320,10 +320,10 @@ export class Lodging implements Fenced {
       this.rounds.delete(number);
       run();
     }
-    if (this.home !== 0) {
-      if (wire.isUp(this.home)) this.upMs = nowMs;
+    if (this.backend !== 0) {
+      if (wire.isUp(this.backend)) this.upMs = nowMs;
       else if (nowMs - this.upMs > BROKEN_MS && this.candidates.length > 1) {
-        this.begin(OP.GUEST_GONE).u32(this.stay);
+        this.begin(OP.PROXY_CLOSE).u32(this.epoch);
         this.post();
         this.leave();
       }

@@ -1,6 +1,6 @@
 import type { ByteWriter } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
-import { beginGuestFrame } from '../../contract/store-proxy.js';
+import { beginProxyFrame } from '../../contract/store-proxy.js';
 
 /** What a guest and its home may have on their way to each other, in bytes. */
 const WINDOW_BYTES = 4 * 1024 * 1024;
@@ -8,10 +8,10 @@ const WINDOW_BYTES = 4 * 1024 * 1024;
 const TOLD_BYTES = WINDOW_BYTES / 8;
 
 /**
- * The GUEST_FRAMEs between a guest and its home, as one of the two counts them. Links hold back whole nodes, and a store's
+ * The FRONTEND_FRAMEs between a guest and its home, as one of the two counts them. Links hold back whole nodes, and a store's
  * own frames go by the same: so whoever is behind lets the other send no more of these alone.
  */
-export class GuestFlow {
+export class ProxyCredit {
   private sent = 0;
   private takenThere = 0;
   private taken = 0;
@@ -30,7 +30,7 @@ export class GuestFlow {
     this.taken += bytes;
   }
 
-  /** GUEST_TAKEN came. */
+  /** PROXY_ACK came. */
   hears(taken: number): void {
     this.takenThere = taken;
   }
@@ -39,7 +39,7 @@ export class GuestFlow {
   tell(writer: ByteWriter, module: number): boolean {
     if (this.taken - this.told < TOLD_BYTES) return false;
     this.told = this.taken;
-    beginGuestFrame(writer, OP.GUEST_TAKEN, module).u53(this.taken);
+    beginProxyFrame(writer, OP.PROXY_ACK, module).u53(this.taken);
     return true;
   }
 }

@@ -1,7 +1,7 @@
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import { compareResidence, PHASE } from '../../contract/placement.js';
+import { comparePlacement, PHASE } from '../../contract/placement.js';
 import {
   RECORD,
   type ReadAsk,
@@ -93,7 +93,7 @@ export class StateReading implements Closable {
   /** Undefined while not all is on disk that was done when it was asked for, which takes two ticks of the store. */
   private open(): Iterator<StateRecord> | undefined {
     const { marks, ranges, wanted } = this;
-    const own = ranges.keeperOf(wanted.service).lanes.ranges.map(({ rangeId }) => rangeId);
+    const own = ranges.keeperOf(wanted.service).proposer.ranges.map(({ rangeId }) => rangeId);
     if (marks === undefined || own.length === 0) return undefined;
     const snapshot = ranges.raft.engine.snapshot();
     const isBehind = own.some(
@@ -117,8 +117,8 @@ export class StateReading implements Closable {
     const wanted = { move: leaving.move, phase: PHASE.LEAVING };
     const aheads = this.ranges
       .keeperOf(service)
-      .lanes.coprocessors.map(({ residences }) =>
-        compareResidence(residences.storedIn(snapshot, leaving.tenant), wanted),
+      .proposer.coprocessors.map(({ placements }) =>
+        comparePlacement(placements.storedIn(snapshot, leaving.tenant), wanted),
       );
     return aheads.find(ahead => ahead > 0) ?? Math.min(...aheads);
   }

@@ -22,7 +22,7 @@ const INTAKES_MAX = 4;
 const SILENCE_MS = 60_000;
 
 /** Gives and takes what the cluster keeps, piece by piece (contract/state.ts). Answers at once. */
-export class StateDesk implements Closable {
+export class TransferHandler implements Closable {
   private readonly ranges: StoreRanges;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   private readonly nowMs: () => number;
@@ -38,7 +38,7 @@ export class StateDesk implements Closable {
     this.clock = clock;
     this.nowMs = nowMs;
     // Whoever read from a former life of this thread must not go on in somebody else's reading.
-    this.lastReading = Math.floor(ranges.inbox.lanes.life / 2);
+    this.lastReading = Math.floor(ranges.inbox.proposer.incarnation / 2);
   }
 
   /** The answer is valid until the next one; empty for what this release does not know. The ask is kept. */

@@ -105,7 +105,7 @@ export class StateIntake {
     assert(isTopic(message.topic) && isName(tenant) && message.payload.length > 0, 'it can be retained');
     if (step <= this.done) return;
     // What a replica still has of a tenant that has left does not count.
-    const isThere = !ranges.retain.residences?.isAway(tenant) && ranges.retain.has(tenant, message.topic);
+    const isThere = !ranges.retain.placements?.isAway(tenant) && ranges.retain.has(tenant, message.topic);
     const isWanted = remainingSeconds(message, this.nowMs()) !== 0 && !isThere;
     ranges.retain.adopt(source, step, tenant, isWanted ? input.bytes.subarray(at, input.position) : NOTHING);
   }

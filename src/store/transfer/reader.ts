@@ -3,9 +3,9 @@ import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { Subscription } from '../../contract/subscription.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
-import { join, NOBODY, type Reach, readReach } from '../../inbox/state/delivered-set.js';
+import { type DeliveredSet, join, NOBODY, readDeliveredSet } from '../../inbox/state/delivered-set.js';
 import type { FormerSession, FormerWill, QueuedEntry } from '../../inbox/state/import.js';
-import { DATA, type Home, InboxKeys, KIND } from '../../inbox/state/keys.js';
+import { DATA, InboxKeys, KIND, type SessionAddress } from '../../inbox/state/keys.js';
 import { reachesIn } from '../../inbox/state/publisher-dedup.js';
 import { Session } from '../../inbox/state/session.js';
 import type { KvReader } from '../../kv/engine/engine.js';
@@ -64,7 +64,7 @@ interface Leaving {
 }
 
 /** QoS 2 messages of a client by packet id, with those who have them unless all have. */
-type Marks = Map<number, Reach | undefined>;
+type Marks = Map<number, DeliveredSet | undefined>;
 type Entry = readonly [key: Uint8Array, value: Uint8Array];
 
 /**
@@ -110,7 +110,7 @@ export class StoredState {
   }
 
   /** Of sessions. */
-  private *recordsOf(tenant: string): Generator<readonly [Omit<Home, 'instance'>, Uint8Array]> {
+  private *recordsOf(tenant: string): Generator<readonly [Omit<SessionAddress, 'instance'>, Uint8Array]> {
     for (const [key, value] of this.entriesOf(this.layout.sessions, tenant, KIND.SESSION))
       yield [{ tenant, clientId: readUtf8(key, kindAt(key) + 1), isByClient: false }, value];
     for (const [clientId, value] of recordsByClient(this.engine, this.keys.ofKind(tenant, KIND.CLIENTS)))
@@ -173,47 +173,50 @@ export class StoredState {
   }
 
   private sessionOf(
-    { tenant, clientId, isByClient }: Omit<Home, 'instance'>,
+    { tenant, clientId, isByClient }: Omit<SessionAddress, 'instance'>,
     value: Uint8Array,
     nowMs: number,
   ) {
     const stored = this.layout.readSession(this.reader.over(value));
     const { instance, expirySeconds, detachedAtMs, nextSeq, sentSeq, isAttached, hasWill } = stored;
-    const home = { tenant, clientId, isByClient, instance };
-    const { next, marks, ...data } = this.dataOf(home);
+    const backend = { tenant, clientId, isByClient, instance };
+    const { next, marks, ...data } = this.dataOf(backend);
     const session: FormerSession = {
       ...{ tenant, clientId, expirySeconds, nextSeq, ...data },
       received: [...marks.keys()].filter(packetId => marks.get(packetId) === undefined),
-      ...(this.leaving && { begun: this.begunBy(home, marks, this.leaving) }),
+      ...(this.leaving && { begun: this.begunBy(backend, marks, this.leaving) }),
       // Of one that was connected when the node went nobody knows what it has got.
       detachedAtMs: isAttached ? nowMs : detachedAtMs,
       sentSeq: isAttached ? nextSeq - 1 : sentSeq,
-      will: hasWill ? this.willOf(home, stored) : undefined,
+      will: hasWill ? this.willOf(backend, stored) : undefined,
     };
     return { session, more: next === undefined ? [] : this.queueFrom(next) };
   }
 
-  private begunBy(home: Home, marks: Marks, { ranges }: Leaving): Map<number, Reach> {
-    const begun = new Map<number, Reach>();
-    const add = (packetId: number, reach: Reach) =>
+  private begunBy(backend: SessionAddress, marks: Marks, { ranges }: Leaving): Map<number, DeliveredSet> {
+    const begun = new Map<number, DeliveredSet>();
+    const add = (packetId: number, reach: DeliveredSet) =>
       begun.set(packetId, join(begun.get(packetId) ?? NOBODY, reach));
     for (const range of ranges)
-      for (const { packetId, reach } of reachesIn(range, home, this.engine)) add(packetId, reach);
+      for (const { packetId, reach } of reachesIn(range, backend, this.engine)) add(packetId, reach);
     for (const [packetId, reach] of marks)
       if (reach === undefined) begun.delete(packetId);
       else add(packetId, reach);
     return begun;
   }
 
-  private willOf(home: Home, { willDelaySeconds, willDueMs }: StoredSession): FormerWill | undefined {
-    const value = this.engine.get(this.keys.ofInstance(home, KIND.WILL));
+  private willOf(
+    backend: SessionAddress,
+    { willDelaySeconds, willDueMs }: StoredSession,
+  ): FormerWill | undefined {
+    const value = this.engine.get(this.keys.ofInstance(backend, KIND.WILL));
     if (value === undefined) return undefined;
     return { delaySeconds: willDelaySeconds, dueMs: willDueMs, value: copyOf(value) };
   }
 
   /** What lies under a session, with the first part of its queue; `next`: where that goes on. */
-  private dataOf(home: Home) {
-    const { start, end } = this.keys.allData(home);
+  private dataOf(backend: SessionAddress) {
+    const { start, end } = this.keys.allData(backend);
     const subscriptions: Subscription[] = [];
     const marks: Marks = new Map();
     const owed: number[] = [];
@@ -227,7 +230,7 @@ export class StoredState {
         const view = this.reader.over(value);
         subscriptions.push({ filter: readUtf8(key, at), options: view.u8(), subscriptionId: view.u32() });
       } else if (kind === DATA.RECEIVED)
-        marks.set((key[at]! << 8) | key[at + 1]!, value.length === 0 ? undefined : readReach(value));
+        marks.set((key[at]! << 8) | key[at + 1]!, value.length === 0 ? undefined : readDeliveredSet(value));
       else if (kind === DATA.OWED) owed.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);
       else if (kind === DATA.QUEUED) {

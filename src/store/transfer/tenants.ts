@@ -1,8 +1,8 @@
 import type { ByteWriter } from '../../base/bytes.js';
-import { compareResidence, PHASE, type Residence } from '../../contract/placement.js';
-import { STATE, STATE_ASK, type TenantAsk, writeResidences, writeTenants } from '../../contract/state.js';
-import type { Residences } from '../../kv/coprocessor/placements.js';
-import { RESIDENCE_LEVEL } from '../../kv/replicated/records.js';
+import { comparePlacement, PHASE, type Placement } from '../../contract/placement.js';
+import { STATE, STATE_ASK, type TenantAsk, writePlacements, writeTenants } from '../../contract/state.js';
+import type { Placements } from '../../kv/coprocessor/placements.js';
+import { PLACEMENT_VERSION } from '../../kv/replicated/records.js';
 import type { StoreRanges } from '../store.js';
 import { PRESENT, StoredState } from './reader.js';
 
@@ -14,31 +14,31 @@ const DELETIONS_AT_ONCE = 16;
 /** Tells which tenants the store has, and has its ranges take the steps of a move (contract/state.ts). */
 export function answerTenantAsk(ranges: StoreRanges, ask: TenantAsk, answer: ByteWriter): ByteWriter {
   const keeper = ranges.keeperOf(ask.service);
-  const { residences, lanes } = keeper;
-  if (residences === undefined) return answer.u8(STATE.ELSEWHERE);
+  const { placements, proposer } = keeper;
+  if (placements === undefined) return answer.u8(STATE.ELSEWHERE);
   if (ask.kind === STATE_ASK.TENANTS) {
     const tenants: string[] = [];
     for (const tenant of new StoredState(ranges.raft.engine, PRESENT).tenants(ask.service, ask.after))
       if (tenants.push(tenant) === PAGE_MAX) break;
     return writeTenants(answer, tenants);
   }
-  const state = !lanes.isLed ? STATE.LATER : lanes.level < RESIDENCE_LEVEL ? STATE.OLD : STATE.OK;
-  if (ask.kind === STATE_ASK.RESIDENCES) {
-    const page = residences.since(ask.since).slice(0, PAGE_MAX);
-    return writeResidences(answer, { state, change: page.at(-1)?.change ?? 0, residences: page });
+  const state = !proposer.isLed ? STATE.LATER : proposer.level < PLACEMENT_VERSION ? STATE.OLD : STATE.OK;
+  if (ask.kind === STATE_ASK.PLACEMENTS) {
+    const page = placements.since(ask.since).slice(0, PAGE_MAX);
+    return writePlacements(answer, { state, change: page.at(-1)?.change ?? 0, placements: page });
   }
-  const all = lanes.coprocessors.map(range => range.residences);
-  if (state === STATE.OK && !lanes.isFull) {
-    const { step, takers } = nextStep(all, ask.residence);
+  const all = proposer.coprocessors.map(range => range.placements);
+  if (state === STATE.OK && !proposer.isFull) {
+    const { step, takers } = nextStep(all, ask.placement);
     for (const taker of takers)
       for (let left = step.phase === PHASE.GONE ? DELETIONS_AT_ONCE : 1; left > 0; left--)
-        keeper.reside(step, lanes.ranges[all.indexOf(taker)]!.heldBoundary!.start);
+        keeper.reside(step, proposer.ranges[all.indexOf(taker)]!.heldBoundary!.start);
   }
-  const found = all.flatMap(one => one.of(ask.residence.tenant) ?? []).sort(compareResidence);
-  return writeResidences(answer, {
+  const found = all.flatMap(one => one.of(ask.placement.tenant) ?? []).sort(comparePlacement);
+  return writePlacements(answer, {
     state,
     change: 0,
-    residences: found.length < all.length ? [] : found.slice(0, 1),
+    placements: found.length < all.length ? [] : found.slice(0, 1),
   });
 }
 
@@ -46,9 +46,9 @@ export function answerTenantAsk(ranges: StoreRanges, ask: TenantAsk, answer: Byt
  * The first range speaks for all, so it takes a step when the others have. But it decides between rival orders to leave, and
  * then the others follow it.
  */
-function nextStep(all: readonly Residences[], wanted: Residence) {
+function nextStep(all: readonly Placements[], wanted: Placement) {
   const [first, ...others] = all;
-  const taking = (step: Residence) => others.filter(other => other.isNext(step));
+  const taking = (step: Placement) => others.filter(other => other.isNext(step));
   const taken = first!.of(wanted.tenant);
   if (taken !== undefined && taking(taken).length > 0) return { step: taken, takers: taking(taken) };
   if (!first!.isNext(wanted)) return { step: wanted, takers: [] };

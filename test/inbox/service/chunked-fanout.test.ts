@@ -68,7 +68,7 @@ describe('a message for very many sessions', () => {
     const store = storeOf(3);
     insert(store, 'news', 'one');
     store.turn();
-    const missing = vi.spyOn(store.ranges.inbox.lanes, 'ranges', 'get').mockReturnValue([]);
+    const missing = vi.spyOn(store.ranges.inbox.proposer, 'ranges', 'get').mockReturnValue([]);
     insert(store, 'news', 'two');
     missing.mockRestore();
     store.settle();

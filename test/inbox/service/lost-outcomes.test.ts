@@ -9,12 +9,12 @@ import { setRequest } from '../../retain/retain-calls.js';
 import { attach, detach, insertRequest, subscribe, subscribeRequest, to } from '../inbox-calls.js';
 
 /** As for a store that was given the state behind its commands; `isPartial`: not yet that of all ranges. */
-function loseOutputs({ lanes }, isPartial = false) {
-  const [{ lane }] = lanes.ways;
+function loseOutputs({ proposer }, isPartial = false) {
+  const [{ lane }] = proposer.ways;
   const outcome = lane.outcome.bind(lane);
   lane.outcome = sequence => {
     const none = { ranges: [], descriptors: [], coprocessors: [], level: 0 };
-    const missing = isPartial ? vi.spyOn(lanes, 'here', 'get').mockReturnValue(none) : undefined;
+    const missing = isPartial ? vi.spyOn(proposer, 'here', 'get').mockReturnValue(none) : undefined;
     outcome(sequence, OUTCOME.FORGOTTEN, new Uint8Array(), 0, 0);
     missing?.mockRestore();
   };

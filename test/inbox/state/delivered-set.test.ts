@@ -7,7 +7,7 @@ import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
 import { WILL_KNOWN_MS } from '../../../src/kv/coprocessor/will-dedup.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
-import { ONCE_LEVEL } from '../../../src/kv/replicated/records.js';
+import { ONCE_VERSION } from '../../../src/kv/replicated/records.js';
 import { localSpan } from '../../../src/kv/replicated/spans.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
@@ -109,7 +109,7 @@ it.each(['m', '', 'eo'])(
     });
     first.ask(1, OP.INBOX_INSERT, insertRequest(once('x'), request(first, 'ann')));
     first.turn();
-    first.ranges.inbox.lanes.ranges[1].proposeInOrder = () => undefined;
+    first.ranges.inbox.proposer.ranges[1].proposeInOrder = () => undefined;
     first.settle();
     expect(first.ranges.inbox.memory.messages).toBe(1);
     const store = first.restarted();
@@ -123,7 +123,7 @@ describe('a range', () => {
   it('forgets old wills as new ones come', () => {
     const store = new StoreHarness();
     const notes = () =>
-      entriesIn(store.engine, localSpan(SESSIONS, store.ranges.inbox.lanes.ranges[0].rangeId));
+      entriesIn(store.engine, localSpan(SESSIONS, store.ranges.inbox.proposer.ranges[0].rangeId));
     for (let at = 0; at < 100; at++) insert(store, once('x', { publishedAtMs: 0 }), { will: WILL + at });
     const atFirst = notes().length;
     for (let at = 100; at < 150; at++)
@@ -148,7 +148,7 @@ describe('a range', () => {
   });
 
   it('does as replicas of former releases do, until its level is raised', () => {
-    const [store] = new StoreCluster(1, ONCE_LEVEL - 1).stores;
+    const [store] = new StoreCluster(1, ONCE_VERSION - 1).stores;
     subscribe(store, attach(store, { clientId: 'ann' }).attachment, to('a/b', 2));
     for (const _ of [1, 2]) insert(store, once('x'), { will: WILL });
     expect(waiting(store, 'ann')).toEqual(['1:x', '2:x']);

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { bootstrap } from '../../../src/kv/balance/bootstrap.js';
-import { MEMBER, type ReplicaAccount } from '../../../src/kv/balance/cluster-picture.js';
+import { MEMBER, type ReplicaStatus } from '../../../src/kv/balance/cluster-picture.js';
 import { deadReplica } from '../../../src/kv/balance/dead-replica.js';
 import { leaderSpread } from '../../../src/kv/balance/leader-spread.js';
 import { merge } from '../../../src/kv/balance/merge.js';
@@ -50,7 +50,7 @@ describe('redundant', () => {
   it('retires a replica that the leader no longer counts, and none whose members are newer than the leader’s', () => {
     const model = new Model(4);
     const range = model.addRange('a', 'b', [1, 2, 3]);
-    const old: ReplicaAccount = { ...model.replica(range, 2), replica: 99, leads: false, membersAt: 1 };
+    const old: ReplicaStatus = { ...model.replica(range, 2), replica: 99, leads: false, membersAt: 1 };
     model.leftOver.set(4, [old]);
     expect(redundant.decide(model.sight(4))).toEqual({ kind: 'retire', range: range.id, replica: 99 });
     // It may have gone while its range was changing.
@@ -84,7 +84,7 @@ describe('redundant', () => {
   it('has it asked whether a replica still counts whose range nobody leads', () => {
     const model = new Model(3);
     const whole = model.addRange('a', 'b', [1, 2, 3]);
-    const gone: ReplicaAccount = {
+    const gone: ReplicaStatus = {
       ...model.replica(whole, 2),
       range: 500,
       replica: 98,

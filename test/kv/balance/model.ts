@@ -5,8 +5,8 @@ import {
   MEMBER,
   type Member,
   type RangeLoad,
-  type ReplicaAccount,
-  type StoreAccount,
+  type ReplicaStatus,
+  type StoreStatus,
 } from '../../../src/kv/balance/cluster-picture.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import type { Boundary } from '../../../src/kv/kv.js';
@@ -54,7 +54,7 @@ export class Model {
   readonly stores: ModelStore[] = [];
   ranges: ModelRange[] = [];
   /** Replicas that are left over: store, and the account it still gives. */
-  readonly leftOver = new Map<number, ReplicaAccount[]>();
+  readonly leftOver = new Map<number, ReplicaStatus[]>();
   /** Of stores that do not take ranges of all services. */
   readonly servicesOf = new Map<number, readonly number[]>();
   rules: Rules = DEFAULT_RULES;
@@ -116,7 +116,7 @@ export class Model {
     return { stores: this.stores.map(store => this.account(store)) };
   }
 
-  private account({ id, level, alive, sinceMs, draining }: ModelStore): StoreAccount {
+  private account({ id, level, alive, sinceMs, draining }: ModelStore): StoreStatus {
     const replicas = this.ranges
       .filter(range => range.members.some(member => member.store === id))
       .map(range => this.replica(range, id));
@@ -134,7 +134,7 @@ export class Model {
     };
   }
 
-  replica(range: ModelRange, store: number): ReplicaAccount {
+  replica(range: ModelRange, store: number): ReplicaStatus {
     const { id, level, epoch, boundary, term, members, membersAt, genesis, pristine, leader, load } = range;
     const leads = leader === store;
     return {

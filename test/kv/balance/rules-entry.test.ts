@@ -9,7 +9,7 @@ import {
   rulesOf,
 } from '../../../src/kv/balance/rules-entry.js';
 import { storeKey } from '../../../src/kv/balance/status-codec.js';
-import { StoreAccounts } from '../../../src/kv/balance/store-statuses.js';
+import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { StoreManagers } from './store-managers.js';
 
 const STEERING = { changes: { voters: 5 }, stopped: ['merge'], atMs: 7 };
@@ -61,7 +61,7 @@ describe('the entry of rules', () => {
   });
 
   it('is heard by the accounts, which keep to the last that it could read', () => {
-    const accounts = new StoreAccounts({ wallMs: () => 1, monotonicMs: () => 1 });
+    const accounts = new StoreStatuses({ wallMs: () => 1, monotonicMs: () => 1 });
     expect(accounts.steering).toBe(NO_STEERING);
     expect(accounts.hear(RULES_KEY, encodeSteering(STEERING))).toBe(true);
     expect(accounts.steering).toEqual(STEERING);

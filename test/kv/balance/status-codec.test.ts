@@ -1,8 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
-  ACCOUNT_BYTES_MAX,
-  accountKey,
   decodeReplica,
   decodeStore,
   encodeReplica,
@@ -11,6 +9,8 @@ import {
   type PublishedReplica,
   type PublishedStore,
   replicaKey,
+  STATUS_BYTES_MAX,
+  statusKey,
   storeKey,
 } from '../../../src/kv/balance/status-codec.js';
 import { StoreRecord } from '../../../src/schema/gen/store-record.js';
@@ -71,7 +71,7 @@ describe('accounts', () => {
     fc.assert(
       fc.property(replica, store, (one, other) => {
         const bytes = encodeReplica(one);
-        expect(bytes.length).toBeLessThanOrEqual(ACCOUNT_BYTES_MAX);
+        expect(bytes.length).toBeLessThanOrEqual(STATUS_BYTES_MAX);
         expect(decodeReplica(bytes)).toEqual(one);
         expect(decodeStore(encodeStore(other))).toEqual(other);
       }),
@@ -96,7 +96,7 @@ describe('accounts', () => {
       }),
       { numRuns: 500 },
     );
-    expect(decodeReplica(new Uint8Array(ACCOUNT_BYTES_MAX + 1))).toBeUndefined();
+    expect(decodeReplica(new Uint8Array(STATUS_BYTES_MAX + 1))).toBeUndefined();
   });
 
   it('of the next release are read without their new fields', () => {
@@ -115,11 +115,11 @@ describe('accounts', () => {
   it('have keys that name store and range', () => {
     fc.assert(
       fc.property(id, id, (one, range) => {
-        expect(accountKey(storeKey(one))).toEqual({ store: one, range: 0 });
-        expect(accountKey(replicaKey(one, range))).toEqual({ store: one, range });
+        expect(statusKey(storeKey(one))).toEqual({ store: one, range: 0 });
+        expect(statusKey(replicaKey(one, range))).toEqual({ store: one, range });
       }),
     );
     for (const key of ['', 's/', 's/0', 'r/1', 'r/1/0', 's/01', 'x/1', 's/zzzzzzzzzzz', 'r/1/2/3', 's/1 '])
-      expect(accountKey(key)).toBeUndefined();
+      expect(statusKey(key)).toBeUndefined();
   });
 });

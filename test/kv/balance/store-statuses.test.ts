@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { ReplicaAccount } from '../../../src/kv/balance/cluster-picture.js';
+import type { ReplicaStatus } from '../../../src/kv/balance/cluster-picture.js';
 import {
   encodeReplica,
   encodeStore,
@@ -7,7 +7,7 @@ import {
   replicaKey,
   storeKey,
 } from '../../../src/kv/balance/status-codec.js';
-import { FIGURES_MS, RETURN_MS, StoreAccounts } from '../../../src/kv/balance/store-statuses.js';
+import { FIGURES_MS, RETURN_MS, StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { Model } from './model.js';
 
 const STORE = { host: 71, name: 'n1', cores: 2, draining: false, services: [0x61], level: 2 };
@@ -23,7 +23,7 @@ class Desk {
     this.mono += ms;
   }
 
-  publish(accounts: StoreAccounts): string[] {
+  publish(accounts: StoreStatuses): string[] {
     const changes = accounts.publications();
     for (const { key, bytes } of changes)
       if (bytes === undefined) this.map.delete(key);
@@ -32,7 +32,7 @@ class Desk {
   }
 }
 
-function replicaOf(more: Partial<ReplicaAccount> = {}): ReplicaAccount {
+function replicaOf(more: Partial<ReplicaStatus> = {}): ReplicaStatus {
   const model = new Model(3);
   const range = model.addRange('a', 'b', [1, 2, 3], { bytes: 1000, epochSinceMs: 4000 });
   return { ...model.replica(range, 1), ...more };
@@ -41,13 +41,13 @@ function replicaOf(more: Partial<ReplicaAccount> = {}): ReplicaAccount {
 describe('Board', () => {
   it('brings an account to others, with times of their own clock', () => {
     const here = new Desk();
-    const writer = new StoreAccounts(here.clock, { id: 1, account: STORE });
+    const writer = new StoreStatuses(here.clock, { id: 1, account: STORE });
     const replica = replicaOf({ silent: [{ replica: 3, sinceMs: 1 }] });
     writer.ownIs(STORE, [replica]);
     here.publish(writer);
     const there = new Desk();
     there.mono = 90_000;
-    const reader = new StoreAccounts(there.clock, { id: 2, account: { ...STORE, host: 72 } });
+    const reader = new StoreStatuses(there.clock, { id: 2, account: { ...STORE, host: 72 } });
     for (const [key, bytes] of here.map) expect(reader.hear(key, bytes)).toBe(true);
     reader.hostsAre(new Set([71, 72]));
     const [account] = reader.picture().stores;
@@ -68,7 +68,7 @@ describe('Board', () => {
 
   it('counts a store that comes back for a moment only as lost since the first time', () => {
     const desk = new Desk();
-    const accounts = new StoreAccounts(desk.clock);
+    const accounts = new StoreStatuses(desk.clock);
     accounts.hostsAre(new Set([71]));
     /** Its thread opens and dies. */
     const is = (alive: boolean) => {
@@ -93,7 +93,7 @@ describe('Board', () => {
 
   it('publishes a change of form at once, figures now and then and when they differ, and nothing twice', () => {
     const desk = new Desk();
-    const accounts = new StoreAccounts(desk.clock, { id: 1, account: STORE });
+    const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
     const replica = replicaOf();
     const key = replicaKey(1, replica.range);
     accounts.ownIs(STORE, [replica]);
@@ -116,7 +116,7 @@ describe('Board', () => {
 
   it('takes a store for alive while the underlay has its host, and keeps the account of one that is lost', () => {
     const desk = new Desk();
-    const accounts = new StoreAccounts(desk.clock, { id: 1, account: STORE });
+    const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
     accounts.hear(storeKey(9), encodeStore({ ...STORE, host: 79 }));
     accounts.hear(replicaKey(9, 5), encodeReplica(replicaOf()));
     const account = () => accounts.picture().stores[1]!;
@@ -138,7 +138,7 @@ describe('Board', () => {
 
   it('deletes what an earlier life of its store has left in the map', () => {
     const desk = new Desk();
-    const accounts = new StoreAccounts(desk.clock, { id: 1, account: STORE });
+    const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
     const replica = replicaOf();
     const [held, gone] = [replicaKey(1, replica.range), replicaKey(1, 7)];
     for (const key of [held, gone]) accounts.hear(key, encodeReplica(replica));
@@ -153,7 +153,7 @@ describe('Board', () => {
 
   it('refuses what is no account, and hears nothing of itself from others', () => {
     const desk = new Desk();
-    const accounts = new StoreAccounts(desk.clock, { id: 1, account: STORE });
+    const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
     expect(accounts.hear('x', new Uint8Array(3))).toBe(false);
     expect(accounts.hear(storeKey(2), new Uint8Array(3))).toBe(false);
     expect(accounts.hear(replicaKey(2, 1), new Uint8Array(3))).toBe(false);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Lane } from '../../../src/kv/propose/proposal-queue.js';
+import { ProposalQueue } from '../../../src/kv/propose/proposal-queue.js';
 import { Cluster, put } from '../replicated/cluster.js';
 
 const RANGE = 5;
@@ -27,7 +27,7 @@ class Caller {
         return this.isOwed;
       },
     };
-    this.lane = new Lane(session, store, () => store.replica(RANGE), owner, cluster.env.clock);
+    this.lane = new ProposalQueue(session, store, () => store.replica(RANGE), owner, cluster.env.clock);
     hear.push(this.lane);
   }
 

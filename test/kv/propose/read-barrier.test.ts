@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Reads } from '../../../src/kv/propose/read-barrier.js';
+import { ReadBarrier } from '../../../src/kv/propose/read-barrier.js';
 import { Cluster } from '../replicated/cluster.js';
 
 const RANGE = 5;
@@ -9,7 +9,7 @@ const TICK_MS = 100;
 class Place {
   readonly cluster = new Cluster();
   private readonly all = this.cluster.hosts.map(
-    ({ store }) => new Reads(store, () => [...store.replicas], this.cluster.env.clock),
+    ({ store }) => new ReadBarrier(store, () => [...store.replicas], this.cluster.env.clock),
   );
   readonly served: string[] = [];
 

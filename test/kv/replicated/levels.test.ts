@@ -4,17 +4,17 @@ import type { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { KvWriter } from '../../../src/kv/engine/engine.js';
 import { raiseCommand } from '../../../src/kv/replicated/commands.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
-import { RANGE_LEVEL, RANGE_LEVEL_FIRST } from '../../../src/kv/replicated/records.js';
+import { RANGE_VERSION, RANGE_VERSION_FIRST } from '../../../src/kv/replicated/records.js';
 import { Cluster, put, Registers, registerKey } from './cluster.js';
 
 const RANGE = 5;
 const BOOKS = '../../../src/kv/replicated/records.js';
-const NEXT_LEVEL = RANGE_LEVEL + 1;
+const NEXT_VERSION = RANGE_VERSION + 1;
 
 /** The modules of this release once more, but for the level that they can follow. */
 async function nextRelease(): Promise<typeof RaftStore> {
   vi.resetModules();
-  vi.doMock(BOOKS, async original => ({ ...(await original<object>()), RANGE_LEVEL: NEXT_LEVEL }));
+  vi.doMock(BOOKS, async original => ({ ...(await original<object>()), RANGE_VERSION: NEXT_VERSION }));
   const next = await import('../../../src/kv/replicated/raft-store.js');
   vi.doUnmock(BOOKS);
   vi.resetModules();
@@ -35,7 +35,7 @@ class NextRegisters extends Registers {
 /** How the next release removes a key: as it always was done, where somebody may not know the new command. */
 function remove(cluster: Cluster, key: string): void {
   const { level } = cluster.leaderOf(RANGE)!.store.replica(RANGE)!.descriptor!;
-  const body = level < NEXT_LEVEL ? put(key, '') : Buffer.concat([Uint8Array.of(REMOVE), Buffer.from(key)]);
+  const body = level < NEXT_VERSION ? put(key, '') : Buffer.concat([Uint8Array.of(REMOVE), Buffer.from(key)]);
   cluster.command(RANGE, body);
   cluster.run(1000);
 }
@@ -43,7 +43,7 @@ function remove(cluster: Cluster, key: string): void {
 function raise(cluster: Cluster): void {
   const { store } = cluster.leaderOf(RANGE)!;
   const replica = store.replica(RANGE)!;
-  replica.proposeCommand(78, ++cluster.sequence, raiseCommand(replica.descriptor!.epoch, NEXT_LEVEL));
+  replica.proposeCommand(78, ++cluster.sequence, raiseCommand(replica.descriptor!.epoch, NEXT_VERSION));
   store.touch(replica);
   cluster.run(1000);
 }
@@ -73,9 +73,9 @@ describe('a range on stores of two releases', () => {
     cluster.releases[2] = Next;
     cluster.restart(2);
     cluster.run(5000);
-    expect(levels(cluster)).toEqual([RANGE_LEVEL_FIRST, RANGE_LEVEL_FIRST, RANGE_LEVEL_FIRST]);
+    expect(levels(cluster)).toEqual([RANGE_VERSION_FIRST, RANGE_VERSION_FIRST, RANGE_VERSION_FIRST]);
     raise(cluster);
-    expect(levels(cluster)).toEqual([NEXT_LEVEL, NEXT_LEVEL, NEXT_LEVEL]);
+    expect(levels(cluster)).toEqual([NEXT_VERSION, NEXT_VERSION, NEXT_VERSION]);
     remove(cluster, 'b');
     for (const host of cluster.hosts) expect(cluster.held(host)).toEqual(['a=', 'c=of c']);
   });
@@ -92,7 +92,7 @@ describe('a range on stores of two releases', () => {
     cluster.run(5000);
     raise(cluster);
     cluster.releases[1] = RaftStore;
-    const words = `is at level ${NEXT_LEVEL}, and this release follows up to ${RANGE_LEVEL}`;
+    const words = `is at level ${NEXT_VERSION}, and this release follows up to ${RANGE_VERSION}`;
     expect(() => cluster.restart(1)).toThrow(words);
   });
 
@@ -102,7 +102,7 @@ describe('a range on stores of two releases', () => {
     const { store } = cluster.leaderOf(RANGE)!;
     const child = store.split(RANGE, cluster.epochOf(RANGE), 79, 1, registerKey('b'));
     cluster.until(() => cluster.leaderOf(child) !== undefined);
-    expect(cluster.leaderOf(child)!.store.replica(child)!.descriptor!.level).toBe(NEXT_LEVEL);
+    expect(cluster.leaderOf(child)!.store.replica(child)!.descriptor!.level).toBe(NEXT_VERSION);
     const mixed = begun([Next, Next, RaftStore]);
     expect(() => raise(mixed)).toThrow('this release follows up to');
   });

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { ShoalError } from '../../../src/base/errors.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { bookKey, localKey } from '../../../src/kv/keys.js';
+import { localKey, recordKey } from '../../../src/kv/keys.js';
 import { union } from '../../../src/kv/kv.js';
 import {
   beginCommand,
@@ -20,8 +20,8 @@ import {
   writeDescriptor,
 } from '../../../src/kv/replicated/descriptor.js';
 import { openIdentity } from '../../../src/kv/replicated/identity.js';
-import { KNOWN, RUNS_MAX, SESSIONS_MAX, Sessions } from '../../../src/kv/replicated/proposal-dedup.js';
-import { BOOK, BOOKS_VERSION } from '../../../src/kv/replicated/records.js';
+import { KNOWN, ProposalDedup, RUNS_MAX, SESSIONS_MAX } from '../../../src/kv/replicated/proposal-dedup.js';
+import { RECORD, RECORDS_VERSION } from '../../../src/kv/replicated/records.js';
 
 function write(engine: MemoryEngine, work: () => void): void {
   engine.write(work, () => undefined);
@@ -33,7 +33,7 @@ describe('the numbers of what was applied', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), steps => {
         const engine = new MemoryEngine();
-        const halves = [new Sessions(4), new Sessions(5)];
+        const halves = [new ProposalDedup(4), new ProposalDedup(5)];
         const model = new Set<string>();
         write(engine, () => {
           for (const [at, [session, sequence, which]] of steps.entries()) {
@@ -44,7 +44,7 @@ describe('the numbers of what was applied', () => {
           for (const half of halves) half.finish(engine);
         });
         for (const [at, half] of halves.entries()) {
-          const read = new Sessions(4 + at);
+          const read = new ProposalDedup(4 + at);
           read.open(engine);
           for (let session = 1; session <= 3; session++)
             for (let sequence = 1; sequence <= 61; sequence++)
@@ -54,7 +54,7 @@ describe('the numbers of what was applied', () => {
                 );
         }
         write(engine, () => halves[0]!.merge(halves[1]!, engine));
-        const both = new Sessions(4);
+        const both = new ProposalDedup(4);
         both.open(engine);
         for (let session = 1; session <= 3; session++)
           for (let sequence = 1; sequence <= 61; sequence++) {
@@ -68,7 +68,7 @@ describe('the numbers of what was applied', () => {
 
   it('that are far behind are forgotten, which is not to say new', () => {
     const engine = new MemoryEngine();
-    const sessions = new Sessions(4);
+    const sessions = new ProposalDedup(4);
     write(engine, () => {
       for (let sequence = 2; sequence <= 4 * RUNS_MAX; sequence += 2)
         sessions.mark(1, sequence, 0, sequence, engine);
@@ -82,8 +82,8 @@ describe('the numbers of what was applied', () => {
 
   it('below the lowest that has no answer go, and are not new', () => {
     const engine = new MemoryEngine();
-    const sessions = new Sessions(4);
-    const key = bookKey(new ByteWriter(32), BOOK.SESSIONS, 4).copy();
+    const sessions = new ProposalDedup(4);
+    const key = recordKey(new ByteWriter(32), RECORD.SESSIONS, 4).copy();
     let bytesMax = 0;
     // Every second number goes elsewhere, and ten are under way.
     for (let sequence = 2; sequence <= 4 * RUNS_MAX; sequence += 2)
@@ -97,7 +97,7 @@ describe('the numbers of what was applied', () => {
       });
     expect(bytesMax).toBeLessThan(120);
     const last = 4 * RUNS_MAX;
-    const read = new Sessions(4);
+    const read = new ProposalDedup(4);
     read.open(engine);
     for (const known of [sessions, read]) {
       for (const gone of [1, 2, last - 12, last - 11]) expect(known.look(1, gone)).toBe(KNOWN.FORGOTTEN);
@@ -115,7 +115,7 @@ describe('the numbers of what was applied', () => {
     fc.assert(
       fc.property(fc.array(call, { maxLength: 100 }), calls => {
         const engine = new MemoryEngine();
-        const halves = [new Sessions(4), new Sessions(5)];
+        const halves = [new ProposalDedup(4), new ProposalDedup(5)];
         const copies = calls.flatMap(({ wait, tries, half }, at) =>
           [0, ...tries].map(late => ({
             sequence: at + 1,
@@ -146,14 +146,14 @@ describe('the numbers of what was applied', () => {
 
   it('are kept for so many sessions, and those of the one that was applied longest ago go', () => {
     const engine = new MemoryEngine();
-    const sessions = new Sessions(4);
+    const sessions = new ProposalDedup(4);
     write(engine, () => {
       for (let id = 1; id <= SESSIONS_MAX; id++) sessions.mark(id, 1, 0, id, engine);
       sessions.mark(1, 2, 0, SESSIONS_MAX + 1, engine);
       sessions.mark(SESSIONS_MAX + 1, 1, 0, SESSIONS_MAX + 2, engine);
       sessions.finish(engine);
     });
-    const read = new Sessions(4);
+    const read = new ProposalDedup(4);
     read.open(engine);
     for (const known of [sessions, read]) {
       expect(known.count).toBe(SESSIONS_MAX);
@@ -265,8 +265,8 @@ describe('the identity of a store', () => {
   it('of a newer version is not opened', () => {
     const engine = new MemoryEngine();
     openIdentity(engine, random);
-    const key = bookKey(new ByteWriter(), BOOK.IDENTITY, 0).copy();
-    const newer = new ByteWriter().u32(BOOKS_VERSION + 1).copy();
+    const key = recordKey(new ByteWriter(), RECORD.IDENTITY, 0).copy();
+    const newer = new ByteWriter().u32(RECORDS_VERSION + 1).copy();
     write(engine, () => engine.put(key, newer));
     const code = (() => {
       try {

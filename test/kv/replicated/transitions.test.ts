@@ -305,11 +305,11 @@ describe('a merge', () => {
       upper = split(cluster, RANGE, 'm');
     }
     // Its source hears of the merge only when the target is back.
-    const { mailroom } = host.store;
-    mailroom.gone = () => undefined;
+    const { messageDispatch } = host.store;
+    messageDispatch.gone = () => undefined;
     cluster.cuts.clear();
     for (const range of [RANGE, upper]) place(range, cluster.hosts);
-    delete mailroom.gone;
+    delete messageDispatch.gone;
     cluster.run(30_000);
     expect(host.store.replica(child)?.rangeId).toBeUndefined();
     expect([boundaryOf(host, RANGE), boundaryOf(host, upper)]).toEqual(['a..m', 'm..z']);

@@ -26,7 +26,7 @@ function open() {
       (status, body) => log.push(`${name} ${status} ${body.u32()}`),
       () => log.push(`${name} lost`),
     );
-    caller.begin(OP.DIST_MATCH, call);
+    caller.begin(OP.ROUTES_MATCH, call);
     caller.send(peer);
     return sent.at(-1)!.callId;
   };
@@ -54,7 +54,7 @@ describe('calls to other threads', () => {
     ask(1, log, 'a');
     const again: number[] = [];
     caller.begin(
-      OP.DIST_MATCH,
+      OP.ROUTES_MATCH,
       callback(
         () => {},
         () => again.push(ask(1, log, 'again')),
@@ -73,11 +73,11 @@ describe('calls to other threads', () => {
 
   it('from a thread that died meanwhile are not answered to its successor', () => {
     const { caller, sent } = open();
-    const life = caller.lifeOf(1);
-    caller.reply(1, life, 7, STATUS.OK);
+    const incarnation = caller.incarnationOf(1);
+    caller.reply(1, incarnation, 7, STATUS.OK);
     caller.peerLost(1);
-    caller.reply(1, life, 8, STATUS.OK);
-    caller.reply(1, caller.lifeOf(1), 9, STATUS.OK);
+    caller.reply(1, incarnation, 8, STATUS.OK);
+    caller.reply(1, caller.incarnationOf(1), 9, STATUS.OK);
     expect(sent.map(({ callId }) => callId)).toEqual([7, 9]);
   });
 });

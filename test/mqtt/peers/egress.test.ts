@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { HOST_HOPS, LINK_DROPS } from '../../../src/base/metrics.js';
 import { Message } from '../../../src/contract/message.js';
-import { NAMES_LEVEL } from '../../../src/contract/remote.js';
+import { NAMES_VERSION } from '../../../src/contract/remote.js';
 import { Publication } from '../../../src/mqtt/publish/publication.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
@@ -295,8 +295,8 @@ describe('a QoS 2 message between stored sessions that another node has to have,
 });
 
 it.each([
-  [NAMES_LEVEL, 1],
-  [NAMES_LEVEL - 1, 2],
+  [NAMES_VERSION, 1],
+  [NAMES_VERSION - 1, 2],
 ])('a stored will that is sent twice over a link of level %i comes %i times', (level, times) => {
   const { a, b, there, carry } = open(QUEUED, ['t'], { b: { shards: 2 } });
   there.level = level;

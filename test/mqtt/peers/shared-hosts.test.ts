@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { WANTS } from '../../../src/contract/interest.js';
-import { NAMES_LEVEL, STATUSES_LEVEL } from '../../../src/contract/remote.js';
+import { NAMES_VERSION, STATUSES_VERSION } from '../../../src/contract/remote.js';
 import { TopicGroup } from '../../../src/mqtt/routing/shared-group.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import type { Broker, BrokerOptions } from '../harness.js';
@@ -78,7 +78,7 @@ describe('a shared group with members on another node', () => {
     'tells those of one frame apart that a node has no room for, level %i more',
     more => {
       const { a, b, there, publisher, announce, carry } = open(1);
-      there.level = STATUSES_LEVEL - 1 + more;
+      there.level = STATUSES_VERSION - 1 + more;
       const full = b.connect({ properties: { receiveMaximum: 3 } });
       const roomy = a.connect();
       for (const member of [full, roomy]) member.subscribe('$share/g/t', { qos: 1 });
@@ -223,7 +223,7 @@ describe('a persistent member on another node', () => {
 
   it('is given it by a node of a former release', () => {
     const { publisher, there, carry, stored } = openStored();
-    there.level = NAMES_LEVEL - 1;
+    there.level = NAMES_VERSION - 1;
     send(publisher, 2, 2);
     carry();
     expect(stored()).toEqual({ here: [], there: ['1', '2'] });

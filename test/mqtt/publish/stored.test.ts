@@ -112,7 +112,7 @@ describe('a message for stored sessions', () => {
     publisher.publish('t', 'x', { qos: 1 });
     expect(topicOf(broker, 't').isStored).toBe(false);
     broker.kill(broker.storePeer);
-    broker.dist.peerLost(broker.storePeer);
+    broker.routesService.peerLost(broker.storePeer);
     broker.pump();
     publisher.sendPublish('t', 'y', { qos: 1 });
     broker.pump();

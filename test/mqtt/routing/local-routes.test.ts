@@ -21,17 +21,17 @@ afterEach(() => broker.close());
 
 /** What the match thread knows that this shard wants of a topic; other nodes are told it. */
 function wantsOf(topic: string): number[] {
-  const question = new ByteWriter().u8(OP.DIST_MATCH).u32(1);
+  const question = new ByteWriter().u8(OP.ROUTES_MATCH).u32(1);
   writeMatch(question, DEFAULT_TENANT, topic);
   const asked: ByteReader[] = [];
-  const { dist } = broker;
-  const options = (dist as unknown as { options: { send: FrameSender } }).options;
+  const { routesService } = broker;
+  const options = (routesService as unknown as { options: { send: FrameSender } }).options;
   const { send } = options;
   options.send = (_peer, bytes, start, end) => {
     asked.push(new ByteReader(Buffer.from(bytes.subarray(start, end)), HEAD_BYTES));
     return true;
   };
-  dist.handleFrame(1, question.bytes, 0, question.length);
+  routesService.handleFrame(1, question.bytes, 0, question.length);
   options.send = send;
   return readMatchedRoutes(asked[0]!).map(({ wants }) => wants);
 }

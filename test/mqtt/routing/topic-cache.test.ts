@@ -83,7 +83,7 @@ test('what is counted is what is held, whatever comes and goes', () => {
     publishAll(publisher, 50, i => `jobs/${i}`);
   }
   expect(tenant().memory.bytes).toBeGreaterThan(64 * 700);
-  broker.shards[0]!.router.distReplaced();
+  broker.shards[0]!.router.routesReplaced();
   expect(tenant().memory.bytes).toBe(0);
 });
 

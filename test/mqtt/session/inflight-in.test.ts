@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Permits } from '../../../src/mqtt/auth/publish-acl.js';
+import { PublishAcl } from '../../../src/mqtt/auth/publish-acl.js';
 import { Inbound } from '../../../src/mqtt/session/inflight-in.js';
 import { Tenant, Topic } from '../../../src/mqtt/tenant.js';
 import { hashKeys } from '../../../src/topic/hash.js';
@@ -44,7 +44,7 @@ describe('messages from a client', () => {
   });
 });
 
-describe('permits', () => {
+describe('publishAcl', () => {
   const tenant = new Tenant('t', hashKeys(1), 16);
   const identity = { tenant: 't', user: 'u', clientId: 'c', attributes: {} };
 
@@ -58,13 +58,13 @@ describe('permits', () => {
       },
       maySubscribe: () => true,
     };
-    const permits = new Permits();
+    const publishAcl = new PublishAcl();
     const topic = new Topic(tenant, 'a');
     for (let i = 0; i < 3; i++) {
-      expect(permits.mayPublish(authorizer, identity, topic, 0, false)).toBe(true);
-      expect(permits.mayPublish(authorizer, identity, topic, 0, true)).toBe(false);
-      expect(permits.mayPublish(authorizer, identity, topic, 2, false)).toBe(false);
-      expect(permits.mayPublish(authorizer, identity, topic, 1, false)).toBe(true);
+      expect(publishAcl.mayPublish(authorizer, identity, topic, 0, false)).toBe(true);
+      expect(publishAcl.mayPublish(authorizer, identity, topic, 0, true)).toBe(false);
+      expect(publishAcl.mayPublish(authorizer, identity, topic, 2, false)).toBe(false);
+      expect(publishAcl.mayPublish(authorizer, identity, topic, 1, false)).toBe(true);
     }
     expect(asked).toEqual(['a 0 false', 'a 0 true', 'a 2 false', 'a 1 false']);
   });
@@ -72,24 +72,24 @@ describe('permits', () => {
   it('are asked for anew when the rules or the identity change', () => {
     let allowed = true;
     const authorizer = { version: 1, mayPublish: () => allowed, maySubscribe: () => true };
-    const permits = new Permits();
+    const publishAcl = new PublishAcl();
     const topic = new Topic(tenant, 'a');
-    const may = () => permits.mayPublish(authorizer, identity, topic, 0, false);
+    const may = () => publishAcl.mayPublish(authorizer, identity, topic, 0, false);
     expect(may()).toBe(true);
     allowed = false;
     expect(may()).toBe(true);
     authorizer.version = 2;
     expect(may()).toBe(false);
     allowed = true;
-    permits.forget();
+    publishAcl.forget();
     expect(may()).toBe(true);
   });
 
   it('remember a bounded number of topics', () => {
     const authorizer = { version: 1, mayPublish: () => true, maySubscribe: () => true };
-    const permits = new Permits();
+    const publishAcl = new PublishAcl();
     for (let i = 0; i < 5000; i++)
-      permits.mayPublish(authorizer, identity, new Topic(tenant, `${i}`), 0, false);
-    expect((permits as unknown as { known: Map<Topic, number> }).known.size).toBeLessThanOrEqual(1024);
+      publishAcl.mayPublish(authorizer, identity, new Topic(tenant, `${i}`), 0, false);
+    expect((publishAcl as unknown as { known: Map<Topic, number> }).known.size).toBeLessThanOrEqual(1024);
   });
 });

@@ -87,7 +87,7 @@ describe('a second connection with a client id', () => {
     first.subscribe(['t', '$share/g/t'], { qos: 1 });
     const second = broker.connect({ ...SAME, clean: true, shard: 1 });
     expect(second.connack.sessionPresent).toBe(false);
-    expect(broker.dist.size).toBe(0);
+    expect(broker.routesService.size).toBe(0);
     broker.connect().publish('t', 'x', { qos: 1 });
     second.expectNothing();
   });
@@ -130,7 +130,7 @@ describe('a client that goes while its CONNECT is under way', () => {
         broker.pump();
         expect(broker.dict.size).toBe(0);
         expect(broker.attached).toBe(0);
-        expect(broker.dist.size).toBe(0);
+        expect(broker.routesService.size).toBe(0);
         const isOver = clean && name !== 'before the directory answers';
         broker.connect().publish('t', 'x', { qos: 1 });
         const again = broker.connect(SAME);

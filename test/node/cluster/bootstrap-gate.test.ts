@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { KvStandings } from '../../../src/node/cluster/bootstrap-gate.js';
+import { BootstrapGate } from '../../../src/node/cluster/bootstrap-gate.js';
 import type { KvStanding } from '../../../src/node/relay/main-side.js';
 import type { SeedResolution } from '../../../src/underlay/io/resolve.js';
 import type { UnderlayMachine } from '../../../src/underlay/underlay.js';
@@ -13,7 +13,7 @@ class Sight {
   others: string[] = [];
   seeds: SeedResolution[] = [];
   readonly told: KvStanding[] = [];
-  readonly standings: KvStandings;
+  readonly standings: BootstrapGate;
 
   constructor() {
     const machine = {
@@ -22,7 +22,7 @@ class Sight {
       seedStates: () => this.others.map(address => ({ address, answeredMs: 0, tries: 3 })),
     } as unknown as UnderlayMachine;
     const clock = { monotonicMs: () => performance.now(), wallMs: () => Date.now() };
-    this.standings = new KvStandings(
+    this.standings = new BootstrapGate(
       machine,
       () => this.seeds,
       clock,

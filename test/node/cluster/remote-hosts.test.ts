@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { FRAME_LEVEL, type HostList, MODULE, SOLE_THREAD } from '../../../src/contract/hosts.js';
+import { FRAME_VERSION, type HostList, MODULE, SOLE_THREAD } from '../../../src/contract/hosts.js';
 import { RemoteHosts } from '../../../src/node/cluster/remote-hosts.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 import { Cluster, type Host, halves, text } from '../../overlay/cluster.js';
@@ -63,7 +63,7 @@ describe('threads are told of the other nodes', () => {
       id: nodes[1]!.host.id,
       name: 'b',
       address: 'b.example',
-      level: FRAME_LEVEL,
+      level: FRAME_VERSION,
       matchPort: 4803,
       mqttPorts: [5001, 5002],
       modules: MODULE.MQTT,

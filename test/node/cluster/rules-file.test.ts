@@ -3,14 +3,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { encodeSteering, RULES_KEY, type Steering } from '../../../src/kv/balance/rules-entry.js';
-import { type Publication, StoreAccounts } from '../../../src/kv/balance/store-statuses.js';
-import { RulesKeeper } from '../../../src/node/cluster/rules-file.js';
+import { type Publication, StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
+import { RulesFile } from '../../../src/node/cluster/rules-file.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 
 const FIVE: Steering = { changes: { voters: 5 }, stopped: [], atMs: 100 };
 
 let directory: string;
-let keepers: RulesKeeper[];
+let keepers: RulesFile[];
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'shoalmq-rules-'));
   keepers = [];
@@ -22,14 +22,14 @@ afterEach(() => {
 
 /** A process on that directory, with a map of its own. */
 function begin(warnings: string[] = []) {
-  const accounts = new StoreAccounts({ wallMs: () => 1, monotonicMs: () => 1 });
+  const accounts = new StoreStatuses({ wallMs: () => 1, monotonicMs: () => 1 });
   const told: Publication[] = [];
   const publish = (changes: readonly Publication[]) => {
     told.push(...changes);
     for (const { key, bytes } of changes) accounts.hear(key, bytes);
   };
   const log = { ...QUIET_LOG, warn: (_: object, words: string) => void warnings.push(words) };
-  const keeper = new RulesKeeper(directory, { accounts, publish }, log, () => true);
+  const keeper = new RulesFile(directory, { accounts, publish }, log, () => true);
   keepers.push(keeper);
   return { accounts, told, keeper };
 }

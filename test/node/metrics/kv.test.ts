@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { encodeAnswer, type OrderAnswer } from '../../../src/kv/balance/order-codec.js';
 import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
-import { StoreAccounts } from '../../../src/kv/balance/store-statuses.js';
+import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { kvMetrics } from '../../../src/node/metrics/kv.js';
 import { rpcFailure } from '../../../src/rpc/failure.js';
 import { pictureOf, type RangeSpec } from '../../admin/stores.js';
@@ -9,7 +9,7 @@ import { pictureOf, type RangeSpec } from '../../admin/stores.js';
 const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 
 function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answer?: OrderAnswer) {
-  const accounts = new StoreAccounts(CLOCK);
+  const accounts = new StoreStatuses(CLOCK);
   for (const { store, replicas, name } of pictureOf(3, ranges).stores) {
     const entry = { name, cores: 1, host: 70 + store, services: [0x6d], draining: false, level: 2 };
     accounts.hear(storeKey(store), encodeStore(entry));

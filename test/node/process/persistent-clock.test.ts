@@ -3,14 +3,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { SteadyClock } from '../../../src/base/io/steady-clock.js';
-import { TimeKeeper } from '../../../src/node/process/persistent-clock.js';
+import { PersistentClock } from '../../../src/node/process/persistent-clock.js';
 import { FakeMachine } from '../../base/io/fake-machine.js';
 
 const HOUR = 3_600_000;
 let dir: string;
 let machine: FakeMachine;
 let steps: number[];
-const open: TimeKeeper[] = [];
+const open: PersistentClock[] = [];
 beforeEach(() => {
   steps = [];
   dir = mkdtempSync(join(tmpdir(), 'shoal-time-'));
@@ -22,7 +22,7 @@ afterEach(() => {
 });
 
 function start() {
-  const keeper = new TimeKeeper(dir, { info: fields => steps.push(fields.seconds) }, machine);
+  const keeper = new PersistentClock(dir, { info: fields => steps.push(fields.seconds) }, machine);
   open.push(keeper);
   const clock = new SteadyClock(keeper.origin, machine);
   return { keeper, now: () => clock.nowMs() };

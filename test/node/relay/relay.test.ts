@@ -11,7 +11,7 @@ import { ASK } from '../../../src/kv/client/client.js';
 import { kvService, serverIdOf } from '../../../src/kv/client/service.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { wholeService } from '../../../src/kv/kv.js';
-import { KvBegun } from '../../../src/node/cluster/bootstrap-marker.js';
+import { BootstrapMarker } from '../../../src/node/cluster/bootstrap-marker.js';
 import type { RpcResult } from '../../../src/rpc/failure.js';
 import { World } from '../../rpc/world.js';
 import { APPLY, closeRelays, MATCH, Relayed, silentEnv, two } from './relayed.js';
@@ -361,7 +361,7 @@ describe('the standing of a node', () => {
       );
     try {
       const { world, one } = two();
-      one.relay.remember(new KvBegun(dataDir, log));
+      one.relay.remember(new BootstrapMarker(dataDir, log));
       one.relay.standingIs({ isSettled: true, self: 5, hosts: new Set([5]) });
       const publish = (range: number, bytes: Uint8Array) => {
         one.relay.publish([{ key: replicaKey(22, range), bytes }]);
@@ -374,7 +374,7 @@ describe('the standing of a node', () => {
       const told = { isSettled: true, self: 5, hosts: [5], begun: [SERVICE.MAP] };
       expect(standingsAt(one)).toEqual([told]);
       const again = new Relayed(world);
-      again.relay.remember(new KvBegun(dataDir, log));
+      again.relay.remember(new BootstrapMarker(dataDir, log));
       again.relay.standingIs({ isSettled: true, self: 5, hosts: new Set([5]) });
       again.open(APPLY, 33);
       expect(standingsAt(again)).toEqual([told]);

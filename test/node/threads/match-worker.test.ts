@@ -73,7 +73,7 @@ describe('the match worker', () => {
     const { tell, reply } = worker;
     stop = worker.stop;
     const stored = (part: number, filter?: string) =>
-      tell(STORE, OP.DIST_STORED, writer => {
+      tell(STORE, OP.ROUTES_STORED, writer => {
         const changes = new ChangesWriter(writer.u8(part));
         changes.begin();
         if (filter !== undefined)
@@ -82,16 +82,16 @@ describe('the match worker', () => {
       });
     stored(STORED_PART.FIRST | STORED_PART.COMPLETE);
     const ask = (topic: string) =>
-      reply(tell(MQTT, OP.DIST_MATCH, writer => writeMatch(writer, TENANT, topic)));
+      reply(tell(MQTT, OP.ROUTES_MATCH, writer => writeMatch(writer, TENANT, topic)));
     // The thread reads another ring first in each turn: sometimes this one, sometimes the store's.
     for (let trial = 0; trial < 8; trial++) {
       for (let more = 0; more < trial; more++) await ask('other');
       const filter = `t/${trial}`;
       const routes = [shardRoute(filter, 0, { wants: WANTS.ONLINE | WANTS.STORED })];
-      await reply(tell(MQTT, OP.DIST_ADD, writer => writeRouteChange(writer, TENANT, routes)));
+      await reply(tell(MQTT, OP.ROUTES_ADD, writer => writeRouteChange(writer, TENANT, routes)));
       // The thread stands still meanwhile.
       stored(0, filter);
-      tell(MQTT, OP.DIST_REMOVE, writer => writeRouteChange(writer, TENANT, routes));
+      tell(MQTT, OP.ROUTES_REMOVE, writer => writeRouteChange(writer, TENANT, routes));
       const answer = await ask(filter);
       answer.u8();
       expect(readMatchedRoutes(answer)).toEqual([]);

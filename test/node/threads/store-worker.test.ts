@@ -185,7 +185,7 @@ describe('store workers', () => {
       return readAttached(answer);
     };
     const storedFor = async (to: Node, topic: string): Promise<readonly HostRoute[]> => {
-      const matched = await to.ask(MATCH, OP.DIST_MATCH, writer => writer.text(TENANT).text(topic));
+      const matched = await to.ask(MATCH, OP.ROUTES_MATCH, writer => writer.text(TENANT).text(topic));
       expect(matched.u8()).toBe(STATUS.OK);
       expect(readMatchedRoutes(matched)).toEqual([]);
       return readMatchedHosts(matched);

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Mail, Origin } from '../../../src/session-dict/mail.js';
-import { Keeper } from '../../../src/session-dict/registrar.js';
+import { Registrar } from '../../../src/session-dict/registrar.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
 import { mustHold, mustRepeat } from '../replay.js';
 import { IDS_SCENARIOS, playIds } from './scenarios.js';
@@ -41,7 +41,7 @@ interface Mutant {
 const MUTANTS: readonly Mutant[] = [
   {
     about: 'a keeper lets the newcomer in and leaves the others',
-    of: Keeper,
+    of: Registrar,
     method: 'close',
     put: () => () => undefined,
     scenario: 'takers',
@@ -72,7 +72,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     about: 'the oldest stays',
-    of: Keeper,
+    of: Registrar,
     method: 'claim',
     put: right =>
       function (this: never, key: never, kept: never, place: { sinceMs: number }, isNew: never) {
@@ -85,8 +85,8 @@ const MUTANTS: readonly Mutant[] = [
     of: SessionDict,
     method: 'tick',
     put: () =>
-      function (this: { keepers: { wake(): void } }) {
-        this.keepers.wake();
+      function (this: { registrars: { wake(): void } }) {
+        this.registrars.wake();
       },
     scenario: 'ids-chaos',
   },

@@ -1,4 +1,4 @@
-import { NOTE_LEVEL } from '../../../src/session-dict/notes.js';
+import { NOTE_VERSION } from '../../../src/session-dict/notes.js';
 import { WAIT_MS } from '../../../src/session-dict/session-dict.js';
 import { World } from '../world.js';
 import { IdsHost, type SimConnection } from './host.js';
@@ -84,7 +84,7 @@ export class IdsWorld {
     host.hosts(
       others.map(({ id, isFormer }) => ({
         id,
-        level: isFormer ? 1 : NOTE_LEVEL,
+        level: isFormer ? 1 : NOTE_VERSION,
         takesWills: !isFormer && !host.isFormer,
       })),
     );

@@ -5,7 +5,7 @@ import { ChangesWriter } from '../../../src/contract/interest.js';
 import { STORED_PART } from '../../../src/contract/routes.js';
 import { INTEREST_TICK_MS, type InterestWire } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
-import { DistService } from '../../../src/routes/service.js';
+import { RoutesService } from '../../../src/routes/service.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import type { SimMqtt } from './mqtt-thread.js';
 import type { SimNode } from './node.js';
@@ -18,7 +18,7 @@ const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 const STORE_PEER = 99;
 const NOTHING_STORED = (() => {
   const writer = new ByteWriter(64)
-    .u8(OP.DIST_STORED)
+    .u8(OP.ROUTES_STORED)
     .u32(0)
     .u8(STORED_PART.FIRST | STORED_PART.COMPLETE);
   const changes = new ChangesWriter(writer);
@@ -30,7 +30,7 @@ const NOTHING_STORED = (() => {
 /** One life of a match thread: the product's service of routes, in turns. */
 export class SimMatch {
   readonly thread: SimThread;
-  readonly service: DistService;
+  readonly service: RoutesService;
   private readonly node: SimNode;
   private readonly attached = new Map<number, SimMqtt>();
   /** Frames of mqtt threads that this one has not heard of. */
@@ -47,7 +47,7 @@ export class SimMatch {
       log: NO_LOG,
     };
     const origin = new Origin(node.id);
-    this.service = new DistService({
+    this.service = new RoutesService({
       ...{ keys: KEYS, groupMembersMax: 1000, shardPeers: node.shardPeers, storePeers: [STORE_PEER] },
       ...{ send: this.send, callIdSeed: node.random.u32() },
       cluster: { env, counters: COUNTERS, origin, wire },

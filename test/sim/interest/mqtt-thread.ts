@@ -17,7 +17,7 @@ import type { SimNode } from './node.js';
 import type { SimThread } from './thread.js';
 
 /** The match thread, as an mqtt thread sees it. */
-export const DIST = 0;
+export const ROUTES_PEER = 0;
 const TICK_MS = 100;
 const LIMITS = { topicCacheEntriesMax: 10_000, topicCacheBytesMax: 2 ** 26 };
 const KEYS = hashKeys(7);
@@ -84,15 +84,15 @@ export class SimMqtt {
     this.caller = new Caller(wire, node.random.u32() >>> 1);
     const links: Links = {
       ...{ node: `${node.id}`, shard: peer - 1, shards: node.shardPeers },
-      ...{ main: -1, dist: DIST, store: -1, places: new Map() },
+      ...{ main: -1, routesPeer: ROUTES_PEER, store: -1, places: new Map() },
     };
     const wills = new WillNumbers(node.random.fork('wills'));
     this.router = new SimRouter(links, this.caller, COUNTERS, KEYS, wills, thread.nowMs, LIMITS);
     this.router.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
     this.tenant = this.router.tenant('acme');
-    const { standstill } = this.router;
-    standstill.watch(thread.nowMs);
-    thread.every(TICK_MS, () => standstill.look(thread.nowMs()));
+    const { cacheLease } = this.router;
+    cacheLease.watch(thread.nowMs);
+    thread.every(TICK_MS, () => cacheLease.look(thread.nowMs()));
   }
 
   take(from: SimMatch, frame: Buffer): void {
@@ -101,7 +101,7 @@ export class SimMqtt {
   }
 
   private onFrame(frame: Buffer): void {
-    if (frame[0] === OP.REPLY) return this.caller.onReply(DIST, frame, 1, frame.length);
+    if (frame[0] === OP.REPLY) return this.caller.onReply(ROUTES_PEER, frame, 1, frame.length);
     const reader = new ByteReader(frame, 1);
     const callId = reader.u32();
     const { filters } = readInvalidation(reader);
@@ -109,14 +109,14 @@ export class SimMqtt {
     else for (const filter of filters) this.router.invalidate(this.tenant, filter);
     if (callId === 0) return;
     this.caller.beginReply(callId, STATUS.OK);
-    this.caller.send(DIST);
+    this.caller.send(ROUTES_PEER);
   }
 
   /** The match thread was replaced. */
   matchLost(match: SimMatch): void {
     this.match = match;
-    this.router.distReplaced();
-    this.caller.peerLost(DIST);
+    this.router.routesReplaced();
+    this.caller.peerLost(ROUTES_PEER);
     for (const { from, frame } of this.early.splice(0)) if (from === match) this.onFrame(frame);
   }
 
@@ -133,7 +133,7 @@ export class SimMqtt {
   /** A client's message is read from its socket. */
   publish(published: Published): void {
     const { router, tenant, node } = this;
-    router.standstill.look(this.thread.nowMs());
+    router.cacheLease.look(this.thread.nowMs());
     published.readMs = node.world.time.nowMs;
     const bytes = Buffer.from(published.topic);
     const publication = new Publication();

@@ -216,7 +216,7 @@ const PUBLISHERS: readonly Rule[] = [
     'messages go to the receivers that a topic had when the mqtt thread asked, and then stood still',
     'returns',
     PUBLISHER,
-    '!this.router.standstill.isCurrent',
+    '!this.router.cacheLease.isCurrent',
     'false',
   ],
 ];

@@ -1,4 +1,4 @@
-import { StoreAccounts } from '../../../src/kv/balance/store-statuses.js';
+import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { ASK, type Attempt, KvClient } from '../../../src/kv/client/client.js';
 import { Route } from '../../../src/kv/client/range-cache.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
@@ -30,7 +30,7 @@ export class RangeClient implements Process {
   readonly #random: SeededRandom;
   readonly #client: KvClient;
   readonly #route = new Route();
-  readonly #accounts: StoreAccounts;
+  readonly #accounts: StoreStatuses;
   readonly #gossip: Gossip;
   #seen: unknown;
   #nextLookMs = 0;
@@ -45,7 +45,7 @@ export class RangeClient implements Process {
     this.#random = world.random.fork(node.label);
     this.#gossip = new Gossip(this.#random, 1, node.index);
     const clock = { wallMs: () => node.clock.wallMs(), monotonicMs: () => node.clock.monotonicMs() };
-    this.#accounts = new StoreAccounts(clock);
+    this.#accounts = new StoreStatuses(clock);
     this.#gossip.onEntry = (key, bytes) => this.#accounts.hear(key, bytes);
     const wire = { send: (store: number, attempt: Attempt) => this.#send(store, attempt) };
     this.#client = new KvClient(session, this.#route, wire, { clock, random: this.#random });

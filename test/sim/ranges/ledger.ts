@@ -3,7 +3,7 @@ import type { Clock } from '../../../src/base/env.js';
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { type Coprocessor, wholeService } from '../../../src/kv/kv.js';
-import { Lane, type LaneOwner } from '../../../src/kv/propose/proposal-queue.js';
+import { ProposalQueue, type ProposalQueueOwner } from '../../../src/kv/propose/proposal-queue.js';
 import { randomU53 } from '../../../src/kv/replicated/identity.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import type { SeededRandom } from '../random.js';
@@ -102,8 +102,8 @@ interface Line {
 }
 
 /** The lane of one process, and what becomes of its lines. */
-export class LedgerWriter implements LaneOwner {
-  readonly lane: Lane;
+export class LedgerWriter implements ProposalQueueOwner {
+  readonly lane: ProposalQueue;
   readonly #label: string;
   readonly #truth: LedgerTruth;
   readonly #random: SeededRandom;
@@ -131,7 +131,7 @@ export class LedgerWriter implements LaneOwner {
     this.#random = random;
     this.#clock = clock;
     const find = () => [...store.replicas].find(({ descriptor }) => descriptor?.service === LEDGER);
-    this.lane = new Lane(randomU53(random) || 1, store, find, this, clock);
+    this.lane = new ProposalQueue(randomU53(random) || 1, store, find, this, clock);
     this.lane.prelude = new ByteWriter(16).u8(COMMAND.LANE).u53(this.lane.session).copy();
   }
 

@@ -1,6 +1,6 @@
 import type { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
-import { accountKey, decodeReplica } from '../../../src/kv/balance/status-codec.js';
+import { decodeReplica, statusKey } from '../../../src/kv/balance/status-codec.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { Attempts } from '../../../src/kv/client/attempts.js';
 import type { Attempt } from '../../../src/kv/client/client.js';
@@ -183,7 +183,7 @@ export class RangeStoreNode implements Process {
 
   /** As nodes do (node/cluster/bootstrap-marker.ts): a service that has ever been seen with something in it is begun nowhere anew. */
   #noteBegun(key: string, bytes: Uint8Array | undefined): void {
-    const isReplica = bytes !== undefined && (accountKey(key)?.range ?? 0) !== 0;
+    const isReplica = bytes !== undefined && (statusKey(key)?.range ?? 0) !== 0;
     const account = isReplica ? decodeReplica(bytes) : undefined;
     if (account?.pristine === false) this.disk.begun.add(account.boundary.start[0]!);
   }

@@ -41,7 +41,7 @@ export function ambushPublisher(world: SessionWorld, client: Client): void {
 /** A will has just reached a client, and the node that publishes it has not yet said that it is done. */
 export function ambushWill(world: SessionWorld): void {
   const { random, stores } = world;
-  const publisher = stores.find(({ node, ranges }) => node.isUp && ranges.inbox.lanes.leadsFirst);
+  const publisher = stores.find(({ node, ranges }) => node.isUp && ranges.inbox.proposer.leadsFirst);
   if (publisher === undefined || !random.chance(CHANCE.will)) return;
   if (random.chance(0.5)) knockOut(world, publisher);
   else cutOff(world, publisher, 'mute', random.between(2000, 5000));

@@ -2,7 +2,7 @@ import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { ambushPublisher } from './ambushes.js';
 import { Link, type Packet, type Publish, type Will } from './link.js';
-import { FATE, type LeftWill, Life, matches, type Sent } from './truth.js';
+import { FATE, Incarnation, type LeftWill, matches, type Sent } from './truth.js';
 import type { SessionWorld } from './world.js';
 
 const THINK_MS = 400;
@@ -52,7 +52,7 @@ export class Client {
   readonly id: string;
   /** Of its connection, once it is accepted. */
   link: Link | undefined;
-  life: Life | undefined;
+  life: Incarnation | undefined;
   /** Until nothing is broken any more. */
   isAway = false;
   /** It leaves its connection for good. */
@@ -238,7 +238,7 @@ export class Client {
 
   /** A new session: what was under way is given up. */
   #begin(): void {
-    this.life = new Life(this.id);
+    this.life = new Incarnation(this.id);
     this.#received.clear();
     for (const { sent } of this.#open) sent.isAbandoned = true;
     this.#open = [];

@@ -1,7 +1,7 @@
 import { keyOf } from '../../../src/admin/ranges.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { contains } from '../../../src/kv/kv.js';
-import { RANGE_LEVEL } from '../../../src/kv/replicated/records.js';
+import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import { LAN } from '../network.js';
 import { TENANT } from './front.js';
 import type { StoreNode } from './node.js';
@@ -161,7 +161,7 @@ export function reshape(world: SessionWorld): void {
   if (!store.node.isUp || store.node.isPaused) return;
   const service = random.pick([SERVICE.SESSIONS, SERVICE.SESSIONS, SERVICE.RETAINED]);
   const { raft } = store.ranges;
-  const { ranges } = store.ranges.keeperOf(service).lanes;
+  const { ranges } = store.ranges.keeperOf(service).proposer;
   const asker = 1 + random.u32();
   if (random.chance((ranges.length - 1) / 2.5)) {
     const at = random.below(ranges.length - 1);
@@ -177,7 +177,7 @@ export function reshape(world: SessionWorld): void {
 
 /** A node of the former release starts with this one. */
 export function upgrade(store: StoreNode): void {
-  store.level = RANGE_LEVEL;
+  store.level = RANGE_VERSION;
   if (!store.node.isUp) return;
   store.crash();
   startAgain(store.world, store, 100);

@@ -60,7 +60,7 @@ export class Front {
       ...{ limits, features, counters: new CounterBlock(), keys: hashKeys(env.random.u32()) },
       links: {
         ...{ node: at.node.label, shard: 0, shards: [PEER.MQTT] },
-        ...{ main: PEER.MAIN, dist: PEER.MATCH, store: PEER.STORE, places: new Map() },
+        ...{ main: PEER.MAIN, routesPeer: PEER.MATCH, store: PEER.STORE, places: new Map() },
       },
       wire: { send, publish: () => undefined, congested: false },
       ...{ authenticator: acceptAll, authorizer: permitAll, observer: null, takeConnect: () => true },
@@ -102,7 +102,7 @@ export class Front {
     if (callId === 0) return;
     const reply = new ByteWriter(32).u8(OP.REPLY).u32(callId).u8(STATUS.OK);
     writeMatchedRoutes(reply, []);
-    if (frame[0] === OP.DIST_MATCH)
+    if (frame[0] === OP.ROUTES_MATCH)
       writeMatchedHosts(reply, [{ host: STORE_HOST, wants: WANTS.STORED, group: '' }]);
     this.#answer(PEER.MATCH, reply.copy());
   }

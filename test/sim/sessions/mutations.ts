@@ -144,7 +144,7 @@ export const SESSION_MUTATIONS: readonly Mutation[] = [
     'shares-forgotten',
     'a session does not note which shares its QoS 2 message has reached',
     'session-ambushes',
-    ['inbox/state/insertion', 'join(readReach(mark),', 'join(NOBODY,'],
+    ['inbox/state/insertion', 'join(readDeliveredSet(mark),', 'join(NOBODY,'],
   ),
   variant('will-forgotten', 'a range does not note whom a will has reached', 'session-ambushes', [
     'inbox/state/insertion',

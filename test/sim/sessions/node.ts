@@ -4,8 +4,8 @@ import type { InboxLimits } from '../../../src/inbox/state/queue.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { EVERYWHERE } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
-import type { FenceWire } from '../../../src/kv/propose/write-barrier.js';
-import { RANGE_LEVEL } from '../../../src/kv/replicated/records.js';
+import type { WriteBarrierWire } from '../../../src/kv/propose/write-barrier.js';
+import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import type { Replica } from '../../../src/kv/replicated/replica.js';
 import { StoreRanges } from '../../../src/store/store.js';
 import { hashKeys } from '../../../src/topic/hash.js';
@@ -37,7 +37,7 @@ export class StoreNode implements Process {
   readonly random: SeededRandom;
   readonly limits: InboxLimits;
   /** Of the release that it runs from its next start on. */
-  level = RANGE_LEVEL;
+  level = RANGE_VERSION;
   disk: NodeDisk;
   ranges!: StoreRanges;
   manager!: StoreManager;
@@ -107,7 +107,7 @@ export class StoreNode implements Process {
         const to = world.nodeOf(store);
         if (to !== undefined) this.#post(to, { kind: 'frame', from: this.ranges.raft.id, bytes: frame });
       },
-      fenceWire: this.#fenceWire,
+      writeBarrierWire: this.#fenceWire,
       flush: () => undefined,
       isGone: store => this.manager.accounts.isGone(store),
     });
@@ -162,7 +162,7 @@ export class StoreNode implements Process {
     return [...this.ranges.raft.replicas];
   }
 
-  readonly #fenceWire: FenceWire = {
+  readonly #fenceWire: WriteBarrierWire = {
     peers: () => this.#peers,
     ask: (peer, round) => this.#toPeer(peer, { kind: 'fence', from: this.#peer, round }),
     answer: (peer, round, marks) => this.#toPeer(peer, { kind: 'fenced', from: this.#peer, round, marks }),

@@ -1,4 +1,4 @@
-import { DIVISION_LEVEL, ONCE_LEVEL } from '../../../src/kv/replicated/records.js';
+import { ONCE_VERSION, SPLIT_VERSION } from '../../../src/kv/replicated/records.js';
 import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
@@ -190,7 +190,7 @@ function live(world: SessionWorld, scenario: SessionScenario): readonly Figure[]
   const share = scenario.isBrief === true ? 1 / 8 : 1;
   if (scenario.faults.includes(join) && world.random.chance(0.5)) {
     const old = world.stores[0]!;
-    old.level = world.random.pick([DIVISION_LEVEL - 1, ONCE_LEVEL - 1]);
+    old.level = world.random.pick([SPLIT_VERSION - 1, ONCE_VERSION - 1]);
     world.isMixed = true;
     time.after(BEGUN_MS + (share * WORK_MS) / 4, () => upgrade(old));
   }
@@ -214,7 +214,7 @@ function live(world: SessionWorld, scenario: SessionScenario): readonly Figure[]
   return [
     { what: 'published', text: String(world.truth.sent.size) },
     { what: 'received', text: String(world.deliveries) },
-    { what: 'epochs', text: String(world.stores[0]!.ranges.inbox.lanes.ranges[0]!.descriptor!.epoch) },
+    { what: 'epochs', text: String(world.stores[0]!.ranges.inbox.proposer.ranges[0]!.descriptor!.epoch) },
     { what: 'quiet after', text: `${(tookMs / 1000).toFixed(1)} s` },
   ];
 }

@@ -61,7 +61,7 @@ interface Wanted {
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** A session from its beginning to its end, and what its client has had by it. */
-export class Life {
+export class Incarnation {
   readonly client: string;
   readonly wanted: Wanted[] = [];
   readonly got = new Map<string, number>();

@@ -191,7 +191,7 @@ export class SessionWorld {
         if (owners.get(id)?.store !== link!.at.ranges.raft.id)
           return `${id} is at ${link!.at.node.label}, and its session is not`;
       if (sessions.count !== this.clients.length) return `${sessions.count} sessions are counted`;
-      if (sessions.households.get(TENANT)!.byInstance > 0) return 'sessions lie by instance';
+      if (sessions.tenantStates.get(TENANT)!.byInstance > 0) return 'sessions lie by instance';
       if (sessions.messages !== 0) return `${sessions.messages} messages wait`;
     }
     return undefined;

@@ -152,17 +152,20 @@ function environments(cluster: Cluster): readonly Figure[] {
 
 function leave(cluster: Cluster): readonly Figure[] {
   up(cluster);
-  const leavers = cluster.random.sample(cluster.seats.slice(1), Math.max(1, cluster.seats.length >> 2));
+  const closingSessions = cluster.random.sample(
+    cluster.seats.slice(1),
+    Math.max(1, cluster.seats.length >> 2),
+  );
   const reasons = new Set<string>();
   cluster.watch = (_, event) => {
     if (event.kind === 'gone') reasons.add(event.reason);
   };
-  for (const seat of leavers) cluster.leave(seat);
+  for (const seat of closingSessions) cluster.leave(seat);
   const hasLeft = (seat: Seat) => seat.host!.machine.left();
-  if (cluster.world.runUntil(() => leavers.every(hasLeft), 10_000) === undefined) {
+  if (cluster.world.runUntil(() => closingSessions.every(hasLeft), 10_000) === undefined) {
     fail('a host that leaves is not done with it after 10 s');
   }
-  for (const seat of leavers) cluster.kill(seat);
+  for (const seat of closingSessions) cluster.kill(seat);
   const tookMs = cluster.mustConverge(10_000, 'after the goodbyes');
   cluster.world.run(MINUTE_MS);
   if ([...reasons].some(reason => reason !== 'left'))

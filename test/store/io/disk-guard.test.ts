@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { CounterBlock, STORE_FULL } from '../../../src/base/metrics.js';
 import { NO_ROOM, OP, STATUS } from '../../../src/contract/contract.js';
-import { RoomKeeper } from '../../../src/store/io/disk-guard.js';
+import { DiskGuard } from '../../../src/store/io/disk-guard.js';
 import { attachRequest, insertRequest, subscribeRequest, to } from '../../inbox/inbox-calls.js';
 import { message } from '../../kv/store-harness.js';
 import { setRequest } from '../../retain/retain-calls.js';
@@ -17,7 +17,7 @@ describe('a store with next to no room', () => {
       return true;
     };
     let roomBytes = 100;
-    const keeper = new RoomKeeper({ roomBytes: () => roomBytes }, tmpdir(), counters, { send });
+    const keeper = new DiskGuard({ roomBytes: () => roomBytes }, tmpdir(), counters, { send });
     const refuses = (op: number, write: (writer: ByteWriter) => void): boolean => {
       const frame = new ByteWriter().u8(op).u32(7);
       write(frame);

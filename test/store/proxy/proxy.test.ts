@@ -3,15 +3,15 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../../src/contract/hosts.js';
-import { HOME_STATE } from '../../../src/contract/store-proxy.js';
-import { Lodging } from '../../../src/store/proxy/client.js';
-import { Guests } from '../../../src/store/proxy/server.js';
+import { BACKEND_STATE } from '../../../src/contract/store-proxy.js';
+import { StoreProxyClient } from '../../../src/store/proxy/client.js';
+import { StoreProxyServer } from '../../../src/store/proxy/server.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 
 const MQTT = 1;
 const MATCH = 2;
-const STORED = HOME_STATE.STORED | HOME_STATE.LED;
-const KEEPS = MODULE.INBOX | MODULE.RETAIN | MODULE.GUESTS;
+const STORED = BACKEND_STATE.STORED | BACKEND_STATE.LED;
+const KEEPS = MODULE.INBOX | MODULE.RETAIN | MODULE.STORE_PROXY;
 const WITHHELD_MS = 10_000;
 
 interface Frame {
@@ -32,13 +32,13 @@ function hostOf(number: number, name: string, modules: number): RemoteHost {
 }
 
 /** The store thread of a node that keeps sessions, as host `number` of the front. */
-class Home {
+class Backend {
   readonly asked: Frame[] = [];
   readonly lost: number[] = [];
   readonly told = new Set<number>();
   readonly out: Buffer[] = [];
   isBehind = false;
-  readonly guests = new Guests({
+  readonly frontends = new StoreProxyServer({
     wire: {
       send: (_host, bytes, start, end) => {
         this.out.push(Buffer.from(bytes.subarray(start, end)));
@@ -59,21 +59,21 @@ class Home {
     const reader = new ByteReader().over(frame, 0, frame.length);
     const op = reader.u8();
     reader.u32();
-    this.guests.receive(FRONT, op, reader.u8(), reader);
+    this.frontends.receive(FRONT, op, reader.u8(), reader);
   }
 
   /** To the thread that has asked last. */
   answer(status: number): void {
     const { peer, callId } = this.asked.at(-1)!;
     const { bytes, length } = new ByteWriter(16).u8(OP.REPLY).u32(callId).u8(status);
-    this.guests.send(peer, bytes, 0, length);
+    this.frontends.send(peer, bytes, 0, length);
   }
 }
 
 const FRONT = HOST_PEER + 9;
 let nowMs: number;
-let homes: Map<number, Home>;
-let lodging: Lodging;
+let homes: Map<number, Backend>;
+let proxyClient: StoreProxyClient;
 /** What threads of the front were told. */
 let heard: Frame[];
 let broken: Set<number>;
@@ -87,46 +87,46 @@ function list(...numbers: number[]): HostList {
 function carry(): void {
   for (let moved = true; moved; ) {
     moved = false;
-    for (const [peer, home] of homes)
-      for (const frame of home.out.splice(0)) {
+    for (const [peer, backend] of homes)
+      for (const frame of backend.out.splice(0)) {
         moved = true;
         const reader = new ByteReader().over(frame, 0, frame.length);
         const op = reader.u8();
         reader.u32();
         reader.u8();
-        lodging.receive(peer, op, reader);
+        proxyClient.receive(peer, op, reader);
       }
   }
 }
 
 function ask(op: number, callId: number, bytes = 0): void {
   const frame = new ByteWriter(64).u8(op).u32(callId).raw(Buffer.alloc(bytes));
-  lodging.take(MQTT, frame.bytes, 0, frame.length);
+  proxyClient.take(MQTT, frame.bytes, 0, frame.length);
   carry();
 }
 
 function pass(ms: number): void {
   for (let passed = 0; passed < ms; passed += 100) {
     nowMs += 100;
-    for (const home of homes.values()) home.guests.tick();
-    lodging.tick();
+    for (const backend of homes.values()) backend.frontends.tick();
+    proxyClient.tick();
     carry();
   }
 }
 
 /** Where the front is a guest now. */
-function homeNow(): Home {
-  const [home, ...others] = [...homes.values()].filter(({ guests }) => guests.size > 0);
+function backendNow(): Backend {
+  const [backend, ...others] = [...homes.values()].filter(({ frontends }) => frontends.size > 0);
   expect(others.length).toBe(0);
-  return home!;
+  return backend!;
 }
 
 beforeEach(() => {
   nowMs = 1_000;
   heard = [];
   broken = new Set();
-  homes = new Map([1, 2, 3].map(number => [HOST_PEER + number, new Home()]));
-  lodging = new Lodging({
+  homes = new Map([1, 2, 3].map(number => [HOST_PEER + number, new Backend()]));
+  proxyClient = new StoreProxyClient({
     module: MODULE.INBOX,
     wire: {
       send: (peer, bytes, start, end) => {
@@ -143,85 +143,85 @@ beforeEach(() => {
 
 describe('a guest', () => {
   it('has a home of its own where there are as many, and is served there as a thread of that node is', () => {
-    const front = hostOf(8, 'f1', MODULE.MQTT | MODULE.GUESTS);
+    const front = hostOf(8, 'f1', MODULE.MQTT | MODULE.STORE_PROXY);
     const hosts = list(1, 2, 3);
-    lodging.hosts({ ...hosts, hosts: [front, ...hosts.hosts] });
+    proxyClient.hosts({ ...hosts, hosts: [front, ...hosts.hosts] });
     carry();
-    const home = homeNow();
-    expect([...homes.values()].indexOf(home)).toBe(1);
-    expect([lodging.isStored, lodging.isLed, home.told.size]).toEqual([true, true, 1]);
+    const backend = backendNow();
+    expect([...homes.values()].indexOf(backend)).toBe(1);
+    expect([proxyClient.isStored, proxyClient.isLed, backend.told.size]).toEqual([true, true, 1]);
     ask(OP.INBOX_SUBSCRIBE, 7, 3);
-    expect(home.asked).toMatchObject([{ op: OP.INBOX_SUBSCRIBE, callId: 7 }]);
-    home.answer(STATUS.OK);
+    expect(backend.asked).toMatchObject([{ op: OP.INBOX_SUBSCRIBE, callId: 7 }]);
+    backend.answer(STATUS.OK);
     carry();
     expect(heard).toMatchObject([{ peer: MQTT, op: OP.REPLY, callId: 7, body: Buffer.of(STATUS.OK) }]);
   });
 
   it('takes another home when its own is lost, and its threads are told before', () => {
-    lodging.hosts(list(1, 2));
-    const first = homeNow();
+    proxyClient.hosts(list(1, 2));
+    const first = backendNow();
     ask(OP.INBOX_INSERT, 1);
-    const [lost] = [...homes].find(([, home]) => home === first)!;
+    const [lost] = [...homes].find(([, backend]) => backend === first)!;
     homes.delete(lost);
-    lodging.lost(lost);
+    proxyClient.lost(lost);
     carry();
     expect(heard.map(({ peer, op }) => [peer, op])).toEqual([
-      [MQTT, OP.HOME_LOST],
-      [MATCH, OP.HOME_LOST],
+      [MQTT, OP.BACKEND_LOST],
+      [MATCH, OP.BACKEND_LOST],
     ]);
-    const second = homeNow();
+    const second = backendNow();
     ask(OP.INBOX_INSERT, 2); // sent before it had heard
     expect(second.asked).toEqual([]);
-    expect(lodging.answered(MQTT, 2)).toBe(false);
-    expect(lodging.answered(MQTT, heard[0]!.callId)).toBe(true);
+    expect(proxyClient.answered(MQTT, 2)).toBe(false);
+    expect(proxyClient.answered(MQTT, heard[0]!.callId)).toBe(true);
     ask(OP.INBOX_INSERT, 3);
     expect(second.asked).toMatchObject([{ callId: 3 }]);
   });
 
   it('leaves a home that it cannot reach, which lets go of its connections once they have moved', () => {
-    lodging.hosts(list(1, 2));
-    const first = homeNow();
+    proxyClient.hosts(list(1, 2));
+    const first = backendNow();
     ask(OP.INBOX_ATTACH, 1);
-    const [peer] = [...homes].find(([, home]) => home === first)!;
+    const [peer] = [...homes].find(([, backend]) => backend === first)!;
     broken.add(peer);
     pass(900);
-    expect(homeNow()).toBe(first);
+    expect(backendNow()).toBe(first);
     pass(300);
-    expect(homeNow()).not.toBe(first);
+    expect(backendNow()).not.toBe(first);
     expect(first.lost).toEqual([]);
     pass(10_000);
     expect(first.lost).toEqual([first.asked[0]!.peer]);
   });
 
   it('comes again to a home that has forgotten it', () => {
-    lodging.hosts(list(1));
+    proxyClient.hosts(list(1));
     carry();
-    homeNow().guests.lost(FRONT);
+    backendNow().frontends.lost(FRONT);
     ask(OP.INBOX_INSERT, 1);
-    expect(heard[0]).toMatchObject({ op: OP.HOME_LOST });
+    expect(heard[0]).toMatchObject({ op: OP.BACKEND_LOST });
     pass(1_200);
-    lodging.answered(MQTT, heard[0]!.callId);
+    proxyClient.answered(MQTT, heard[0]!.callId);
     ask(OP.INBOX_INSERT, 2);
-    expect(homeNow().asked).toMatchObject([{ callId: 2 }]);
+    expect(backendNow().asked).toMatchObject([{ callId: 2 }]);
   });
 
   it('is sent away by a home that is about to go', () => {
-    lodging.hosts(list(1, 2));
+    proxyClient.hosts(list(1, 2));
     carry();
-    const first = homeNow();
-    first.guests.sendAway();
+    const first = backendNow();
+    first.frontends.sendAway();
     carry();
-    expect(homeNow()).not.toBe(first);
+    expect(backendNow()).not.toBe(first);
   });
 });
 
 describe('without a home', () => {
   it('what is wanted is refused after ten seconds, and what has happened is told to the next', () => {
-    lodging.hosts(list(1));
+    proxyClient.hosts(list(1));
     homes.delete(HOST_PEER + 1);
-    lodging.lost(HOST_PEER + 1);
-    lodging.hosts(list());
-    lodging.answered(MQTT, heard[0]!.callId);
+    proxyClient.lost(HOST_PEER + 1);
+    proxyClient.hosts(list());
+    proxyClient.answered(MQTT, heard[0]!.callId);
     heard = [];
     ask(OP.INBOX_INSERT, 5);
     ask(OP.INBOX_DETACH, 6);
@@ -232,27 +232,27 @@ describe('without a home', () => {
       [5, STATUS.NO_QUORUM],
       [6, STATUS.NO_QUORUM],
     ]);
-    lodging.hosts(list(2));
-    expect(homeNow().asked).toMatchObject([{ op: OP.INBOX_DETACH, callId: 0 }]);
+    proxyClient.hosts(list(2));
+    expect(backendNow().asked).toMatchObject([{ op: OP.INBOX_DETACH, callId: 0 }]);
   });
 });
 
 describe('a home that is behind', () => {
   it('is sent no more than it can take, and in the end all in order', () => {
-    lodging.hosts(list(1));
+    proxyClient.hosts(list(1));
     carry();
-    const home = homeNow();
-    home.isBehind = true;
+    const backend = backendNow();
+    backend.isBehind = true;
     const megabyte = 1024 * 1024;
     for (let i = 1; i <= 8; i++) ask(OP.INBOX_INSERT, i, megabyte);
-    expect(home.asked.length).toBeLessThan(6);
-    expect(lodging.isBehind).toBe(true);
-    home.isBehind = false;
+    expect(backend.asked.length).toBeLessThan(6);
+    expect(proxyClient.isBehind).toBe(true);
+    backend.isBehind = false;
     for (let turn = 0; turn < 8; turn++) {
-      home.guests.turned();
+      backend.frontends.turned();
       carry();
     }
-    expect(home.asked.map(({ callId }) => callId)).toEqual([1, 2, 3, 4, 5, 6, 7, 8]);
-    expect(lodging.isBehind).toBe(false);
+    expect(backend.asked.map(({ callId }) => callId)).toEqual([1, 2, 3, 4, 5, 6, 7, 8]);
+    expect(proxyClient.isBehind).toBe(false);
   });
 });

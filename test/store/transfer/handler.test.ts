@@ -15,7 +15,7 @@ import {
 } from '../../../src/contract/state.js';
 import { readFormerSession } from '../../../src/inbox/state/import.js';
 import { SERVICE } from '../../../src/kv/keys.js';
-import { StateDesk } from '../../../src/store/transfer/handler.js';
+import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import { attach, detach, insert, subscribe, to } from '../../inbox/inbox-calls.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { page, set } from '../../retain/retain-calls.js';
@@ -24,11 +24,11 @@ const SOURCE = 77;
 
 class World {
   readonly store = new StoreHarness();
-  readonly desk: StateDesk;
+  readonly desk: TransferHandler;
 
   constructor() {
     const look = () => this.store.nowMs;
-    this.desk = new StateDesk(this.store.ranges, { monotonicMs: look }, look);
+    this.desk = new TransferHandler(this.store.ranges, { monotonicMs: look }, look);
   }
 
   /** Lets everything become durable. */

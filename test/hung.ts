@@ -1,5 +1,5 @@
 /**
- * When a simulation or a test with real nodes is taken to hang. It says nothing of speed: what takes a minute alone takes four
- * beside other suites, and a shared machine has hours in which it is three times slower.
+ * The deadline after which a simulation or a test with real processes is taken to hang. It is far above the time that any
+ * test needs on a busy machine, and says nothing about speed.
  */
 export const HUNG_MS = 900_000;

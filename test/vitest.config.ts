@@ -1,52 +1,45 @@
+/** The projects that the tiers are made of; docs/testing.md describes both. */
 import { defineConfig } from 'vitest/config';
-import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
+// Fixes the seed before the workers start.
+import './seed.js';
 
 const COMMON = {
   root: new URL('..', import.meta.url).pathname,
-  setupFiles: 'test/leaks.ts',
+  setupFiles: ['test/leaks.ts', 'test/setup.ts'],
   pool: 'forks',
-  // A machine that is shared may stop for seconds; a test that fails twice in a row has a reason of its own.
-  retry: process.env.CI === undefined ? 0 : 1,
-  testTimeout: 60_000,
-  hookTimeout: 60_000,
-  tags: [{ name: 'long', description: '`npm run test:long` runs it, `npm test` does not' }],
+  testTimeout: HUNG_MS,
+  hookTimeout: HUNG_MS,
+  tags: [{ name: 'long', description: 'Only `npm run test:long` runs it.' }],
 } as const;
 
-/** Whole clusters, real or simulated. */
-const LARGE = 'test/{e2e,sim}/**/*.test.ts';
-const PATIENT = { ...COMMON, testTimeout: HUNG_MS, hookTimeout: HUNG_MS } as const;
-
-/** They open nothing and leave their process as it was, so they share one: loading and warming up take a third of their time. */
+/** These suites leave their process as they found it, so they share one, and load and warm up the source only once. */
 const PURE =
-  'test/{crdt,inbox,kv/balance,kv/raft,kv/replicated,mqtt,overlay,retain,routes,rpc,session-dict,underlay}/!(admission|levels|lmdb|topic-memory).test.ts';
+  'test/{crdt,inbox,kv/balance,kv/raft,kv/replicated,kv/propose,mqtt,mqtt/!(io|codec),overlay,retain,routes,rpc,session-dict,underlay}/!(admission|levels|lmdb|topic-cache).test.ts';
 
-/** They start programs that are part of the tests, and these have to be compiled. */
-const WITH_PROGRAMS = [
-  'test/sim/mutations.test.ts',
-  'test/e2e/{kv-cluster,kv-netns,cluster-netns,roaming-netns,services-calls,services-netns}.test.ts',
-];
+const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
 
-/** Suites that may take minutes begin first: in the end short ones keep every worker busy. */
-class LongestFirst extends BaseSequencer {
-  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const sorted = await super.sort(files);
-    const isLong = ({ moduleId }: TestSpecification) => /\/test\/(?:e2e|sim)\//.test(moduleId);
-    return [...sorted.filter(isLong), ...sorted.filter(file => !isLong(file))];
-  }
-}
+/** Projects of different groups never run at the same time. */
+const project = (name: string, groupOrder: number, options: object) => ({
+  test: { ...COMMON, name, sequence: { groupOrder }, ...options },
+});
+
+const ONE_AT_A_TIME = { maxWorkers: 1, globalSetup: ['test/programs.ts'] };
 
 export default defineConfig({
   test: {
     root: COMMON.root,
-    // On two cores as well: suites with real nodes wait for half of their time.
     maxWorkers: 3,
-    sequence: { sequencer: LongestFirst },
     projects: [
-      { test: { ...COMMON, name: 'small', include: ['test/**/*.test.ts'], exclude: [LARGE, PURE] } },
-      { test: { ...COMMON, name: 'pure', include: [PURE], isolate: false, restoreMocks: true } },
-      { test: { ...PATIENT, name: 'large', include: [LARGE], exclude: WITH_PROGRAMS } },
-      { test: { ...PATIENT, name: 'programs', include: WITH_PROGRAMS, globalSetup: ['test/programs.ts'] } },
+      project('unit', 1, {
+        include: ['test/**/*.test.ts'],
+        exclude: [...inFolder('{e2e,sim,cluster,long}'), PURE],
+      }),
+      project('pure', 1, { include: [PURE], isolate: false, restoreMocks: true }),
+      project('sim', 1, { include: inFolder('sim') }),
+      project('e2e', 2, { include: inFolder('e2e') }),
+      project('cluster', 3, { include: inFolder('cluster'), ...ONE_AT_A_TIME }),
+      project('long', 4, { include: inFolder('long'), ...ONE_AT_A_TIME }),
     ],
   },
 });

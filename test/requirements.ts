@@ -1,0 +1,36 @@
+/**
+ * Skips suites that need more than Node.js, and says why. With `SHOALMQ_NO_SKIPS=1`, which CI sets, such a suite fails
+ * instead.
+ *
+ *     describe.skipIf(lacksProgram('mosquitto_pub', 'mosquitto_sub'))('real clients', () => { ... });
+ */
+import { accessSync, constants } from 'node:fs';
+import { delimiter, join } from 'node:path';
+
+/** Debian installs servers where only root's PATH looks. */
+const FOLDERS = [...(process.env.PATH ?? '').split(delimiter), '/usr/sbin', '/sbin'];
+
+/** Returns the path of an installed program. */
+export function findProgram(name: string): string | undefined {
+  return FOLDERS.map(folder => join(folder, name)).find(path => {
+    try {
+      accessSync(path, constants.X_OK);
+      return true;
+    } catch {
+      return false;
+    }
+  });
+}
+
+/** Returns whether to skip a suite. `reason` says what this machine lacks, and is undefined if it lacks nothing. */
+export function lacks(reason: string | undefined): boolean {
+  if (reason === undefined) return false;
+  if (process.env.SHOALMQ_NO_SKIPS === '1') throw new Error(`SHOALMQ_NO_SKIPS forbids this skip: ${reason}`);
+  console.warn(`Tests are skipped: ${reason}`);
+  return true;
+}
+
+export function lacksProgram(...names: readonly string[]): boolean {
+  const missing = names.filter(name => findProgram(name) === undefined);
+  return lacks(missing.length === 0 ? undefined : `install ${missing.join(', ')} to run them`);
+}

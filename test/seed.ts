@@ -28,3 +28,8 @@ if (!Number.isSafeInteger(SEED) || SEED < 0)
 export function randomFor(name: string): SeededRandom {
   return new SeededRandom(SEED).fork(name);
 }
+
+/** Scales the number of generated cases. `npm test` plays a sample, and `npm run test:long` ten times as many. */
+export function cases(sample: number): number {
+  return Math.ceil(sample * Number(process.env.SHOALMQ_CASES ?? 1));
+}

@@ -1,9 +1,9 @@
 /** Runs before every test file: seeds the property tests, and makes a failed test print how to repeat it. */
 import fc from 'fast-check';
 import { beforeEach } from 'vitest';
-import { SEED } from './seed.js';
+import { cases, SEED } from './seed.js';
 
-fc.configureGlobal({ seed: SEED });
+fc.configureGlobal({ seed: SEED, numRuns: cases(100) });
 
 beforeEach(({ onTestFailed }) => {
   onTestFailed(() =>

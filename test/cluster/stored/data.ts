@@ -1,0 +1,34 @@
+/** Data directories as released builds have left them: test/data/storage/NAME.tar.gz. */
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { afterAll, expect } from 'vitest';
+import { runCli, type Settings } from '../../e2e/broker.js';
+import { SET, TENANT_USER } from './holdings.js';
+
+const FOLDER = resolve('test/data/storage');
+
+export function pack(dataDir: string, name: string): void {
+  mkdirSync(FOLDER, { recursive: true });
+  const tar = `tar --sort=name --owner=0 --group=0 --exclude=lock --exclude=reserve -C "$0" -cf - . | gzip -9n >"$1"`;
+  execFileSync('sh', ['-c', tar, dataDir, join(FOLDER, `${name}.tar.gz`)]);
+}
+
+export function unpack(name: string, dataDir: string): void {
+  mkdirSync(dataDir, { recursive: true });
+  execFileSync('tar', ['xzf', join(FOLDER, `${name}.tar.gz`), '-C', dataDir]);
+}
+
+/** Settings with which a broker knows the users that have something stored. */
+export async function settings(): Promise<Settings> {
+  const folder = mkdtempSync(join(tmpdir(), 'shoalmq-users-'));
+  afterAll(() => rmSync(folder, { recursive: true }));
+  const file = join(folder, 'passwords');
+  const { code, stderr } = await runCli(
+    ['passwd', '--stdin', file, TENANT_USER.username],
+    TENANT_USER.password,
+  );
+  expect(code, stderr).toBe(0);
+  return { ...SET, 'auth.passwordFile': file };
+}

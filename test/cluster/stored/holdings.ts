@@ -1,0 +1,431 @@
+/**
+ * Everything that a broker can be given to keep: how it is stored, and what a later release has to make of it. Beside each
+ * other, so that neither is forgotten.
+ *
+ * Whoever looks at a session takes what waits there. So all is stored in `COPIES`, under names of their own.
+ */
+import { expect } from 'vitest';
+import { runCli } from '../../e2e/broker.js';
+import {
+  type ConnectOptions,
+  connect,
+  type PublishProperties,
+  type TestClient,
+} from '../../e2e/client/client.js';
+import type { Target } from '../../e2e/client/wire.js';
+import { eventually } from '../../e2e/cluster-host.js';
+
+/** In seconds, 95 years: the tests mean the same for as long. */
+const FAR = 3_000_000_000;
+export const COPIES = [0, 1, 2] as const;
+
+/** Users of a tenant of their own. */
+export const TENANT_USER = { username: 'acme/carol', password: 'tenancy' } as const;
+/** For brokers that write and read. */
+export const SET = { 'limits.sessionExpirySecondsMax': 0xffff_ffff, 'auth.anonymous': true } as const;
+
+/** What a copy is stored under: topics begin with it, client ids too. */
+interface Place {
+  readonly target: Target;
+  readonly name: string;
+}
+
+interface Holding {
+  readonly what: string;
+  store(place: Place): Promise<void>;
+  check(place: Place): Promise<void>;
+}
+
+function session({ target, name }: Place, id: string, options: ConnectOptions = {}): Promise<TestClient> {
+  const { version = 5 } = options;
+  const life = version === 5 ? { expiry: FAR } : {};
+  return connect(target, { version, clean: false, clientId: `${name}-${id}`, ...life, ...options });
+}
+
+/** A session that was stored. */
+async function former(place: Place, id: string, options: ConnectOptions = {}): Promise<TestClient> {
+  const client = await session(place, id, options);
+  // MQTT 3.1 does not tell.
+  if (client.version !== 3) expect(client.connack.sessionPresent, `${client.clientId} is there`).toBe(true);
+  return client;
+}
+
+/** Does something by a client that leaves nothing. */
+async function briefly(
+  { target }: Place,
+  work: (client: TestClient) => Promise<unknown>,
+  options: ConnectOptions = {},
+): Promise<void> {
+  const client = await connect(target, { version: 5, ...options });
+  await work(client);
+  await client.disconnect();
+}
+
+function bytes(count: number): Buffer {
+  return Buffer.from(Array.from({ length: count }, (_, i) => (i * 7 + (i >> 8)) & 255));
+}
+
+const RICH: PublishProperties = {
+  payloadFormatIndicator: true,
+  messageExpiryInterval: FAR,
+  contentType: 'text/plain; charset=utf-8',
+  responseTopic: 'antworten/für/dich',
+  correlationData: Buffer.from([0, 1, 254, 255]),
+  userProperties: { farbe: 'grün', 色: '緑' },
+};
+
+function expectRich(properties: PublishProperties | undefined): void {
+  const { messageExpiryInterval, ...rest } = RICH;
+  expect(properties).toMatchObject(JSON.parse(JSON.stringify({ ...rest, correlationData: undefined })));
+  expect(properties!.correlationData).toEqual(RICH.correlationData);
+  expect(properties!.messageExpiryInterval).toBeGreaterThan(0);
+  expect(properties!.messageExpiryInterval).toBeLessThanOrEqual(messageExpiryInterval!);
+}
+
+const queues: Holding = {
+  what: 'messages that wait, for all protocol versions',
+  async store(place) {
+    for (const version of [3, 4, 5] as const) {
+      const reader = await session(place, `queue${version}`, { version });
+      const id = version === 5 ? { id: 268_435_455 } : {};
+      await reader.subscribe([`${place.name}/queue/#`, `${place.name}/now/${version}`], { qos: 2, ...id });
+      await reader.disconnect();
+    }
+    await briefly(place, async client => {
+      for (const [topic, payload, qos] of QUEUED)
+        await client.publish(`${place.name}/queue/${topic}`, payload, { qos });
+      await client.publish(`${place.name}/queue/rich`, 'mit Eigenschaften', { qos: 1, properties: RICH });
+      await client.publish(`${place.name}/queue/brief`, 'x', {
+        qos: 1,
+        properties: { messageExpiryInterval: 1 },
+      });
+    });
+  },
+  async check(place) {
+    for (const version of [3, 4, 5] as const) {
+      const reader = await former(place, `queue${version}`, { version });
+      for (const [topic, payload, qos] of QUEUED) {
+        const message = await reader.receive({
+          topic: `${place.name}/queue/${topic}`,
+          payload,
+          qos,
+          dup: false,
+        });
+        if (version === 5) expect(message.properties?.subscriptionIdentifier).toBe(268_435_455);
+      }
+      const { properties } = await reader.receive({ payload: 'mit Eigenschaften' });
+      if (version === 5) expectRich(properties);
+      await briefly(place, client => client.publish(`${place.name}/now/${version}`, 'new', { qos: 1 }));
+      await reader.receive({ topic: `${place.name}/now/${version}`, payload: 'new' });
+      await reader.expectNothing(50);
+      await reader.disconnect();
+    }
+  },
+};
+
+const QUEUED = [
+  ['eins', '1', 1],
+  ['zwei/größe/地/😀', '2 €', 2],
+  ['/leer//', '', 1],
+  ['large', bytes(100_000), 2],
+] as const;
+
+const underWay: Holding = {
+  what: 'messages that are under way to a client',
+  async store(place) {
+    for (const version of [4, 5] as const) {
+      const reader = await session(place, `way${version}`, { version });
+      const topic = `${place.name}/way/${version}`;
+      await reader.subscribe(topic, { qos: 2 });
+      await briefly(place, async client => {
+        await client.publish(topic, 'PUBREC has come', { qos: 2 });
+        await client.publish(topic, 'not acknowledged', { qos: 2 });
+        await client.publish(topic, 'not acknowledged', { qos: 1 });
+        await client.publish(topic, 'acknowledged', { qos: 1 });
+      });
+      await reader.expect('publish', { messageId: 1 });
+      reader.send({ cmd: 'pubrec', messageId: 1 });
+      await reader.expect('pubrel', { messageId: 1 });
+      for (const messageId of [2, 3, 4]) await reader.expect('publish', { messageId });
+      reader.send({ cmd: 'puback', messageId: 4 });
+      await reader.ping();
+      reader.drop();
+    }
+  },
+  async check(place) {
+    for (const version of [4, 5] as const) {
+      const reader = await former(place, `way${version}`, { version });
+      await reader.expect('pubrel', { messageId: 1 });
+      reader.send({ cmd: 'pubcomp', messageId: 1 });
+      await reader.receive({ messageId: 2, qos: 2, dup: true, payload: 'not acknowledged' });
+      await reader.receive({ messageId: 3, qos: 1, dup: true, payload: 'not acknowledged' });
+      await reader.expectNothing(50);
+      await reader.disconnect();
+    }
+  },
+};
+
+const received: Holding = {
+  what: 'QoS 2 messages that came from a client and are not released',
+  async store(place) {
+    const reader = await session(place, 'received');
+    await reader.subscribe(`${place.name}/received`, { qos: 1 });
+    await reader.disconnect();
+    for (const version of [4, 5] as const) {
+      const writer = await session(place, `writer${version}`, { version });
+      for (const messageId of [7, 65_535]) {
+        writer.post(`${place.name}/received`, `${messageId} of ${version}`, { qos: 2, messageId });
+        await writer.expect('pubrec', { messageId });
+      }
+      writer.drop();
+    }
+  },
+  async check(place) {
+    for (const version of [4, 5] as const) {
+      const writer = await former(place, `writer${version}`, { version });
+      writer.post(`${place.name}/received`, 'once more', { qos: 2, messageId: 7, dup: true });
+      await writer.expect('pubrec', { messageId: 7 });
+      for (const messageId of [7, 65_535]) {
+        writer.send({ cmd: 'pubrel', messageId });
+        const { reasonCode } = await writer.expect('pubcomp', { messageId });
+        expect(reasonCode ?? 0).toBe(0);
+      }
+      await writer.disconnect();
+    }
+    const reader = await former(place, 'received');
+    const texts = await reader.receiveTexts(4);
+    expect(texts).toEqual(['7 of 4', '65535 of 4', '7 of 5', '65535 of 5']);
+    await reader.expectNothing(50);
+    await reader.disconnect();
+  },
+};
+
+const options: Holding = {
+  what: 'the options of subscriptions',
+  async store(place) {
+    const reader = await session(place, 'options');
+    const at = (name: string) => `${place.name}/options/${name}`;
+    await reader.subscribe(at('plain'), { qos: 0, id: 1 });
+    await reader.subscribe(at('own'), { qos: 1, nl: true, rh: 2, id: 2 });
+    await reader.subscribe(at('+'), { qos: 2, rap: true, rh: 1 });
+    await reader.disconnect();
+  },
+  async check(place) {
+    const reader = await former(place, 'options');
+    const at = (name: string) => `${place.name}/options/${name}`;
+    // A subscription without an identifier matches beside one with.
+    await reader.publish(at('own'), 'mine', { qos: 2 });
+    await reader.receive({ topic: at('own'), payload: 'mine', qos: 2 });
+    await reader.expectNothing(50);
+    await reader.unsubscribe(at('+'));
+    await reader.publish(at('own'), 'mine', { qos: 2 });
+    await briefly(place, async client => {
+      await client.publish(at('own'), 'yours', { qos: 2, retain: true });
+      await client.publish(at('plain'), 'plain', { qos: 2 });
+      await client.publish(at('own'), '', { qos: 0, retain: true });
+    });
+    const { properties } = await reader.receive({ payload: 'yours', qos: 1, retain: false });
+    expect(properties?.subscriptionIdentifier).toBe(2);
+    await reader.receive({ payload: 'plain', qos: 0, properties: { subscriptionIdentifier: 1 } });
+    await reader.disconnect();
+  },
+};
+
+const SHARES = ['$share/gruppe-ä', '$oshare/ordered'];
+
+const shared: Holding = {
+  what: 'shared subscriptions',
+  async store(place) {
+    for (const [i, share] of SHARES.entries()) {
+      const reader = await session(place, `share${i}`);
+      await reader.subscribe(`${share}/${place.name}/share/${i}/#`, { qos: 1, id: 5 });
+      await reader.disconnect();
+      await briefly(place, client => client.publish(`${place.name}/share/${i}`, 'waits', { qos: 1 }));
+    }
+  },
+  async check(place) {
+    for (const i of SHARES.keys()) {
+      const reader = await former(place, `share${i}`);
+      await reader.receive({ payload: 'waits', properties: { subscriptionIdentifier: 5 } });
+      await briefly(place, client => client.publish(`${place.name}/share/${i}/now`, 'new', { qos: 1 }));
+      await reader.receive({ payload: 'new' });
+      await reader.disconnect();
+    }
+  },
+};
+
+const wills: Holding = {
+  what: 'a will that waits, and none of whoever came back',
+  async store(place) {
+    const will = {
+      ...{ topic: `${place.name}/wills`, payload: Buffer.from('lebt wohl'), qos: 2 as const, retain: true },
+      properties: { willDelayInterval: FAR, contentType: 'text/plain' },
+    };
+    (await session(place, 'will', { will })).drop();
+    (await session(place, 'back', { will })).drop();
+    await (await session(place, 'back')).disconnect();
+  },
+  async check(place) {
+    await briefly(place, async reader => {
+      await reader.subscribe(`${place.name}/wills`, { qos: 2 });
+      await (await former(place, 'back')).disconnect();
+      await reader.expectNothing(50);
+      // With its session a will's delay ends.
+      await briefly(place, async () => undefined, { clientId: `${place.name}-will`, clean: true });
+      await reader.receive({ payload: 'lebt wohl', qos: 2, properties: { contentType: 'text/plain' } });
+      await reader.expectNothing(50);
+    });
+  },
+};
+
+const RETAINED = [
+  ['0', 'null', 0],
+  ['1', 'eins', 1],
+  ['2/größe/地/😀', 'zwei', 2],
+  ['/leer//', 'empty levels', 1],
+  ['large', bytes(100_000), 1],
+] as const;
+
+const retained: Holding = {
+  what: 'retained messages',
+  async store(place) {
+    const at = (topic: string) => `${place.name}/retained/${topic}`;
+    const kept = { qos: 1, retain: true } as const;
+    await briefly(place, async client => {
+      await client.publish(at('1'), 'replaced', kept);
+      await client.publish(at('deleted'), 'x', kept);
+      await client.publish(at('deleted'), '', kept);
+      await client.publish(at('brief'), 'x', { ...kept, properties: { messageExpiryInterval: 1 } });
+      await client.publish(at('rich'), 'mit Eigenschaften', { ...kept, properties: RICH });
+      for (const [topic, payload, qos] of RETAINED)
+        await client.publish(at(topic), payload, { qos, retain: true });
+    });
+  },
+  async check(place) {
+    const at = (topic: string) => `${place.name}/retained/${topic}`;
+    await briefly(place, async client => {
+      await client.subscribe(at('#'), { qos: 2 });
+      const found = new Map<string, Awaited<ReturnType<TestClient['receive']>>>();
+      while (found.size < RETAINED.length + 1) {
+        const message = await client.receive({ retain: true });
+        expect(found.has(message.topic), `${message.topic} comes once`).toBe(false);
+        found.set(message.topic, message);
+      }
+      await client.expectNothing(50);
+      expectRich(found.get(at('rich'))?.properties);
+      for (const [topic, payload, qos] of RETAINED) {
+        expect(found.get(at(topic))?.qos, topic).toBe(qos);
+        expect(Buffer.from(payload).equals(found.get(at(topic))!.payload as Buffer), topic).toBe(true);
+      }
+    });
+  },
+};
+
+const lives: Holding = {
+  what: 'sessions for ever, and for a second',
+  async store(place) {
+    for (const [id, expiry] of LIVES) {
+      const client = await session(place, id, { expiry });
+      await client.subscribe(`${place.name}/lives`, { qos: 1 });
+      await client.disconnect();
+    }
+  },
+  async check(place) {
+    await (await former(place, 'for-ever')).disconnect();
+    const { connack } = await session(place, 'second', { expiry: 0 });
+    expect(connack.sessionPresent).toBe(false);
+  },
+};
+
+const LIVES = [
+  ['for-ever', 0xffff_ffff],
+  ['second', 1],
+] as const;
+
+const tenants: Holding = {
+  what: 'tenants: the same client id and topic, and other messages',
+  async store(place) {
+    for (const user of [{}, TENANT_USER]) {
+      const reader = await session(place, 'tenants', user);
+      await reader.subscribe(`${place.name}/tenants`, { qos: 1, rh: 2 });
+      await reader.disconnect();
+      const text = 'username' in user ? 'of acme' : 'of nobody';
+      const kept = { qos: 1, retain: true } as const;
+      await briefly(place, client => client.publish(`${place.name}/tenants`, text, kept), user);
+    }
+  },
+  async check(place) {
+    for (const user of [{}, TENANT_USER]) {
+      const payload = 'username' in user ? 'of acme' : 'of nobody';
+      const reader = await former(place, 'tenants', user);
+      await reader.receive({ payload, retain: false });
+      await reader.subscribe(`${place.name}/tenants`, { qos: 1 });
+      await reader.receive({ payload, retain: true });
+      await reader.expectNothing(50);
+      await reader.disconnect();
+    }
+  },
+};
+
+const HOLDINGS = [queues, underWay, received, options, shared, wills, retained, lives, tenants];
+
+/** One session that nodes of several names all have: it subscribes to what differs, and one message waits there. */
+export const EVERYWHERE = 'everywhere';
+
+export async function store(target: Target, name: string): Promise<void> {
+  for (const copy of COPIES)
+    for (const holding of HOLDINGS) await holding.store({ target, name: `${name}/${copy}` });
+  const place = { target, name };
+  const client = await connect(target, { version: 5, clientId: EVERYWHERE, clean: false, expiry: FAR });
+  await client.subscribe([`${EVERYWHERE}/all`, `${EVERYWHERE}/${name}`], { qos: 1 });
+  await client.disconnect();
+  await briefly(place, async publisher => {
+    await publisher.publish(`${EVERYWHERE}/all`, `for all, at ${name}`, { qos: 1, retain: true });
+    await publisher.publish(`${EVERYWHERE}/${name}`, `only at ${name}`, { qos: 1 });
+  });
+}
+
+/** Each copy can be looked at once. */
+export async function expectStored(
+  target: Target,
+  name: string,
+  copy: (typeof COPIES)[number],
+): Promise<void> {
+  const looks = HOLDINGS.map(({ what, check }) =>
+    check({ target, name: `${name}/${copy}` }).catch(error => {
+      throw new Error(`${what}, of ${name}/${copy}: ${error.message}`, { cause: error });
+    }),
+  );
+  await Promise.all(looks);
+}
+
+/** Entries of the map, which `shoalmq kv` puts and gets. */
+const ENTRIES = [
+  ['mode', 'calm'],
+  ['größe/地', 'grün'],
+  ['long', 'x'.repeat(5000)],
+] as const;
+
+/** For the map to have its first range. */
+const BEGINNING_MS = 40_000;
+
+function kv(dataDir: string, ...args: string[]) {
+  return runCli(['kv', ...args, '--set', `node.dataDir=${dataDir}`]);
+}
+
+export async function storeEntries(dataDir: string, name: string): Promise<void> {
+  for (const [key, value] of [...ENTRIES, ['deleted', 'x']] as const)
+    await eventually(BEGINNING_MS, async () => {
+      const { code, stderr } = await kv(dataDir, 'put', `${name}/${key}`, value);
+      expect(code, stderr).toBe(0);
+    });
+  expect((await kv(dataDir, 'delete', `${name}/deleted`)).code).toBe(0);
+}
+
+export async function expectEntries(dataDir: string, name: string): Promise<void> {
+  for (const [key, value] of ENTRIES) {
+    const { code, stdout, stderr } = await kv(dataDir, 'get', `${name}/${key}`);
+    expect({ code, stderr, stdout: stdout.trimEnd() }, key).toEqual({ code: 0, stderr: '', stdout: value });
+  }
+  expect((await kv(dataDir, 'get', `${name}/deleted`)).code).toBe(1);
+}

@@ -21,8 +21,12 @@ const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
 
 /** Projects of different groups never run at the same time. */
 const project = (name: string, groupOrder: number, options: object) => ({
-  test: { ...COMMON, name, sequence: { groupOrder }, ...options },
+  test: { ...COMMON, name, sequence: { groupOrder }, ...PRODUCTION, ...options },
 });
+
+/** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
+const FAST = { env: { SHOALMQ_TIME_SCALE: process.env.SHOALMQ_TIME_SCALE ?? '0.33' } };
+const PRODUCTION = { env: { SHOALMQ_TIME_SCALE: '1' } };
 
 const ONE_AT_A_TIME = { maxWorkers: 1, globalSetup: ['test/programs.ts'] };
 
@@ -37,8 +41,8 @@ export default defineConfig({
       }),
       project('pure', 1, { include: [PURE], isolate: false, restoreMocks: true }),
       project('sim', 1, { include: inFolder('sim') }),
-      project('e2e', 2, { include: inFolder('e2e') }),
-      project('cluster', 3, { include: inFolder('cluster'), ...ONE_AT_A_TIME }),
+      project('e2e', 2, { include: inFolder('e2e'), ...FAST }),
+      project('cluster', 3, { include: inFolder('cluster'), ...ONE_AT_A_TIME, ...FAST }),
       project('long', 4, { include: inFolder('long'), ...ONE_AT_A_TIME }),
     ],
   },

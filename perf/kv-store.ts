@@ -114,7 +114,7 @@ export class Bench {
       members: [{ replica: 1, store: this.store.id, role: 0 }],
       ...{ membersAt: 1, changing: false, nextReplica: 2, merging: undefined, absorbed: [], pristine: true },
     };
-    this.store.found(descriptor);
+    this.store.bootstrap(descriptor);
     this.settle();
     if (this.store.replica(id)?.isLeader !== true) throw new Error(`range ${id} has no leader`);
   }

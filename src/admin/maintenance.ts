@@ -1,4 +1,4 @@
-import type { Emptiness } from '../kv/balance/order-codec.js';
+import type { DrainMode } from '../kv/balance/order-codec.js';
 
 /**
  * How a node is emptied, so that it can be stopped without anybody missing it, and how it gives clients away that others
@@ -49,7 +49,7 @@ export interface Steps {
   /** Clients to be sent away now. */
   readonly clients: number;
   readonly refusesNewcomers: boolean;
-  readonly stores: Emptiness;
+  readonly stores: DrainMode;
 }
 
 /** Clients that come back do so within seconds: before that a node that has few enough may soon have too many again. */

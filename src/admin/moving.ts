@@ -1,14 +1,14 @@
 import { NO_BYTES } from '../base/bytes.js';
 import { comparePlacement, PHASE, type Placement } from '../contract/placement.js';
 import {
-  type Adopting,
-  encodeStateAsk,
+  type ImportStatus,
+  encodeStateRequest,
   RecordReader,
-  readAdopting,
+  readImportStatus,
   readPlacements,
   readStatePage,
   STATE,
-  STATE_ASK,
+  STATE_REQUEST,
 } from '../contract/state.js';
 import { SERVICE } from '../kv/keys.js';
 import { askStores, PIECE_BYTES_MAX, type Stores } from './state-routes.js';
@@ -79,7 +79,7 @@ export class TenantMove {
   /** Asks until some store has come so far, or further. */
   private async reach(stores: Stores, service: number, phase: number) {
     const placement = { ...this.plan, phase };
-    const ask = encodeStateAsk({ kind: STATE_ASK.PLACE, service, placement });
+    const ask = encodeStateRequest({ kind: STATE_REQUEST.PLACE, service, placement });
     for (this.pauses = 0; ; await this.pause()) {
       const asked = await askStores(stores, undefined, ask);
       if (asked.kind !== 'answer') continue;
@@ -105,7 +105,7 @@ export class TenantMove {
 
   private async *read(service: number, store: number): AsyncGenerator<Uint8Array> {
     for (let reader = 0, isLast = false; !isLast; ) {
-      const ask = encodeStateAsk({ kind: STATE_ASK.READ, service, reader, leaving: this.plan });
+      const ask = encodeStateRequest({ kind: STATE_REQUEST.READ, service, reader, leaving: this.plan });
       const asked = await askStores(this.from, store, ask);
       const page = asked.kind === 'answer' ? readStatePage(asked.reader) : undefined;
       if (page === undefined || page.state === STATE.LOST) throw new MoveStalled(INTERRUPTED);
@@ -120,12 +120,12 @@ export class TenantMove {
     store: number,
     at: number,
     piece: Uint8Array,
-    isDone: (answer: Adopting) => boolean,
+    isDone: (answer: ImportStatus) => boolean,
   ): Promise<void> {
-    const ask = encodeStateAsk({ kind: STATE_ASK.ADOPT, service, source: this.plan.source, at, piece });
+    const ask = encodeStateRequest({ kind: STATE_REQUEST.IMPORT, service, source: this.plan.source, at, piece });
     for (this.pauses = 0; ; await this.pause()) {
       const asked = await askStores(this.to, store, ask);
-      const answer = asked.kind === 'answer' ? readAdopting(asked.reader) : undefined;
+      const answer = asked.kind === 'answer' ? readImportStatus(asked.reader) : undefined;
       if (answer?.state !== STATE.OK && answer?.state !== STATE.LATER) throw new MoveStalled(INTERRUPTED);
       if (isDone(answer)) return;
     }

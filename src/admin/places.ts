@@ -4,15 +4,15 @@ import { rendezvousPick } from '../base/rendezvous.js';
 import { DEFAULT_GROUP } from '../config/services.js';
 import { PHASE, type Placement } from '../contract/placement.js';
 import {
-  encodeStateAsk,
-  readAdopting,
+  encodeStateRequest,
+  readImportStatus,
   readPlacements,
   readTenants,
   STATE,
-  STATE_ASK,
-  type StateAsk,
+  STATE_REQUEST,
+  type StateRequest,
 } from '../contract/state.js';
-import { EVERYWHERE, SERVICE } from '../kv/keys.js';
+import { FULLY_REPLICATED, SERVICE } from '../kv/keys.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import type { Directive } from '../rpc/traffic.js';
 import { MoveStalled, type Sleep, TenantMove } from './moving.js';
@@ -121,15 +121,15 @@ export class Places {
     const source = this.read.get(place.group)?.leaving.get(place.tenant)?.source;
     if (place.to === undefined || source === undefined) return place;
     let copied = 0;
-    for (const service of EVERYWHERE) {
+    for (const service of FULLY_REPLICATED) {
       const answer = await this.ask(place.to, {
-        kind: STATE_ASK.ADOPT,
+        kind: STATE_REQUEST.IMPORT,
         service,
         source,
         at: 0,
         piece: NO_BYTES,
       });
-      if (answer !== undefined) copied += readAdopting(answer).steps;
+      if (answer !== undefined) copied += readImportStatus(answer).steps;
     }
     return { ...place, copied };
   }
@@ -169,7 +169,7 @@ export class Places {
 
   /** A tenant that leaves is served by nobody until it has arrived, so no move begins that is known to get stuck. */
   private async unfit(group: string): Promise<string | undefined> {
-    for (const service of EVERYWHERE) {
+    for (const service of FULLY_REPLICATED) {
       const state = (await this.placements(group, service, Number.MAX_SAFE_INTEGER))?.state;
       if (state === STATE.OLD)
         return `the stores of ${groupWords(group)} cannot move tenants yet: they can some seconds after all nodes run this release`;
@@ -202,7 +202,7 @@ export class Places {
   /** Moves those that have stored something elsewhere than a directive wants, one at a time. */
   async followDirectives(): Promise<void> {
     for (const group of this.read.keys())
-      for (const service of EVERYWHERE)
+      for (const service of FULLY_REPLICATED)
         for await (const tenant of this.tenants(group, service)) {
           const wanted = this.directedTo(tenant);
           if (wanted === undefined || wanted === this.placeOf(tenant).group) continue;
@@ -229,7 +229,7 @@ export class Places {
 
   private async *tenants(group: string, service: number): AsyncGenerator<string> {
     for (let after: string | undefined = ''; after !== undefined; ) {
-      const answer = await this.ask(group, { kind: STATE_ASK.TENANTS, service, after });
+      const answer = await this.ask(group, { kind: STATE_REQUEST.TENANTS, service, after });
       const page: readonly string[] = answer === undefined ? [] : readTenants(answer);
       yield* page;
       after = page.at(-1);
@@ -237,13 +237,13 @@ export class Places {
   }
 
   private async placements(group: string, service: number, since: number) {
-    const answer = await this.ask(group, { kind: STATE_ASK.PLACEMENTS, service, since });
+    const answer = await this.ask(group, { kind: STATE_REQUEST.PLACEMENTS, service, since });
     return answer && readPlacements(answer);
   }
 
-  private async ask(group: string, ask: StateAsk) {
+  private async ask(group: string, ask: StateRequest) {
     const stores = this.options.groups.get(group);
-    const asked = stores && (await askStores(stores, undefined, encodeStateAsk(ask)));
+    const asked = stores && (await askStores(stores, undefined, encodeStateRequest(ask)));
     return asked?.kind === 'answer' ? asked.reader : undefined;
   }
 }

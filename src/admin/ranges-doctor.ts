@@ -1,5 +1,5 @@
 import {
-  type ClusterPicture,
+  type ClusterView,
   eligible,
   leadersOf,
   MEMBER,
@@ -14,7 +14,7 @@ import { type RangeRow, rangesReport, serviceWords, storeName } from './ranges.j
 
 /** What the doctor says of the replicated storage: what cannot be read or written, what is in danger, what to do. */
 export interface KvPatient {
-  readonly picture: ClusterPicture;
+  readonly picture: ClusterView;
   readonly rules: Rules;
   readonly stopped: readonly string[];
   /** Services of which the asked node has ever seen a range with something in it (node/cluster/bootstrap-marker.ts). */
@@ -176,7 +176,7 @@ function twins({ picture }: KvPatient): Finding[] {
   return [...found.values()];
 }
 
-function doOverlap({ stores }: ClusterPicture, one: number, other: number): boolean {
+function doOverlap({ stores }: ClusterView, one: number, other: number): boolean {
   const replicas = stores.flatMap(store => store.replicas);
   const of = (genesis: number) => replicas.filter(replica => replica.genesis === genesis);
   return of(one).some(left => of(other).some(right => overlap(left.boundary, right.boundary)));
@@ -195,7 +195,7 @@ function lostStores({ picture, rules, nowMs }: KvPatient, ranges: readonly Range
 }
 
 interface Lost {
-  readonly picture: ClusterPicture;
+  readonly picture: ClusterView;
   readonly account: StoreStatus;
   readonly rules: Rules;
   readonly nowMs: number;

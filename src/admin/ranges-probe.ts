@@ -23,15 +23,15 @@ export async function examineKv(
   const { access, accounts } = kv;
   // Of a node that is in no cluster there is nothing to be said that its own log would not say.
   if (access === undefined) return [];
-  const { ranges } = rangesReport(accounts.picture());
+  const { ranges } = rangesReport(accounts.view());
   const map = serviceWords(SERVICE.MAP);
   const tried = ranges.filter(({ service }) => service === map).slice(0, PROBES_MAX);
   const probes = await Promise.all(tried.map(row => probe(access, row, clock)));
-  const { steering } = accounts;
+  const { overrides } = accounts;
   return kvFindings({
-    picture: accounts.picture(),
-    rules: rulesOf(steering),
-    stopped: steering.stopped,
+    picture: accounts.view(),
+    rules: rulesOf(overrides),
+    stopped: overrides.stopped,
     begun: kv.begunServices,
     nowMs: clock.monotonicMs(),
     probes,

@@ -1,14 +1,14 @@
 import type { Clock } from '../base/env.js';
 import { BALANCERS } from '../kv/balance/balancer-loop.js';
 import {
-  type ClusterPicture,
+  type ClusterView,
   leadersOf,
   type StoreStatus,
   serviceOf,
 } from '../kv/balance/cluster-picture.js';
 import { decodeAnswer, encodeOrder, type OrderAnswer, type RangeOrder } from '../kv/balance/order-codec.js';
 import { changedRules, DEFAULT_RULES, type Rules } from '../kv/balance/rules.js';
-import { encodeSteering, RULES_KEY, rulesOf, type Steering } from '../kv/balance/rules-entry.js';
+import { encodeOverrides, RULES_KEY, rulesOf, type RuleOverrides } from '../kv/balance/rules-entry.js';
 import { BOUNDARY_BYTES_MAX } from '../kv/balance/status-codec.js';
 import type { Publication, StoreStatuses } from '../kv/balance/store-statuses.js';
 import type { RpcResult } from '../rpc/failure.js';
@@ -87,11 +87,11 @@ export function kvRoutes(kv: KvSource, clock: Asked['clock'], patience: Patience
   const asked = { kv, clock, patience };
   const ok = (body: object): Answer => ({ status: 200, body });
   return new Map<string, Route>([
-    ['GET /kv/ranges', () => ok(rangesReport(kv.accounts.picture()))],
-    ['GET /kv/stores', () => ok(storesReport(kv.accounts.picture(), kv.ownStores, clock.monotonicMs()))],
+    ['GET /kv/ranges', () => ok(rangesReport(kv.accounts.view()))],
+    ['GET /kv/stores', () => ok(storesReport(kv.accounts.view(), kv.ownStores, clock.monotonicMs()))],
     ['GET /kv/balancers', async () => ok(await balancersReport(asked))],
     ['POST /kv/balancers', body => setBalancer(asked, body)],
-    ['GET /kv/rules', () => ok(rulesReport(kv.accounts.steering))],
+    ['GET /kv/rules', () => ok(rulesReport(kv.accounts.overrides))],
     ['POST /kv/rules', body => setRules(asked, body)],
     ['POST /kv/transfer', body => order(asked, 'transfer', body)],
     ['POST /kv/split', body => order(asked, 'split', body)],
@@ -130,7 +130,7 @@ async function order(
   kind: RangeOrder['kind'],
   body: unknown,
 ): Promise<Answer> {
-  const picture = kv.accounts.picture();
+  const picture = kv.accounts.view();
   const wanted = wantedOrder(picture, kind, body);
   if (wanted.kind === 'refused') return wanted.answer;
   const isSeen = watch(picture, wanted.order, wanted.store);
@@ -139,17 +139,17 @@ async function order(
   if (typeof answer === 'string') return refusal(504, answer);
   if (answer.kind === 'refused') return refusal(409, answer.why);
   const endMs = clock.monotonicMs() + SEEN_MS_MAX;
-  let seen = isSeen(kv.accounts.picture());
+  let seen = isSeen(kv.accounts.view());
   while (!seen && clock.monotonicMs() < endMs) {
     await patience.sleep(LOOK_MS);
-    seen = isSeen(kv.accounts.picture());
+    seen = isSeen(kv.accounts.view());
   }
   const report: OrderReport = { state: seen ? 'done' : 'begun' };
   return { status: 200, body: report };
 }
 
 /** Asks the balancers of all stores not to undo what comes now; who does not hear it in time may. */
-async function standBack(kv: KvSource, { stores }: ClusterPicture, patience: Patience): Promise<void> {
+async function standBack(kv: KvSource, { stores }: ClusterView, patience: Patience): Promise<void> {
   const bytes = encodeOrder({ kind: 'stand-back' });
   const asked = stores.filter(({ alive, services }) => alive && services.length > 0);
   await patience.inTime(Promise.all(asked.map(({ store }) => kv.steer(store, bytes))), STOOD_BACK_MS_MAX);
@@ -165,7 +165,7 @@ async function give(kv: KvSource, wanted: RangeOrder, store: number): Promise<Or
 }
 
 async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promise<OrderAnswer | string> {
-  const { name } = storeName(kv.accounts.picture(), store);
+  const { name } = storeName(kv.accounts.view(), store);
   const result = await kv.steer(store, bytes);
   if (result.kind !== 'ok')
     return `${name} did not answer (${result.kind}); look at "kv ranges" before you try again`;
@@ -175,7 +175,7 @@ async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promise<Orde
   );
 }
 
-function wantedOrder(picture: ClusterPicture, kind: RangeOrder['kind'], body: unknown): Wanted {
+function wantedOrder(picture: ClusterView, kind: RangeOrder['kind'], body: unknown): Wanted {
   const refused = (answer: Answer): Wanted => ({ kind: 'refused', answer });
   const malformed = () => refused(refusal(400, `the body has to be ${WORDS[kind]}`));
   if (typeof body !== 'object' || body === null) return malformed();
@@ -218,8 +218,8 @@ function wantedOrder(picture: ClusterPicture, kind: RangeOrder['kind'], body: un
 }
 
 /** Says of later pictures whether the order has come about. */
-function watch(before: ClusterPicture, wanted: RangeOrder, store: number): (now: ClusterPicture) => boolean {
-  const leadership = (picture: ClusterPicture, range: number) => leadersOf(picture).of(range);
+function watch(before: ClusterView, wanted: RangeOrder, store: number): (now: ClusterView) => boolean {
+  const leadership = (picture: ClusterView, range: number) => leadersOf(picture).of(range);
   const epoch = leadership(before, wanted.range)?.replica.epoch ?? 0;
   return now => {
     const found = leadership(now, wanted.range);
@@ -250,12 +250,12 @@ function shown(words: string): string {
 function forget(kv: KvSource, body: unknown): Answer {
   const { store: words } = (body ?? {}) as { store?: unknown };
   if (typeof words !== 'string') return refusal(400, 'the body has to be {"store": STORE}');
-  const picture = kv.accounts.picture();
+  const picture = kv.accounts.view();
   const named = namedStore(picture, shown(words));
   if (named.kind === 'unknown') return refusal(404, named.why);
   const { store, alive } = named.value;
   if (alive) return refusal(409, `${shown(words)} lives; only a store that is lost can be forgotten`);
-  const changes = kv.accounts.forgetting(store);
+  const changes = kv.accounts.deletionsFor(store);
   kv.publish(changes);
   return { status: 200, body: { forgotten: storeName(picture, store) } };
 }
@@ -263,7 +263,7 @@ function forget(kv: KvSource, body: unknown): Answer {
 // -- Balancers and rules -------------------------------------------------------------------------------------
 
 async function balancersReport({ kv, patience }: Asked): Promise<BalancersReport> {
-  const picture = kv.accounts.picture();
+  const picture = kv.accounts.view();
   const stores = picture.stores.filter(({ alive, services }) => alive && services.length > 0);
   const bytes = encodeOrder({ kind: 'balancers' });
   const answers = await Promise.all(
@@ -274,7 +274,7 @@ async function balancersReport({ kv, patience }: Asked): Promise<BalancersReport
       return { name, told: isTold ? answer.balancers : undefined };
     }),
   );
-  const { stopped } = kv.accounts.steering;
+  const { stopped } = kv.accounts.overrides;
   const balancers = BALANCERS.map(({ name }): BalancerRow => {
     const rows = answers.flatMap(({ name: store, told }) =>
       (told ?? []).filter(row => row.name === name).map(row => ({ ...row, store })),
@@ -303,12 +303,12 @@ function setBalancer(asked: Asked, body: unknown): Answer {
   const names = BALANCERS.map(balancer => balancer.name);
   if (!names.includes(name))
     return refusal(404, `no balancer is called ${shown(name)}; there are ${names.join(', ')}`);
-  const { changes, stopped } = kv.accounts.steering;
+  const { changes, stopped } = kv.accounts.overrides;
   const others = stopped.filter(other => other !== name);
   return steered(asked, { changes, stopped: running ? others : [...others, name].sort() });
 }
 
-function rulesReport(steering: Steering): RulesReport {
+function rulesReport(steering: RuleOverrides): RulesReport {
   const values = rulesOf(steering);
   const names = Object.keys(DEFAULT_RULES) as (keyof Rules)[];
   return { rules: names.map(name => ({ name, value: values[name], initial: DEFAULT_RULES[name] })) };
@@ -320,7 +320,7 @@ function setRules(asked: Asked, body: unknown): Answer {
   const { set = {}, unset = [] } = (body ?? {}) as { set?: unknown; unset?: unknown };
   if (typeof set !== 'object' || set === null || Array.isArray(set) || !Array.isArray(unset))
     return refusal(400, 'the body has to be {"set": {RULE: NUMBER}, "unset": [RULE]}');
-  const { changes, stopped } = kv.accounts.steering;
+  const { changes, stopped } = kv.accounts.overrides;
   const wanted: Record<string, unknown> = { ...changes, ...set };
   for (const name of unset) {
     if (typeof name !== 'string' || !Object.hasOwn(DEFAULT_RULES, name)) {
@@ -337,9 +337,9 @@ function setRules(asked: Asked, body: unknown): Answer {
   return steered(asked, { changes: Object.fromEntries(different), stopped });
 }
 
-function steered({ kv, clock }: Asked, changed: Omit<Steering, 'atMs'>): Answer {
-  const atMs = Math.max(Math.round(clock.wallMs()), kv.accounts.steering.atMs + 1);
+function steered({ kv, clock }: Asked, changed: Omit<RuleOverrides, 'atMs'>): Answer {
+  const atMs = Math.max(Math.round(clock.wallMs()), kv.accounts.overrides.atMs + 1);
   const steering = { ...changed, atMs };
-  kv.publish([{ key: RULES_KEY, bytes: encodeSteering(steering) }]);
+  kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(steering) }]);
   return { status: 200, body: { ...rulesReport(steering), stopped: steering.stopped } };
 }

@@ -1,13 +1,13 @@
 import {
-  accountOf,
-  type ClusterPicture,
+  statusOf,
+  type ClusterView,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
 } from '../kv/balance/cluster-picture.js';
-import { rangeWords } from '../kv/balance/orders.js';
+import { formatRange } from '../kv/balance/orders.js';
 import { KIND_CLIENT, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
 
@@ -103,7 +103,7 @@ export function serviceWords(service: number): string {
 
 // -- Ranges --------------------------------------------------------------------------------------------------
 
-export function rangesReport(picture: ClusterPicture): RangesReport {
+export function rangesReport(picture: ClusterView): RangesReport {
   const ranges = [...accountsOf(picture).values()].map(accounts => rowOf(picture, accounts));
   return { ranges: ranges.sort(byKey) };
 }
@@ -113,7 +113,7 @@ interface Held {
   readonly replica: ReplicaStatus;
 }
 
-function accountsOf({ stores }: ClusterPicture): Map<number, Held[]> {
+function accountsOf({ stores }: ClusterView): Map<number, Held[]> {
   const byRange = new Map<number, Held[]>();
   for (const store of stores)
     for (const replica of store.replicas) {
@@ -124,7 +124,7 @@ function accountsOf({ stores }: ClusterPicture): Map<number, Held[]> {
   return byRange;
 }
 
-function rowOf(picture: ClusterPicture, accounts: readonly Held[]): RangeRow {
+function rowOf(picture: ClusterView, accounts: readonly Held[]): RangeRow {
   // Whoever leads knows best; otherwise the newest that is known, of the living if there are any.
   const newest = [...accounts].sort(
     (one, other) =>
@@ -137,7 +137,7 @@ function rowOf(picture: ClusterPicture, accounts: readonly Held[]): RangeRow {
   const replica = leadership?.replica ?? newest;
   const members = replica.members
     .map(({ store, role }): MemberRow => {
-      const alive = accountOf(picture, store)?.alive === true;
+      const alive = statusOf(picture, store)?.alive === true;
       return { ...storeName(picture, store), role: role === MEMBER.VOTER ? 'voter' : 'learner', alive };
     })
     .sort((one, other) => (placeOf(one) < placeOf(other) ? -1 : 1));
@@ -160,7 +160,7 @@ function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'm
   const { bytes, writesPerSecond, queriesPerSecond, splitKey } = load;
   const { start, end } = boundary;
   return {
-    id: rangeWords(range),
+    id: formatRange(range),
     service: serviceWords(serviceOf(replica)),
     sole: false,
     from: keyWords(start),
@@ -224,7 +224,7 @@ function byKey(one: RangeRow, other: RangeRow): number {
 // -- Stores --------------------------------------------------------------------------------------------------
 
 export function storesReport(
-  picture: ClusterPicture,
+  picture: ClusterView,
   ownStores: readonly number[],
   nowMs: number,
 ): StoresReport {
@@ -257,8 +257,8 @@ function nameOf({ store, name }: StoreStatus): StoreName {
   return { id, name: name === '' ? id : name };
 }
 
-export function storeName(picture: ClusterPicture, store: number): StoreName {
-  const account = accountOf(picture, store);
+export function storeName(picture: ClusterView, store: number): StoreName {
+  const account = statusOf(picture, store);
   const id = store.toString(36);
   return account === undefined ? { id, name: id } : nameOf(account);
 }
@@ -271,7 +271,7 @@ export type Named<T> =
   | { readonly kind: 'unknown'; readonly why: string };
 
 /** A store by its id or name. A name that several have, as after a data directory was made anew, names none. */
-export function namedStore(picture: ClusterPicture, words: string): Named<StoreStatus> {
+export function namedStore(picture: ClusterView, words: string): Named<StoreStatus> {
   const { stores } = picture;
   const byId = stores.find(({ store }) => store.toString(36) === words);
   if (byId !== undefined) return { kind: 'found', value: byId };
@@ -287,10 +287,10 @@ export function namedStore(picture: ClusterPicture, words: string): Named<StoreS
 }
 
 /** A range that stores share, by its id: one of the accounts of it. */
-export function namedRange(picture: ClusterPicture, words: string): Named<ReplicaStatus> {
+export function namedRange(picture: ClusterView, words: string): Named<ReplicaStatus> {
   const found = picture.stores
     .flatMap(({ replicas }) => replicas)
-    .find(({ range }) => rangeWords(range) === words);
+    .find(({ range }) => formatRange(range) === words);
   if (found === undefined)
     return { kind: 'unknown', why: `there is no range ${words}; "kv ranges" lists them` };
   return { kind: 'found', value: leadersOf(picture).of(found.range)?.replica ?? found };

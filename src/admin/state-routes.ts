@@ -1,11 +1,11 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import {
-  encodeStateAsk,
+  encodeStateRequest,
   RECORD,
-  readAdopting,
+  readImportStatus,
   readStatePage,
   STATE,
-  STATE_ASK,
+  STATE_REQUEST,
   writeRecord,
 } from '../contract/state.js';
 import type { StoreStatuses } from '../kv/balance/store-statuses.js';
@@ -89,7 +89,7 @@ async function read(kv: StateSource, { service, store, reader = 0, after = '' }:
   if (service === 'map') return typeof after === 'string' ? readMap(kv, after) : refusal(400, READ_WORDS);
   const known = SERVICES[String(service)];
   if (known === undefined || !isNumber(reader) || !isStore(store)) return refusal(400, READ_WORDS);
-  const asked = await askStores(kv, store, encodeStateAsk({ kind: STATE_ASK.READ, service: known, reader }));
+  const asked = await askStores(kv, store, encodeStateRequest({ kind: STATE_REQUEST.READ, service: known, reader }));
   if (asked.kind === 'refused') return asked.answer;
   const page = asked.kind === 'none' ? undefined : readStatePage(asked.reader);
   if (page?.state === STATE.LOST)
@@ -130,13 +130,13 @@ async function adopt(kv: StateSource, { service, store, source, at = 0, piece = 
   const known = SERVICES[String(service)];
   const isWhole = known !== undefined && isNumber(source) && isNumber(at) && typeof piece === 'string';
   if (!isWhole || !isStore(store)) return refusal(400, ADOPT_WORDS);
-  const given = { kind: STATE_ASK.ADOPT, service: known, source, at, piece: Buffer.from(piece, 'base64') };
-  const asked = await askStores(kv, store, encodeStateAsk(given));
+  const given = { kind: STATE_REQUEST.IMPORT, service: known, source, at, piece: Buffer.from(piece, 'base64') };
+  const asked = await askStores(kv, store, encodeStateRequest(given));
   if (asked.kind === 'refused') return asked.answer;
-  const adopting = asked.kind === 'none' ? undefined : readAdopting(asked.reader);
+  const adopting = asked.kind === 'none' ? undefined : readImportStatus(asked.reader);
   if (adopting?.state === STATE.LOST)
     return refusal(409, 'the store began anew meanwhile: run the command again, it goes on where it was');
-  if (adopting?.state === STATE.GARBLED)
+  if (adopting?.state === STATE.MALFORMED)
     return refusal(400, 'that is no record that this release knows; nothing of it was taken in');
   const { held = 0, steps = 0, taken = at } = adopting ?? {};
   const state = adopting?.state === STATE.OK ? 'taken' : 'later';
@@ -153,7 +153,7 @@ type Asked =
 
 /** The store that was asked before, or the first that has all of the service, this node's own before others. */
 export async function askStores(kv: Stores, store: number | undefined, bytes: Uint8Array): Promise<Asked> {
-  const picture = kv.accounts.picture();
+  const picture = kv.accounts.view();
   const others = picture.stores.filter(({ alive }) => alive).map(account => account.store);
   const all = store === undefined ? new Set([...kv.ownStores, ...others]) : [store];
   for (const one of all) {

@@ -8,7 +8,7 @@ import { configTable } from '../config/keys.js';
 import { assertSecure } from '../config/security.js';
 import { yaml } from '../config/sources.js';
 import { createLog } from '../node/process/log.js';
-import { ServiceManager } from '../node/process/systemd.js';
+import { SystemdNotifier } from '../node/process/systemd.js';
 import { packageVersion } from '../node/process/version.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { announce } from './announcement.js';
@@ -81,7 +81,7 @@ async function start(options: ConfigOptions): Promise<void> {
   const log = createLog(config.log, 'main');
   for (const text of contradictions(config)) log.warn({}, text);
   const { startNode } = await import('../node/node.js');
-  const manager = new ServiceManager(process.env, log);
+  const manager = new SystemdNotifier(process.env, log);
   const starting = startNode(config, log);
   const stop = async () => {
     manager.stopping();

@@ -61,7 +61,7 @@ export const OP = {
   INBOX_WILL: 31,
 
   RETAIN_SET: 40,
-  RETAIN_LOOK: 42,
+  RETAIN_LOOKUP: 42,
 
   DICT_CLAIM: 50,
   DICT_RELEASE: 51,
@@ -85,7 +85,7 @@ export const OP = {
   INTEREST_CHANGE: 92,
   INTEREST_SEEN: 93,
   INTEREST_BEAT: 94,
-  INTEREST_BEATEN: 95,
+  INTEREST_BEAT_ACK: 95,
 
   /** store → store of another node, see contract/stores.ts. */
   STORE_FRAME: 100,
@@ -106,8 +106,8 @@ export const OP = {
   BACKEND_LOST: 116,
 
   KV_OPEN: 70,
-  KV_STANDING: 71,
-  KV_HEARD: 72,
+  KV_CLUSTER_VIEW: 71,
+  KV_MAP_CHANGED: 72,
   KV_PUBLISH: 73,
   KV_FRAME: 74,
   KV_CALL: 75,
@@ -136,4 +136,4 @@ export const STATUS = {
 } as const;
 
 /** Behind UNAVAILABLE: the disk is full, so it is no use to ask again soon. */
-export const NO_ROOM = 1;
+export const DISK_FULL = 1;

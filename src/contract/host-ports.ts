@@ -10,7 +10,7 @@ import { MODULE, type StoreGroup } from './hosts.js';
  */
 export interface HostPorts {
   /** The highest version of frames that it reads and writes. */
-  readonly level: number;
+  readonly frameVersion: number;
   /** A name or an IP address at which its threads listen. */
   readonly address: string;
   /** 0 while it has no match thread. */
@@ -35,7 +35,7 @@ export function isWithoutLinks(agents: readonly string[]): boolean {
 }
 
 export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {
-  writer.u8(ports.level).text(ports.address).u16(ports.matchPort).u16(ports.mqttPorts.length);
+  writer.u8(ports.frameVersion).text(ports.address).u16(ports.matchPort).u16(ports.mqttPorts.length);
   for (const port of ports.mqttPorts) writer.u16(port);
   writer.u16(ports.storePort).u8(ports.modules).u8(ports.groups.length);
   for (const { name, port, modules } of ports.groups) writer.text(name).u16(port).u8(modules);
@@ -51,5 +51,5 @@ export function readHostPorts(reader: ByteReader): HostPorts {
   const groups = Array.from({ length: reader.remaining > 0 ? reader.u8() : 0 }, () => {
     return { name: reader.text(), port: reader.u16(), modules: reader.u8() };
   });
-  return { level, address, matchPort, mqttPorts, storePort, modules, groups };
+  return { frameVersion, address, matchPort, mqttPorts, storePort, modules, groups };
 }

@@ -23,7 +23,7 @@ export interface RemoteHost {
   /** Its store threads for groups of tenants (`storage.groups`). */
   readonly groups: readonly StoreGroup[];
   /** The highest version of frames that it reads and writes; the lowest of those concerned is spoken. */
-  readonly level: number;
+  readonly frameVersion: number;
 }
 
 /** A store thread that is for the tenants of one group alone. */

@@ -75,7 +75,7 @@ export const WILL = {
   KEEP: 0,
   DISCARD: 1,
   /** The server is being stopped: it is due when the client does not come back in the minute after that. */
-  PUT_OFF: 2,
+  DEFER: 2,
 } as const;
 
 export interface AttachRequest {

@@ -38,34 +38,34 @@ export function readOpen(reader: ByteReader): number {
   return reader.f64();
 }
 
-export interface StoreStanding {
+export interface StoreClusterView {
   readonly isSettled: boolean;
   readonly self: number;
   readonly hosts: ReadonlySet<number>;
-  readonly begun: ReadonlySet<number>;
+  readonly bootstrapped: ReadonlySet<number>;
 }
 
 /** KV_STANDING. */
-export function writeStanding(writer: ByteWriter, standing: StoreStanding): ByteWriter {
-  const { isSettled, self, hosts, begun } = standing;
+export function writeClusterView(writer: ByteWriter, standing: StoreClusterView): ByteWriter {
+  const { isSettled, self, hosts, bootstrapped } = standing;
   writer
     .u8(isSettled ? 1 : 0)
     .f64(self)
     .u32(hosts.size);
   for (const host of hosts) writer.f64(host);
-  writer.u8(begun.size);
-  for (const service of begun) writer.u8(service);
+  writer.u8(bootstrapped.size);
+  for (const service of bootstrapped) writer.u8(service);
   return writer;
 }
 
-export function readStanding(reader: ByteReader): StoreStanding {
+export function readClusterView(reader: ByteReader): StoreClusterView {
   const isSettled = reader.u8() === 1;
   const self = reader.f64();
   const hosts = new Set<number>();
   for (let left = reader.u32(); left > 0; left--) hosts.add(reader.f64());
-  const begun = new Set<number>();
-  for (let left = reader.u8(); left > 0; left--) begun.add(reader.u8());
-  return { isSettled, self, hosts, begun };
+  const bootstrapped = new Set<number>();
+  for (let left = reader.u8(); left > 0; left--) bootstrapped.add(reader.u8());
+  return { isSettled, self, hosts, bootstrapped };
 }
 
 /** An entry of the shared map; without bytes there is none. */
@@ -113,16 +113,16 @@ export function writeCallerMessage(writer: ByteWriter, caller: number, message: 
 }
 
 /** KV_CALL_EVENT with one of {@link CALL_EVENT}, KV_CALLER with one of {@link CALLER_WANTS}. */
-export function writeCallerWord(writer: ByteWriter, caller: number, word: number): ByteWriter {
+export function writeCallerSignal(writer: ByteWriter, caller: number, word: number): ByteWriter {
   return writer.u32(caller).u8(word);
 }
 
-/** The caller that each of these begins with; then comes {@link readCallerWord}, or the message as the {@link rest}. */
+/** The caller that each of these begins with; then comes {@link readCallerSignal}, or the message as the {@link rest}. */
 export function readCaller(reader: ByteReader): number {
   return reader.u32();
 }
 
-export function readCallerWord(reader: ByteReader): number {
+export function readCallerSignal(reader: ByteReader): number {
   return reader.u8();
 }
 

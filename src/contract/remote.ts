@@ -69,7 +69,7 @@ export function readStatuses(reader: ByteReader, count: number, last: number): n
 /** Which member of a shared group may take a message. */
 export const TAKE = {
   /** One with room. */
-  WITH_ROOM: 0,
+  WITH_CAPACITY: 0,
   /** Any live one: it queues. */
   ANY: 1,
   /** The one that the source's messages stay with. */

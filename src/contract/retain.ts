@@ -36,7 +36,7 @@ export interface LookRequest {
   readonly filters: readonly Uint8Array[];
 }
 
-export function writeLook(
+export function writeLookup(
   writer: ByteWriter,
   request: Omit<LookRequest, 'filters'>,
   filters: readonly string[],

@@ -85,7 +85,7 @@ function endOf(bytes: Uint8Array, at: number): number {
  * TENANTS     u8 kind, u8 service, u53 0, text after: the next ones of which something is stored
  *             → u8 STATE, u32 n, n × text
  */
-export const STATE_ASK = { READ: 1, ADOPT: 2, PLACE: 3, PLACEMENTS: 4, TENANTS: 5 } as const;
+export const STATE_REQUEST = { READ: 1, IMPORT: 2, PLACE: 3, PLACEMENTS: 4, TENANTS: 5 } as const;
 
 export const STATE = {
   OK: 0,
@@ -96,20 +96,20 @@ export const STATE = {
   /** There is no such reader any more, or the stream does not go on there. */
   LOST: 3,
   /** What was given is no such record. */
-  GARBLED: 4,
+  MALFORMED: 4,
   /** The range's level is too low for it. */
   OLD: 5,
 } as const;
 
 export interface ReadAsk {
-  readonly kind: typeof STATE_ASK.READ;
+  readonly kind: typeof STATE_REQUEST.READ;
   readonly service: number;
   readonly reader: number;
   readonly leaving?: Pick<Placement, 'tenant' | 'move'> | undefined;
 }
 
 export interface AdoptAsk {
-  readonly kind: typeof STATE_ASK.ADOPT;
+  readonly kind: typeof STATE_REQUEST.IMPORT;
   readonly service: number;
   /** Names the stream to the cluster for ever. */
   readonly source: number;
@@ -118,27 +118,27 @@ export interface AdoptAsk {
 }
 
 export type TenantAsk = { readonly service: number } & (
-  | { readonly kind: typeof STATE_ASK.PLACE; readonly placement: Placement }
-  | { readonly kind: typeof STATE_ASK.PLACEMENTS; readonly since: number }
-  | { readonly kind: typeof STATE_ASK.TENANTS; readonly after: string }
+  | { readonly kind: typeof STATE_REQUEST.PLACE; readonly placement: Placement }
+  | { readonly kind: typeof STATE_REQUEST.PLACEMENTS; readonly since: number }
+  | { readonly kind: typeof STATE_REQUEST.TENANTS; readonly after: string }
 );
 
 export type StateAsk = ReadAsk | AdoptAsk | TenantAsk;
 
-export function encodeStateAsk(ask: StateAsk): Uint8Array {
+export function encodeStateRequest(ask: StateRequest): Uint8Array {
   const writer = new ByteWriter(64).u8(ask.kind).u8(ask.service);
   switch (ask.kind) {
-    case STATE_ASK.READ:
+    case STATE_REQUEST.READ:
       writer.u53(ask.reader);
       if (ask.leaving !== undefined) writer.text(ask.leaving.tenant).u32(ask.leaving.move);
       return writer.view();
-    case STATE_ASK.ADOPT:
+    case STATE_REQUEST.IMPORT:
       return writer.u53(ask.source).u53(ask.at).raw(ask.piece).view();
-    case STATE_ASK.PLACE:
+    case STATE_REQUEST.PLACE:
       return writePlacement(writer, ask.placement).view();
-    case STATE_ASK.PLACEMENTS:
+    case STATE_REQUEST.PLACEMENTS:
       return writer.u53(ask.since).view();
-    case STATE_ASK.TENANTS:
+    case STATE_REQUEST.TENANTS:
       return writer.u53(0).text(ask.after).view();
   }
 }
@@ -148,15 +148,15 @@ export function readStateAsk(reader: ByteReader): StateAsk | undefined {
   if (reader.remaining < ASK_BYTES_MIN) return undefined;
   const kind = reader.u8();
   const service = reader.u8();
-  if (kind === STATE_ASK.PLACE) return { kind, service, placement: readPlacement(reader) };
+  if (kind === STATE_REQUEST.PLACE) return { kind, service, placement: readPlacement(reader) };
   const number = reader.u53();
-  if (kind === STATE_ASK.PLACEMENTS) return { kind, service, since: number };
-  if (kind === STATE_ASK.TENANTS) return { kind, service, after: reader.text() };
-  if (kind === STATE_ASK.READ) {
+  if (kind === STATE_REQUEST.PLACEMENTS) return { kind, service, since: number };
+  if (kind === STATE_REQUEST.TENANTS) return { kind, service, after: reader.text() };
+  if (kind === STATE_REQUEST.READ) {
     const leaving = reader.remaining > 0 ? { tenant: reader.text(), move: reader.u32() } : undefined;
     return { kind, service, reader: number, leaving };
   }
-  if (kind !== STATE_ASK.ADOPT || reader.remaining < 8) return undefined;
+  if (kind !== STATE_REQUEST.IMPORT || reader.remaining < 8) return undefined;
   return { kind, service, source: number, at: reader.u53(), piece: reader.raw(reader.remaining) };
 }
 
@@ -183,7 +183,7 @@ export function readStatePage(reader: ByteReader): StatePage {
   return { state, reader: id, isLast, piece: reader.raw(reader.remaining) };
 }
 
-export interface Adopting {
+export interface ImportStatus {
   /** One of {@link STATE}. */
   readonly state: number;
   /** Sessions, or retained messages, that the cluster has. */
@@ -198,7 +198,7 @@ export function writeAdopting(writer: ByteWriter, { state, held, steps, taken }:
   return writer.u8(state).u53(held).u53(steps).u53(taken);
 }
 
-export function readAdopting(reader: ByteReader): Adopting {
+export function readImportStatus(reader: ByteReader): ImportStatus {
   return { state: reader.u8(), held: reader.u53(), steps: reader.u53(), taken: reader.u53() };
 }
 

@@ -42,5 +42,5 @@ export function readThreads(reader: ByteReader): number[] {
 export function isOf(module: number, op: number): boolean {
   return module === MODULE.INBOX
     ? op >= OP.INBOX_ATTACH && op <= OP.INBOX_RELEASED
-    : op === OP.RETAIN_SET || op === OP.RETAIN_LOOK;
+    : op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
 }

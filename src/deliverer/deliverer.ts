@@ -187,7 +187,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
       const host = this.hostOf(remote.number);
       const isMoved = host.remote === null || portOf(host.remote, this.shard) !== portOf(remote, this.shard);
       host.remote = remote;
-      host.own.level = Math.min(FRAME_VERSION, remote.level);
+      host.own.level = Math.min(FRAME_VERSION, remote.frameVersion);
       host.own.bytesMax = this.linkBytesMax;
       if (isMoved) host.retryTicks = host.failures = 0;
       this.open(host);

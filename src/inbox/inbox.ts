@@ -14,7 +14,7 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import { BELOW_SPLIT_VERSION, SPLIT_VERSION } from '../kv/replicated/records.js';
+import { SPLIT_NEEDS_UPGRADE, SPLIT_VERSION } from '../kv/replicated/records.js';
 import { INBOX_COMMAND } from './state/commands.js';
 import { Adoption } from './state/import.js';
 import { Insertion } from './state/insertion.js';
@@ -208,7 +208,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.sessions.distrust(boundary);
   }
 
-  follow(level: number): void {
+  setLevel(level: number): void {
     this.own.level = level;
   }
 
@@ -231,7 +231,7 @@ export class InboxCoprocessor implements Coprocessor {
     return this.told;
   }
 
-  objection(key: Uint8Array, reader: KvReader): string | undefined {
+  checkSplit(key: Uint8Array, reader: KvReader): string | undefined {
     if (this.own.level < SPLIT_VERSION) return BELOW_SPLIT_VERSION;
     const at = kindAt(key);
     if (at === 0 || at === key.length) return undefined;
@@ -243,11 +243,11 @@ export class InboxCoprocessor implements Coprocessor {
     return 'the sessions of that tenant are still being brought into the form of this release; try again later';
   }
 
-  terms(reader: KvReader): number {
+  mergeFingerprint(reader: KvReader): number {
     return (this.adopted.digest(reader) ^ this.placements.digest) >>> 0;
   }
 
-  divide(split: RangeSplit, writer: KvWriter): void {
+  split(split: RangeSplit, writer: KvWriter): void {
     this.publishers.divide(split, writer);
   }
 

@@ -12,7 +12,7 @@ import { readUtf8, writeUtf8 } from '../base/short-text.js';
 export const SERVICE = { MAP: 0x6d, SESSIONS: 0x73, RETAINED: 0x74 } as const;
 
 /** Of these every store of a cluster has all: a replica that votes, or one that learns. */
-export const EVERYWHERE: ReadonlySet<number> = new Set([SERVICE.SESSIONS, SERVICE.RETAINED]);
+export const FULLY_REPLICATED: ReadonlySet<number> = new Set([SERVICE.SESSIONS, SERVICE.RETAINED]);
 
 /** The kinds behind which a tenant's keys go on with a client id, and with a topic: operators name such keys. */
 export const KIND_CLIENT = 0x7a;

@@ -47,17 +47,17 @@ export interface Coprocessor {
    */
   reset(boundary: Boundary, reader: KvReader, isReshaped?: boolean): void;
   /** The range is at this level (replicated/records.ts) for the commands that follow. */
-  follow?(level: number): void;
+  setLevel?(level: number): void;
   /** Why the range cannot be divided at `key`, for people; the same in all replicas. */
-  objection?(key: Uint8Array, reader: KvReader): string | undefined;
+  checkSplit?(key: Uint8Array, reader: KvReader): string | undefined;
   /** A u32 for what all ranges of the service are told alike: two merge only while it is the same. */
-  terms?(reader: KvReader): number;
+  mergeFingerprint?(reader: KvReader): number;
   /**
    * The range is divided: settles what is stored about it as a whole (`localKey`) for its lower part, and what is stored
    * under the id of the new range for the upper one, which begins with a copy. All keys are still there. The
    * coprocessors of both are reset behind it; asked of the parent's alone, by which all replicas do alike.
    */
-  divide?(split: RangeSplit, writer: KvWriter): void;
+  split?(split: RangeSplit, writer: KvWriter): void;
   /**
    * The range has taken over its neighbour, `absorbed`, and covers `boundary` now: settles what is stored about it as a
    * whole. What the neighbour had there is still stored, and goes after this; `reset` follows.

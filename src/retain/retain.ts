@@ -33,7 +33,7 @@ import {
   type RangeSplit,
   wholeService,
 } from '../kv/kv.js';
-import { BELOW_SPLIT_VERSION, ONCE_VERSION, SPLIT_VERSION } from '../kv/replicated/records.js';
+import { SPLIT_NEEDS_UPGRADE, ONCE_VERSION, SPLIT_VERSION } from '../kv/replicated/records.js';
 import { Scan } from './scan.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 
@@ -122,7 +122,7 @@ export class RetainCoprocessor implements Coprocessor {
     if (command === RETAIN_COMMAND.SET) {
       const limits = { messagesMax: input.u53(), bytesMax: input.u53() };
       const tenant = input.text();
-      output.u8(this.placements.isAway(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, input, writer));
+      output.u8(this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, input, writer));
     } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
     else if (command === RETAIN_COMMAND.PLACE) this.reside(readPlacement(input), writer);
     else for (let left = input.u32(); left > 0; left--) this.expire(input.text(), input.blob(), writer);
@@ -198,7 +198,7 @@ export class RetainCoprocessor implements Coprocessor {
 
   /** Removes a message that is due; the entry is stale if the topic has been set since. */
   private expire(tenant: string, dueKey: Uint8Array, writer: KvWriter): void {
-    if (this.placements.isAway(tenant)) return;
+    if (this.placements.isMovedOut(tenant)) return;
     const kept = copyOf(dueKey);
     this.remove(kept, writer);
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_DUE).length;
@@ -280,7 +280,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.placements.reset(reader);
   }
 
-  follow(level: number): void {
+  setLevel(level: number): void {
     this.level = level;
   }
 
@@ -289,15 +289,15 @@ export class RetainCoprocessor implements Coprocessor {
     return this.level < SPLIT_VERSION ? { ...hints, splitKey: NO_BYTES } : hints;
   }
 
-  objection(): string | undefined {
-    return this.level < SPLIT_VERSION ? BELOW_SPLIT_VERSION : undefined;
+  checkSplit(): string | undefined {
+    return this.level < SPLIT_VERSION ? SPLIT_NEEDS_UPGRADE : undefined;
   }
 
-  terms(reader: KvReader): number {
+  mergeFingerprint(reader: KvReader): number {
     return (this.adopted.digest(reader) ^ this.placements.digest) >>> 0;
   }
 
-  divide({ upper, child }: RangeSplit, writer: KvWriter): void {
+  split({ upper, child }: RangeSplit, writer: KvWriter): void {
     const taken = { messages: 0, bytes: 0 };
     writer.scan(upper.start, upper.end, (key, value) => {
       if (key[kindAt(key)] !== KIND_TOPIC) return true;
@@ -332,7 +332,7 @@ export class RetainCoprocessor implements Coprocessor {
   /** As many scans as the share of one allows. */
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void {
     const { tenant, filters, nowMs, messagesMax, bytesMax, cursor } = readLook(input);
-    if (this.placements.isAway(tenant)) return void output.u8(STATUS.NO_QUORUM);
+    if (this.placements.isMovedOut(tenant)) return void output.u8(STATUS.NO_QUORUM);
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).copy();
     const scan = new Scan(prefix, nowMs, messagesMax, bytesMax, output, this.clock);
     const doneAt = beginPage(output, STATUS.OK);

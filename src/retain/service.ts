@@ -81,7 +81,7 @@ export class RetainService implements RangeProposerOwner {
   }
 
   get messages(): number {
-    return this.ofNode.messages + this.held;
+    return this.ofNode.messages + this.storedCount;
   }
 
   /** Undefined while there is no replica here. */
@@ -106,7 +106,7 @@ export class RetainService implements RangeProposerOwner {
   }
 
   /** What the cluster has. */
-  get held(): number {
+  get storedCount(): number {
     return this.proposer.coprocessors.reduce((sum, { messages }) => sum + messages, 0);
   }
 
@@ -126,11 +126,11 @@ export class RetainService implements RangeProposerOwner {
   }
 
   owns(op: number): boolean {
-    return op === OP.RETAIN_SET || op === OP.RETAIN_LOOK;
+    return op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
   }
 
   /** Whether a request is about what this node has for itself. */
-  isOwn(op: number, body: ByteReader): boolean {
+  isNodeLocal(op: number, body: ByteReader): boolean {
     if (op === OP.RETAIN_LOOK) return isOfNode(readLook(body).filters[0]!);
     body.text();
     return isOfNode(readMessage(body, this.message).topic);
@@ -232,7 +232,7 @@ export class RetainService implements RangeProposerOwner {
   }
 
   /** What this node had for itself is given once only, so it has to be done. */
-  late(peer: number, callId: number, command: ByteReader): boolean {
+  timedOut(peer: number, callId: number, command: ByteReader): boolean {
     if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
     return command.u8() === RETAIN_COMMAND.ADD;
   }
@@ -249,12 +249,12 @@ export class RetainService implements RangeProposerOwner {
   }
 
   /** What was kept elsewhere: it stays out where there is a message already. */
-  adopt(store: number, step: number, tenant: string, message: Uint8Array): void {
+  importMessage(store: number, step: number, tenant: string, message: Uint8Array): void {
     this.order(command => writeStep(command.u8(RETAIN_COMMAND.ADD), store, step).text(tenant).raw(message));
   }
 
   /** How much of that is done. */
-  adopted(store: number): number {
+  importedSteps(store: number): number {
     return stepsInAll(this.proposer.coprocessors, store, this.options.engine);
   }
 

@@ -158,6 +158,6 @@ export class HostStream {
 /** The version of frames that all hosts understand. */
 export function commonLevel(streams: ReadonlyMap<number, HostStream>): number {
   let level = FRAME_VERSION;
-  for (const { host } of streams.values()) if (host.level < level) level = host.level;
+  for (const { host } of streams.values()) if (host.frameVersion < level) level = host.frameVersion;
   return level;
 }

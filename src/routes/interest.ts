@@ -298,7 +298,7 @@ export class Interest {
         stream.askedMs = reader.f64();
         this.answer(stream);
         return;
-      case OP.INTEREST_BEATEN:
+      case OP.INTEREST_BEAT_ACK:
         stream.confirmedMs = Math.max(stream.confirmedMs, reader.f64());
         this.consider();
     }
@@ -307,7 +307,7 @@ export class Interest {
   /** Whoever asks has all changes behind the answer, so it waits until they are sent. */
   private answer(stream: HostStream): void {
     if (!stream.hasAll || stream.askedMs < 0) return;
-    beginInterest(this.frame, OP.INTEREST_BEATEN).f64(stream.askedMs);
+    beginInterest(this.frame, OP.INTEREST_BEAT_ACK).f64(stream.askedMs);
     stream.askedMs = -1;
     this.send(stream);
   }

@@ -12,10 +12,10 @@ export interface StoreWireOptions {
   /** The host on which a store was last, by the underlay's id; 0 if that is not known. */
   readonly hostOf: (store: number) => number;
   /** By way of the main threads: to a node whose store has no links. */
-  readonly detour: StoreSender;
+  readonly sendViaMain: StoreSender;
   /** A frame of another store; the bytes are the receiver's. */
   readonly onFrame: (frame: Uint8Array) => void;
-  readonly fence: () => WriteBarrier;
+  readonly writeBarrier: () => WriteBarrier;
   readonly storeProxy: () => StoreProxy;
   /** Of a store whose node has no mqtt threads: an INBOX_WILL. */
   readonly onWill: (peer: number, callId: number, body: ByteReader) => void;
@@ -47,9 +47,9 @@ export class StoreWire implements WriteBarrierWire {
   }
 
   readonly frame: StoreSender = (store, frame) => {
-    const { deliverer, hostOf, detour } = this.options;
+    const { deliverer, hostOf, sendViaMain } = this.options;
     const peer = this.peerOfHost.get(hostOf(store));
-    if (peer === undefined) return detour(store, frame);
+    if (peer === undefined) return sendViaMain(store, frame);
     // Whoever sent it sends again what matters.
     if (deliverer.overfull(peer)) {
       this.dropped++;
@@ -90,12 +90,12 @@ export class StoreWire implements WriteBarrierWire {
   }
 
   private fenced(peer: number, round: number, marks: Marks): void {
-    const { storeProxy, fence } = this.options;
+    const { storeProxy, writeBarrier } = this.options;
     if (!storeProxy().fenced(round, marks)) fence().answered(peer, round, marks);
   }
 
   lost(peer: number): void {
     this.options.storeProxy().lost(peer);
-    this.options.fence().lost(peer);
+    this.options.writeBarrier().lost(peer);
   }
 }

@@ -11,7 +11,7 @@ import type { InboxLimits } from '../inbox/state/queue.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
-import { EVERYWHERE, SERVICE } from '../kv/keys.js';
+import { FULLY_REPLICATED, SERVICE } from '../kv/keys.js';
 import { type Coprocessor, wholeService } from '../kv/kv.js';
 import { MapCoprocessor } from '../kv/map/map.js';
 import { RangeProposer } from '../kv/propose/range-proposer.js';
@@ -31,7 +31,7 @@ import type { HashKeys } from '../topic/hash.js';
 
 export interface StoreTuning extends Pick<RaftStoreOptions, 'timing' | 'limits' | 'snapshots'> {
   /** Sessions that one entry puts a message into. */
-  readonly shareSessions?: number | undefined;
+  readonly chunkSessions?: number | undefined;
 }
 
 export interface StoreRangesOptions {
@@ -46,7 +46,7 @@ export interface StoreRangesOptions {
   readonly mqttPeers: readonly number[];
   /** The thread that knows who receives a topic; undefined where another store tells it what is stored, or there is none. */
   readonly matchPeer: number | undefined;
-  /** Of which services this store takes ranges; all of {@link EVERYWHERE} unless told otherwise. */
+  /** Of which services this store takes ranges; all of {@link FULLY_REPLICATED} unless told otherwise. */
   readonly services?: ReadonlySet<number>;
   /** To other threads of this node. */
   readonly send: FrameSender;
@@ -79,7 +79,7 @@ export class StoreRanges {
   readonly attempts: Attempts;
   readonly inbox: InboxService;
   readonly retain: RetainService;
-  readonly fence: WriteBarrier;
+  readonly writeBarrier: WriteBarrier;
   /** Requests of mqtt threads. */
   requests = 0;
   private readonly options: StoreRangesOptions;
@@ -97,7 +97,7 @@ export class StoreRanges {
     const { engine, env, limits, send, congested, sendFrame, tuning, mqttPeers, matchPeer } = options;
     this.options = options;
     this.attempts = new Attempts(env.clock, 'lease');
-    this.fence = new WriteBarrier(options.rings, options.writeBarrierWire, this, () =>
+    this.writeBarrier = new WriteBarrier(options.rings, options.writeBarrierWire, this, () =>
       env.clock.monotonicMs(),
     );
     const seed = env.random.u32();
@@ -128,7 +128,7 @@ export class StoreRanges {
     );
     const retained = new RangeProposer<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
     this.proposer = [sessions, retained];
-    const { services = EVERYWHERE } = options;
+    const { services = FULLY_REPLICATED } = options;
     this.taken = [
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
@@ -153,9 +153,9 @@ export class StoreRanges {
   private foundAll(): void {
     const { raft, options } = this;
     const held = new Set([...raft.replicas].map(({ descriptor }) => descriptor?.service));
-    for (const service of EVERYWHERE)
+    for (const service of FULLY_REPLICATED)
       if (!held.has(service))
-        raft.found({
+        raft.bootstrap({
           ...firstRange(wholeService(service), raft.id, options.env.random),
           level: RANGE_VERSION,
         });
@@ -183,7 +183,7 @@ export class StoreRanges {
     },
   };
 
-  keeperOf(service: number): InboxService | RetainService {
+  serviceOf(service: number): InboxService | RetainService {
     return service === SERVICE.SESSIONS ? this.inbox : this.retain;
   }
 
@@ -213,7 +213,7 @@ export class StoreRanges {
   }
 
   /** Somebody waits for time to pass. */
-  get hasPromises(): boolean {
+  get hasPendingProposals(): boolean {
     return this.proposer.some(({ isEmpty }) => !isEmpty);
   }
 
@@ -222,7 +222,7 @@ export class StoreRanges {
     return this.proposer.some(({ isBehind }) => isBehind);
   }
 
-  get holdsMuch(): boolean {
+  get hasBacklog(): boolean {
     return this.proposer.some(({ holdsMuch }) => holdsMuch);
   }
 
@@ -243,14 +243,14 @@ export class StoreRanges {
 
   /** Whether the next turn has something to do that no frame will bring. */
   get pending(): boolean {
-    const { raft, reads, proposer, inbox, retain, fence } = this;
+    const { raft, reads, proposer, inbox, retain, writeBarrier } = this;
     if (raft.pending || reads.pending || proposer.some(({ pending }) => pending)) return true;
-    return inbox.behind || retain.behind || fence.isWaiting;
+    return inbox.behind || retain.behind || writeBarrier.isWaiting;
   }
 
   turn(): void {
-    const { raft, proposer, fence } = this;
-    fence.polled();
+    const { raft, proposer, writeBarrier } = this;
+    writeBarrier.polled();
     for (const lane of proposer) lane.flush();
     this.reads.flush();
     if (raft.begin()) {
@@ -268,7 +268,7 @@ export class StoreRanges {
   tick(): void {
     for (const lane of this.proposer) lane.tick();
     this.reads.tick();
-    this.fence.tick();
+    this.writeBarrier.tick();
   }
 
   /** Nobody else has to follow, so what a former release has stored is at this one's level at once (kv/balance/upgrade.ts). */
@@ -302,8 +302,8 @@ export class StoreRanges {
   // -- For fences ----------------------------------------------------------------------------------------------
 
   whenDone(run: () => void, timeoutMs: number): void {
-    const { elsewhere } = this.options;
-    const all = elsewhere === undefined ? this.proposer : [...this.proposer, elsewhere];
+    const { proxiedWrites } = this.options;
+    const all = proxiedWrites === undefined ? this.proposer : [...this.proposer, proxiedWrites];
     let waits = all.length;
     for (const one of all)
       one.whenDone(() => {
@@ -312,9 +312,9 @@ export class StoreRanges {
   }
 
   marks(): Marks {
-    const marks = new Map(this.options.elsewhere?.marks());
+    const marks = new Map(this.options.proxiedWrites?.marks());
     for (const { rangeId, descriptor, appliedIndex } of this.raft.replicas)
-      if (EVERYWHERE.has(descriptor?.service ?? 0)) marks.set(rangeId, appliedIndex);
+      if (FULLY_REPLICATED.has(descriptor?.service ?? 0)) marks.set(rangeId, appliedIndex);
     return marks;
   }
 

@@ -134,9 +134,9 @@ describe('the doctor', () => {
     const { stores } = pictureOf(1, [{ id: 40, stores: [1], more: { pristine: isPristine } }]);
     const accounts = new StoreStatuses(CLOCK);
     const { replicas, ...account } = stores[0]!;
-    accounts.hear(storeKey(1), encodeStore({ ...account, host: 71, services: [0x6d], draining: false }));
-    for (const replica of replicas) accounts.hear(replicaKey(1, replica.range), encodeReplica(replica));
-    accounts.hostsAre(new Set([71]));
+    accounts.applyEntry(storeKey(1), encodeStore({ ...account, host: 71, services: [0x6d], draining: false }));
+    for (const replica of replicas) accounts.applyEntry(replicaKey(1, replica.range), encodeReplica(replica));
+    accounts.setHosts(new Set([71]));
     return {
       ...{ accounts, access, ownStores: [1], begunServices: new Set<number>() },
       steer: async () => rpcFailure('unavailable', ''),

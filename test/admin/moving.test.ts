@@ -4,7 +4,7 @@ import type { Stores } from '../../src/admin/state-routes.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
-import { EVERYWHERE, SERVICE } from '../../src/kv/keys.js';
+import { FULLY_REPLICATED, SERVICE } from '../../src/kv/keys.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { TransferHandler } from '../../src/store/transfer/handler.js';
 import { hashKeys } from '../../src/topic/hash.js';
@@ -120,7 +120,7 @@ describe('a tenant that is moved', () => {
     expect(page(young.store, '#').topics).toEqual(['r']);
     expect(attach(young.store, { clientId: 'reader', tenant: 'other' }).sessionPresent).toBe(false);
     expect(waiting(old, 'reader', 'other')).toEqual(['1:other']);
-    expect([old.store.ranges.inbox.held, old.store.ranges.retain.held]).toEqual([1, 1]);
+    expect([old.store.ranges.inbox.storedCount, old.store.ranges.retain.storedCount]).toEqual([1, 1]);
   });
 
   it.each([false, true])(
@@ -245,7 +245,7 @@ describe('a tenant that is moved', () => {
         if (random() < 0.3) change();
         if (random() < 0.02) any(groups).restart();
         if (seed % 2 === 0 && random() < 0.1) {
-          const [{ store }, service] = [any(groups), any([...EVERYWHERE])];
+          const [{ store }, service] = [any(groups), any([...FULLY_REPLICATED])];
           if (random() < 0.5) store.merge(service);
           else store.split(service, any(PLACES));
           store.pass(1000);
@@ -274,7 +274,7 @@ describe('a tenant that is moved', () => {
       const home = cluster.groups.get(place!.group)!;
       clients.expectAllAt(home);
       for (const { store } of groups.filter(group => group !== home))
-        expect([store.ranges.inbox.held, store.ranges.retain.held]).toEqual([0, 0]);
+        expect([store.ranges.inbox.storedCount, store.ranges.retain.storedCount]).toEqual([0, 0]);
     },
   );
 });
@@ -286,7 +286,7 @@ describe('a directive', () => {
     set(cluster.old.store, 'r', 'x', {}, 'other');
     const node = cluster.node(undefined, { gold: 2, silver: 1 });
     await node.followDirectives();
-    const [left, gold, silver] = [...cluster.groups.values()].map(({ store }) => store.ranges.retain.held);
+    const [left, gold, silver] = [...cluster.groups.values()].map(({ store }) => store.ranges.retain.storedCount);
     expect([left, gold! + silver!]).toEqual([1, 300]);
     expect(Math.abs(gold! - 200)).toBeLessThan(25);
     expect((await cluster.node().report()).places).toHaveLength(300);

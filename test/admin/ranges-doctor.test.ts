@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest';
 import type { Finding } from '../../src/admin/finding.js';
 import { type KvPatient, kvFindings } from '../../src/admin/ranges-doctor.js';
-import type { ClusterPicture } from '../../src/kv/balance/cluster-picture.js';
+import type { ClusterView } from '../../src/kv/balance/cluster-picture.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
 import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
 
 const WHOLE: RangeSpec = { id: 40, stores: [1, 2, 3] };
 const LOST = { alive: false, sinceMs: NOW_MS - 120_000 };
 
-function examine(picture: ClusterPicture, more: Partial<KvPatient> = {}): readonly Finding[] {
+function examine(picture: ClusterView, more: Partial<KvPatient> = {}): readonly Finding[] {
   return kvFindings({
     ...{ picture, rules: DEFAULT_RULES, stopped: [], begun: new Set<number>(), nowMs: NOW_MS, probes: [] },
     ...more,
@@ -16,7 +16,7 @@ function examine(picture: ClusterPicture, more: Partial<KvPatient> = {}): readon
 }
 
 /** The only one. */
-function finding(picture: ClusterPicture, more?: Partial<KvPatient>): Finding {
+function finding(picture: ClusterView, more?: Partial<KvPatient>): Finding {
   const found = examine(picture, more);
   expect(found).toHaveLength(1);
   return found[0]!;

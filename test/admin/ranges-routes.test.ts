@@ -25,8 +25,8 @@ class Operated implements KvSource {
   constructor() {
     const { world } = this;
     this.accounts = new StoreStatuses(world.cluster.env.clock);
-    for (const [key, bytes] of world.map) this.accounts.hear(key, bytes);
-    world.listeners.push((key, bytes) => this.accounts.hear(key, bytes));
+    for (const [key, bytes] of world.map) this.accounts.applyEntry(key, bytes);
+    world.listeners.push((key, bytes) => this.accounts.applyEntry(key, bytes));
     world.cluster.found(RANGE, '', '\x7f', world.cluster.hosts.slice(0, 3));
     this.pass();
   }
@@ -45,7 +45,7 @@ class Operated implements KvSource {
   look(): void {
     const { world, accounts } = this;
     world.look();
-    accounts.hostsAre(
+    accounts.setHosts(
       new Set(world.managers.flatMap((_, index) => (world.lost.has(index) ? [] : [100 + index]))),
     );
   }
@@ -219,7 +219,7 @@ describe('balancers and rules', () => {
       404,
       expect.stringContaining('there are bootstrap, '),
     ]);
-    const stopped = () => kv.world.managers.map(({ accounts }) => accounts.steering.stopped.join());
+    const stopped = () => kv.world.managers.map(({ statuses }) => statuses.overrides.stopped.join());
     await ask('POST /kv/balancers', { name: 'split', running: false });
     await ask('POST /kv/balancers', { name: 'merge', running: false });
     await ask('POST /kv/balancers', { name: 'merge', running: false });
@@ -228,7 +228,7 @@ describe('balancers and rules', () => {
     expect(balancers.filter(({ running }) => !running).map(({ name }) => name)).toEqual(['split', 'merge']);
     await ask('POST /kv/balancers', { name: 'split', running: true });
     await ask('POST /kv/balancers', { name: 'merge', running: true });
-    expect(kv.accounts.steering).toMatchObject({ changes: {}, stopped: [] });
+    expect(kv.accounts.overrides).toMatchObject({ changes: {}, stopped: [] });
   });
 
   it('are changed together or not at all, and told by what differs', async () => {
@@ -246,15 +246,15 @@ describe('balancers and rules', () => {
     ]);
     expect(await refusal('POST /kv/rules', { set: [1] })).toEqual([400, expect.any(String)]);
     await ask('POST /kv/rules', { set: { voters: 5, settleMs: 5000, learners: DEFAULT_RULES.learners } });
-    expect(kv.accounts.steering.changes).toEqual({ voters: 5, settleMs: 5000 });
+    expect(kv.accounts.overrides.changes).toEqual({ voters: 5, settleMs: 5000 });
     await ask('POST /kv/rules', { unset: ['settleMs'], set: { deadAfterMs: 9000 } });
-    expect(kv.world.managers[3]!.accounts.steering.changes).toEqual({ voters: 5, deadAfterMs: 9000 });
+    expect(kv.world.managers[3]!.statuses.overrides.changes).toEqual({ voters: 5, deadAfterMs: 9000 });
     const { rules } = (await ask('GET /kv/rules')).body as {
       rules: { name: string; value: number; initial: number }[];
     };
     expect(rules[0]).toEqual({ name: 'voters', value: 5, initial: 3 });
     await ask('POST /kv/rules', { unset: ['voters', 'deadAfterMs'] });
-    expect(kv.accounts.steering).toMatchObject({ changes: {}, stopped: [] });
+    expect(kv.accounts.overrides).toMatchObject({ changes: {}, stopped: [] });
   });
 });
 

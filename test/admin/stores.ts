@@ -1,5 +1,5 @@
 import {
-  type ClusterPicture,
+  type ClusterView,
   MEMBER,
   type ReplicaStatus,
   type StoreStatus,
@@ -24,7 +24,7 @@ export function pictureOf(
   stores: number,
   ranges: readonly RangeSpec[],
   more: Readonly<Record<number, Partial<StoreStatus>>> = {},
-): ClusterPicture {
+): ClusterView {
   const ids = Array.from({ length: stores }, (_, index) => index + 1);
   return {
     stores: ids.map(store => ({

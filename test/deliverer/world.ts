@@ -273,7 +273,7 @@ export class SimHost {
           matchPort: match?.port ?? 0,
           mqttPorts: mqtt.map(({ port }) => port),
           storePort: 0,
-          level: 1,
+          frameVersion: 1,
         });
     }
     return { kind: 'hosts', self: { id: this.id, name: this.name }, newest: this.newest, hosts };

@@ -10,7 +10,7 @@ import type { Boundary } from '../../src/kv/kv.js';
 import { RaftStore } from '../../src/kv/replicated/raft-store.js';
 import type { CoprocessorFactory } from '../../src/kv/replicated/replica-table.js';
 import type { Rpc } from '../../src/rpc/rpc.js';
-import { KvHost } from '../../src/store/io/driver.js';
+import { StoreDriver } from '../../src/store/io/driver.js';
 
 export interface KvDirectOptions {
   readonly engine: SnapshotEngine;
@@ -26,7 +26,7 @@ export interface KvDirectOptions {
 
 export class KvDirect {
   readonly store: RaftStore;
-  readonly host: KvHost;
+  readonly host: StoreDriver;
   private readonly failed: (error: unknown) => void;
   private isTurning = false;
 
@@ -37,7 +37,7 @@ export class KvDirect {
     const send = (store: number, frame: Uint8Array) => links.send(store, frame);
     this.store = new RaftStore({ engine, env, sink: attempts, send, coprocessors });
     const turnSoon = () => this.turnSoon();
-    this.host = new KvHost({
+    this.host = new StoreDriver({
       store: this.store,
       attempts,
       env,

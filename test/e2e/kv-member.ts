@@ -109,7 +109,7 @@ export class KvMember {
     const { rpc } = this.services;
     const { whole, overlay } = this;
     const map = this.openMap(keys => {
-      for (const key of keys) this.host!.host.heard(key, map.get(key));
+      for (const key of keys) this.host!.host.mapChanged(key, map.get(key));
     });
     this.host = new KvDirect({
       ...{ engine: new LmdbEngine({ path, durability: 'flush' }), env: memberEnv, rpc, name },
@@ -127,9 +127,9 @@ export class KvMember {
     if (typeof changed === 'string') throw new Error(changed);
     const { host } = this.host;
     host.manager.rules = changed;
-    for (const key of map.keys()) host.heard(key, map.get(key));
+    for (const key of map.keys()) host.mapChanged(key, map.get(key));
     setInterval(() => this.look(), LOOK_MS);
-    host.standing(false, overlay.self.id, this.hosts());
+    host.setClusterView(false, overlay.self.id, this.hosts());
   }
 
   private openCaller(): void {
@@ -155,8 +155,8 @@ export class KvMember {
     const form = [...hosts].sort((a, b) => a - b).join();
     if (form === this.seen || this.accounts === undefined) return;
     this.seen = form;
-    this.accounts.hostsAre(hosts);
+    this.accounts.setHosts(hosts);
     this.access.changed();
-    this.host?.host.standing(hosts.size > 1, this.overlay.self.id, hosts);
+    this.host?.host.setClusterView(hosts.size > 1, this.overlay.self.id, hosts);
   }
 }

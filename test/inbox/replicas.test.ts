@@ -4,7 +4,7 @@ import { OP } from '../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { writeReleased, writeSeqs } from '../../src/contract/inbox-messages.js';
 import { writeFilters } from '../../src/contract/subscription.js';
-import { EVERYWHERE } from '../../src/kv/keys.js';
+import { FULLY_REPLICATED } from '../../src/kv/keys.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, type StoreHarness } from '../kv/store-harness.js';
 import { lookRequest, readPages, setRequest } from '../retain/retain-calls.js';
@@ -136,7 +136,7 @@ class Play {
   }
 
   expectAlike(): void {
-    for (const service of EVERYWHERE) {
+    for (const service of FULLY_REPLICATED) {
       const [first, ...others] = this.cluster.states(service);
       expect(first!.length).toBeGreaterThan(4);
       for (const other of others) expect(other).toEqual(first);
@@ -155,7 +155,7 @@ describe('the sessions and retained messages of a cluster', () => {
       play.expectAlike();
       // Who comes late is given the state, and makes from it what the others have in memory.
       const late = cluster.add();
-      for (const service of EVERYWHERE) cluster.join(service, late);
+      for (const service of FULLY_REPLICATED) cluster.join(service, late);
       cluster.until(() => late.ranges.isStored);
       play.finale();
       play.expectAlike();
@@ -170,7 +170,7 @@ describe('the sessions and retained messages of a cluster', () => {
     for (let round = 0; round < 20; round++) {
       const [from, at] = [cluster.stores[round % 3]!, cluster.stores[(round + 1 + (round % 2)) % 3]!];
       from.tell(1, OP.RETAIN_SET, setRequest(`r/${round}`, 'x'));
-      const callId = at.ask(1, OP.RETAIN_LOOK, lookRequest([`r/${round}`]));
+      const callId = at.ask(1, OP.RETAIN_LOOKUP, lookRequest([`r/${round}`]));
       cluster.settle();
       expect(readPages(at.reply(callId)!)[0]!.topics).toEqual([`r/${round}`]);
     }

@@ -7,7 +7,7 @@ import { entriesIn } from '../../src/kv/kv.js';
 import { raiseCommand } from '../../src/kv/replicated/commands.js';
 import { SPLIT_VERSION } from '../../src/kv/replicated/records.js';
 import { localSpan } from '../../src/kv/replicated/spans.js';
-import { PRESENT, StoredState } from '../../src/store/transfer/reader.js';
+import { CURRENT_LAYOUT, StoredState } from '../../src/store/transfer/reader.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness } from '../kv/store-harness.js';
 import {
@@ -206,9 +206,9 @@ describe('a tenant in several ranges', () => {
       detach(first, attach(first, { clientId }).attachment, { expirySeconds: 5 });
     const store = first.restarted();
     store.pass(4000);
-    expect(store.ranges.inbox.held).toBe(2);
+    expect(store.ranges.inbox.storedCount).toBe(2);
     store.pass(2000);
-    expect([store.ranges.inbox.held, store.ranges.inbox.memory.tenantStates.size]).toEqual([0, 0]);
+    expect([store.ranges.inbox.storedCount, store.ranges.inbox.memory.tenantStates.size]).toEqual([0, 0]);
   });
 });
 
@@ -237,13 +237,13 @@ describe('a range of sessions', () => {
       received(store, attachment, 1);
       detach(store, attachment, { expirySeconds: 30 });
     }
-    const all = () => [...new StoredState(store.engine, PRESENT).sessions(0)].map(({ session }) => session);
+    const all = () => [...new StoredState(store.engine, CURRENT_LAYOUT).sessions(0)].map(({ session }) => session);
     const before = all();
     cluster.restart(0);
     cluster.pass(2000);
     [store] = cluster.stores;
     const { ranges, coprocessors } = store.ranges.inbox.proposer;
-    const objection = () => coprocessors[0].objection(keyOf(SESSIONS, 'acme/c150'), store.engine);
+    const objection = () => coprocessors[0].checkSplit(keyOf(SESSIONS, 'acme/c150'), store.engine);
     expect(objection()).toMatch(/all nodes to run this release/);
     ranges[0].proposeCommand(9, 1, raiseCommand(1, SPLIT_VERSION));
     store.ranges.raft.touch(ranges[0]);
@@ -254,7 +254,7 @@ describe('a range of sessions', () => {
     expect(store.starts(SESSIONS)).toEqual(['', 'acme/c150']);
     expect(all()).toEqual(before);
     store.pass(15_000);
-    expect([store.take(OP.INBOX_WILL).length, store.ranges.inbox.held]).toEqual([100, 0]);
+    expect([store.take(OP.INBOX_WILL).length, store.ranges.inbox.storedCount]).toEqual([100, 0]);
   });
 
   it('has a will published once though its leader changes meanwhile', () => {

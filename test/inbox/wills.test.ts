@@ -123,7 +123,7 @@ describe('a will', () => {
   it('waits for a minute after an orderly stop, and as long after the next start', () => {
     const store = new StoreHarness();
     for (const clientId of ['c', 'back'])
-      detach(store, attach(store, { clientId, will: PROMPT }).attachment, { will: WILL.PUT_OFF });
+      detach(store, attach(store, { clientId, will: PROMPT }).attachment, { will: WILL.DEFER });
     expect(published(store, STOP_GRACE_MS - 1000)).toBe(0);
     const next = store.restarted();
     attach(next, { clientId: 'back' });

@@ -1,4 +1,4 @@
-import { EVERYWHERE } from '../../src/kv/keys.js';
+import { FULLY_REPLICATED } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descriptor.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
@@ -22,7 +22,7 @@ export class StoreCluster {
   /** Of the sessions and retained messages these are the voters. */
   constructor(voters: number, level = RANGE_VERSION) {
     for (let index = 0; index < voters; index++) this.add();
-    for (const service of EVERYWHERE) {
+    for (const service of FULLY_REPLICATED) {
       const first = firstRange(wholeService(service), 0, { u32: () => service });
       const members = this.stores.map(({ ranges }, at) => ({
         replica: at + 1,
@@ -30,7 +30,7 @@ export class StoreCluster {
         role: ROLE.VOTER,
       }));
       const descriptor: Descriptor = { ...first, level, members, nextReplica: voters + 1 };
-      for (const { ranges } of this.stores) ranges.raft.found(descriptor);
+      for (const { ranges } of this.stores) ranges.raft.bootstrap(descriptor);
     }
     this.until(() => this.stores.every(({ ranges }) => ranges.isStored));
   }
@@ -59,9 +59,9 @@ export class StoreCluster {
       writeBarrierWire: {
         peers: () => [...this.stores.keys()].filter(to => to !== from).map(to => to + 1),
         ask: (peer, round) =>
-          send(peer - 1, () => this.stores[peer - 1]!.ranges.fence.asked(from + 1, round)),
+          send(peer - 1, () => this.stores[peer - 1]!.ranges.writeBarrier.asked(from + 1, round)),
         answer: (peer, round, marks) =>
-          send(peer - 1, () => this.stores[peer - 1]!.ranges.fence.answered(from + 1, round, marks)),
+          send(peer - 1, () => this.stores[peer - 1]!.ranges.writeBarrier.answered(from + 1, round, marks)),
       },
       tuning: TUNING,
     };

@@ -82,7 +82,7 @@ export class StoreHarness {
       congested: peer => this.congestedPeers.has(peer),
       rings: { polls: 0, more: false, pollsMax: 0 },
       ...(options.network ?? ALONE),
-      tuning: { shareSessions: options.shareSessions, ...options.network?.tuning },
+      tuning: { chunkSessions: options.shareSessions, ...options.network?.tuning },
       flush: () => undefined,
       isGone: () => false,
       isLone: options.network === undefined,
@@ -172,14 +172,14 @@ export class StoreHarness {
   /** Proposes to divide a range where an operator would say `words`; without a turn. */
   split(service: number, words: string): void {
     const key = keyOf(service, words);
-    const { ranges } = this.ranges.keeperOf(service).proposer;
+    const { ranges } = this.ranges.serviceOf(service).proposer;
     const { id, epoch } = ranges.find(({ heldBoundary }) => contains(heldBoundary!, key))!.descriptor!;
     this.ranges.raft.split(id, epoch, this.incarnation, ++this.callId, key);
   }
 
   /** Likewise, to merge the first two. */
   merge(service: number): void {
-    const [lower, upper] = this.ranges.keeperOf(service).proposer.ranges;
+    const [lower, upper] = this.ranges.serviceOf(service).proposer.ranges;
     if (upper !== undefined)
       this.ranges.raft.merge(upper.rangeId, lower!.rangeId, this.incarnation, ++this.callId);
   }
@@ -187,7 +187,7 @@ export class StoreHarness {
   /** Where the ranges begin. */
   starts(service: number): string[] {
     return this.ranges
-      .keeperOf(service)
+      .serviceOf(service)
       .proposer.ranges.map(({ heldBoundary }) => keyWords(heldBoundary!.start));
   }
 

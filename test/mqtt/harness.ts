@@ -11,7 +11,7 @@ import { ByteWriter } from '../../src/base/bytes.js';
 import { ShoalError } from '../../src/base/errors.js';
 import { CounterBlock } from '../../src/base/metrics.js';
 import { configSchema } from '../../src/config/schema.js';
-import { NO_ROOM, OP, STATUS } from '../../src/contract/contract.js';
+import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import {
   forgetStoredClients,
   StoredClients,
@@ -20,7 +20,7 @@ import {
 import type { FrameSender } from '../../src/kv/coprocessor/frame-batch.js';
 import type { KvWriter } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { EVERYWHERE } from '../../src/kv/keys.js';
+import { FULLY_REPLICATED } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { firstRange } from '../../src/kv/replicated/descriptor.js';
 import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
@@ -300,8 +300,8 @@ export class Broker {
   /** The cluster makes its first ranges. */
   found(): void {
     const { raft } = this.store;
-    for (const service of EVERYWHERE)
-      raft.found(firstRange(wholeService(service), raft.id, { u32: () => service }));
+    for (const service of FULLY_REPLICATED)
+      raft.bootstrap(firstRange(wholeService(service), raft.id, { u32: () => service }));
     this.advance(TICK_MS);
   }
 
@@ -328,7 +328,7 @@ export class Broker {
         .u8(OP.REPLY)
         .u32(bytes.readUInt32LE(start + 1))
         .u8(STATUS.UNAVAILABLE)
-        .u8(NO_ROOM);
+        .u8(DISK_FULL);
       this.sendOf(peer)(from, answer.bytes, 0, answer.length);
     }
   }

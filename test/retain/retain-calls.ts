@@ -1,7 +1,7 @@
 import { type ByteReader, type ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import type { Message } from '../../src/contract/message.js';
-import { readPageCount, readPageEnd, writeLook, writeRetain } from '../../src/contract/retain.js';
+import { readPageCount, readPageEnd, writeLookup, writeRetain } from '../../src/contract/retain.js';
 import { message, readMessageCopy, type StoreHarness, TENANT } from '../kv/store-harness.js';
 
 // What an mqtt thread asks of retained messages, as calls.
@@ -28,7 +28,7 @@ export interface Look {
 
 export function lookRequest(filters: readonly string[], look: Look = {}): (writer: ByteWriter) => void {
   const defaults = { tenant: TENANT, nowMs: 0, messagesMax: 1000, bytesMax: 1 << 20, cursor: NO_BYTES };
-  return writer => writeLook(writer, { ...defaults, ...look }, filters);
+  return writer => writeLookup(writer, { ...defaults, ...look }, filters);
 }
 
 export interface Page {
@@ -52,7 +52,7 @@ export function readPages(reply: ByteReader): Page[] {
 }
 
 export function page(store: StoreHarness, filter: string, look?: Look): Page {
-  return readPages(store.call(1, OP.RETAIN_LOOK, lookRequest([filter], look)))[0]!;
+  return readPages(store.call(1, OP.RETAIN_LOOKUP, lookRequest([filter], look)))[0]!;
 }
 
 /** The topics that each filter finds, in as many calls as it takes. */
@@ -62,7 +62,7 @@ export function look(store: StoreHarness, filters: readonly string[], options: L
   for (let at = 0, calls = 0; at < filters.length; calls++) {
     if (calls > 10_000) throw new Error('a look-up comes to an end');
     const request = lookRequest(filters.slice(at), { ...options, cursor: cursor ?? NO_BYTES });
-    const pages = readPages(store.call(1, OP.RETAIN_LOOK, request));
+    const pages = readPages(store.call(1, OP.RETAIN_LOOKUP, request));
     for (const [i, page] of pages.entries()) {
       if (i < pages.length - 1 && page.cursor !== undefined) throw new Error('only the last can have more');
       found[at + i]!.push(...page.topics);

@@ -72,7 +72,7 @@ describe('retained messages', () => {
     const store = new StoreHarness();
     const topics = Array.from({ length: 50 }, (_, i) => `a/${100 + i}`);
     for (const topic of topics) store.tell(2, OP.RETAIN_SET, setRequest(topic, 'x'));
-    const asked = store.ask(1, OP.RETAIN_LOOK, lookRequest(['a/#']));
+    const asked = store.ask(1, OP.RETAIN_LOOKUP, lookRequest(['a/#']));
     store.settle();
     expect(readPages(store.reply(asked)!)[0]!.topics).toEqual(topics);
   });
@@ -121,7 +121,7 @@ describe('retained messages', () => {
     const adopt = (step: number, topic: string, payload: string, publishedAtMs: number) => {
       const bytes = new ByteWriter(64);
       writeMessage(bytes, message(topic, payload, { retain: true, publishedAtMs }));
-      store.ranges.retain.adopt(7, step, TENANT, bytes.copy());
+      store.ranges.retain.importMessage(7, step, TENANT, bytes.copy());
       store.turn();
     };
     set(store, 'a', 'live', { publishedAtMs: 500 });

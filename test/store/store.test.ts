@@ -275,7 +275,7 @@ describe('a store without room', () => {
     const { engine, store } = opened();
     const old = new ByteWriter(64);
     writeMessage(old, message('old', 'x'));
-    store.ranges.retain.adopt(7, 1, 'acme', old.copy());
+    store.ranges.retain.importMessage(7, 1, 'acme', old.copy());
     store.pass(60_000);
     expect(store.ranges.retain.messages).toBe(0);
     engine.isFull = false;
@@ -300,7 +300,7 @@ describe('a store that is opened', () => {
     const service = { id: SERVICE.RETAINED, coprocessor: range => new RetainCoprocessor(range, NO_CLOCK) };
     const former = new Cluster({ stores: 1, service });
     const range = { ...former.descriptor(5, '', '', former.hosts), boundary: wholeService(SERVICE.RETAINED) };
-    former.hosts[0].store.found(range);
+    former.hosts[0].store.bootstrap(range);
     former.run(1000);
     const store = new StoreHarness({ engine: former.hosts[0].engine });
     const levels = () => [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level).sort();

@@ -9,13 +9,13 @@ import { writeRetain } from '../../src/contract/retain.js';
 import { type AttemptAnswer, readAnswer, writeAttempt } from '../../src/kv/client/attempt-codec.js';
 import { ASK } from '../../src/kv/client/client.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { EVERYWHERE, SERVICE } from '../../src/kv/keys.js';
+import { FULLY_REPLICATED, SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { decodeMapAnswer, encodeGet, encodePut, type MapAnswer } from '../../src/kv/map/map-codec.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { KvThread } from '../../src/node/relay/store-side.js';
 import { InlineMesh } from '../../src/shard/inline.js';
-import { KvHost } from '../../src/store/io/driver.js';
+import { StoreDriver } from '../../src/store/io/driver.js';
 import { StoreRanges } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
 
@@ -37,7 +37,7 @@ export interface NodeOptions {
   readonly ringBytes?: number;
 }
 
-const SERVICES = [SERVICE.MAP, ...EVERYWHERE];
+const SERVICES = [SERVICE.MAP, ...FULLY_REPLICATED];
 const NOBODY = { peers: () => [], ask: () => undefined, answer: () => undefined };
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 const TICK_MS = 100;
@@ -52,7 +52,7 @@ const env: Env = {
 export class ThreadNode {
   readonly mesh: InlineMesh;
   readonly kv: KvThread;
-  readonly host: KvHost;
+  readonly host: StoreDriver;
   readonly ranges: StoreRanges;
   readonly heard: Heard[] = [];
   /** Keys of the shared map that it has changed. */
@@ -116,10 +116,10 @@ export class ThreadNode {
       sendFrame: this.kv.frame,
       writeBarrierWire: NOBODY,
       flush: () => undefined,
-      isGone: store => this.host.accounts.isGone(store),
+      isGone: store => this.host.statuses.isGone(store),
     });
     const services = isLone ? [] : SERVICES;
-    this.host = new KvHost({
+    this.host = new StoreDriver({
       ...{ store: this.ranges.raft, attempts: this.ranges.attempts, env, name: `apply-0@${name}`, cores: 1 },
       services: services.map(wholeService),
       publish: this.kv.publish,
@@ -148,7 +148,7 @@ export class ThreadNode {
     if (this.sinceTickMs < TICK_MS) return;
     this.sinceTickMs = 0;
     this.ranges.tick();
-    if (this.ranges.hasPromises) this.mesh.schedule(STORE);
+    if (this.ranges.hasPendingProposals) this.mesh.schedule(STORE);
   }
 
   private atStore(bytes: Buffer, start: number, end: number): void {
@@ -197,7 +197,7 @@ export class ThreadNode {
   }
 
   standing(isSettled: boolean, hosts: readonly number[], self = hosts[0]!): void {
-    this.tell(OP.KV_STANDING, writer => {
+    this.tell(OP.KV_CLUSTER_VIEW, writer => {
       writer
         .u8(isSettled ? 1 : 0)
         .f64(self)
@@ -358,7 +358,7 @@ export class ThreadWorld {
 }
 
 function hear(node: ThreadNode, key: string, bytes: Buffer | undefined): void {
-  node.tell(OP.KV_HEARD, writer =>
+  node.tell(OP.KV_MAP_CHANGED, writer =>
     writer
       .u32(1)
       .text(key)

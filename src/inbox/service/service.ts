@@ -118,12 +118,12 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       (tenant, want) => this.filters.changed(tenant, want),
       options.stored,
     );
-    const order = (write: (command: ByteWriter) => void) => this.order(write);
-    this.sweeper = new Sweeper(mqttPeers, seed, order);
+    const submit = (write: (command: ByteWriter) => void) => this.submit(write);
+    this.sweeper = new Sweeper(mqttPeers, seed, submit);
     this.dispatcher = new Dispatcher({
       ...{ send, congested },
       expired: (attachment, seqs) =>
-        this.order(command => writeSeqs(command.u8(INBOX_COMMAND.ACKED), attachment, seqs), true),
+        this.submit(command => writeSeqs(command.u8(INBOX_COMMAND.ACKED), attachment, seqs), true),
     });
     this.filters = new StoredFilters(send);
     this.spread = new ChunkedFanout({
@@ -161,7 +161,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   /** Gives the range a command that nobody waits for. */
-  order(write: (command: ByteWriter) => void, canWait = false): void {
+  submit(write: (command: ByteWriter) => void, canWait = false): void {
     write(this.proposer.begin(SELF, 0));
     this.proposer.end(canWait);
   }
@@ -178,12 +178,12 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   /** Sessions that the cluster has. */
-  get held(): number {
+  get storedCount(): number {
     return this.sessions?.count ?? 0;
   }
 
   /** How many steps are done of what a former store hands over. */
-  adopted(store: number): number {
+  importedSteps(store: number): number {
     return stepsInAll(this.proposer.coprocessors, store, this.options.engine);
   }
 
@@ -241,7 +241,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { sessions } = this;
     if (sessions === undefined) return true;
     // What it has may be elsewhere.
-    if (this.placements!.isAway(tenant)) return false;
+    if (this.placements!.isMovedOut(tenant)) return false;
     const isThere = sessions.load(tenant, clientId, this.options.engine) !== undefined;
     return !isThere && !sessions.leftWills.has(nameOf(tenant, clientId));
   }
@@ -318,11 +318,11 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   private letGo(attachment: number, expirySeconds: number, will: number): void {
     const nowMs = this.options.nowMs();
     const detached = { attachment, expirySeconds, nowMs, will, sentSeq: Number.MAX_SAFE_INTEGER };
-    this.order(command => writeDetach(command.u8(INBOX_COMMAND.DETACH), detached));
+    this.submit(command => writeDetach(command.u8(INBOX_COMMAND.DETACH), detached));
   }
 
   /** What is known to have happened has to be noted. What was only wanted is left undone: it may be wanted elsewhere now. */
-  late(peer: number, callId: number, command: ByteReader): boolean {
+  timedOut(peer: number, callId: number, command: ByteReader): boolean {
     if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
     const kind = command.u8();
     if (kind === INBOX_COMMAND.INSERT_SHARE) this.spread.late(callId);
@@ -404,7 +404,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     for (const session of sessions?.attached.values() ?? [])
       if (session.store === self && session.lane !== proposer.incarnation) isLeft = true;
     if (!isLeft) return;
-    this.order(command =>
+    this.submit(command =>
       command
         .u8(INBOX_COMMAND.DETACH_STORE)
         .u53(self)
@@ -450,7 +450,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const gone = new Set<number>();
     for (const { store } of sessions.attached.values()) if (options.isGone(store)) gone.add(store);
     for (const store of gone)
-      this.order(command => command.u8(INBOX_COMMAND.DETACH_STORE).u53(store).u53(0).u53(nowMs).u8(0));
+      this.submit(command => command.u8(INBOX_COMMAND.DETACH_STORE).u53(store).u53(0).u53(nowMs).u8(0));
   }
 
   /** An mqtt thread died with its connections. */

@@ -86,7 +86,7 @@ export class Sweeper {
       left--
     ) {
       const { tenant, deadlines, byInstance } = this.nextOf(sessions);
-      const isAway = first.placements.isAway(tenant);
+      const isAway = first.placements.isMovedOut(tenant);
       for (const [kind, command] of CHORES) {
         if (isAway && kind !== KIND.GARBAGE) continue;
         const due = deadlines.get(kind)?.due(nowMs, DUE_PER_TICK) ?? [];

@@ -63,7 +63,7 @@ export function writeFormerSession(writer: ByteWriter, session: FormerSession): 
   for (const [packetId, reach] of session.begun ?? []) writer.u16(packetId).blob(bytesOf(reach));
 }
 
-/** What {@link writeFormerSession} wrote; the bytes in it are views. */
+/** What {@link writeSessionExport} wrote; the bytes in it are views. */
 export function readFormerSession(input: ByteReader): FormerSession {
   const tenant = input.text();
   const clientId = input.text();
@@ -81,7 +81,7 @@ export function readFormerSession(input: ByteReader): FormerSession {
 }
 
 /** ADD_QUEUED, likewise: more of the queue of a session that was added. */
-export function writeFormerQueue(
+export function writeQueueExport(
   writer: ByteWriter,
   { tenant, clientId }: Pick<FormerSession, 'tenant' | 'clientId'>,
   entries: readonly QueuedEntry[],
@@ -89,7 +89,7 @@ export function writeFormerQueue(
   writeEntries(writer.text(tenant).text(clientId), entries);
 }
 
-/** Of {@link writeFormerQueue}, behind the names. */
+/** Of {@link writeQueueExport}, behind the names. */
 export function readEntries(input: ByteReader): QueuedEntry[] {
   return Array.from({ length: input.u32() }, () => ({ seq: input.u53(), value: input.blob() }));
 }

@@ -45,7 +45,7 @@ export class Insertion {
     const outcome = this.outcome.begin(output);
     const session = source === 0 ? undefined : this.sessions.attachedIn(this.own, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
-    if (this.own.placements.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
+    if (this.own.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
     if (session !== undefined && packetId !== 0) this.insertAndMark(session, share, writer);
     else if (will === 0) this.deliver(tenant, share, NOBODY, writer);
     else {
@@ -96,7 +96,7 @@ export class Insertion {
       .readRest(own.hasOnceLevel);
     const outcome = this.outcome.begin(output);
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
-    if (own.placements.isAway(tenant)) return outcome.end(STATUS.NO_QUORUM);
+    if (own.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
     const isMarked = stamp !== undefined && packetId !== 0;
     const reached = isMarked
       ? join(publishers.reachOf(stamp, packetId, writer), readDeliveredSet(input.raw(input.remaining)))

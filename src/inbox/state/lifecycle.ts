@@ -59,7 +59,7 @@ export class SessionLifecycle {
     const seen = input.u53();
     const request = readAttach(input);
     const { tenant, clientId, cleanStart, nowMs } = request;
-    if (this.own.placements.isAway(tenant)) {
+    if (this.own.placements.isMovedOut(tenant)) {
       writeAttached(output.u8(ATTACH.DONE).u8(STATUS.NO_QUORUM), NOT_ATTACHED);
       return;
     }
@@ -299,7 +299,7 @@ export class SessionLifecycle {
     for (let left = input.u32(); left > 0; left--) {
       const tenant = input.text();
       const key = copyOf(input.blob());
-      if (!this.own.has(key) || this.own.placements.isAway(tenant)) continue;
+      if (!this.own.has(key) || this.own.placements.isMovedOut(tenant)) continue;
       const clientId = writer.get(key);
       const session = clientId && this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const instance = readOrdered53(key, key.length - 7);
@@ -359,7 +359,7 @@ export class SessionLifecycle {
       const tenant = input.text();
       const key = copyOf(input.blob());
       const clientId = this.own.has(key) ? writer.get(key) : undefined;
-      if (clientId === undefined || this.own.placements.isAway(tenant)) continue;
+      if (clientId === undefined || this.own.placements.isMovedOut(tenant)) continue;
       const session = this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const isSameIncarnation = session?.instance === readOrdered53(key, key.length - 7);
       if (isSameIncarnation && session.isExpired(nowMs)) this.end(session, writer);

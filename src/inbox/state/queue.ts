@@ -53,7 +53,7 @@ export class Queue {
   mark(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { tenant, clientId, lastAttachment } = readStamp(input)!;
     const session = this.sessions.load(tenant, clientId, writer);
-    const isOwn = session?.lastAttachment === lastAttachment && !this.own.placements.isAway(tenant);
+    const isOwn = session?.lastAttachment === lastAttachment && !this.own.placements.isMovedOut(tenant);
     output.u8(isOwn ? STATUS.OK : STATUS.GONE);
     if (!isOwn) return;
     const key = this.sessions.keys.received(session, input.u16());

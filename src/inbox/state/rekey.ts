@@ -17,7 +17,7 @@ const ENTRIES_MAX = 256;
  */
 export function rekey(sessions: Sessions, own: RangeMeta, tenant: string, writer: KvWriter): void {
   const records = sessions.keys.ofKind(tenant, KIND.SESSION);
-  if (!overlap(own.boundary, records) || own.placements.isAway(tenant)) return;
+  if (!overlap(own.boundary, records) || own.placements.isMovedOut(tenant)) return;
   if (removeSome(writer, sessions.keys.ofKind(tenant, KIND.NAME), ENTRIES_MAX) === ENTRIES_MAX) return;
   let entries = 0;
   for (const session of sessions.someOf(tenant, records, REKEYED_MAX, writer))

@@ -1,6 +1,6 @@
 import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
-import type { ClusterPicture } from './cluster-picture.js';
+import type { ClusterView } from './cluster-picture.js';
 import type { Rules } from './rules.js';
 
 /**
@@ -48,7 +48,7 @@ export interface Balancer {
 export interface Sight {
   /** The store that asks. */
   readonly self: number;
-  readonly picture: ClusterPicture;
+  readonly picture: ClusterView;
   readonly rules: Rules;
   readonly nowMs: number;
   /** The key space to be covered: the boundaries of all services. */

@@ -1,6 +1,6 @@
 import { type Boundary, overlap } from '../kv.js';
 import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { accountOf } from './cluster-picture.js';
+import { statusOf } from './cluster-picture.js';
 
 /**
  * Makes the first range of a service where no store, alive or lost, has any of it. One store does it: of the living ones
@@ -11,7 +11,7 @@ import { accountOf } from './cluster-picture.js';
 export const bootstrap: Balancer = {
   name: 'bootstrap',
   decide({ self, picture, rules, nowMs, services, spread }): Decision {
-    const account = accountOf(picture, self);
+    const account = statusOf(picture, self);
     if (account === undefined) return CONTENT;
     const dueMs = account.sinceMs + rules.bootstrapAfterMs * (1 + spread);
     let decision: Decision = CONTENT;

@@ -3,7 +3,7 @@ import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 
 /** What every store knows of all of them: the stores' own accounts, as the overlay's shared map brings them. */
-export interface ClusterPicture {
+export interface ClusterView {
   /** In the order of their ids. */
   readonly stores: readonly StoreStatus[];
 }
@@ -89,7 +89,7 @@ export function cost({ writesPerSecond, queriesPerSecond }: RangeLoad): number {
   return 1 + (writesPerSecond * 4 + queriesPerSecond) / 1000;
 }
 
-export function accountOf(picture: ClusterPicture, store: number): StoreStatus | undefined {
+export function statusOf(picture: ClusterView, store: number): StoreStatus | undefined {
   return picture.stores.find(account => account.store === store);
 }
 
@@ -98,8 +98,8 @@ export function replicaAt(account: StoreStatus | undefined, range: number): Repl
 }
 
 /** The ranges that `store` leads and that nothing is being done to. */
-export function ledBy(picture: ClusterPicture, store: number): readonly ReplicaStatus[] {
-  const account = accountOf(picture, store);
+export function ledBy(picture: ClusterView, store: number): readonly ReplicaStatus[] {
+  const account = statusOf(picture, store);
   return account === undefined ? [] : account.replicas.filter(replica => replica.leads && !replica.changing);
 }
 
@@ -111,7 +111,7 @@ export class Leaders {
   /** Of how many bootstraps there are ranges. */
   readonly geneses: number;
 
-  constructor({ stores }: ClusterPicture) {
+  constructor({ stores }: ClusterView) {
     const geneses = new Set<number>();
     for (const account of stores) {
       if (!account.alive) continue;
@@ -153,9 +153,9 @@ function addTo(map: Map<string, Leadership[]>, key: Uint8Array, leadership: Lead
   else known.push(leadership);
 }
 
-const LEADERS = new WeakMap<ClusterPicture, Leaders>();
+const LEADERS = new WeakMap<ClusterView, Leaders>();
 
-export function leadersOf(picture: ClusterPicture): Leaders {
+export function leadersOf(picture: ClusterView): Leaders {
   let leaders = LEADERS.get(picture);
   if (leaders === undefined) LEADERS.set(picture, (leaders = new Leaders(picture)));
   return leaders;
@@ -167,7 +167,7 @@ export interface Leadership {
 }
 
 /** Stores that may be given a replica of a range of `service`. */
-export function eligible(picture: ClusterPicture, service: number): readonly StoreStatus[] {
+export function eligible(picture: ClusterView, service: number): readonly StoreStatus[] {
   return picture.stores.filter(
     ({ alive, draining, services }) => alive && !draining && services.includes(service),
   );
@@ -191,7 +191,7 @@ export function storesOf(members: readonly Member[], role: number): readonly num
 }
 
 /** What each store's replicas cost it. What a leader says of a range's load counts at all its members. */
-export function costs(picture: ClusterPicture): ReadonlyMap<number, number> {
+export function costs(picture: ClusterView): ReadonlyMap<number, number> {
   const sums = new Map(picture.stores.map(({ store }) => [store, 0]));
   for (const { alive, replicas } of picture.stores)
     for (const { leads, members, load } of replicas)

@@ -1,5 +1,5 @@
 import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { accountOf, ledBy, MEMBER, replicaAt, storesOf } from './cluster-picture.js';
+import { statusOf, ledBy, MEMBER, replicaAt, storesOf } from './cluster-picture.js';
 
 /**
  * Takes a member out that never answers although its store lives, because the store does not hold it: its data was
@@ -12,7 +12,7 @@ export const deadReplica: Balancer = {
     for (const { range, members, membersAt, silent } of ledBy(picture, self))
       for (const { replica, sinceMs } of silent) {
         const member = members.find(one => one.replica === replica);
-        const account = member && accountOf(picture, member.store);
+        const account = member && statusOf(picture, member.store);
         if (account?.alive !== true || account.store === self) continue;
         if (replicaAt(account, range)?.replica === replica) continue;
         // A store that has just come has not said yet what it holds.

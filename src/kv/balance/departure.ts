@@ -1,6 +1,6 @@
 import {
-  accountOf,
-  type ClusterPicture,
+  statusOf,
+  type ClusterView,
   eligible,
   leadersOf,
   MEMBER,
@@ -32,7 +32,7 @@ export const MOVES_VOTES = replicaCount.name;
  * these stores from then on (replica-count.ts). `stopped`: balancers that do not run.
  */
 export function departure(
-  picture: ClusterPicture,
+  picture: ClusterView,
   stopped: readonly string[],
   leaving: readonly number[],
   isForGood: boolean,
@@ -50,7 +50,7 @@ export function departure(
     const movable = isForGood && heirs.length > 0 ? votes : Math.min(votes, free);
     const moving = areMoved ? movable : 0;
     const living = staying.filter(store => {
-      const account = accountOf(picture, store);
+      const account = statusOf(picture, store);
       return account?.alive === true && !account.draining;
     }).length;
     const isServed = isForGood && areMoved ? heirs.length > 0 : (living + moving) * 2 > voters.length;
@@ -66,7 +66,7 @@ export function departure(
 }
 
 /** What becomes of all together. */
-export function joined(all: readonly Departure[]): Departure {
+export function sumDepartures(all: readonly Departure[]): Departure {
   const sum = (figure: (one: Departure) => number) => all.reduce((total, one) => total + figure(one), 0);
   return {
     leads: sum(({ leads }) => leads),
@@ -78,10 +78,10 @@ export function joined(all: readonly Departure[]): Departure {
 }
 
 /** Of each range that one of `stores` has, the leader's account, or its own where there is no leader. */
-function rangesOf(picture: ClusterPicture, stores: readonly number[]): Iterable<ReplicaStatus> {
+function rangesOf(picture: ClusterView, stores: readonly number[]): Iterable<ReplicaStatus> {
   const found = new Map<number, ReplicaStatus>();
   for (const store of stores)
-    for (const replica of accountOf(picture, store)?.replicas ?? [])
+    for (const replica of statusOf(picture, store)?.replicas ?? [])
       found.set(replica.range, leadersOf(picture).of(replica.range)?.replica ?? replica);
   return found.values();
 }

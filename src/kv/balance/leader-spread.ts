@@ -1,6 +1,6 @@
 import { type Balancer, CONTENT, type Decision, type Sight } from './balancer.js';
 import {
-  accountOf,
+  statusOf,
   eligible,
   ledBy,
   MEMBER,
@@ -51,10 +51,10 @@ function spread(
 ): Decision {
   const led = new Map(picture.stores.map(one => [one.store, one.replicas.filter(isCounted).length]));
   const leadsFewer = (store: number) =>
-    accountOf(picture, store)!.replicas.filter(one => isLedOf(one, service)).length < own.length;
+    statusOf(picture, store)!.replicas.filter(one => isLedOf(one, service)).length < own.length;
   const open = eligible(picture, service);
   const mine = led.get(self) ?? 0;
-  const isDraining = accountOf(picture, self)?.draining === true;
+  const isDraining = statusOf(picture, self)?.draining === true;
   const mean = open.reduce((sum, { store }) => sum + led.get(store)!, 0) / open.length;
   if (!isDraining && mine <= Math.ceil(mean)) return CONTENT;
   let best: { readonly replica: ReplicaStatus; readonly to: number } | undefined;

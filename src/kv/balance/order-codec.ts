@@ -19,7 +19,7 @@ export type Order =
    * An operator wants the node empty, or has changed his mind. `for-good`: it will not come back, so others vote without it.
    * Leadership is handed over at once, and that is to be said again until DONE; replicas move as balancers have it.
    */
-  | { readonly kind: 'empty'; readonly wanted: Emptiness }
+  | { readonly kind: 'empty'; readonly wanted: DrainMode }
   /** An operator is at work: balancers that only even things out stand still for {@link STAND_BACK_MS}. */
   | { readonly kind: 'stand-back' }
   /** What balancers have done here. */

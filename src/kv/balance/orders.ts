@@ -3,8 +3,8 @@ import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import {
-  accountOf,
-  type ClusterPicture,
+  statusOf,
+  type ClusterView,
   leadersOf,
   MEMBER,
   type Member,
@@ -16,7 +16,7 @@ import type { OrderAnswer, RangeOrder } from './order-codec.js';
 /** What an order is carried out with: the store, and what its manager knows and does. */
 export interface OrderContext {
   readonly store: RaftStore;
-  readonly picture: ClusterPicture;
+  readonly picture: ClusterView;
   membersOf(descriptor: Descriptor): readonly Member[];
   /** Where the coprocessor would divide a range; empty if nowhere. */
   splitKeyOf(range: number): Uint8Array;
@@ -37,7 +37,7 @@ interface Subject {
  */
 export function obey(order: RangeOrder, context: OrderContext): OrderAnswer {
   const { store } = context;
-  const name = rangeWords(order.range);
+  const name = formatRange(order.range);
   const replica = store.replica(order.range);
   const descriptor = replica?.descriptor;
   const leader = leadersOf(context.picture).of(order.range)?.account;
@@ -99,14 +99,14 @@ function split(
 ): OrderAnswer {
   const { start, end } = descriptor.boundary;
   const key = wanted ?? context.splitKeyOf(range);
-  const name = rangeWords(range);
+  const name = formatRange(range);
   if (key.length === 0)
     return refused(
       `range ${name} holds too little to be divided, or one tenant's sessions; name a key to divide it at`,
     );
   if (Buffer.compare(start, key) >= 0 || Buffer.compare(key, end) >= 0)
     return refused(`that key is not inside range ${name}; it would be the first one of the upper half`);
-  const objection = replica.state?.coprocessor.objection?.(key, context.store.engine);
+  const objection = replica.state?.coprocessor.checkSplit?.(key, context.store.engine);
   if (objection !== undefined) return refused(`range ${name} cannot be divided there: ${objection}`);
   return given(context.give({ kind: 'split', range, epoch: descriptor.epoch, key }), range);
 }
@@ -115,14 +115,14 @@ function split(
 function merge({ descriptor, members }: Subject, context: OrderContext): OrderAnswer {
   const { picture, store } = context;
   const { id: range, epoch, boundary, genesis } = descriptor;
-  const name = rangeWords(range);
+  const name = formatRange(range);
   const beside = leadersOf(picture)
     .beginningAt(boundary.end)
     .find(({ replica }) => replica.genesis === genesis);
   if (beside === undefined || boundary.end[0] !== boundary.start[0])
     return refused(`no range with a leader begins where range ${name} ends`);
   const { account, replica } = beside;
-  const upper = rangeWords(replica.range);
+  const upper = formatRange(replica.range);
   if (replica.changing) return refused(`its neighbour ${upper} is changing: wait until that is done`);
   const stores = (of: readonly Member[]) =>
     [MEMBER.VOTER, MEMBER.LEARNER].map(role => storesOf(of, role).join());
@@ -155,7 +155,7 @@ function move(
   context: OrderContext,
 ): OrderAnswer {
   const { picture } = context;
-  const name = rangeWords(range);
+  const name = formatRange(range);
   if (!members.some(({ store }) => store === from))
     return refused(
       `${storeWords(picture, from)} holds no replica of range ${name}; ${votersWords(picture, members)} do`,
@@ -164,11 +164,11 @@ function move(
     return refused(`${storeWords(picture, to)} holds a replica of range ${name} already`);
   const why = cannotServe(picture, to);
   if (why !== undefined) return refused(why);
-  if (accountOf(picture, to)?.services.includes(descriptor.service) !== true)
+  if (statusOf(picture, to)?.services.includes(descriptor.service) !== true)
     return refused(`${storeWords(picture, to)} does not take ranges of this service`);
   const moved = members.map(member => (member.store === from ? { ...member, store: to } : member));
   const voters = storesOf(moved, MEMBER.VOTER);
-  const living = voters.filter(store => accountOf(picture, store)?.alive === true);
+  const living = voters.filter(store => statusOf(picture, store)?.alive === true);
   if (living.length * 2 <= voters.length)
     return refused(`of its ${voters.length} voters only ${living.length} would live: that is no majority`);
   const { membersAt } = descriptor;
@@ -186,9 +186,9 @@ function recover(
   leader: StoreStatus | undefined,
   { picture, store }: OrderContext,
 ): OrderAnswer {
-  const name = rangeWords(range);
+  const name = formatRange(range);
   const voters = storesOf(members, MEMBER.VOTER);
-  const living = voters.filter(id => accountOf(picture, id)?.alive === true);
+  const living = voters.filter(id => statusOf(picture, id)?.alive === true);
   if (!forced && leader !== undefined)
     return refused(
       `range ${name} has a leader that lives, ${storeWords(picture, leader.store)}: nothing is to be recovered`,
@@ -207,13 +207,13 @@ function recover(
 // -- Words ---------------------------------------------------------------------------------------------------
 
 /** As commands name it and take it. */
-export function rangeWords(range: number): string {
+export function formatRange(range: number): string {
   return range.toString(36);
 }
 
 /** The name that people give it, or its id where that is not known. */
 export function storeWords(picture: ClusterPicture, store: number): string {
-  return accountOf(picture, store)?.name || store.toString(36);
+  return statusOf(picture, store)?.name || store.toString(36);
 }
 
 function votersWords(picture: ClusterPicture, members: readonly Member[]): string {
@@ -224,8 +224,8 @@ function own({ picture, store }: OrderContext): string {
   return storeWords(picture, store.id);
 }
 
-function cannotServe(picture: ClusterPicture, store: number): string | undefined {
-  const account = accountOf(picture, store);
+function cannotServe(picture: ClusterView, store: number): string | undefined {
+  const account = statusOf(picture, store);
   if (account === undefined) return `no store is known as ${storeWords(picture, store)}`;
   if (!account.alive)
     return `${storeWords(picture, store)} is lost: it does not run, or its node is not in the cluster now`;
@@ -235,7 +235,7 @@ function cannotServe(picture: ClusterPicture, store: number): string | undefined
 function given(isTaken: boolean, range: number): OrderAnswer {
   return isTaken
     ? { kind: 'begun' }
-    : refused(`range ${rangeWords(range)} has changed just now: look at "kv ranges" and try again`);
+    : refused(`range ${formatRange(range)} has changed just now: look at "kv ranges" and try again`);
 }
 
 function refused(why: string): OrderAnswer {
@@ -246,7 +246,7 @@ function refused(why: string): OrderAnswer {
 export function commandWords(command: Command, picture: ClusterPicture): string {
   const store = (id: number) => storeWords(picture, id);
   if (command.kind === 'bootstrap') return 'bootstrap';
-  const range = rangeWords(command.range);
+  const range = formatRange(command.range);
   switch (command.kind) {
     case 'change': {
       const learners =
@@ -256,7 +256,7 @@ export function commandWords(command: Command, picture: ClusterPicture): string 
     case 'transfer':
       return `${range}: leader ${store(command.to)}`;
     case 'merge':
-      return `${range}: merge ${rangeWords(command.upper)}`;
+      return `${range}: merge ${formatRange(command.upper)}`;
     default:
       return `${range}: ${command.kind}`;
   }

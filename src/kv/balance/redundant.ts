@@ -1,6 +1,6 @@
 import { overlap } from '../kv.js';
 import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { accountOf, type ClusterPicture, leadersOf, type ReplicaStatus } from './cluster-picture.js';
+import { statusOf, type ClusterView, leadersOf, type ReplicaStatus } from './cluster-picture.js';
 
 /**
  * Retires this store's replicas that their ranges count no more, and those of ranges that are no more; discards an empty
@@ -9,7 +9,7 @@ import { accountOf, type ClusterPicture, leadersOf, type ReplicaStatus } from '.
 export const redundant: Balancer = {
   name: 'redundant',
   decide({ self, picture, nowMs }): Decision {
-    const account = accountOf(picture, self);
+    const account = statusOf(picture, self);
     let decision: Decision = CONTENT;
     for (const replica of account?.replicas ?? []) {
       const { range, genesis, load } = replica;
@@ -28,7 +28,7 @@ export const redundant: Balancer = {
 const LEADERLESS_MS = 10_000;
 
 /** The range's leader has members that came later than ours, and we are not among them. */
-function isLeftOut(picture: ClusterPicture, replica: ReplicaStatus): boolean {
+function isLeftOut(picture: ClusterView, replica: ReplicaStatus): boolean {
   const leader = leadersOf(picture).of(replica.range)?.replica;
   // As long as the leader is changing them, it tells those who leave itself.
   if (leader === undefined || leader.changing || leader.replica === replica.replica) return false;
@@ -42,11 +42,11 @@ function isLeftOut(picture: ClusterPicture, replica: ReplicaStatus): boolean {
  * Nobody leads it, as far as is known: it may have been merged away or discarded while this store was away. If it has only
  * lost its quorum, nobody confirms that it is to go.
  */
-function isLeaderless(picture: ClusterPicture, { range, leads }: ReplicaStatus): boolean {
+function isLeaderless(picture: ClusterView, { range, leads }: ReplicaStatus): boolean {
   return !leads && leadersOf(picture).of(range) === undefined;
 }
 
-function isEmptyTwin(picture: ClusterPicture, replica: ReplicaStatus): boolean {
+function isEmptyTwin(picture: ClusterView, replica: ReplicaStatus): boolean {
   // Also while it changes: what it waits for may be a store that the other key space holds.
   if (!replica.pristine || !replica.leads || leadersOf(picture).geneses < 2) return false;
   return picture.stores.some(

@@ -1,7 +1,7 @@
-import { EVERYWHERE } from '../keys.js';
+import { FULLY_REPLICATED } from '../keys.js';
 import { type Balancer, CONTENT, type Decision, type Sight, sooner } from './balancer.js';
 import {
-  accountOf,
+  statusOf,
   costs,
   eligible,
   leavesForGood,
@@ -29,7 +29,7 @@ export const replicaCount: Balancer = {
     const { self, picture, rules, nowMs } = sight;
     const byService = new Map<number, readonly number[]>();
     let decision: Decision = CONTENT;
-    for (const replica of accountOf(picture, self)?.replicas ?? []) {
+    for (const replica of statusOf(picture, self)?.replicas ?? []) {
       if (!replica.leads || (replica.changing && !isStranded(sight, replica))) continue;
       const service = serviceOf(replica);
       const candidates = byService.get(service) ?? byCost(sight, service);
@@ -43,7 +43,7 @@ export const replicaCount: Balancer = {
       )
         return { kind: 'change', range, membersAt, voters, learners };
       for (const { store } of members) {
-        const account = accountOf(picture, store);
+        const account = statusOf(picture, store);
         if (account === undefined || account.alive) continue;
         const atMs = account.sinceMs + rules.replaceAfterMs;
         if (atMs > nowMs) decision = sooner(decision, { kind: 'later', atMs });
@@ -56,7 +56,7 @@ export const replicaCount: Balancer = {
 /** A member's store is lost for so long that it is to be replaced, or forgotten. */
 function isStranded({ picture, rules, nowMs }: Sight, { members }: ReplicaStatus): boolean {
   return members.some(({ store }) => {
-    const account = accountOf(picture, store);
+    const account = statusOf(picture, store);
     return account === undefined || (!account.alive && nowMs - account.sinceMs >= rules.replaceAfterMs);
   });
 }
@@ -77,7 +77,7 @@ function votersWanted(
   const { self, rules } = sight;
   const now = storesOf(replica.members, MEMBER.VOTER);
   const possible = oddUpTo(candidates.length);
-  const staying = now.filter(store => !leavesForGood(accountOf(sight.picture, store))).length;
+  const staying = now.filter(store => !leavesForGood(statusOf(sight.picture, store))).length;
   const kept = staying === now.length ? staying : oddUpTo(staying);
   const wanted = Math.max(Math.min(rules.voters, possible), Math.min(kept, rules.voters), 1);
   // Learners hold the data already.
@@ -111,7 +111,7 @@ function learnersWanted(
 ): readonly number[] {
   const { rules } = sight;
   const service = serviceOf({ boundary });
-  const isEverywhere = EVERYWHERE.has(service);
+  const isEverywhere = FULLY_REPLICATED.has(service);
   const kept = members
     .filter(({ store }) => !voters.includes(store))
     .filter(({ store, role }) =>
@@ -132,7 +132,7 @@ function standing(sight: Sight, store: number, service: number): number {
 
 /** The same, whether it drains or not. */
 function presence({ picture, rules, nowMs }: Sight, store: number, service: number): number {
-  const account: StoreStatus | undefined = accountOf(picture, store);
+  const account: StoreStatus | undefined = statusOf(picture, store);
   if (account === undefined) return 0;
   // Its node keeps other things only. One that takes nothing at all is about to go, and may come back.
   if (account.services.length > 0 && !account.services.includes(service)) return 0;
@@ -141,7 +141,7 @@ function presence({ picture, rules, nowMs }: Sight, store: number, service: numb
 }
 
 function isDraining({ picture }: Sight, store: number): boolean {
-  return accountOf(picture, store)?.draining === true;
+  return statusOf(picture, store)?.draining === true;
 }
 
 function oddUpTo(count: number): number {

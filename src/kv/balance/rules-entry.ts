@@ -6,7 +6,7 @@ import { changedRules, DEFAULT_RULES, type Rules } from './rules.js';
  * behind that tells it again. A release that knows more rules writes a higher version; older ones keep to what they heard
  * last, so rules are changed when the upgrade is through.
  */
-export interface Steering {
+export interface RuleOverrides {
   /** What differs from the defaults. */
   readonly changes: Readonly<Partial<Rules>>;
   /** Names of balancers that are not to run anywhere, in order. */
@@ -15,7 +15,7 @@ export interface Steering {
   readonly atMs: number;
 }
 
-export const NO_STEERING: Steering = { changes: {}, stopped: [], atMs: 0 };
+export const NO_OVERRIDES: RuleOverrides = { changes: {}, stopped: [], atMs: 0 };
 
 /** The key of the entry. */
 export const RULES_KEY = 'rules';
@@ -25,12 +25,12 @@ const ENTRY_BYTES_MAX = 4096;
 const STOPPED_MAX = 32;
 
 /** Fresh bytes. */
-export function encodeSteering({ changes, stopped, atMs }: Steering): Uint8Array {
+export function encodeOverrides({ changes, stopped, atMs }: RuleOverrides): Uint8Array {
   return new Uint8Array(Buffer.from(JSON.stringify({ version: VERSION, rules: changes, stopped, atMs })));
 }
 
 /** Undefined for what is none, contradicts itself, or is of a newer release. Never throws. */
-export function decodeSteering(bytes: Uint8Array): Steering | undefined {
+export function decodeOverrides(bytes: Uint8Array): RuleOverrides | undefined {
   if (bytes.length > ENTRY_BYTES_MAX) return undefined;
   let found: unknown;
   try {
@@ -48,7 +48,7 @@ export function decodeSteering(bytes: Uint8Array): Steering | undefined {
 }
 
 /** The rules in effect; `base` alone where the two contradict each other. */
-export function rulesOf({ changes }: Steering, base: Rules = DEFAULT_RULES): Rules {
+export function rulesOf({ changes }: RuleOverrides, base: Rules = DEFAULT_RULES): Rules {
   const rules = changedRules(base, changes);
   return typeof rules === 'string' ? base : rules;
 }

@@ -1,5 +1,5 @@
 import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { accountOf, LOAD_WINDOW_MS, ledBy, type RangeLoad, type ReplicaStatus } from './cluster-picture.js';
+import { statusOf, LOAD_WINDOW_MS, ledBy, type RangeLoad, type ReplicaStatus } from './cluster-picture.js';
 import type { Rules } from './rules.js';
 
 /**
@@ -9,7 +9,7 @@ import type { Rules } from './rules.js';
 export const split: Balancer = {
   name: 'split',
   decide({ self, picture, rules, nowMs }): Decision {
-    const account = accountOf(picture, self);
+    const account = statusOf(picture, self);
     if (account === undefined) return CONTENT;
     const leads = account.replicas.filter(replica => replica.leads).length;
     if (leads >= account.cores * rules.rangesPerCoreMax) return CONTENT;

@@ -6,11 +6,11 @@ import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
-import { accountOf, eligible, leadersOf, MEMBER, type RangeLoad } from './cluster-picture.js';
+import { statusOf, eligible, leadersOf, MEMBER, type RangeLoad } from './cluster-picture.js';
 import {
   type BalancerReport,
   decodeOrder,
-  type Emptiness,
+  type DrainMode,
   encodeAnswer,
   type OrderAnswer,
   STAND_BACK_MS,
@@ -18,14 +18,14 @@ import {
 import { commandWords, obey } from './orders.js';
 import { membersOf, OwnStatus } from './own-status.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
-import { NO_STEERING, rulesOf, type Steering } from './rules-entry.js';
+import { NO_OVERRIDES, rulesOf, type RuleOverrides } from './rules-entry.js';
 import type { PublishedStore } from './status-codec.js';
 import { type Publication, StoreStatuses } from './store-statuses.js';
 
 export interface StoreManagerOptions {
   readonly store: RaftStore;
   readonly env: Env;
-  readonly account: PublishedStore;
+  readonly status: PublishedStore;
   /** The key space to be covered. */
   readonly services: readonly Boundary[];
   /** What is known of a range's load here; `epochSinceMs` is filled in. */
@@ -54,7 +54,7 @@ interface RangeRequest {
  * for the time that it named.
  */
 export class StoreManager {
-  readonly accounts: StoreStatuses;
+  readonly statuses: StoreStatuses;
   readonly balancerLoop = new BalancerLoop();
   /** Where operators have said nothing else. */
   rules: Rules = DEFAULT_RULES;
@@ -62,7 +62,7 @@ export class StoreManager {
   private readonly options: StoreManagerOptions;
   private readonly session: number;
   private readonly spread: number;
-  private account: PublishedStore;
+  private status: PublishedStore;
   private lastSequence = 0;
   private rangeRequest: RangeRequest | undefined;
   private readonly ownStatus: OwnStatus;
@@ -72,9 +72,9 @@ export class StoreManager {
   isSettled = false;
 
   constructor(options: StoreManagerOptions) {
-    const { store, env, account } = options;
+    const { store, env, status } = options;
     this.options = options;
-    this.account = account;
+    this.status = status;
     this.session = randomU53(env.random) + 1;
     this.spread = env.random.u32() / 2 ** 32;
     const { loadOf } = options;
@@ -83,19 +83,19 @@ export class StoreManager {
   }
 
   /** The host is another one now, or its name. */
-  accountIs({ host, name, cores }: Pick<PublishedStore, 'host' | 'name' | 'cores'>): void {
-    const { account } = this;
-    if (host === account.host && name === account.name && cores === account.cores) return;
-    this.account = { ...account, host, name, cores };
+  setHost({ host, name, cores }: Pick<PublishedStore, 'host' | 'name' | 'cores'>): void {
+    const { status } = this;
+    if (host === status.host && name === status.name && cores === status.cores) return;
+    this.status = { ...status, host, name, cores };
   }
 
   tick(): void {
     const { store, env, publish } = this.options;
     const nowMs = env.clock.monotonicMs();
     this.accounts.ownIs(this.account, this.ownStatus.of(store.replicas, nowMs));
-    const changes = this.accounts.publications();
+    const changes = this.statuses.publications();
     if (changes.length > 0) publish(changes);
-    const picture = this.accounts.picture();
+    const picture = this.statuses.view();
     this.settleRangeRequest(nowMs);
     this.steer();
     if (!this.isSettled) return;
@@ -115,11 +115,11 @@ export class StoreManager {
 
   /** Does what operators have said since. */
   private steer(): void {
-    const { steering } = this.accounts;
+    const { overrides } = this.statuses;
     if (steering === this.steering) return;
     this.steering = steering;
     for (const { name, running } of this.balancerLoop.states()) {
-      const wanted = !steering.stopped.includes(name);
+      const wanted = !overrides.stopped.includes(name);
       if (running !== wanted) this.balancerLoop.setRunning(name, wanted);
     }
   }
@@ -134,7 +134,7 @@ export class StoreManager {
       return encodeAnswer({ kind: 'refused', why, leader: 0 });
     }
     if (order.kind === 'drain') {
-      this.account = { ...this.account, services: this.account.draining ? this.account.services : [] };
+      this.status = { ...this.status, services: this.status.draining ? this.status.services : [] };
       return encodeAnswer(this.handOver());
     }
     if (order.kind === 'empty') return encodeAnswer(this.empty(order.wanted));
@@ -146,23 +146,23 @@ export class StoreManager {
       return encodeAnswer({ kind: 'done' });
     }
     const answer = obey(order, {
-      ...{ store, membersOf, picture: this.accounts.picture() },
+      ...{ store, membersOf, picture: this.statuses.view() },
       splitKeyOf: range => loadOf(range).splitKey,
       give: command => this.give(command, ++this.lastSequence),
     });
     return encodeAnswer(answer);
   }
 
-  private empty(wanted: Emptiness): OrderAnswer {
+  private empty(wanted: DrainMode): OrderAnswer {
     const draining = wanted !== 'no';
-    const services = wanted === 'for-good' ? [] : this.options.account.services;
-    this.account = { ...this.account, draining, services };
+    const services = wanted === 'for-good' ? [] : this.options.status.services;
+    this.status = { ...this.status, draining, services };
     return draining ? this.handOver() : { kind: 'done' };
   }
 
   /** All at once to who has the most of the log. Nothing comes back: it is eligible for nothing any more. */
   private handOver(): OrderAnswer {
-    const picture = this.accounts.picture();
+    const picture = this.statuses.view();
     let left = 0;
     for (const replica of this.options.store.replicas) {
       const { descriptor, rangeId } = replica;
@@ -183,14 +183,14 @@ export class StoreManager {
 
   /** It was ordered to be empty, or to hand over what it leads. */
   get isLeaving(): boolean {
-    const { services, draining } = this.account;
-    const { account: atFirst } = this.options;
+    const { services, draining } = this.status;
+    const { status: atFirst } = this.options;
     return services.length < atFirst.services.length || (draining && !atFirst.draining);
   }
 
   private balancerReports(): readonly BalancerReport[] {
     const nowMs = this.options.env.clock.monotonicMs();
-    const picture = this.accounts.picture();
+    const picture = this.statuses.view();
     return this.balancerLoop.states().map(({ last, lastMs, restsUntilMs, ...state }) => ({
       ...state,
       last: last === undefined ? '' : commandWords(last, picture).slice(0, LAST_LENGTH_MAX),
@@ -212,7 +212,7 @@ export class StoreManager {
     switch (command.kind) {
       case 'bootstrap':
         for (const boundary of command.boundaries)
-          store.found(firstRange(boundary, store.id, this.options.env.random));
+          store.bootstrap(firstRange(boundary, store.id, this.options.env.random));
         return true;
       case 'change': {
         if (store.replica(command.range)?.descriptor?.membersAt !== command.membersAt) return false;
@@ -244,7 +244,7 @@ export class StoreManager {
         return true;
       }
       case 'retire':
-        store.inquire(command.range, leadersOf(this.accounts.picture()).of(command.range)?.account.store);
+        store.inquire(command.range, leadersOf(this.statuses.view()).of(command.range)?.account.store);
         return true;
       case 'discard':
         return store.discard(command.range);
@@ -270,9 +270,9 @@ export class StoreManager {
     if (command.kind !== 'change') return false;
     const own = this.options.store.replica(command.range)?.descriptor;
     if (own?.changing !== true) return false;
-    const picture = this.accounts.picture();
+    const picture = this.statuses.view();
     return own.members.some(({ store }) =>
-      accountOf(picture, store)?.replicas.some(
+      statusOf(picture, store)?.replicas.some(
         other => other.genesis !== own.genesis && overlap(other.boundary, own.boundary),
       ),
     );

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/env.js';
 import { followLevel } from '../replicated/log-records.js';
-import type { ClusterPicture, RangeLoad, ReplicaStatus, StoreStatus } from './cluster-picture.js';
-import { decodeSteering, NO_STEERING, RULES_KEY, type Steering } from './rules-entry.js';
+import type { ClusterView, RangeLoad, ReplicaStatus, StoreStatus } from './cluster-picture.js';
+import { decodeOverrides, NO_OVERRIDES, RULES_KEY, type RuleOverrides } from './rules-entry.js';
 import {
   decodeReplica,
   decodeStore,
@@ -67,8 +67,8 @@ export class StoreStatuses {
   /** Until then figures that differ are not due. */
   private figuresDueMs = Number.POSITIVE_INFINITY;
   private looks = 0;
-  private seen: ClusterPicture | undefined;
-  private latest = NO_STEERING;
+  private seen: ClusterView | undefined;
+  private latest = NO_OVERRIDES;
   /** Of the entry that the map has. */
   private toldAtMs = 0;
 
@@ -81,7 +81,7 @@ export class StoreStatuses {
   }
 
   /** An entry of the shared map is now this; undefined when it was deleted. False if it is none of ours, or malformed. */
-  hear(key: string, bytes: Uint8Array | undefined): boolean {
+  applyEntry(key: string, bytes: Uint8Array | undefined): boolean {
     if (key === RULES_KEY) return this.hearSteering(bytes);
     const names = statusKey(key);
     if (names === undefined) return false;
@@ -115,26 +115,26 @@ export class StoreStatuses {
   }
 
   private hearSteering(bytes: Uint8Array | undefined): boolean {
-    const steering = bytes === undefined ? NO_STEERING : decodeSteering(bytes);
-    if (steering === undefined) return false;
+    const overrides = bytes === undefined ? NO_OVERRIDES : decodeOverrides(bytes);
+    if (overrides === undefined) return false;
     this.toldAtMs = steering.atMs;
-    return this.recall(steering);
+    return this.restoreOverrides(overrides);
   }
 
   /** This was heard once. False if something later was. */
-  recall(steering: Steering): boolean {
-    if (steering.atMs < this.latest.atMs) return false;
-    this.latest = steering;
+  restoreOverrides(overrides: RuleOverrides): boolean {
+    if (overrides.atMs < this.latest.atMs) return false;
+    this.latest = overrides;
     return true;
   }
 
   /** What operators have changed; the same object until they change it again. */
-  get steering(): Steering {
+  get overrides(): RuleOverrides {
     return this.latest;
   }
 
   /** The map is behind that: it wants to be told. */
-  get isSteeringLost(): boolean {
+  get areOverridesUnpublished(): boolean {
     return this.latest.atMs > this.toldAtMs;
   }
 
@@ -156,7 +156,7 @@ export class StoreStatuses {
   }
 
   /** The hosts of the underlay's view are now these. */
-  hostsAre(hosts: ReadonlySet<number>): void {
+  setHosts(hosts: ReadonlySet<number>): void {
     this.hosts = hosts;
     const nowMs = this.clock.monotonicMs();
     for (const [store, known] of this.known) if (store !== this.self) this.judge(known, nowMs);
@@ -195,7 +195,7 @@ export class StoreStatuses {
   }
 
   /** The same object as before if nothing has changed. */
-  picture(): ClusterPicture {
+  view(): ClusterView {
     this.seen ??= {
       stores: [...this.known].map(([id, known]) => (known.account ??= this.accountOf(id, known))).sort(byId),
     };
@@ -219,7 +219,7 @@ export class StoreStatuses {
   }
 
   /** What has to be deleted for a store that is gone for good to be forgotten. */
-  forgetting(store: number): readonly Publication[] {
+  deletionsFor(store: number): readonly Publication[] {
     const replicas = [...(this.known.get(store)?.replicas.keys() ?? [])];
     const keys = [storeKey(store), ...replicas.map(range => replicaKey(store, range))];
     return keys.map(key => ({ key, bytes: undefined }));

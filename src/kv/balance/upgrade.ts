@@ -1,5 +1,5 @@
 import { type Balancer, CONTENT, type Decision } from './balancer.js';
-import { accountOf, ledBy, type ReplicaStatus, type StoreStatus, serviceOf } from './cluster-picture.js';
+import { statusOf, ledBy, type ReplicaStatus, type StoreStatus, serviceOf } from './cluster-picture.js';
 
 /**
  * Raises the level of a range (RANGE_VERSION in replicated/records.ts) to what all can follow: its members, and whoever takes ranges of
@@ -10,7 +10,7 @@ export const upgrade: Balancer = {
   name: 'upgrade',
   decide({ self, picture }): Decision {
     for (const replica of ledBy(picture, self)) {
-      const isKnown = replica.members.every(({ store }) => accountOf(picture, store) !== undefined);
+      const isKnown = replica.members.every(({ store }) => statusOf(picture, store) !== undefined);
       if (!isKnown) continue;
       const level = Math.min(
         ...picture.stores.filter(one => isConcerned(one, replica)).map(one => one.level),

@@ -198,7 +198,7 @@ export class KvClient {
   }
 
   /** The route has changed: whoever waited for that goes on, and who waits to try again goes to another leader at once. */
-  routeChanged(): void {
+  rangesChanged(): void {
     const nowMs = this.clock.monotonicMs();
     for (const call of this.calls.values()) {
       if (call.asked !== 0) continue;

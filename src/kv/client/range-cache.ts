@@ -1,4 +1,4 @@
-import { type ClusterPicture, MEMBER, storesOf } from '../balance/cluster-picture.js';
+import { type ClusterView, MEMBER, storesOf } from '../balance/cluster-picture.js';
 import type { Boundary } from '../kv.js';
 
 /** Where a range is, as far as is known here. */
@@ -30,7 +30,7 @@ export interface Cover {
  * every change of a boundary raises the epoch of all ranges in it above those they come from. Of two key spaces that
  * overlap the one that holds data counts, and of two such the one of the lower genesis, for everybody alike.
  */
-export class Route {
+export class RangeCache {
   private told = new Map<number, Place>();
   /** By range, the oldest correction first; at most {@link CORRECTIONS_MAX}. */
   private readonly corrections = new Map<number, Place>();
@@ -46,7 +46,7 @@ export class Route {
   }
 
   /** The picture is now this. */
-  update(picture: ClusterPicture): void {
+  update(picture: ClusterView): void {
     this.told = placesOf(picture);
     for (const [range, place] of this.corrections) {
       const told = this.told.get(range);

@@ -38,13 +38,13 @@ export class Placements {
   }
 
   /** The range does not serve the tenant. */
-  isAway(tenant: string): boolean {
+  isMovedOut(tenant: string): boolean {
     return this.byTenant.size > 0 && (this.byTenant.get(tenant)?.phase ?? PHASE.HERE) !== PHASE.HERE;
   }
 
   /** Whether records of the tenant that come from `source` belong here. */
   admits(tenant: string, source: number): boolean {
-    if (!this.isAway(tenant)) return true;
+    if (!this.isMovedOut(tenant)) return true;
     const found = this.of(tenant)!;
     return found.phase === PHASE.COMING && found.source === source;
   }
@@ -98,5 +98,5 @@ function readNoted(value: Uint8Array): Noted {
 }
 
 export function isAwayInAny(ranges: readonly { readonly placements: Placements }[], tenant: string): boolean {
-  return ranges.some(({ placements }) => placements.isAway(tenant));
+  return ranges.some(({ placements }) => placements.isMovedOut(tenant));
 }

@@ -52,7 +52,7 @@ export interface SnapshotEngine extends Engine {
   /** What is committed now. Not within a transaction; nor is a snapshot read within one. */
   snapshot(): EngineSnapshot;
   /** How much more can be stored; absent where only memory is the limit. */
-  roomBytes?(): number;
+  freeBytes?(): number;
 }
 
 export const KEY_BYTES_MAX = 256 * 1024;

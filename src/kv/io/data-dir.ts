@@ -133,7 +133,7 @@ export class DataDir implements Closable {
 }
 
 /** Throws SHOAL_DATA_DIR_LOCKED where a node runs on the directory, and changes nothing in it. */
-export function refuseUsed(path: string): void {
+export function assertUnlocked(path: string): void {
   const lockPath = join(path, 'lock');
   const holder = readOrNothing(lockPath);
   if (holder !== undefined && isAlive(holder, lockPath)) throw lockedBy(path, holder);

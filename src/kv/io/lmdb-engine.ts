@@ -42,7 +42,7 @@ export interface LmdbOptions {
   readonly path: string;
   readonly durability: 'flush' | 'async';
   /** It is only read, and stays what it is for the program that wrote it. */
-  readonly isFormer?: boolean;
+  readonly keepsFormat?: boolean;
 }
 
 /** Of the records. 2: ranges have books (replicated/records.ts). */
@@ -75,7 +75,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
    * Opens or makes the environment. Throws SHOAL_STORAGE_CORRUPT, SHOAL_STORAGE_VERSION, SHOAL_DATA_DIR_UNUSABLE.
    * Two engines on one path are kept apart by the lock on the data directory (data-dir.ts).
    */
-  constructor({ path, durability, isFormer = false }: LmdbOptions) {
+  constructor({ path, durability, keepsFormat = false }: LmdbOptions) {
     this.path = path;
     this.flags = durability === 'flush' ? TXN_SYNCHRONOUS : TXN_SYNCHRONOUS | TXN_NO_FLUSH;
     try {
@@ -88,14 +88,14 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     process.on('exit', this.giveUp);
     this.longKeys = new LongKeys(this);
     try {
-      this.checkFormat(commit, isFormer);
+      this.checkFormat(commit, keepsFormat);
     } catch (error) {
       void this.close();
       throw error;
     }
   }
 
-  private checkFormat(commit: number, isFormer: boolean): void {
+  private checkFormat(commit: number, keepsFormat: boolean): void {
     const format = this.physicalGet(KEY_FORMAT);
     if (format !== undefined) {
       const reader = new ByteReader(copyOf(format));
@@ -109,7 +109,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
       const recorded = this.physicalGet(KEY_COMMIT);
       if (recorded === undefined || new ByteReader(copyOf(recorded)).u53() !== commit)
         throw this.corrupt('its last commit is not the one that its header names');
-      if (version === FORMAT || isFormer) return;
+      if (version === FORMAT || keepsFormat) return;
     } else if (commit > 0) throw this.corrupt('it has no format record');
     this.write(
       () => this.physicalPut(KEY_FORMAT, new ByteWriter(8).u32(MAGIC).u32(FORMAT).view()),
@@ -239,7 +239,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   }
 
   /** What the disk has left, and pages of the file that are to be used again. */
-  roomBytes(): number {
+  freeBytes(): number {
     const { pageSize, lastPageNumber, free, ...main } = this.db.getStats() as Statistics;
     const pages = lastPageNumber + 1 - META_PAGES - pagesOf(main) - pagesOf(free);
     return freeBytesOf(this.path) + pages * pageSize;

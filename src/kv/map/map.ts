@@ -236,7 +236,7 @@ export class MapCoprocessor implements Coprocessor {
     this.sample.reset(boundary);
   }
 
-  divide({ upper, child }: RangeSplit, writer: KvWriter): void {
+  split({ upper, child }: RangeSplit, writer: KvWriter): void {
     const { book } = this;
     let entries = 0;
     let bytes = 0;

@@ -3,7 +3,7 @@ import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { NOBODY } from '../raft/configuration.js';
 import { OUTCOME } from '../replicated/commands.js';
-import { KNOWN, type ProposalDedup } from '../replicated/proposal-dedup.js';
+import { SEQUENCE_STATE, type ProposalDedup } from '../replicated/proposal-dedup.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
 
@@ -18,7 +18,7 @@ export interface ProposalQueueOwner<Call = number> {
    * No majority has taken it in time: it is not known to be done. If it is done all the same, `applied` follows. True: it has
    * to be, whoever waits. Otherwise it is not proposed any more: what comes of it, if anything, comes of what was.
    */
-  late(asker: number, callId: Call, command: ByteReader): boolean;
+  timedOut(asker: number, callId: Call, command: ByteReader): boolean;
 }
 
 export const NOBODY_ASKS = -1;
@@ -331,7 +331,7 @@ export class ProposalQueue<Call = number> {
   /** The range applies nothing more of this lane. `sessions`: of a range that has come out of it, which knows what it has. */
   conclude(sessions: ProposalDedup): void {
     const { underWay, session } = this;
-    const undone = underWay.find(({ sequence }) => sessions.look(session, sequence) === KNOWN.NEW);
+    const undone = underWay.find(({ sequence }) => sessions.lookup(session, sequence) === SEQUENCE_STATE.NEW);
     this.finishBelow(undone?.sequence ?? Number.POSITIVE_INFINITY);
   }
 
@@ -401,7 +401,7 @@ export class ProposalQueue<Call = number> {
       const end = at + 4 + commands.readUInt32LE(at);
       const asker = askers[i]!;
       askers[i] = NOBODY_ASKS;
-      if (i < preludes || this.owner.late(asker, callIds[i]!, this.command.over(commands, at + 4, end))) {
+      if (i < preludes || this.owner.timedOut(asker, callIds[i]!, this.command.over(commands, at + 4, end))) {
         kept.push(commands.subarray(at, end));
         calls.push(callIds[i]!);
       } else if (isProposed) {

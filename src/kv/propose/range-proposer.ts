@@ -273,8 +273,8 @@ export class RangeProposer<Of extends Coprocessor = Coprocessor> {
       round.outputs.push(output && copyOf(output.bytes, output.position, output.end));
       if (round.open === 0) round.done?.(round.outputs);
     },
-    late: (asker, call, command) => {
-      if (typeof call === 'number') return this.owner.late(asker, call, command);
+    timedOut: (asker, call, command) => {
+      if (typeof call === 'number') return this.owner.timedOut(asker, call, command);
       const { rangeRequest } = call.round;
       rangeRequest.isOwed ??= this.owner.late(
         asker,

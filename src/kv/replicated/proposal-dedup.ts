@@ -5,7 +5,7 @@ import { readVersion } from './log-records.js';
 import { RANGE_VERSION_FIRST, RECORD } from './records.js';
 
 /** What a range knows of a proposal's number. */
-export const KNOWN = {
+export const SEQUENCE_STATE = {
   /** It was never applied. */
   NEW: 0,
   APPLIED: 1,
@@ -82,18 +82,18 @@ export class ProposalDedup {
     });
   }
 
-  /** One of {@link KNOWN}. */
-  look(id: number, sequence: number): number {
+  /** One of {@link SEQUENCE_STATE}. */
+  lookup(id: number, sequence: number): number {
     const session = this.find(id);
-    if (session === undefined) return KNOWN.NEW;
+    if (session === undefined) return SEQUENCE_STATE.NEW;
     const { runs } = session;
     if (runs.length === 0 || sequence > runs[runs.length - 1]!)
-      return sequence > session.floor ? KNOWN.NEW : KNOWN.FORGOTTEN;
+      return sequence > session.floor ? SEQUENCE_STATE.NEW : SEQUENCE_STATE.FORGOTTEN;
     for (let at = runs.length - 2; at >= 0; at -= 2) {
       if (sequence > runs[at + 1]!) break;
-      if (sequence >= runs[at]!) return KNOWN.APPLIED;
+      if (sequence >= runs[at]!) return SEQUENCE_STATE.APPLIED;
     }
-    return sequence > session.floor ? KNOWN.NEW : KNOWN.FORGOTTEN;
+    return sequence > session.floor ? SEQUENCE_STATE.NEW : SEQUENCE_STATE.FORGOTTEN;
   }
 
   /** Whether all below `sequence` are applied, or will never be asked again. */
@@ -103,7 +103,7 @@ export class ProposalDedup {
     return sequence === Math.max(last, lowest - 1) + 1;
   }
 
-  /** The proposal, which was {@link KNOWN}.NEW, is applied at `index`; no number below `lowest` will be asked again. */
+  /** The proposal, which was {@link SEQUENCE_STATE}.NEW, is applied at `index`; no number below `lowest` will be asked again. */
   mark(id: number, sequence: number, lowest: number, index: number, writer: KvWriter): void {
     let session = this.find(id);
     if (session === undefined) {

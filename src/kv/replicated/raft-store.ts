@@ -152,7 +152,7 @@ export class RaftStore implements ReplicaHost {
    * Makes this store's replica of a new range, in the next turn. All its stores are given the same descriptor, once.
    * `prepare` may put the range's data in place before, in the same transaction.
    */
-  found(descriptor: Descriptor, prepare?: (writer: KvWriter) => void): void {
+  bootstrap(descriptor: Descriptor, prepare?: (writer: KvWriter) => void): void {
     this.founding.push({ descriptor, prepare });
   }
 

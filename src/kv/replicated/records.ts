@@ -46,7 +46,7 @@ export const RECORDS_VERSION = 2;
 export const RANGE_VERSION = 6;
 export const ONCE_VERSION = 6;
 export const SPLIT_VERSION = 5;
-export const BELOW_SPLIT_VERSION = 'that takes all nodes to run this release';
+export const SPLIT_NEEDS_UPGRADE = 'that takes all nodes to run this release';
 /** From here on tenants can be placed with the stores of another group. */
 export const PLACEMENT_VERSION = 4;
 export const RANGE_VERSION_FIRST = 2;

@@ -117,7 +117,7 @@ export class Replica {
 
   /** As `Coprocessor.terms`. */
   get terms(): number | undefined {
-    return this.state?.coprocessor.terms?.(this.host.engine);
+    return this.state?.coprocessor.mergeFingerprint?.(this.host.engine);
   }
 
   get isLeader(): boolean {

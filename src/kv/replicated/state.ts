@@ -14,7 +14,7 @@ import {
   wantedConfiguration,
   writeDescriptor,
 } from './descriptor.js';
-import { KNOWN, ProposalDedup } from './proposal-dedup.js';
+import { SEQUENCE_STATE, ProposalDedup } from './proposal-dedup.js';
 import { SPLIT_VERSION } from './records.js';
 import { applyTransition, type Surroundings } from './transitions.js';
 import { NO_OUTCOME, type Turn } from './turn.js';
@@ -45,13 +45,13 @@ export class RangeState {
   open(reader: KvReader, isReshaped = false): void {
     this.sessions.open(reader);
     this.coprocessor.reset(this.descriptor.boundary, reader, isReshaped);
-    this.coprocessor.follow?.(this.descriptor.level);
+    this.coprocessor.setLevel?.(this.descriptor.level);
   }
 
   change(changed: Partial<Descriptor>): void {
     this.descriptor = { ...this.descriptor, ...changed };
     this.dirty = true;
-    this.coprocessor.follow?.(this.descriptor.level);
+    this.coprocessor.setLevel?.(this.descriptor.level);
   }
 
   /** Applies the next entry. One of OUTCOME, whose bytes are appended to the turn's output; or one of the above. */
@@ -59,9 +59,9 @@ export class RangeState {
     if (entry.kind === ENTRY.EMPTY) return NO_OUTCOME;
     if (entry.kind === ENTRY.CONFIGURATION) return this.applyConfiguration(entry);
     const { session, sequence } = entry;
-    const known = this.sessions.look(session, sequence);
-    if (known === KNOWN.APPLIED) return OUTCOME.DONE_BEFORE;
-    if (known === KNOWN.FORGOTTEN) return OUTCOME.FORGOTTEN;
+    const known = this.sessions.lookup(session, sequence);
+    if (known === SEQUENCE_STATE.APPLIED) return OUTCOME.DONE_BEFORE;
+    if (known === SEQUENCE_STATE.FORGOTTEN) return OUTCOME.FORGOTTEN;
     const body = this.reader.over(entry.data);
     const { head } = this;
     readCommandHead(body, sequence, head);

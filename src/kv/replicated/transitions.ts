@@ -123,7 +123,7 @@ function split(state: RangeState, child: number, key: Uint8Array, turn: Turn, ar
   if (!isInside || key.length > BOUNDARY_KEY_BYTES_MAX || child === 0 || child === descriptor.id)
     return OUTCOME.REFUSED;
   turn.settle(state.coprocessor);
-  if (state.coprocessor.objection?.(key, turn.writer) !== undefined) return OUTCOME.REFUSED;
+  if (state.coprocessor.checkSplit?.(key, turn.writer) !== undefined) return OUTCOME.REFUSED;
   state.sessions.finish(turn.writer);
   state.change({ epoch: epoch + 1, boundary: { start: boundary.start, end: key } });
   const roles = (member: Member): Member[] => {
@@ -220,7 +220,7 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, around: Su
   const boundary = union(descriptor.boundary, sourceBoundary);
   if (boundary === undefined) return OUTCOME.REFUSED;
   turn.settle(state.coprocessor);
-  if (body.remaining > 0 && body.u32() !== state.coprocessor.terms?.(turn.writer)) return OUTCOME.REFUSED;
+  if (body.remaining > 0 && body.u32() !== state.coprocessor.mergeFingerprint?.(turn.writer)) return OUTCOME.REFUSED;
   const source = around.preparedSource(range, preparedAt, descriptor.id, turn);
   if (source === 'waits') return WAITS;
   turn.settle(source.coprocessor);

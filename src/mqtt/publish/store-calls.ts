@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
-import { NO_ROOM, STATUS } from '../../contract/contract.js';
+import { DISK_FULL, STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import { readInserted } from '../../contract/inbox-messages.js';
 import { REASON } from '../codec/packet.js';
@@ -27,7 +27,7 @@ export function failureOf(status: number): number {
  * the queues.
  */
 export function failureOfWill(status: number, body: ByteReader): number {
-  return body.remaining > 0 && body.u8() === NO_ROOM ? status : STATUS.NO_QUORUM;
+  return body.remaining > 0 && body.u8() === DISK_FULL ? status : STATUS.NO_QUORUM;
 }
 
 /** A store's answer that a publication waits for. */

@@ -143,7 +143,7 @@ export class Offer implements GroupOffer {
 
   /** Whoever is asked has to take it, room or not. */
   get isLast(): boolean {
-    return this.take !== TAKE.WITH_ROOM;
+    return this.take !== TAKE.WITH_CAPACITY;
   }
 
   /** To others than `peer`, too. */

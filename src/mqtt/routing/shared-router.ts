@@ -62,7 +62,7 @@ export class SharedRouter {
     const asked = this.late.size === 0 || isRemote ? null : this.late;
     const peer = group.pick(asked, isRemote) ?? group.pick(null, isRemote);
     if (peer === undefined) this.deliverOffline(publication, group, publisher);
-    else this.offer(publication, group.offer(take === TAKE.ANY ? take : TAKE.WITH_ROOM), publisher, peer);
+    else this.offer(publication, group.offer(take === TAKE.ANY ? take : TAKE.WITH_CAPACITY), publisher, peer);
   }
 
   /** Offers the message to the members in one place. */
@@ -170,7 +170,7 @@ export class SharedRouter {
 
   private pick(group: LocalGroup, qos: number, sourceKey: number, take: number): Subscription | undefined {
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
-    return take === TAKE.WITH_ROOM ? group.pickWithRoom(qos, this.router.wallMs()) : group.pickInTurn();
+    return take === TAKE.WITH_CAPACITY ? group.pickWithRoom(qos, this.router.wallMs()) : group.pickInTurn();
   }
 
   /** To a member on this shard. */

@@ -57,7 +57,7 @@ export function depart(session: Session, farewell: Farewell, done: () => void): 
   const isDue = farewell === 'keep-will' || (isPutOff && will?.retain === true);
   inboxConsumer?.flushFinished();
   if (will === null || !isDue || isDelayed) {
-    const keep = isPutOff ? WILL.PUT_OFF : WILL.KEEP;
+    const keep = isPutOff ? WILL.DEFER : WILL.KEEP;
     const fate = isDelayed && farewell !== 'drop-will' ? keep : WILL.DISCARD;
     return session.whenPublished(() => leave(session, fate, done));
   }

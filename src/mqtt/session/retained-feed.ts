@@ -1,7 +1,7 @@
 import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { readPageCount, readPageEnd, writeLook } from '../../contract/retain.js';
+import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
 import { hashBytes, hashKeys } from '../../topic/hash.js';
 import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
@@ -149,7 +149,7 @@ export class RetainedFeed implements Source {
       cursor,
     };
     const filters = current.map(({ filter }) => filter);
-    writeLook(router.caller.begin(OP.RETAIN_LOOK, call), request, filters);
+    writeLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, filters);
     router.caller.send(tenant.store);
   }
 

@@ -9,7 +9,7 @@ import { NOTE_VERSION } from '../../session-dict/notes.js';
 import { dictService } from '../../session-dict/service.js';
 import type { SessionDict } from '../../session-dict/session-dict.js';
 import type { HostEvent } from '../../underlay/underlay.js';
-import type { ClusterGround, ClusterPart } from './part.js';
+import type { ClusterContext, ClusterPart } from './part.js';
 
 const TICK_MS = 100;
 const AGENT = `rpc.${dictService.name}`;
@@ -36,7 +36,7 @@ export class ClientIds implements ClusterPart, Closable {
     this.schedule = schedule;
   }
 
-  join({ rpc, self: { id: self }, own }: ClusterGround): void {
+  join({ rpc, self: { id: self }, own }: ClusterContext): void {
     const { dict, env, publishers, schedule } = this;
     this.rpc = rpc;
     this.self = self;
@@ -62,7 +62,7 @@ export class ClientIds implements ClusterPart, Closable {
     if (agent === AGENT && kind.startsWith('member')) this.lookAtServers();
   }
 
-  look(event: HostEvent): void {
+  refresh(event: HostEvent): void {
     if (event.kind === 'gone') this.dict.gone(event.host.id, event.reason !== 'left');
   }
 
@@ -96,7 +96,7 @@ export class ClientIds implements ClusterPart, Closable {
   }
 
   /** This node is in no cluster any more, and its clients are its own. */
-  part(): void {
+  leftCluster(): void {
     if (this.rpc === undefined) return;
     this.rpc = undefined;
     for (const pipeline of this.pipelines.values()) pipeline.close();

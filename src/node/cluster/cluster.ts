@@ -44,7 +44,7 @@ import { packageVersion } from '../process/version.js';
 import { advertisedAddress } from './address.js';
 import { BootstrapGate } from './bootstrap-gate.js';
 import { logHostEvent } from './host-events.js';
-import type { ClusterGround, ClusterPart } from './part.js';
+import type { ClusterContext, ClusterPart } from './part.js';
 import { RpcHost } from './rpc-host.js';
 import type { ClusterStores } from './store-groups.js';
 
@@ -460,7 +460,7 @@ export class Cluster implements Closable {
   private partStores(): void {
     const { id } = this.machine.self;
     this.standings.close();
-    for (const part of this.parts) part.part();
+    for (const part of this.parts) part.leftCluster();
     this.stores.part({ isSettled: false, self: id, hosts: new Set([id]) });
   }
 
@@ -479,7 +479,7 @@ export class Cluster implements Closable {
     const name = event.kind === 'gone' ? `gone_${event.reason}` : event.kind.replace('-', '_');
     this.counts.set(name, (this.counts.get(name) ?? 0) + 1);
     this.standings.look();
-    for (const part of this.parts) part.look?.(event);
+    for (const part of this.parts) part.refresh?.(event);
     if (event.kind === 'self-evicted') {
       this.standing = 'evicted';
       this.partStores();

@@ -5,14 +5,14 @@ import { serverIdOf } from '../../admin/node-service.js';
 import type { Env } from '../../base/env.js';
 import { SESSIONS, total } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
-import { type Departure, departure, joined } from '../../kv/balance/departure.js';
-import { decodeAnswer, type Emptiness, encodeOrder } from '../../kv/balance/order-codec.js';
+import { type Departure, departure, sumDepartures } from '../../kv/balance/departure.js';
+import { decodeAnswer, type DrainMode, encodeOrder } from '../../kv/balance/order-codec.js';
 import { type RpcResult, rpcFailure } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
 import type { HostId } from '../../underlay/message.js';
 import type { KvRelay } from '../relay/relay.js';
 import type { Thread } from '../threads/threads.js';
-import type { ClusterGround, ClusterPart } from './part.js';
+import type { ClusterContext, ClusterPart } from './part.js';
 
 const WORDS = {
   drain: 'clients and ranges go to other nodes, and this one may be stopped then',
@@ -59,7 +59,7 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   onAgentOutput(): void {}
 
   /** A node that goes on alone has nobody to take its clients. */
-  part(): void {
+  leftCluster(): void {
     this.ground = undefined;
     if (this.machine.isBusy && !this.isClosed) this.obey({ kind: 'undrain' });
   }
@@ -85,7 +85,7 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     const all = this.relays.map(({ accounts }) =>
       departure(accounts.picture(), accounts.steering.stopped, stores, isForGood),
     );
-    return joined(all);
+    return sumDepartures(all);
   }
 
   async ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {

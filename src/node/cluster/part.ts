@@ -4,7 +4,7 @@ import type { HostRecord } from '../../underlay/message.js';
 import type { HostEvent } from '../../underlay/underlay.js';
 
 /** What a part of this node has of the cluster. */
-export interface ClusterGround {
+export interface ClusterContext {
   readonly self: HostRecord;
   /** Where this node is reached: a name or an IP address. */
   readonly address: string;
@@ -23,13 +23,13 @@ export interface ClusterGround {
 /** What of this node speaks with its like on other nodes. */
 export interface ClusterPart {
   /** The node's services are open; it has not met anybody yet. */
-  join(ground: ClusterGround): void;
+  join(ground: ClusterContext): void;
   /** To be told of everything; what is not of its agents it passes over. */
   onAgentOutput(output: AgentOutput): void;
   /** The view has changed. */
-  look?(event: HostEvent): void;
+  refresh?(event: HostEvent): void;
   /** Certificates or keys were renewed on disk. */
   renewed?(): void;
   /** This node is in no cluster any more. */
-  part(): void;
+  leftCluster(): void;
 }

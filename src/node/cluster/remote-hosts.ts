@@ -21,7 +21,7 @@ import type { Laggard } from '../../routes/host-stream.js';
 import type { HostId, HostRecord } from '../../underlay/message.js';
 import { namesOf } from '../modules.js';
 import type { LinksControl } from '../threads/links.js';
-import type { ClusterGround, ClusterPart } from './part.js';
+import type { ClusterContext, ClusterPart } from './part.js';
 
 const AGENT = NODE_AGENT.LINKS;
 const MEMBER = 'ports';
@@ -162,7 +162,7 @@ export class RemoteHosts implements ClusterPart {
     const shards = [...own.keys()].filter(shard => shard >= 0).sort((left, right) => left - right);
     const writer = new ByteWriter(64);
     writeHostPorts(writer, {
-      level: FRAME_VERSION,
+      frameVersion: FRAME_VERSION,
       address: ground.address,
       matchPort: own.get(SOLE_THREAD.MATCH) ?? 0,
       mqttPorts: shards.map(shard => own.get(shard)!),
@@ -175,11 +175,11 @@ export class RemoteHosts implements ClusterPart {
   }
 
   onAgentOutput(output: AgentOutput): void {
-    if (output.agent === AGENT) this.look();
+    if (output.agent === AGENT) this.refresh();
   }
 
   /** The underlay's view, or what a host announces, may have changed. */
-  look(): void {
+  refresh(): void {
     const { numbers, ground, agent, list } = this;
     if (ground === undefined || agent === undefined) return;
     this.nameFormer(ground.hosts());
@@ -213,7 +213,7 @@ export class RemoteHosts implements ClusterPart {
   }
 
   /** This node is in no cluster any more: its threads are alone. */
-  part(): void {
+  leftCluster(): void {
     const { ground, list } = this;
     if (ground === undefined) return;
     clearInterval(this.meeting);

@@ -2,7 +2,7 @@ import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import { decodeSteering, encodeSteering, NO_STEERING, RULES_KEY } from '../../kv/balance/rules-entry.js';
+import { decodeOverrides, encodeOverrides, NO_OVERRIDES, RULES_KEY } from '../../kv/balance/rules-entry.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 
 /** Where the rules of a cluster are heard and told. */
@@ -44,7 +44,7 @@ export class RulesFile implements Closable {
     } catch {
       return;
     }
-    const steering = decodeSteering(bytes);
+    const steering = decodeOverrides(bytes);
     if (steering === undefined)
       this.log.warn({ file: this.file }, 'these are no rules that this version knows; they are left alone');
     else if (this.kv.accounts.recall(steering)) this.kept = steering;
@@ -53,15 +53,15 @@ export class RulesFile implements Closable {
   look(): void {
     const { accounts } = this.kv;
     if (accounts.steering.atMs > this.kept.atMs) this.write();
-    if (accounts.isSteeringLost)
-      this.kv.publish([{ key: RULES_KEY, bytes: encodeSteering(accounts.steering) }]);
+    if (accounts.areOverridesUnpublished)
+      this.kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(accounts.overrides) }]);
   }
 
   private write(): void {
-    const { steering } = this.kv.accounts;
+    const { overrides } = this.kv.accounts;
     this.kept = steering;
     try {
-      writeFileSync(`${this.file}.new`, encodeSteering(steering));
+      writeFileSync(`${this.file}.new`, encodeOverrides(overrides));
       renameSync(`${this.file}.new`, this.file);
     } catch (error) {
       this.log.error({ file: this.file, err: error }, 'the rules of the replicated storage cannot be kept');

@@ -7,7 +7,7 @@ import { type HostList, MODULE } from '../../contract/hosts.js';
 import { kvService } from '../../kv/client/service.js';
 import type { StorePeers } from '../../mqtt/peers/thread-peers.js';
 import type { ServiceView } from '../../rpc/service-view.js';
-import type { ClusterGround, ClusterPart } from './part.js';
+import type { ClusterContext, ClusterPart } from './part.js';
 import type { StoreGroups } from './store-groups.js';
 
 const LOOK_MS = 200;
@@ -116,7 +116,7 @@ export class TenantMover implements ClusterPart, Closable {
   private readonly sleep = (ms: number): Promise<void> =>
     sleep(ms, undefined, { signal: this.closed.signal });
 
-  join({ rpc }: ClusterGround): void {
+  join({ rpc }: ClusterContext): void {
     this.directives = rpc.view(kvService.name);
   }
 
@@ -124,7 +124,7 @@ export class TenantMover implements ClusterPart, Closable {
     // It has no agent.
   }
 
-  part(): void {
+  leftCluster(): void {
     this.directives = undefined;
   }
 

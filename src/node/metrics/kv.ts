@@ -18,12 +18,12 @@ const ASKED_MS_MAX = 1_000;
 export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetric[] {
   const gauge = (short: string, help: string, read: Parameters<typeof collected>[3]) =>
     collected('gauge', `shoalmq_kv_${short}`, help, read);
-  const ranges = () => groups.map(kv => rangesReport(kv.accounts.picture()).ranges);
+  const ranges = () => groups.map(kv => rangesReport(kv.accounts.view()).ranges);
   const dropped = (direction: 'in' | 'out') =>
     [{ direction }, groups.reduce((sum, kv) => sum + kv.dropped[direction], 0)] as const;
   return [
     gauge('stores', 'Stores of the cluster as this node sees them.', () => {
-      const stores = groups.flatMap(kv => storesReport(kv.accounts.picture(), kv.ownStores, 0).stores);
+      const stores = groups.flatMap(kv => storesReport(kv.accounts.view(), kv.ownStores, 0).stores);
       return STORE_STATES.map(
         state => [{ state }, stores.filter(store => store.state === state).length] as const,
       );

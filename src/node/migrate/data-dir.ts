@@ -5,11 +5,11 @@ import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
-import { refuseUsed, versionOf } from '../../kv/io/data-dir.js';
+import { assertUnlocked, versionOf } from '../../kv/io/data-dir.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { SERVICE } from '../../kv/keys.js';
 import { recordsOf } from '../../store/transfer/export.js';
-import { PRESENT, StoredState } from '../../store/transfer/reader.js';
+import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
 import { RANGES } from '../threads/open-engine.js';
 import { FORMER, FORMER_LAYOUT, V2Store } from './v2-store.js';
@@ -27,13 +27,13 @@ export class V2DataDir implements Closable {
 
   private constructor(paths: readonly string[], isPresent: boolean, source: number) {
     this.source = source;
-    this.engines = paths.map(path => new LmdbEngine({ path, durability: 'flush', isFormer: true }));
+    this.engines = paths.map(path => new LmdbEngine({ path, durability: 'flush', keepsFormat: true }));
     this.states = this.engines.map(engine => new StoredState(engine, isPresent ? PRESENT : FORMER_LAYOUT));
   }
 
   /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE, and what LmdbEngine throws. */
   static async open(dataDir: string): Promise<V2DataDir> {
-    refuseUsed(dataDir);
+    assertUnlocked(dataDir);
     const isKnown = versionOf(dataDir) !== undefined;
     const present = databasesIn([dataDir, ...groupFolders(dataDir)], RANGES);
     const paths = present.length > 0 ? present : databasesIn([dataDir], FORMER);

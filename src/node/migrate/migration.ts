@@ -1,7 +1,7 @@
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { INBOX_COMMAND } from '../../inbox/state/commands.js';
-import { writeFormerQueue, writeFormerSession } from '../../inbox/state/import.js';
+import { writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import type { StoreRanges } from '../../store/store.js';
 import type { V2Store } from './v2-store.js';
@@ -63,28 +63,28 @@ export class Migration implements Closable {
   private *run(): Generator<void> {
     const { former, ranges } = this;
     const { source } = former;
-    const messagesDone = ranges.retain.adopted(source);
-    const partsDone = ranges.inbox.adopted(source);
+    const messagesDone = ranges.retain.importedSteps(source);
+    const partsDone = ranges.inbox.importedSteps(source);
     this.messages = this.sessions = this.parts = 0;
     for (const { tenant, message } of former.state.retained()) {
       this.tenants.add(tenant);
       if (++this.messages <= messagesDone) continue;
-      ranges.retain.adopt(source, this.messages, tenant, message);
+      ranges.retain.importMessage(source, this.messages, tenant, message);
       yield;
     }
     for (const { session, more } of former.state.sessions(this.nowMs())) {
       this.tenants.add(session.tenant);
       this.sessions++;
       if (++this.parts > partsDone) {
-        ranges.inbox.order(command =>
-          writeFormerSession(writeStep(command.u8(INBOX_COMMAND.ADD), source, this.parts), session),
+        ranges.inbox.submit(command =>
+          writeSessionExport(writeStep(command.u8(INBOX_COMMAND.ADD), source, this.parts), session),
         );
         yield;
       }
       for (const entries of more) {
         if (++this.parts <= partsDone) continue;
-        ranges.inbox.order(command =>
-          writeFormerQueue(
+        ranges.inbox.submit(command =>
+          writeQueueExport(
             writeStep(command.u8(INBOX_COMMAND.ADD_QUEUED), source, this.parts),
             session,
             entries,
@@ -125,7 +125,7 @@ export class Migration implements Closable {
     former.done();
     this.isDone = true;
     const { placements } = this.ranges.inbox;
-    const tenants = [...this.tenants].filter(tenant => placements?.isAway(tenant));
+    const tenants = [...this.tenants].filter(tenant => placements?.isMovedOut(tenant));
     if (tenants.length > 0)
       this.log.warn(
         { tenants },

@@ -75,7 +75,7 @@ export class OfflineStore {
         isGone: () => false,
       });
       for (let turns = 0; turns < TURNS_MAX && !this.ranges.isStored; turns++) this.ranges.turn();
-      if (this.ranges.inbox.placements?.isAway(DEFAULT_TENANT))
+      if (this.ranges.inbox.placements?.isMovedOut(DEFAULT_TENANT))
         throw new ShoalError(
           'SHOAL_DATA_DIR_UNUSABLE',
           `${node.dataDir} has the tenant ${DEFAULT_TENANT} in a group of stores`,

@@ -18,7 +18,7 @@ export interface Surroundings {
  * to datagram sockets in the file system, so `systemd-notify` does, which is there wherever systemd is; the unit has to
  * allow it (`NotifyAccess=all`).
  */
-export class ServiceManager {
+export class SystemdNotifier {
   private readonly env: Surroundings;
   private readonly log: Log;
   private signs: NodeJS.Timeout | undefined;

@@ -1,10 +1,10 @@
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { NODE_AGENT } from '../../contract/host-ports.js';
-import type { ClusterPicture } from '../../kv/balance/cluster-picture.js';
+import type { ClusterView } from '../../kv/balance/cluster-picture.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 import { type CallSink, KvClient } from '../../kv/client/client.js';
-import { Route } from '../../kv/client/range-cache.js';
+import { RangeCache } from '../../kv/client/range-cache.js';
 import { kvService } from '../../kv/client/service.js';
 import { StoreCalls } from '../../kv/client/store-calls.js';
 import { randomU53 } from '../../kv/replicated/identity.js';
@@ -58,7 +58,7 @@ export class KvMap implements Closable {
 
   private read(keys: readonly string[]): void {
     const map = this.agent.map(MAP);
-    for (const key of keys) this.accounts.hear(key, map.get(key));
+    for (const key of keys) this.accounts.applyEntry(key, map.get(key));
   }
 
   /** A store's account outlives its process: its data is still there. */
@@ -80,9 +80,9 @@ export class KvAccess implements Closable {
   readonly client: KvClient;
   private readonly env: Env;
   private readonly accounts: StoreStatuses;
-  private readonly route = new Route();
+  private readonly route = new RangeCache();
   private readonly calls: StoreCalls;
-  private seen: ClusterPicture | undefined;
+  private seen: ClusterView | undefined;
   private timer: NodeJS.Timeout | undefined;
   private armedMs = Number.POSITIVE_INFINITY;
   private gathering: NodeJS.Timeout | undefined;
@@ -129,11 +129,11 @@ export class KvAccess implements Closable {
   }
 
   private look(): void {
-    const picture = this.accounts.picture();
+    const picture = this.accounts.view();
     if (picture === this.seen) return;
     this.seen = picture;
     this.route.update(picture);
-    this.client.routeChanged();
+    this.client.rangesChanged();
     this.client.tick();
     this.arm();
   }

@@ -5,13 +5,13 @@ import {
   CALLER_WANTS,
   type MapEntry,
   readCaller,
-  readCallerWord,
+  readCallerSignal,
   rest,
-  type StoreStanding,
+  type StoreClusterView,
   writeCallerMessage,
-  writeCallerWord,
+  writeCallerSignal,
   writeEntries,
-  writeStanding,
+  writeClusterView,
 } from '../../contract/kv-relay.js';
 import { ORDER_BYTES_MAX } from '../../kv/balance/order-codec.js';
 import { type kvService, STEER_MS } from '../../kv/client/service.js';
@@ -39,7 +39,7 @@ export interface KvStanding {
 /** The same for a store thread. */
 export interface ToldStanding extends KvStanding, StoreStanding {
   /** Services that nothing may begin of: see cluster/bootstrap-marker.ts. */
-  readonly begun: ReadonlySet<number>;
+  readonly bootstrapped: ReadonlySet<number>;
 }
 
 /** Bytes of entries in one frame; the last entry may go over. */
@@ -161,7 +161,7 @@ export class KvStoreThread {
       entries.push({ key, bytes });
       size += key.length + (bytes?.length ?? 0);
     }
-    this.send(writeEntries(this.begin(OP.KV_HEARD), entries));
+    this.send(writeEntries(this.begin(OP.KV_MAP_CHANGED), entries));
   }
 
   /** `done` is called once; never from within this call, unless it is refused. */
@@ -193,12 +193,12 @@ export class KvStoreThread {
   }
 
   callEnded(caller: number): void {
-    this.send(writeCallerWord(this.begin(OP.KV_CALL_EVENT), caller, CALL_EVENT.ENDED));
+    this.send(writeCallerSignal(this.begin(OP.KV_CALL_EVENT), caller, CALL_EVENT.ENDED));
   }
 
   callClosed(caller: number): void {
     this.callers.delete(caller);
-    this.send(writeCallerWord(this.begin(OP.KV_CALL_EVENT), caller, CALL_EVENT.CLOSED));
+    this.send(writeCallerSignal(this.begin(OP.KV_CALL_EVENT), caller, CALL_EVENT.CLOSED));
   }
 
   private begin(op: number, callId = 0): ByteWriter {

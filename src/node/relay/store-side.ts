@@ -5,13 +5,13 @@ import {
   CALL_EVENT,
   CALLER_WANTS,
   readCaller,
-  readCallerWord,
+  readCallerSignal,
   readEntries,
-  readStanding,
+  readClusterView,
   rest,
-  type StoreStanding,
+  type StoreClusterView,
   writeCallerMessage,
-  writeCallerWord,
+  writeCallerSignal,
   writeEntries,
   writeFrameTo,
   writeOpen,
@@ -19,7 +19,7 @@ import {
 import type { Publication } from '../../kv/balance/store-statuses.js';
 import { CallsHandler, type StoreHandler } from '../../kv/client/store-server.js';
 import type { BidiWriter, Caller } from '../../rpc/handler.js';
-import type { KvHost } from '../../store/io/driver.js';
+import type { StoreDriver } from '../../store/io/driver.js';
 import type { TransferHandler } from '../../store/transfer/handler.js';
 
 /** The ring to main. */
@@ -39,7 +39,7 @@ const DEPTH_BYTES_MAX = 64 * 1024 * 1024;
 const FRAMES_DEPTH_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
- * A store thread's side of contract/kv-relay.ts: takes what main hands on to the store's {@link KvHost}, and sends main
+ * A store thread's side of contract/kv-relay.ts: takes what main hands on to the store's {@link StoreDriver}, and sends main
  * what the store has for others.
  *
  * Frames for other stores are dropped while too much waits for the ring to main: who sent them sends again what matters.
@@ -51,7 +51,7 @@ export class KvThread implements Closable {
   /** Frames for other stores that found too much on the way to the ring. */
   dropped = 0;
   private readonly wire: KvThreadWire;
-  private host: KvHost | undefined;
+  private host: StoreDriver | undefined;
   private desk: TransferHandler | undefined;
   private readonly callers = new Map<number, RelayedCaller>();
   private gathered: (() => void)[] = [];
@@ -90,7 +90,7 @@ export class KvThread implements Closable {
   }
 
   want(caller: number, what: number): void {
-    this.send(writeCallerWord(this.begin(OP.KV_CALLER), caller, what));
+    this.send(writeCallerSignal(this.begin(OP.KV_CALLER), caller, what));
   }
 
   private begin(op: number, callId = 0): ByteWriter {
@@ -142,11 +142,11 @@ export class KvThread implements Closable {
       case OP.KV_CALL:
         return this.callerOf(readCaller(reader), host).handler.message(rest(reader));
       case OP.KV_CALL_EVENT:
-        return this.callEvent(readCaller(reader), readCallerWord(reader));
-      case OP.KV_HEARD:
-        for (const { key, bytes } of readEntries(reader)) host.heard(key, bytes);
+        return this.callEvent(readCaller(reader), readCallerSignal(reader));
+      case OP.KV_MAP_CHANGED:
+        for (const { key, bytes } of readEntries(reader)) host.mapChanged(key, bytes);
         return;
-      case OP.KV_STANDING:
+      case OP.KV_CLUSTER_VIEW:
         return this.standing(readStanding(reader), host);
       case OP.KV_STEER:
         return host.steer(rest(reader), answer => this.reply(callId, answer));
@@ -160,7 +160,7 @@ export class KvThread implements Closable {
   }
 
   private standing({ isSettled, self, hosts, begun }: StoreStanding, host: KvHost): void {
-    host.standing(isSettled, self, hosts, begun);
+    host.setClusterView(isSettled, self, hosts, bootstrapped);
   }
 
   private callerOf(number: number, host: StoreHandler): RelayedCaller {

@@ -21,11 +21,11 @@ import { StoredClients } from '../../contract/stored-clients.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
-import { EVERYWHERE, SERVICE } from '../../kv/keys.js';
+import { FULLY_REPLICATED, SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
-import { KvHost } from '../../store/io/driver.js';
+import { StoreDriver } from '../../store/io/driver.js';
 import { StoreWire } from '../../store/peer-links.js';
 import { StoreProxy } from '../../store/proxy/proxy.js';
 import { StoreRanges } from '../../store/store.js';
@@ -83,7 +83,7 @@ class StoreWorker {
   private readonly counters: CounterBlock;
   private readonly mesh: StoreMesh;
   private readonly kv: KvThread;
-  private readonly host: KvHost;
+  private readonly host: StoreDriver;
   private readonly ranges: StoreRanges;
   private readonly room: DiskGuard | undefined;
   private readonly links: ThreadLinks | undefined;
@@ -141,10 +141,10 @@ class StoreWorker {
       this.links = scope.own(this.openLinks(input, linkPort));
       this.wire = new StoreWire({
         deliverer: this.links.deliverer,
-        hostOf: store => (this.host as KvHost | undefined)?.accounts.hostOf(store) ?? 0,
-        detour: this.kv.frame,
+        hostOf: store => (this.host as StoreDriver | undefined)?.statuses.hostOf(store) ?? 0,
+        sendViaMain: this.kv.frame,
         onFrame: frame => this.host.frame(frame),
-        fence: () => this.ranges.fence,
+        writeBarrier: () => this.ranges.writeBarrier,
         storeProxy: () => this.storeProxy!,
         onWill: (peer, callId, body) => this.ranges.inbox.publishFor(peer, callId, body),
         onReply: (peer, bytes, start, end) => this.ranges.handle(peer, bytes, start, end),
@@ -175,7 +175,7 @@ class StoreWorker {
       this.tellStored();
       return;
     }
-    if (servicesOf(this.modules).size < EVERYWHERE.size)
+    if (servicesOf(this.modules).size < FULLY_REPLICATED.size)
       throw new ShoalError(
         'SHOAL_CONFIG_INVALID',
         `${this.dataDir} holds sessions and retained messages of an older release, which a node with all modules has to take over: start it once with services.inbox.enabled and services.retain.enabled`,
@@ -216,7 +216,7 @@ class StoreWorker {
       handle: (peer, bytes, start, end) => this.request(peer, bytes, start, end),
       lost: peer => this.ranges.peerLost(peer),
       isBehind: () => this.ranges.isBehind,
-      isOwn: (op, body) => this.ranges.retain.isOwn(op, body),
+      isNodeLocal: (op, body) => this.ranges.retain.isNodeLocal(op, body),
     });
   }
 
@@ -227,7 +227,7 @@ class StoreWorker {
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
     return new StoreRanges({
-      ...{ engine, env, services, rings: mesh, elsewhere: storeProxy },
+      ...{ engine, env, services, rings: mesh, proxiedWrites: storeProxy },
       mqttPeers: storeProxy?.publishers ?? mqttPeers,
       matchPeer: matchPeer !== 0 && services.has(SERVICE.SESSIONS) ? matchPeer : undefined,
       nowMs: () => time.nowMs(),
@@ -245,21 +245,21 @@ class StoreWorker {
         this.links?.deliverer.flush();
         mesh.publish(MAIN);
       },
-      isGone: store => this.host.accounts.isGone(store),
+      isGone: store => this.host.statuses.isGone(store),
       isLone: !isClustered(input.config),
     });
   }
 
-  private openHost({ config, role, index }: StoreWorkerInput): KvHost {
+  private openHost({ config, role, index }: StoreWorkerInput): StoreDriver {
     const { kv, env, ranges } = this;
     const kept = servicesOf(this.modules);
     // The map is the cluster's, not a group's.
     const map = index === 0 ? [SERVICE.MAP] : [];
     const services = isClustered(config) ? [...map, ...kept] : [];
-    const host = new KvHost({
+    const host = new StoreDriver({
       ...{ store: ranges.raft, attempts: ranges.attempts, env, publish: kv.publish },
       ...{ name: `${role}-${index}@${config.node.name}`, cores: 1, services: services.map(wholeService) },
-      isLeftOver: kept.size === 0,
+      isDraining: kept.size === 0,
       turnSoon: () => this.turnSoon(),
       failed: error => this.fail(error),
     });
@@ -307,13 +307,13 @@ class StoreWorker {
     this.kv.onFrame(this.kvReader.over(bytes, start, end));
     const { isLeaving } = this.host;
     // Once: whoever finds no other home comes back.
-    if (isLeaving && !this.isLeaving) this.storeProxy?.proxyServer.sendAway();
+    if (isLeaving && !this.isLeaving) this.storeProxy?.proxyServer.closeAll();
     this.isLeaving = isLeaving;
   }
 
   /** Of a thread that is served here. */
   private request(peer: number, bytes: Uint8Array, start: number, end: number): void {
-    if (bytes[start] === OP.RETAIN_LOOK) this.counters.values[RETAIN_SCANS]! += 1;
+    if (bytes[start] === OP.RETAIN_LOOKUP) this.counters.values[RETAIN_SCANS]! += 1;
     if (!this.room?.refuses(peer, bytes, start, end)) this.ranges.handle(peer, bytes, start, end);
   }
 
@@ -357,7 +357,7 @@ class StoreWorker {
       this.fail(error);
       return;
     }
-    if (this.ranges.pending || this.ranges.hasPromises) this.turnSoon();
+    if (this.ranges.pending || this.ranges.hasPendingProposals) this.turnSoon();
   };
 
   /** An election takes less. */

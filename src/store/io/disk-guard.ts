@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { type CounterBlock, STORE_FULL } from '../../base/metrics.js';
-import { NO_ROOM, OP, STATUS } from '../../contract/contract.js';
+import { DISK_FULL, OP, STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { reserveBytesOf } from '../../kv/io/disk.js';
@@ -42,11 +42,11 @@ export class DiskGuard {
     this.reserveBytes = reserveBytesOf(dataDir);
     this.counters = counters;
     this.wire = wire;
-    this.look(0);
+    this.check(0);
   }
 
   /** After each turn, with the number of those that failed for want of room so far. */
-  look(failures: number): void {
+  check(failures: number): void {
     const nowMs = performance.now();
     const isNewFailure = failures !== this.failures;
     if (!isNewFailure && nowMs - this.lookedAtMs < LOOK_MS && this.takenBytes * 8 < this.leftBytes) return;
@@ -54,7 +54,7 @@ export class DiskGuard {
     this.failures = failures;
     this.lookedAtMs = nowMs;
     this.takenBytes = 0;
-    this.leftBytes = this.engine.roomBytes?.() ?? Number.POSITIVE_INFINITY;
+    this.leftBytes = this.engine.freeBytes?.() ?? Number.POSITIVE_INFINITY;
     const enoughBytes = this.isFull ? 2 * this.reserveBytes : this.reserveBytes;
     this.isFull = this.leftBytes < enoughBytes || nowMs - this.failedAtMs < FAILURE_MS;
     this.counters.values[STORE_FULL] = this.isFull ? 1 : 0;
@@ -66,7 +66,7 @@ export class DiskGuard {
     if (!this.isFull || !this.brings(this.reader.over(bytes, start, end))) return false;
     const callId = this.reader.over(bytes, start + 1, end).u32();
     const { answer } = this;
-    answer.reset().u8(OP.REPLY).u32(callId).u8(STATUS.UNAVAILABLE).u8(NO_ROOM);
+    answer.reset().u8(OP.REPLY).u32(callId).u8(STATUS.UNAVAILABLE).u8(DISK_FULL);
     this.wire.send(peer, answer.bytes, 0, answer.length);
     return true;
   }

@@ -25,7 +25,7 @@ export interface KvHostOptions {
   /** The key spaces that the store takes ranges of. */
   readonly services: readonly Boundary[];
   /** Its node keeps nothing any more: the ranges that it has are to go to others. */
-  readonly isLeftOver?: boolean;
+  readonly isDraining?: boolean;
   /** The shared map is to be changed so. */
   publish(changes: readonly Publication[]): void;
   /** The store is `pending`: have it take a turn, soon and not from within this call. */
@@ -57,7 +57,7 @@ interface Hinted {
  *
  * Ticks stop while nobody would hear them: a lone store at rest costs one look of the manager a second. The manager begins with the first `standing`.
  */
-export class KvHost implements Closable, StoreHandler {
+export class StoreDriver implements Closable, StoreHandler {
   readonly store: RaftStore;
   readonly manager: StoreManager;
   private readonly options: KvHostOptions;
@@ -78,14 +78,14 @@ export class KvHost implements Closable, StoreHandler {
     this.options = options;
     this.store = store;
     const mayBegin = () =>
-      options.isLeftOver === true ? [] : services.filter(({ start }) => !this.begun.has(start[0]!));
+      options.isDraining === true ? [] : services.filter(({ start }) => !this.begun.has(start[0]!));
     this.manager = new StoreManager({
       ...{ store, env, publish },
       get services() {
         return mayBegin();
       },
-      account: {
-        ...{ host: 0, name, cores, draining: options.isLeftOver === true, level: RANGE_VERSION },
+      status: {
+        ...{ host: 0, name, cores, draining: options.isDraining === true, level: RANGE_VERSION },
         services: services.map(({ start }) => start[0]!),
       },
       loadOf: range => ({ ...this.hintsOf(range), ...attempts.load.of(range) }),
@@ -102,8 +102,8 @@ export class KvHost implements Closable, StoreHandler {
     return this.manager.isLeaving;
   }
 
-  get accounts(): StoreStatuses {
-    return this.manager.accounts;
+  get statuses(): StoreStatuses {
+    return this.manager.statuses;
   }
 
   /** Asked again when commands were applied since, and until that gives nothing new. */
@@ -147,8 +147,8 @@ export class KvHost implements Closable, StoreHandler {
   }
 
   /** An entry of the shared map is now this; undefined: it is gone. The bytes are not kept. */
-  heard(key: string, bytes: Uint8Array | undefined): void {
-    this.accounts.hear(key, bytes);
+  mapChanged(key: string, bytes: Uint8Array | undefined): void {
+    this.statuses.applyEntry(key, bytes);
     this.careSoon(MANAGER_SOON_MS);
   }
 
@@ -156,12 +156,12 @@ export class KvHost implements Closable, StoreHandler {
    * The underlay's view. Not settled: the cluster was not found yet, or this node is out of it, so nothing is changed.
    * `begun`: services that nothing may begin of.
    */
-  standing(isSettled: boolean, self: HostId, hosts: ReadonlySet<HostId>, begun = this.begun): void {
+  setClusterView(isSettled: boolean, self: HostId, hosts: ReadonlySet<HostId>, begun = this.begun): void {
     const { name, cores } = this.options;
     this.hosts = hosts;
     this.begun = begun;
     this.manager.isSettled = isSettled;
-    this.manager.accountIs({ host: self, name, cores });
+    this.manager.setHost({ host: self, name, cores });
     this.careSoon(0);
   }
 
@@ -211,7 +211,7 @@ export class KvHost implements Closable, StoreHandler {
     const { clock } = this.options.env;
     const beganMs = clock.monotonicMs();
     this.managerDueMs = Number.POSITIVE_INFINITY;
-    this.accounts.hostsAre(hosts);
+    this.statuses.setHosts(hosts);
     this.manager.tick();
     this.wake();
     this.lookedMs = clock.monotonicMs();

@@ -356,7 +356,7 @@ const WANTED: ReadonlySet<number> = new Set([
   OP.INBOX_INSERT,
   OP.INBOX_PULL,
   OP.RETAIN_SET,
-  OP.RETAIN_LOOK,
+  OP.RETAIN_LOOKUP,
 ]);
 
 function byName(one: RemoteHost, other: RemoteHost): number {

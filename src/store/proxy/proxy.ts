@@ -19,7 +19,7 @@ export interface StoreProxyOptions extends Omit<StoreProxyServerOptions, 'wire' 
   readonly mqttPeers: readonly number[];
   readonly matchPeer: number;
   /** Whether a request to the module that keeps retained messages is about what each node has for itself. */
-  isOwn(op: number, body: ByteReader): boolean;
+  isNodeLocal(op: number, body: ByteReader): boolean;
 }
 
 /**
@@ -92,7 +92,7 @@ export class StoreProxy implements Fenced {
     if (proxyClient === undefined) return false;
     if (
       proxyClient.module === MODULE.RETAIN &&
-      this.options.isOwn(op, reader.over(bytes, start + HEAD_BYTES, end))
+      this.options.isNodeLocal(op, reader.over(bytes, start + HEAD_BYTES, end))
     )
       return false;
     proxyClient.take(peer, bytes, start, end);

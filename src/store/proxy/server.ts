@@ -141,7 +141,7 @@ export class StoreProxyServer {
   }
 
   /** This node is about to go: its guests are to find another home while it can still be heard. */
-  sendAway(): void {
+  closeAll(): void {
     for (const frontend of [...this.frontends.values()]) {
       this.refuse(frontend.host, frontend.module, frontend.epoch);
       this.remove(frontend, true);

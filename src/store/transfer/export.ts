@@ -11,12 +11,12 @@ import {
   writeRecord,
 } from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
-import { writeFormerQueue, writeFormerSession } from '../../inbox/state/import.js';
+import { writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
 import type { EngineSnapshot } from '../../kv/engine/engine.js';
 import { SERVICE } from '../../kv/keys.js';
 import { RangeLog } from '../../kv/replicated/log.js';
 import type { StoreRanges } from '../store.js';
-import { PRESENT, StoredState } from './reader.js';
+import { CURRENT_LAYOUT, StoredState } from './reader.js';
 
 /** Of one answer; the last record may go over, and is cut. */
 const PIECE_BYTES = 128 * 1024;
@@ -32,10 +32,10 @@ export function* recordsOf(state: StoredState, service: number): Generator<State
     return;
   }
   for (const { session, more } of state.sessions(0)) {
-    writeFormerSession(writer.reset(), session);
+    writeSessionExport(writer.reset(), session);
     yield { kind: RECORD.SESSION, body: writer.view() };
     for (const entries of more) {
-      writeFormerQueue(writer.reset(), session, entries);
+      writeQueueExport(writer.reset(), session, entries);
       yield { kind: RECORD.QUEUE, body: writer.view() };
     }
   }
@@ -68,7 +68,7 @@ export class StateReading implements Closable {
     this.wanted = wanted;
     this.ranges = ranges;
     this.clock = clock;
-    ranges.fence.after(() => {
+    ranges.writeBarrier.after(() => {
       this.marks = ranges.marks();
     });
   }
@@ -93,7 +93,7 @@ export class StateReading implements Closable {
   /** Undefined while not all is on disk that was done when it was asked for, which takes two ticks of the store. */
   private open(): Iterator<StateRecord> | undefined {
     const { marks, ranges, wanted } = this;
-    const own = ranges.keeperOf(wanted.service).proposer.ranges.map(({ rangeId }) => rangeId);
+    const own = ranges.serviceOf(wanted.service).proposer.ranges.map(({ rangeId }) => rangeId);
     if (marks === undefined || own.length === 0) return undefined;
     const snapshot = ranges.raft.engine.snapshot();
     const isBehind = own.some(
@@ -107,7 +107,7 @@ export class StateReading implements Closable {
     }
     this.snapshot = snapshot;
     const leaving = wanted.leaving && { tenant: wanted.leaving.tenant, ranges: own };
-    return recordsOf(new StoredState(snapshot, PRESENT, leaving), wanted.service);
+    return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, leaving), wanted.service);
   }
 
   /** A tenant is read while it stands still, and only then: each reading for a move has to give the same records. */
@@ -116,7 +116,7 @@ export class StateReading implements Closable {
     if (leaving === undefined) return 0;
     const wanted = { move: leaving.move, phase: PHASE.LEAVING };
     const aheads = this.ranges
-      .keeperOf(service)
+      .serviceOf(service)
       .proposer.coprocessors.map(({ placements }) =>
         comparePlacement(placements.storedIn(snapshot, leaving.tenant), wanted),
       );

@@ -6,7 +6,7 @@ import {
   type ReadAsk,
   readStateAsk,
   STATE,
-  STATE_ASK,
+  STATE_REQUEST,
   writeAdopting,
   writeStatePage,
 } from '../../contract/state.js';
@@ -45,8 +45,8 @@ export class TransferHandler implements Closable {
   ask(bytes: Uint8Array): Uint8Array {
     const ask = readStateAsk(new ByteReader(bytes));
     if (ask === undefined) return NO_BYTES;
-    if (ask.kind === STATE_ASK.READ) return this.read(ask).view();
-    if (ask.kind === STATE_ASK.ADOPT) return this.adopt(ask).view();
+    if (ask.kind === STATE_REQUEST.READ) return this.read(ask).view();
+    if (ask.kind === STATE_REQUEST.IMPORT) return this.adopt(ask).view();
     return answerTenantAsk(this.ranges, ask, this.answer.reset()).view();
   }
 
@@ -92,7 +92,7 @@ export class TransferHandler implements Closable {
   }
 
   /** Some times a second. */
-  look(): void {
+  closeIdle(): void {
     if (this.readings.size === 0) return;
     const sinceMs = this.clock.monotonicMs() - SILENCE_MS;
     for (const reading of this.readings.values()) if (reading.askedMs < sinceMs) this.end(reading);

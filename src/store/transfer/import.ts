@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { skipTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
-import { type Adopting, RECORD, RecordReader, STATE, type StateRecord } from '../../contract/state.js';
+import { type ImportStatus, RECORD, RecordReader, STATE, type StateRecord } from '../../contract/state.js';
 import { INBOX_COMMAND } from '../../inbox/state/commands.js';
 import {
   type FormerSession,
@@ -10,8 +10,8 @@ import {
   type QueuedEntry,
   readEntries,
   readFormerSession,
-  writeFormerQueue,
-  writeFormerSession,
+  writeQueueExport,
+  writeSessionExport,
 } from '../../inbox/state/import.js';
 import { STOP_GRACE_MS } from '../../inbox/state/lifecycle.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session.js';
@@ -56,15 +56,15 @@ export class StateIntake {
   }
 
   /** The piece is kept. */
-  take(at: number, piece: Uint8Array): Adopting {
+  take(at: number, piece: Uint8Array): ImportStatus {
     const { ranges, service, source } = this;
     let state: number = STATE.OK;
-    if (this.isGarbled) state = STATE.GARBLED;
+    if (this.isGarbled) state = STATE.MALFORMED;
     else if (at !== this.taken) state = STATE.LOST;
-    else if (ranges.holdsMuch) state = STATE.LATER;
+    else if (ranges.hasBacklog) state = STATE.LATER;
     else {
       this.taken += piece.length;
-      if (!this.takeAll(piece)) state = STATE.GARBLED;
+      if (!this.takeAll(piece)) state = STATE.MALFORMED;
     }
     return { ...standingOf(ranges, service, source), state, taken: this.taken };
   }
@@ -105,9 +105,9 @@ export class StateIntake {
     assert(isTopic(message.topic) && isName(tenant) && message.payload.length > 0, 'it can be retained');
     if (step <= this.done) return;
     // What a replica still has of a tenant that has left does not count.
-    const isThere = !ranges.retain.placements?.isAway(tenant) && ranges.retain.has(tenant, message.topic);
+    const isThere = !ranges.retain.placements?.isMovedOut(tenant) && ranges.retain.has(tenant, message.topic);
     const isWanted = remainingSeconds(message, this.nowMs()) !== 0 && !isThere;
-    ranges.retain.adopt(source, step, tenant, isWanted ? input.bytes.subarray(at, input.position) : NOTHING);
+    ranges.retain.importMessage(source, step, tenant, isWanted ? input.bytes.subarray(at, input.position) : NOTHING);
   }
 
   private takeSession(session: FormerSession, step: number): void {
@@ -124,7 +124,7 @@ export class StateIntake {
     this.isPassed = isOver && will === undefined;
     if (this.isPassed) return this.pass(step);
     const since = { ...session, detachedAtMs, will: will && willFrom(will, expirySeconds, nowMs) };
-    this.order(INBOX_COMMAND.ADD, step, command => writeFormerSession(command, since));
+    this.order(INBOX_COMMAND.ADD, step, command => writeSessionExport(command, since));
   }
 
   private takeQueue(
@@ -134,7 +134,7 @@ export class StateIntake {
   ): void {
     for (const { value } of entries) this.check(value, skipTarget);
     if (this.isPassed) return this.pass(step);
-    this.order(INBOX_COMMAND.ADD_QUEUED, step, command => writeFormerQueue(command, session, entries));
+    this.order(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, session, entries));
   }
 
   /** It is a message behind what `skip` reads. */
@@ -147,19 +147,19 @@ export class StateIntake {
 
   /** Steps have no gaps: this one does nothing. */
   private pass(step: number): void {
-    this.order(INBOX_COMMAND.ADD_QUEUED, step, command => writeFormerQueue(command, NOBODY, []));
+    this.order(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, NOBODY, []));
   }
 
   private order(kind: number, step: number, write: (command: ByteWriter) => void): void {
     if (step > this.done)
-      this.ranges.inbox.order(command => write(writeStep(command.u8(kind), this.source, step)));
+      this.ranges.inbox.submit(command => write(writeStep(command.u8(kind), this.source, step)));
   }
 }
 
 /** How much the cluster has of a service, and of what was brought under that number. */
 export function standingOf(ranges: StoreRanges, service: number, source: number) {
-  const owner = ranges.keeperOf(service);
-  return { held: owner.held, steps: owner.adopted(source) };
+  const owner = ranges.serviceOf(service);
+  return { held: owner.storedCount, steps: owner.importedSteps(source) };
 }
 
 function willFrom(will: FormerWill, expirySeconds: number, nowMs: number): FormerWill {

@@ -41,7 +41,7 @@ export interface StoredSession
 }
 
 /** Storage version 3. */
-export const PRESENT: StateLayout = {
+export const CURRENT_LAYOUT: StateLayout = {
   sessions: SERVICE.SESSIONS,
   retained: SERVICE.RETAINED,
   readSession: record => {

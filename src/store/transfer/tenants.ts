@@ -4,7 +4,7 @@ import { STATE, STATE_ASK, type TenantAsk, writePlacements, writeTenants } from 
 import type { Placements } from '../../kv/coprocessor/placements.js';
 import { PLACEMENT_VERSION } from '../../kv/replicated/records.js';
 import type { StoreRanges } from '../store.js';
-import { PRESENT, StoredState } from './reader.js';
+import { CURRENT_LAYOUT, StoredState } from './reader.js';
 
 /** Tenants in one answer. */
 const PAGE_MAX = 256;
@@ -13,17 +13,17 @@ const DELETIONS_AT_ONCE = 16;
 
 /** Tells which tenants the store has, and has its ranges take the steps of a move (contract/state.ts). */
 export function answerTenantAsk(ranges: StoreRanges, ask: TenantAsk, answer: ByteWriter): ByteWriter {
-  const keeper = ranges.keeperOf(ask.service);
+  const keeper = ranges.serviceOf(ask.service);
   const { placements, proposer } = keeper;
   if (placements === undefined) return answer.u8(STATE.ELSEWHERE);
-  if (ask.kind === STATE_ASK.TENANTS) {
+  if (ask.kind === STATE_REQUEST.TENANTS) {
     const tenants: string[] = [];
-    for (const tenant of new StoredState(ranges.raft.engine, PRESENT).tenants(ask.service, ask.after))
+    for (const tenant of new StoredState(ranges.raft.engine, CURRENT_LAYOUT).tenants(ask.service, ask.after))
       if (tenants.push(tenant) === PAGE_MAX) break;
     return writeTenants(answer, tenants);
   }
   const state = !proposer.isLed ? STATE.LATER : proposer.level < PLACEMENT_VERSION ? STATE.OLD : STATE.OK;
-  if (ask.kind === STATE_ASK.PLACEMENTS) {
+  if (ask.kind === STATE_REQUEST.PLACEMENTS) {
     const page = placements.since(ask.since).slice(0, PAGE_MAX);
     return writePlacements(answer, { state, change: page.at(-1)?.change ?? 0, placements: page });
   }

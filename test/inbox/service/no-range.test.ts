@@ -28,7 +28,7 @@ describe('a node of a cluster that has no range yet', () => {
   });
 
   it('says of retained messages that they are not here yet', () => {
-    const callId = store.ask(1, OP.RETAIN_LOOK, lookRequest(['#']));
+    const callId = store.ask(1, OP.RETAIN_LOOKUP, lookRequest(['#']));
     store.pass(2_500);
     expect(store.reply(callId)).toBeUndefined();
     store.pass(3_000);

@@ -138,7 +138,7 @@ describe('a range', () => {
     const { inbox } = store.ranges;
     const { instance } = inbox.memory.load(TENANT, 'c', store.engine);
     const leftAfter = (number: number) => {
-      inbox.order(command =>
+      inbox.submit(command =>
         command.u8(INBOX_COMMAND.WILL_DONE).text(TENANT).text('c').u53(instance).u53(number),
       );
       store.settle();

@@ -1,7 +1,7 @@
 import type { Command, Sight } from '../../../src/kv/balance/balancer.js';
 import { BalancerLoop } from '../../../src/kv/balance/balancer-loop.js';
 import {
-  type ClusterPicture,
+  type ClusterView,
   MEMBER,
   type Member,
   type RangeLoad,
@@ -112,7 +112,7 @@ export class Model {
     return range;
   }
 
-  picture(): ClusterPicture {
+  picture(): ClusterView {
     return { stores: this.stores.map(store => this.account(store)) };
   }
 

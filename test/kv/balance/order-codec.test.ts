@@ -235,7 +235,7 @@ describe('an order', () => {
     expect(world.order(lead, { kind: 'drain' })).toEqual({ kind: 'begun' });
     world.cluster.until(() => world.leader(RANGE) !== lead && world.leader(RANGE) >= 0);
     expect(world.order(lead, { kind: 'drain' })).toEqual({ kind: 'done' });
-    const [account] = world.managers[other]!.accounts.picture().stores.filter(
+    const [account] = world.managers[other]!.statuses.view().stores.filter(
       ({ store }) => store === world.idOf(lead),
     );
     expect(account).toMatchObject({ services: [], alive: true, draining: false });
@@ -243,7 +243,7 @@ describe('an order', () => {
 
   it('to be empty moves leadership at once and the vote after it, until it is taken back', () => {
     const accountOfLead = () =>
-      world.managers[other]!.accounts.picture().stores.find(({ store }) => store === world.idOf(lead));
+      world.managers[other]!.statuses.view().stores.find(({ store }) => store === world.idOf(lead));
     expect(world.order(lead, { kind: 'empty', wanted: 'yes' })).toEqual({ kind: 'begun' });
     world.cluster.until(() => world.leader(RANGE) !== lead && world.leader(RANGE) >= 0);
     expect(world.order(lead, { kind: 'empty', wanted: 'yes' })).toEqual({ kind: 'done' });

@@ -2,9 +2,9 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import {
-  decodeSteering,
-  encodeSteering,
-  NO_STEERING,
+  decodeOverrides,
+  encodeOverrides,
+  NO_OVERRIDES,
   RULES_KEY,
   rulesOf,
 } from '../../../src/kv/balance/rules-entry.js';
@@ -20,8 +20,8 @@ function entry(value: unknown): Uint8Array {
 
 describe('the entry of rules', () => {
   it('is read as it was written', () => {
-    expect(decodeSteering(encodeSteering(STEERING))).toEqual(STEERING);
-    expect(decodeSteering(encodeSteering(NO_STEERING))).toEqual(NO_STEERING);
+    expect(decodeOverrides(encodeOverrides(STEERING))).toEqual(STEERING);
+    expect(decodeOverrides(encodeOverrides(NO_OVERRIDES))).toEqual(NO_OVERRIDES);
   });
 
   it.each([
@@ -36,7 +36,7 @@ describe('the entry of rules', () => {
     ['that is a list', []],
     ['that is nothing', null],
   ])('%s is none', (_, value) => {
-    expect(decodeSteering(entry(value))).toBeUndefined();
+    expect(decodeOverrides(entry(value))).toBeUndefined();
   });
 
   it('never throws', () => {
@@ -47,11 +47,11 @@ describe('the entry of rules', () => {
           fc.json().map(text => Buffer.from(text)),
         ),
         bytes => {
-          decodeSteering(bytes);
+          decodeOverrides(bytes);
         },
       ),
     );
-    expect(decodeSteering(new Uint8Array(5000).fill(0x20))).toBeUndefined();
+    expect(decodeOverrides(new Uint8Array(5000).fill(0x20))).toBeUndefined();
   });
 
   it('gives the rules in effect, and none where it contradicts what was there before', () => {
@@ -62,20 +62,20 @@ describe('the entry of rules', () => {
 
   it('is heard by the accounts, which keep to the last that it could read', () => {
     const accounts = new StoreStatuses({ wallMs: () => 1, monotonicMs: () => 1 });
-    expect(accounts.steering).toBe(NO_STEERING);
-    expect(accounts.hear(RULES_KEY, encodeSteering(STEERING))).toBe(true);
-    expect(accounts.steering).toEqual(STEERING);
-    expect(accounts.hear(RULES_KEY, entry({ version: 2 }))).toBe(false);
-    expect(accounts.steering).toEqual(STEERING);
-    expect(accounts.isSteeringLost).toBe(false);
+    expect(accounts.overrides).toBe(NO_OVERRIDES);
+    expect(accounts.applyEntry(RULES_KEY, encodeOverrides(STEERING))).toBe(true);
+    expect(accounts.overrides).toEqual(STEERING);
+    expect(accounts.applyEntry(RULES_KEY, entry({ version: 2 }))).toBe(false);
+    expect(accounts.overrides).toEqual(STEERING);
+    expect(accounts.areOverridesUnpublished).toBe(false);
     // All nodes were stopped, or one that slept has told what it knew.
-    for (const older of [undefined, encodeSteering({ ...STEERING, atMs: 6, stopped: [] })]) {
-      expect(accounts.hear(RULES_KEY, older)).toBe(false);
-      expect([accounts.steering, accounts.isSteeringLost]).toEqual([STEERING, true]);
+    for (const older of [undefined, encodeOverrides({ ...STEERING, atMs: 6, stopped: [] })]) {
+      expect(accounts.applyEntry(RULES_KEY, older)).toBe(false);
+      expect([accounts.overrides, accounts.areOverridesUnpublished]).toEqual([STEERING, true]);
     }
-    expect(accounts.hear(RULES_KEY, encodeSteering({ ...NO_STEERING, atMs: 8 }))).toBe(true);
-    expect([accounts.steering.stopped, accounts.isSteeringLost]).toEqual([[], false]);
-    expect(accounts.picture().stores).toEqual([]);
+    expect(accounts.applyEntry(RULES_KEY, encodeOverrides({ ...NO_OVERRIDES, atMs: 8 }))).toBe(true);
+    expect([accounts.overrides.stopped, accounts.areOverridesUnpublished]).toEqual([[], false]);
+    expect(accounts.view().stores).toEqual([]);
   });
 
   it('is in effect at every manager from its next look on', () => {
@@ -85,10 +85,10 @@ describe('the entry of rules', () => {
         balancerLoop.states().flatMap(({ name, running: is }) => (is ? [] : [name])),
       );
     expect(running()).toEqual([[], [], []]);
-    world.put(RULES_KEY, encodeSteering({ changes: {}, stopped: ['merge', 'a-later-one'], atMs: 1 }));
+    world.put(RULES_KEY, encodeOverrides({ changes: {}, stopped: ['merge', 'a-later-one'], atMs: 1 }));
     world.look();
     expect(running()).toEqual([['merge'], ['merge'], ['merge']]);
-    world.put(RULES_KEY, encodeSteering({ changes: { bootstrapAfterMs: 0 }, stopped: [], atMs: 2 }));
+    world.put(RULES_KEY, encodeOverrides({ changes: { bootstrapAfterMs: 0 }, stopped: [], atMs: 2 }));
     for (const manager of world.managers) manager.isSettled = true;
     world.look();
     expect(running()).toEqual([[], [], []]);
@@ -105,15 +105,15 @@ describe('a store that is forgotten', () => {
     world.look();
     const [first, second] = world.managers;
     const id = world.idOf(1);
-    const stores = () => first!.accounts.picture().stores.map(({ store }) => store);
-    const changes = first!.accounts.forgetting(id);
+    const stores = () => first!.statuses.view().stores.map(({ store }) => store);
+    const changes = first!.statuses.deletionsFor(id);
     expect(changes.map(({ key }) => key)).toEqual([storeKey(id), `r/${id.toString(36)}/14`]);
-    for (const { key, bytes } of changes) first!.accounts.hear(key, bytes);
+    for (const { key, bytes } of changes) first!.statuses.applyEntry(key, bytes);
     expect(stores()).not.toContain(id);
-    for (const { key, bytes } of changes) second!.accounts.hear(key, bytes);
+    for (const { key, bytes } of changes) second!.statuses.applyEntry(key, bytes);
     world.look();
     expect(stores()).toContain(id);
-    const account = first!.accounts.picture().stores.find(({ store }) => store === id);
+    const account = first!.statuses.view().stores.find(({ store }) => store === id);
     expect(account?.replicas.map(({ range }) => range)).toEqual([40]);
   });
 });

@@ -5,8 +5,8 @@ it('a range that cannot come to a store, since that has another key space there,
   const world = new StoreManagers();
   const { cluster } = world;
   const [a, b] = cluster.hosts;
-  a.store.found({ ...cluster.descriptor(1, 'a', 'c', [a]), pristine: false });
-  b.store.found({ ...cluster.descriptor(2, 'a', 'c', [b]), pristine: false, genesis: 2 });
+  a.store.bootstrap({ ...cluster.descriptor(1, 'a', 'c', [a]), pristine: false });
+  b.store.bootstrap({ ...cluster.descriptor(2, 'a', 'c', [b]), pristine: false, genesis: 2 });
   cluster.found(3, 'x', 'z', [a]);
   world.look();
   world.managers[0].isSettled = true;

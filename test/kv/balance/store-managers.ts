@@ -28,7 +28,7 @@ export class StoreManagers {
     return new StoreManager({
       store,
       env: this.cluster.env,
-      account: {
+      status: {
         host: 100 + index,
         name: `apply-0@${'abcde'[index]}`,
         cores: 2,
@@ -50,7 +50,7 @@ export class StoreManagers {
   put(key: string, bytes: Uint8Array | undefined): void {
     if (bytes === undefined) this.map.delete(key);
     else this.map.set(key, bytes);
-    for (const manager of this.managers ?? []) manager.accounts.hear(key, bytes);
+    for (const manager of this.managers ?? []) manager.statuses.applyEntry(key, bytes);
     for (const hear of this.listeners) hear(key, bytes);
   }
 
@@ -60,7 +60,7 @@ export class StoreManagers {
     for (const index of this.lost) hosts.delete(100 + index);
     for (const [index, manager] of this.managers.entries()) {
       if (this.lost.has(index)) continue;
-      manager.accounts.hostsAre(hosts);
+      manager.statuses.setHosts(hosts);
       manager.tick();
     }
   }

@@ -48,9 +48,9 @@ describe('Board', () => {
     const there = new Desk();
     there.mono = 90_000;
     const reader = new StoreStatuses(there.clock, { id: 2, account: { ...STORE, host: 72 } });
-    for (const [key, bytes] of here.map) expect(reader.hear(key, bytes)).toBe(true);
-    reader.hostsAre(new Set([71, 72]));
-    const [account] = reader.picture().stores;
+    for (const [key, bytes] of here.map) expect(reader.applyEntry(key, bytes)).toBe(true);
+    reader.setHosts(new Set([71, 72]));
+    const [account] = reader.view().stores;
     // 1,000 ms old there, so here.
     const load = { ...replica.load, epochSinceMs: 89_000 };
     expect(account).toMatchObject({
@@ -69,11 +69,11 @@ describe('Board', () => {
   it('counts a store that comes back for a moment only as lost since the first time', () => {
     const desk = new Desk();
     const accounts = new StoreStatuses(desk.clock);
-    accounts.hostsAre(new Set([71]));
+    accounts.setHosts(new Set([71]));
     /** Its thread opens and dies. */
     const is = (alive: boolean) => {
-      accounts.hear(storeKey(1), encodeStore({ ...STORE, host: alive ? 71 : NO_HOST }));
-      const [account] = accounts.picture().stores;
+      accounts.applyEntry(storeKey(1), encodeStore({ ...STORE, host: alive ? 71 : NO_HOST }));
+      const [account] = accounts.view().stores;
       expect(account!.alive).toBe(alive);
       return desk.mono - account!.sinceMs;
     };
@@ -117,23 +117,23 @@ describe('Board', () => {
   it('takes a store for alive while the underlay has its host, and keeps the account of one that is lost', () => {
     const desk = new Desk();
     const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
-    accounts.hear(storeKey(9), encodeStore({ ...STORE, host: 79 }));
-    accounts.hear(replicaKey(9, 5), encodeReplica(replicaOf()));
-    const account = () => accounts.picture().stores[1]!;
+    accounts.applyEntry(storeKey(9), encodeStore({ ...STORE, host: 79 }));
+    accounts.applyEntry(replicaKey(9, 5), encodeReplica(replicaOf()));
+    const account = () => accounts.view().stores[1]!;
     expect(account()).toMatchObject({ store: 9, alive: false });
-    accounts.hostsAre(new Set([79]));
+    accounts.setHosts(new Set([79]));
     expect(account()).toMatchObject({ alive: true, sinceMs: 5000 });
     desk.pass(700);
-    accounts.hostsAre(new Set());
+    accounts.setHosts(new Set());
     expect(account()).toMatchObject({ alive: false, sinceMs: 5700 });
     expect(account().replicas.length).toBe(1);
     // Its node came back as another host.
-    accounts.hostsAre(new Set([80]));
-    accounts.hear(storeKey(9), encodeStore({ ...STORE, host: 80 }));
+    accounts.setHosts(new Set([80]));
+    accounts.applyEntry(storeKey(9), encodeStore({ ...STORE, host: 80 }));
     expect(account()).toMatchObject({ alive: true });
-    accounts.hear(storeKey(9), undefined);
-    accounts.hear(replicaKey(9, 5), undefined);
-    expect(accounts.picture().stores.length).toBe(1);
+    accounts.applyEntry(storeKey(9), undefined);
+    accounts.applyEntry(replicaKey(9, 5), undefined);
+    expect(accounts.view().stores.length).toBe(1);
   });
 
   it('deletes what an earlier life of its store has left in the map', () => {
@@ -141,7 +141,7 @@ describe('Board', () => {
     const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
     const replica = replicaOf();
     const [held, gone] = [replicaKey(1, replica.range), replicaKey(1, 7)];
-    for (const key of [held, gone]) accounts.hear(key, encodeReplica(replica));
+    for (const key of [held, gone]) accounts.applyEntry(key, encodeReplica(replica));
     accounts.ownIs(STORE, [replica]);
     expect(accounts.publications()).toMatchObject([
       { key: storeKey(1) },
@@ -154,13 +154,13 @@ describe('Board', () => {
   it('refuses what is no account, and hears nothing of itself from others', () => {
     const desk = new Desk();
     const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
-    expect(accounts.hear('x', new Uint8Array(3))).toBe(false);
-    expect(accounts.hear(storeKey(2), new Uint8Array(3))).toBe(false);
-    expect(accounts.hear(replicaKey(2, 1), new Uint8Array(3))).toBe(false);
-    expect(accounts.hear(replicaKey(1, 1), encodeReplica(replicaOf()))).toBe(true);
-    const same = accounts.picture();
+    expect(accounts.applyEntry('x', new Uint8Array(3))).toBe(false);
+    expect(accounts.applyEntry(storeKey(2), new Uint8Array(3))).toBe(false);
+    expect(accounts.applyEntry(replicaKey(2, 1), new Uint8Array(3))).toBe(false);
+    expect(accounts.applyEntry(replicaKey(1, 1), encodeReplica(replicaOf()))).toBe(true);
+    const same = accounts.view();
     expect(same.stores.map(({ store }) => store)).toEqual([1]);
     expect(same.stores[0]!.replicas).toEqual([]);
-    expect(accounts.picture()).toBe(same);
+    expect(accounts.view()).toBe(same);
   });
 });

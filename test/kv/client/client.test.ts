@@ -29,7 +29,7 @@ type Ending =
 
 class Desk {
   nowMs = 0;
-  readonly route = new Route();
+  readonly route = new RangeCache();
   readonly sent: { readonly store: number; readonly attempt: Attempt }[] = [];
   takes = true;
   readonly endings: Ending[] = [];
@@ -191,7 +191,7 @@ describe('KvClient', () => {
     expect(desk.sent.length).toBe(0);
     desk.pass(300);
     desk.route.correct(place({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 0, stores: [5] }));
-    desk.client.routeChanged();
+    desk.client.rangesChanged();
     desk.pass(300);
     expect(desk.last()).toMatchObject({ store: 5, attempt: { range: 2 } });
   });
@@ -206,11 +206,11 @@ describe('KvClient', () => {
     desk.client.answered(1, desk.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
     const sent = desk.sent.length;
     desk.route.correct(place({ term: 2, stores: [1, 2] }));
-    desk.client.routeChanged();
+    desk.client.rangesChanged();
     desk.pass(desk.nowMs + 1);
     expect(desk.sent.length).toBe(sent);
     desk.route.correct(place({ term: 3, leader: 2 }));
-    desk.client.routeChanged();
+    desk.client.rangesChanged();
     desk.pass(desk.nowMs + 1);
     expect(desk.last()).toMatchObject({ store: 2, attempt: { sequence: 12 } });
     expect(desk.sent.length).toBe(sent + 1);

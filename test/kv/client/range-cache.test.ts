@@ -25,7 +25,7 @@ describe('Route', () => {
     const model = new Model(3);
     const low = model.addRange('a', 'am', [1, 2, 3]);
     const high = model.addRange('am', 'b', [2, 3, 1]);
-    const route = new Route();
+    const route = new RangeCache();
     route.update(model.picture());
     expect(route.find(key('a'))).toMatchObject({ range: low.id, leader: 1, stores: [1, 2, 3] });
     expect(route.find(key('al'))).toMatchObject({ range: low.id });
@@ -37,7 +37,7 @@ describe('Route', () => {
   it('takes a correction at once, and the picture when it has caught up', () => {
     const model = new Model(3);
     const range = model.addRange('a', 'b', [1, 2, 3]);
-    const route = new Route();
+    const route = new RangeCache();
     route.update(model.picture());
     const { version } = route;
     expect(route.correct(place(range.id, 'a', 'b', { term: 2, leader: 3 }))).toBe(true);
@@ -53,7 +53,7 @@ describe('Route', () => {
   });
 
   it('follows a split of which only one half is known yet, and never gives a key to the old range again', () => {
-    const route = new Route();
+    const route = new RangeCache();
     route.correct(place(1, 'a', 'b'));
     route.correct(place(1, 'a', 'am', { epoch: 2 }));
     expect(route.find(key('an'))).toBeUndefined();
@@ -65,7 +65,7 @@ describe('Route', () => {
   });
 
   it('follows a merge although the account of the upper range is still there', () => {
-    const route = new Route();
+    const route = new RangeCache();
     route.correct(place(1, 'a', 'am', { epoch: 2 }));
     route.correct(place(2, 'am', 'b', { epoch: 2 }));
     route.correct(place(1, 'a', 'b', { epoch: 3 }));
@@ -74,7 +74,7 @@ describe('Route', () => {
   });
 
   it('prefers the key space that holds data, then the one of the lower genesis', () => {
-    const route = new Route();
+    const route = new RangeCache();
     route.correct(place(1, 'a', 'b', { genesis: 9 }));
     route.correct(place(2, 'a', 'b', { genesis: 3, pristine: true, epoch: 8 }));
     expect(route.find(key('aa'))?.range).toBe(1);
@@ -83,14 +83,14 @@ describe('Route', () => {
   });
 
   it('prefers who knows the leader to who only heard of a later term', () => {
-    const route = new Route();
+    const route = new RangeCache();
     route.correct(place(1, 'a', 'b', { term: 4, leader: 2 }));
     expect(route.correct(place(1, 'a', 'b', { term: 5, leader: 0 }))).toBe(false);
     expect(route.find(key('aa'))?.leader).toBe(2);
   });
 
   it('keeps a bounded number of corrections', () => {
-    const route = new Route();
+    const route = new RangeCache();
     const name = (at: number) =>
       String.fromCharCode(97 + Math.floor(at / 676), 97 + (Math.floor(at / 26) % 26), 97 + (at % 26));
     for (let i = 0; i <= CORRECTIONS_MAX; i++) route.correct(place(i + 1, name(i), name(i + 1)));
@@ -128,7 +128,7 @@ describe('Route', () => {
             all.push(whole);
           }
         }
-        const route = new Route();
+        const route = new RangeCache();
         const left = [...all];
         const draw = chance[Symbol.iterator]();
         while (left.length > 0) route.correct(left.splice(draw.next().value! % left.length, 1)[0]!);

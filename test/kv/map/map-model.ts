@@ -53,7 +53,7 @@ export class OneRange {
     const lower = { start: this.boundary.start, end: key };
     const upper = { start: key, end: this.boundary.end };
     this.engine.write(
-      writer => this.coprocessor.divide({ lower, upper, child }, writer),
+      writer => this.coprocessor.split({ lower, upper, child }, writer),
       () => undefined,
     );
     this.boundary = lower;

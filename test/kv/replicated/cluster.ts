@@ -259,7 +259,7 @@ export class Cluster {
   /** A range on the hosts, once it has a leader. */
   found(id: number, start = '', end = '\x7f', on = this.hosts): void {
     const descriptor = this.descriptor(id, start, end, on);
-    for (const { store } of on) store.found(descriptor);
+    for (const { store } of on) store.bootstrap(descriptor);
     this.until(() => this.leaderOf(id) !== undefined);
   }
 

@@ -20,7 +20,7 @@ import {
   writeDescriptor,
 } from '../../../src/kv/replicated/descriptor.js';
 import { openIdentity } from '../../../src/kv/replicated/identity.js';
-import { KNOWN, ProposalDedup, RUNS_MAX, SESSIONS_MAX } from '../../../src/kv/replicated/proposal-dedup.js';
+import { SEQUENCE_STATE, ProposalDedup, RUNS_MAX, SESSIONS_MAX } from '../../../src/kv/replicated/proposal-dedup.js';
 import { RECORD, RECORDS_VERSION } from '../../../src/kv/replicated/records.js';
 
 function write(engine: MemoryEngine, work: () => void): void {
@@ -38,7 +38,7 @@ describe('the numbers of what was applied', () => {
         write(engine, () => {
           for (const [at, [session, sequence, which]] of steps.entries()) {
             const half = halves[which ? 1 : 0]!;
-            if (half.look(session, sequence) === KNOWN.NEW) half.mark(session, sequence, 0, at, engine);
+            if (half.lookup(session, sequence) === SEQUENCE_STATE.NEW) half.mark(session, sequence, 0, at, engine);
             model.add(`${which}${session}:${sequence}`);
           }
           for (const half of halves) half.finish(engine);
@@ -49,7 +49,7 @@ describe('the numbers of what was applied', () => {
           for (let session = 1; session <= 3; session++)
             for (let sequence = 1; sequence <= 61; sequence++)
               for (const sessions of [half, read])
-                expect(sessions.look(session, sequence) === KNOWN.APPLIED).toBe(
+                expect(sessions.lookup(session, sequence) === SEQUENCE_STATE.APPLIED).toBe(
                   model.has(`${at === 1}${session}:${sequence}`),
                 );
         }
@@ -59,7 +59,7 @@ describe('the numbers of what was applied', () => {
         for (let session = 1; session <= 3; session++)
           for (let sequence = 1; sequence <= 61; sequence++) {
             const isApplied = [true, false].some(half => model.has(`${half}${session}:${sequence}`));
-            expect(both.look(session, sequence)).toBe(isApplied ? KNOWN.APPLIED : KNOWN.NEW);
+            expect(both.lookup(session, sequence)).toBe(isApplied ? SEQUENCE_STATE.APPLIED : SEQUENCE_STATE.NEW);
           }
       }),
       { numRuns: 100 },
@@ -73,11 +73,11 @@ describe('the numbers of what was applied', () => {
       for (let sequence = 2; sequence <= 4 * RUNS_MAX; sequence += 2)
         sessions.mark(1, sequence, 0, sequence, engine);
     });
-    expect(sessions.look(1, 2)).toBe(KNOWN.FORGOTTEN);
-    expect(sessions.look(1, 3)).toBe(KNOWN.FORGOTTEN);
-    expect(sessions.look(1, 4 * RUNS_MAX)).toBe(KNOWN.APPLIED);
-    expect(sessions.look(1, 4 * RUNS_MAX - 1)).toBe(KNOWN.NEW);
-    expect(sessions.look(1, 4 * RUNS_MAX + 1)).toBe(KNOWN.NEW);
+    expect(sessions.lookup(1, 2)).toBe(SEQUENCE_STATE.FORGOTTEN);
+    expect(sessions.lookup(1, 3)).toBe(SEQUENCE_STATE.FORGOTTEN);
+    expect(sessions.lookup(1, 4 * RUNS_MAX)).toBe(SEQUENCE_STATE.APPLIED);
+    expect(sessions.lookup(1, 4 * RUNS_MAX - 1)).toBe(SEQUENCE_STATE.NEW);
+    expect(sessions.lookup(1, 4 * RUNS_MAX + 1)).toBe(SEQUENCE_STATE.NEW);
   });
 
   it('below the lowest that has no answer go, and are not new', () => {
@@ -100,9 +100,9 @@ describe('the numbers of what was applied', () => {
     const read = new ProposalDedup(4);
     read.open(engine);
     for (const known of [sessions, read]) {
-      for (const gone of [1, 2, last - 12, last - 11]) expect(known.look(1, gone)).toBe(KNOWN.FORGOTTEN);
-      for (const kept of [last - 10, last - 2, last]) expect(known.look(1, kept)).toBe(KNOWN.APPLIED);
-      for (const open of [last - 9, last - 1, last + 1]) expect(known.look(1, open)).toBe(KNOWN.NEW);
+      for (const gone of [1, 2, last - 12, last - 11]) expect(known.lookup(1, gone)).toBe(SEQUENCE_STATE.FORGOTTEN);
+      for (const kept of [last - 10, last - 2, last]) expect(known.lookup(1, kept)).toBe(SEQUENCE_STATE.APPLIED);
+      for (const open of [last - 9, last - 1, last + 1]) expect(known.lookup(1, open)).toBe(SEQUENCE_STATE.NEW);
     }
   });
 
@@ -131,11 +131,11 @@ describe('the numbers of what was applied', () => {
           // What has not ended when a copy is sent: the lowest of it.
           const lowest = calls.findIndex(({ wait }, at) => at + wait >= sentMs) + 1;
           const sessions = halves[half ? 1 : 0]!;
-          const known = sessions.look(1, sequence);
-          if (known === KNOWN.APPLIED) expect(applied.has(sequence)).toBe(true);
+          const known = sessions.lookup(1, sequence);
+          if (known === SEQUENCE_STATE.APPLIED) expect(applied.has(sequence)).toBe(true);
           // A call that has not ended is new to its range until it is applied, and then known.
-          if (atMs <= endMs) expect(known).toBe(applied.has(sequence) ? KNOWN.APPLIED : KNOWN.NEW);
-          if (known !== KNOWN.NEW) continue;
+          if (atMs <= endMs) expect(known).toBe(applied.has(sequence) ? SEQUENCE_STATE.APPLIED : SEQUENCE_STATE.NEW);
+          if (known !== SEQUENCE_STATE.NEW) continue;
           expect(applied.has(sequence)).toBe(false);
           applied.add(sequence);
           write(engine, () => sessions.mark(1, sequence, lowest, atMs + 1, engine));
@@ -157,10 +157,10 @@ describe('the numbers of what was applied', () => {
     read.open(engine);
     for (const known of [sessions, read]) {
       expect(known.count).toBe(SESSIONS_MAX);
-      expect([known.look(1, 1), known.look(2, 1), known.look(3, 1)]).toEqual([
-        KNOWN.APPLIED,
-        KNOWN.NEW,
-        KNOWN.APPLIED,
+      expect([known.lookup(1, 1), known.lookup(2, 1), known.lookup(3, 1)]).toEqual([
+        SEQUENCE_STATE.APPLIED,
+        SEQUENCE_STATE.NEW,
+        SEQUENCE_STATE.APPLIED,
       ]);
     }
   });

@@ -136,7 +136,7 @@ describe('a store of many ranges', () => {
     const cluster = new Cluster();
     for (let i = 0; i < 50; i++) {
       const descriptor = cluster.descriptor(i + 1, `${1000 + i}`, `${1001 + i}`);
-      for (const { store } of cluster.hosts) store.found(descriptor);
+      for (const { store } of cluster.hosts) store.bootstrap(descriptor);
     }
     cluster.run(20_000);
     let frames = 0;

@@ -50,7 +50,7 @@ beforeEach(() => {
 });
 
 afterEach(() => {
-  for (const { remote } of nodes) remote.part();
+  for (const { remote } of nodes) remote.leftCluster();
 });
 
 describe('threads are told of the other nodes', () => {
@@ -108,10 +108,10 @@ describe('threads are told of the other nodes', () => {
 
   it('no more when this node is in no cluster', () => {
     const { remote, lists } = nodes[0]!;
-    remote.part();
+    remote.leftCluster();
     const told = lists.length;
     expect(remote.list.hosts).toEqual([]);
-    remote.look();
+    remote.refresh();
     expect(lists.length).toBe(told);
     cluster.flush(nodes[0]!.host);
     cluster.runUntil(() => named(nodes[1]!).length === 1, SOON_MS);
@@ -124,7 +124,7 @@ describe('threads are told of the other nodes', () => {
     const late = join('d');
     cluster.runUntil(() => late.lists.length > 0, SOON_MS);
     expect(late.lists[0]!.hosts.map(({ name }) => name).sort()).toEqual(['a', 'b', 'c']);
-    late.remote.part();
+    late.remote.leftCluster();
   });
 
   it('first when it has met all that are there', () => {
@@ -132,6 +132,6 @@ describe('threads are told of the other nodes', () => {
     expect(lone.lists).toEqual([]);
     cluster.runUntil(() => lone.lists.length > 0, SOON_MS);
     expect(lone.lists[0]!.hosts.map(({ name }) => name).sort()).toEqual(['a', 'b', 'c']);
-    lone.remote.part();
+    lone.remote.leftCluster();
   });
 });

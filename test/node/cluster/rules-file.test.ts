@@ -2,12 +2,12 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { encodeSteering, RULES_KEY, type Steering } from '../../../src/kv/balance/rules-entry.js';
+import { encodeOverrides, RULES_KEY, type RuleOverrides } from '../../../src/kv/balance/rules-entry.js';
 import { type Publication, StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { RulesFile } from '../../../src/node/cluster/rules-file.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 
-const FIVE: Steering = { changes: { voters: 5 }, stopped: [], atMs: 100 };
+const FIVE: RuleOverrides = { changes: { voters: 5 }, stopped: [], atMs: 100 };
 
 let directory: string;
 let keepers: RulesFile[];
@@ -26,7 +26,7 @@ function begin(warnings: string[] = []) {
   const told: Publication[] = [];
   const publish = (changes: readonly Publication[]) => {
     told.push(...changes);
-    for (const { key, bytes } of changes) accounts.hear(key, bytes);
+    for (const { key, bytes } of changes) accounts.applyEntry(key, bytes);
   };
   const log = { ...QUIET_LOG, warn: (_: object, words: string) => void warnings.push(words) };
   const keeper = new RulesFile(directory, { accounts, publish }, log, () => true);
@@ -37,34 +37,34 @@ function begin(warnings: string[] = []) {
 describe('rules', () => {
   it('outlive all nodes, and are told the map that does not know them', () => {
     const first = begin();
-    first.accounts.hear(RULES_KEY, encodeSteering(FIVE));
+    first.accounts.applyEntry(RULES_KEY, encodeOverrides(FIVE));
     first.keeper.look();
     expect(first.told).toEqual([]);
     const second = begin();
-    expect(second.accounts.steering).toEqual(FIVE);
+    expect(second.accounts.overrides).toEqual(FIVE);
     second.keeper.look();
     second.keeper.look();
-    expect(second.told).toEqual([{ key: RULES_KEY, bytes: encodeSteering(FIVE) }]);
+    expect(second.told).toEqual([{ key: RULES_KEY, bytes: encodeOverrides(FIVE) }]);
   });
 
   it('that were changed while a node was away are the ones that it keeps', () => {
     const first = begin();
-    first.accounts.hear(RULES_KEY, encodeSteering(FIVE));
+    first.accounts.applyEntry(RULES_KEY, encodeOverrides(FIVE));
     first.keeper.look();
     const second = begin();
     const later = { changes: {}, stopped: ['merge'], atMs: 200 };
-    second.accounts.hear(RULES_KEY, encodeSteering(later));
+    second.accounts.applyEntry(RULES_KEY, encodeOverrides(later));
     second.keeper.look();
     expect(second.told).toEqual([]);
-    expect(begin().accounts.steering).toEqual(later);
+    expect(begin().accounts.overrides).toEqual(later);
   });
 
   it('are told again when somebody tells older ones', () => {
     const { accounts, told, keeper } = begin();
-    accounts.hear(RULES_KEY, encodeSteering(FIVE));
-    accounts.hear(RULES_KEY, encodeSteering({ ...FIVE, atMs: 50, changes: {} }));
+    accounts.applyEntry(RULES_KEY, encodeOverrides(FIVE));
+    accounts.applyEntry(RULES_KEY, encodeOverrides({ ...FIVE, atMs: 50, changes: {} }));
     keeper.look();
-    expect(told).toEqual([{ key: RULES_KEY, bytes: encodeSteering(FIVE) }]);
+    expect(told).toEqual([{ key: RULES_KEY, bytes: encodeOverrides(FIVE) }]);
   });
 
   it('that cannot be read are left alone, and told of', () => {
@@ -72,7 +72,7 @@ describe('rules', () => {
     writeFileSync(join(directory, 'kv-rules.json'), '{"version":2}');
     const { accounts, keeper } = begin(warnings);
     keeper.look();
-    expect([accounts.steering.atMs, warnings.length]).toEqual([0, 1]);
+    expect([accounts.overrides.atMs, warnings.length]).toEqual([0, 1]);
     expect(readFileSync(join(directory, 'kv-rules.json'), 'utf8')).toBe('{"version":2}');
     expect(readdirSync(directory)).toEqual(['kv-rules.json']);
   });

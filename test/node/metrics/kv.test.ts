@@ -12,10 +12,10 @@ function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answe
   const accounts = new StoreStatuses(CLOCK);
   for (const { store, replicas, name } of pictureOf(3, ranges).stores) {
     const entry = { name, cores: 1, host: 70 + store, services: [0x6d], draining: false, level: 2 };
-    accounts.hear(storeKey(store), encodeStore(entry));
-    for (const replica of replicas) accounts.hear(replicaKey(store, replica.range), encodeReplica(replica));
+    accounts.applyEntry(storeKey(store), encodeStore(entry));
+    for (const replica of replicas) accounts.applyEntry(replicaKey(store, replica.range), encodeReplica(replica));
   }
-  accounts.hostsAre(new Set(alive.map(store => 70 + store)));
+  accounts.setHosts(new Set(alive.map(store => 70 + store)));
   return kvMetrics({
     ...{
       accounts,

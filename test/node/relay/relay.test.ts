@@ -315,7 +315,7 @@ describe('the shared map', () => {
     world.run(100);
     one.sent.clear();
     one.open(MATCH, 12);
-    const frames = one.at(MATCH).filter(({ op }) => op === OP.KV_HEARD);
+    const frames = one.at(MATCH).filter(({ op }) => op === OP.KV_MAP_CHANGED);
     expect(frames.length).toBeGreaterThan(3);
     for (const { body } of frames) expect(body.length).toBeLessThan(160_000);
     expect(one.heard(MATCH).length).toBe(50);
@@ -338,7 +338,7 @@ describe('the shared map', () => {
 
 describe('the standing of a node', () => {
   const standingsAt = (of: Relayed, peer = APPLY) =>
-    of.take(peer, OP.KV_STANDING).map(({ body }) => {
+    of.take(peer, OP.KV_CLUSTER_VIEW).map(({ body }) => {
       const reader = new ByteReader(body);
       const [isSettled, self] = [reader.u8() === 1, reader.f64()];
       const hosts = Array.from({ length: reader.u32() }, () => reader.f64());

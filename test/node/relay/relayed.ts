@@ -84,7 +84,7 @@ export class Relayed {
 
   /** What a thread has heard of the map, in order. */
   heard(peer: number): string[] {
-    return this.take(peer, OP.KV_HEARD).flatMap(({ body }) => {
+    return this.take(peer, OP.KV_MAP_CHANGED).flatMap(({ body }) => {
       const reader = new ByteReader(body);
       return Array.from({ length: reader.u32() }, () => {
         const key = reader.text();

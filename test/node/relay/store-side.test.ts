@@ -144,7 +144,7 @@ describe('store threads of three nodes', () => {
       three.get(leader, 1, 'key 0');
       three.run(500);
     }
-    const account = leader.host.accounts.picture().stores.find(({ store }) => store === leader.storeId)!;
+    const account = leader.host.statuses.view().stores.find(({ store }) => store === leader.storeId)!;
     const { load } = account.replicas.find(({ range }) => range === leader.shared!.rangeId)!;
     expect(load.bytes).toBeGreaterThan(30_000);
     expect(load.writesPerSecond).toBeGreaterThan(1);

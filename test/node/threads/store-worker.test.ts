@@ -10,7 +10,7 @@ import { defaultConfig } from '../../../src/config/config.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { readAttached, writeAttach, writeAttachment } from '../../../src/contract/inbox.js';
 import { Message } from '../../../src/contract/message.js';
-import { readPageCount, writeLook, writeRetain } from '../../../src/contract/retain.js';
+import { readPageCount, writeLookup, writeRetain } from '../../../src/contract/retain.js';
 import {
   type HostRoute,
   readMatchedHosts,
@@ -213,8 +213,8 @@ describe('store workers', () => {
     await expect.poll(() => storedFor(again, 'other')).toEqual([]);
     expect(await storedFor(again, 'a/b')).toMatchObject([{ host: STORE_HOST }]);
     const look = { tenant: TENANT, nowMs: Date.now(), messagesMax: 10, bytesMax: 1 << 20 };
-    const found = await again.ask(APPLY, OP.RETAIN_LOOK, writer =>
-      writeLook(writer, { ...look, cursor: new Uint8Array() }, ['#']),
+    const found = await again.ask(APPLY, OP.RETAIN_LOOKUP, writer =>
+      writeLookup(writer, { ...look, cursor: new Uint8Array() }, ['#']),
     );
     // One filter, which has one message.
     expect([found.u8(), readPageCount(found)]).toEqual([STATUS.OK, 1]);
@@ -228,7 +228,7 @@ describe('store workers', () => {
     const store = opened.f64();
     // It is in no cluster, so it takes ranges of no service.
     expect(opened.u8()).toBe(0);
-    node.tell(APPLY, OP.KV_STANDING, writer => writer.u8(0).f64(1).u32(1).f64(1).u8(0));
+    node.tell(APPLY, OP.KV_CLUSTER_VIEW, writer => writer.u8(0).f64(1).u32(1).f64(1).u8(0));
     const published = await node.next(APPLY, OP.KV_PUBLISH);
     // Itself, its sessions and its retained messages.
     expect(published.u32()).toBe(3);

@@ -1,6 +1,6 @@
 import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { ASK, type Attempt, KvClient } from '../../../src/kv/client/client.js';
-import { Route } from '../../../src/kv/client/range-cache.js';
+import { RangeCache } from '../../../src/kv/client/range-cache.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { OPERATION } from '../linearizability.js';
 import type { Process, SimNode } from '../node.js';
@@ -29,7 +29,7 @@ export class RangeClient implements Process {
   readonly #done = new Set<number>();
   readonly #random: SeededRandom;
   readonly #client: KvClient;
-  readonly #route = new Route();
+  readonly #route = new RangeCache();
   readonly #accounts: StoreStatuses;
   readonly #gossip: Gossip;
   #seen: unknown;
@@ -46,7 +46,7 @@ export class RangeClient implements Process {
     this.#gossip = new Gossip(this.#random, 1, node.index);
     const clock = { wallMs: () => node.clock.wallMs(), monotonicMs: () => node.clock.monotonicMs() };
     this.#accounts = new StoreStatuses(clock);
-    this.#gossip.onEntry = (key, bytes) => this.#accounts.hear(key, bytes);
+    this.#gossip.onEntry = (key, bytes) => this.#accounts.applyEntry(key, bytes);
     const wire = { send: (store: number, attempt: Attempt) => this.#send(store, attempt) };
     this.#client = new KvClient(session, this.#route, wire, { clock, random: this.#random });
   }
@@ -99,12 +99,12 @@ export class RangeClient implements Process {
     const nowMs = this.node.clock.monotonicMs();
     if (nowMs >= this.#nextLookMs) {
       this.#nextLookMs = nowMs + LOOK_MS;
-      this.#accounts.hostsAre(this.#gossip.hostsAlive(nowMs));
-      const picture = this.#accounts.picture();
+      this.#accounts.setHosts(this.#gossip.hostsAlive(nowMs));
+      const picture = this.#accounts.view();
       if (picture !== this.#seen) {
         this.#seen = picture;
         this.#route.update(picture);
-        this.#client.routeChanged();
+        this.#client.rangesChanged();
       }
       for (const [sequence, { store, untilMs }] of this.#patience) {
         if (nowMs < untilMs) continue;

@@ -190,7 +190,7 @@ export class LedgerWriter implements ProposalQueueOwner {
     if (output !== undefined && output.u32() !== this.#heard) this.#fail(`${number} has another's answer`);
   }
 
-  late(asker: number, callId: number): boolean {
+  timedOut(asker: number, callId: number): boolean {
     if (asker >= 0 && this.#open.get(callId)?.asker !== asker)
       this.#fail(`${callId} is refused, and nobody waits for it`);
     this.#open.delete(callId);

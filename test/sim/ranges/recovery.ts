@@ -1,9 +1,9 @@
-import { accountOf } from '../../../src/kv/balance/cluster-picture.js';
+import { statusOf } from '../../../src/kv/balance/cluster-picture.js';
 import { decodeAnswer, encodeOrder } from '../../../src/kv/balance/order-codec.js';
 import type { Attempt } from '../../../src/kv/client/client.js';
 import { type Boundary, overlap } from '../../../src/kv/kv.js';
 import type { Descriptor } from '../../../src/kv/replicated/descriptor.js';
-import { KNOWN } from '../../../src/kv/replicated/proposal-dedup.js';
+import { SEQUENCE_STATE } from '../../../src/kv/replicated/proposal-dedup.js';
 import type { Replica } from '../../../src/kv/replicated/replica.js';
 import { checkByKey, type KeyedOperation, OPERATION, verdictWords } from '../linearizability.js';
 import { fail } from '../underlay/checkers.js';
@@ -81,7 +81,7 @@ export class Recoveries {
     for (const operation of this.#world.operations())
       if (
         values.has(operation.key) &&
-        state!.sessions.look(operation.session, operation.sequence) === KNOWN.NEW
+        state!.sessions.lookup(operation.session, operation.sequence) === SEQUENCE_STATE.NEW
       )
         undone.add(nameOf(operation));
     const { nowMs } = this.#world.time;
@@ -172,7 +172,7 @@ export function recoverAll(world: RangeWorld): ReadonlySet<RangeStoreNode> {
     const { id: range, boundary } = replica.descriptor!;
     // A part of it has been another range's since, or all of it: what is left here is of the past.
     if (led.some(other => overlap(other.replica.descriptor!.boundary, boundary))) continue;
-    if (accountOf(store.manager.accounts.picture(), store.store.id) === undefined) continue;
+    if (statusOf(store.manager.statuses.view(), store.store.id) === undefined) continue;
     const answer = decodeAnswer(store.manager.order(encodeOrder({ kind: 'recover', range, forced: false })));
     const words = answer?.kind === 'refused' ? `refused: ${answer.why}` : answer?.kind;
     world.note(store.node.label, `is asked to recover range ${range.toString(36)}: ${words}`);

@@ -1,4 +1,4 @@
-import { NO_STEERING } from '../../../src/kv/balance/rules-entry.js';
+import { NO_OVERRIDES } from '../../../src/kv/balance/rules-entry.js';
 import { randomU53 } from '../../../src/kv/replicated/identity.js';
 import { LAN } from '../network.js';
 import { type Outcome, played } from '../played.js';
@@ -353,7 +353,7 @@ function live(world: RangeWorld, scenario: RangeScenario, totalMs: number): read
     resume(world, store);
     if (!store.node.isUp) store.start();
   }
-  world.steer(NO_STEERING);
+  world.steer(NO_OVERRIDES);
   time.run(READY_MS);
   world.calmSinceMs = time.nowMs;
   time.run(CALM_MS - READY_MS - DEADLINE_MS);

@@ -152,7 +152,7 @@ export class RangeStoreNode implements Process {
     this.manager = new StoreManager({
       store: this.store,
       env,
-      account: {
+      status: {
         host: this.gossip.host,
         name: node.label,
         cores: 4,
@@ -172,7 +172,7 @@ export class RangeStoreNode implements Process {
     this.manager.isSettled = true;
     this.gossip.onEntry = (key, bytes) => {
       this.#noteBegun(key, bytes);
-      this.manager.accounts.hear(key, bytes);
+      this.manager.statuses.applyEntry(key, bytes);
     };
     this.#nextTickMs = env.clock.monotonicMs() + random.between(0, TICK_MS);
     this.#nextManagerMs = this.#nextLedgerMs = this.#nextTickMs;
@@ -281,7 +281,7 @@ export class RangeStoreNode implements Process {
     if (nowMs >= this.#nextManagerMs) {
       this.#nextManagerMs = nowMs + MANAGER_MS;
       this.gossip.beat();
-      this.manager.accounts.hostsAre(this.gossip.hostsAlive(nowMs));
+      this.manager.statuses.setHosts(this.gossip.hostsAlive(nowMs));
       this.manager.tick();
       for (const node of this.random.sample(this.world.network.nodes, 2))
         if (node !== this.node) this.#post(node, { kind: 'gossip', entries: this.gossip.all() }, 1000);

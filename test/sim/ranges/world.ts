@@ -1,5 +1,5 @@
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
-import { encodeSteering, RULES_KEY, type Steering } from '../../../src/kv/balance/rules-entry.js';
+import { encodeOverrides, RULES_KEY, type RuleOverrides } from '../../../src/kv/balance/rules-entry.js';
 import type { Attempt } from '../../../src/kv/client/client.js';
 import type { RaftTiming } from '../../../src/kv/raft/settings.js';
 import type { ReplicaLimits } from '../../../src/kv/replicated/replica.js';
@@ -128,12 +128,12 @@ export class RangeWorld {
   }
 
   /** Written by an operator, on some node. */
-  steer(steering: Omit<Steering, 'atMs'>): void {
+  steer(steering: Omit<RuleOverrides, 'atMs'>): void {
     const living = this.stores.filter(({ node }) => node.isResponsive);
     if (living.length === 0) return;
     const { gossip, node } = this.random.pick(living);
     const atMs = ++this.#steerings;
-    gossip.write(RULES_KEY, encodeSteering({ ...steering, atMs }), 1e12 + atMs);
+    gossip.write(RULES_KEY, encodeOverrides({ ...steering, atMs }), 1e12 + atMs);
     this.note(node.label, `is told new rules: ${JSON.stringify(steering)}`);
   }
 

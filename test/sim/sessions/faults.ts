@@ -161,7 +161,7 @@ export function reshape(world: SessionWorld): void {
   if (!store.node.isUp || store.node.isPaused) return;
   const service = random.pick([SERVICE.SESSIONS, SERVICE.SESSIONS, SERVICE.RETAINED]);
   const { raft } = store.ranges;
-  const { ranges } = store.ranges.keeperOf(service).proposer;
+  const { ranges } = store.ranges.serviceOf(service).proposer;
   const asker = 1 + random.u32();
   if (random.chance((ranges.length - 1) / 2.5)) {
     const at = random.below(ranges.length - 1);

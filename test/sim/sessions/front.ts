@@ -5,7 +5,7 @@ import { configSchema } from '../../../src/config/schema.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
-import { readPageCount, readPageEnd, writeLook } from '../../../src/contract/retain.js';
+import { readPageCount, readPageEnd, writeLookup } from '../../../src/contract/retain.js';
 import { STORE_HOST, writeMatchedHosts, writeMatchedRoutes } from '../../../src/contract/routes.js';
 import { REASON } from '../../../src/mqtt/codec/packet.js';
 import { Shard } from '../../../src/mqtt/shard.js';
@@ -159,8 +159,8 @@ export class Front {
       else link.down({ kind: 'found', id: look.id, texts });
     });
     const request = { tenant: TENANT, nowMs: this.#at.node.clock.wallMs(), ...PAGE, cursor };
-    const writer = new ByteWriter(256).u8(OP.RETAIN_LOOK).u32(this.#lastLook);
-    writeLook(writer, request, [look.filter]);
+    const writer = new ByteWriter(256).u8(OP.RETAIN_LOOKUP).u32(this.#lastLook);
+    writeLookup(writer, request, [look.filter]);
     this.#toStore(PEER.LOOKS, writer.copy());
   }
 }

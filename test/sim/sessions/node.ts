@@ -2,7 +2,7 @@ import type { Env } from '../../../src/base/env.js';
 import type { Marks } from '../../../src/contract/stores.js';
 import type { InboxLimits } from '../../../src/inbox/state/queue.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
-import { EVERYWHERE } from '../../../src/kv/keys.js';
+import { FULLY_REPLICATED } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
 import type { WriteBarrierWire } from '../../../src/kv/propose/write-barrier.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
@@ -27,7 +27,7 @@ export type Parcel =
 
 const TICK_MS = 100;
 const MANAGER_MS = 500;
-const SERVICES = [...EVERYWHERE];
+const SERVICES = [...FULLY_REPLICATED];
 const FRAME_BYTES_MAX = 1200;
 
 /** A node of the cluster: its store thread and one mqtt thread (front.ts), both the product's. */
@@ -109,14 +109,14 @@ export class StoreNode implements Process {
       },
       writeBarrierWire: this.#fenceWire,
       flush: () => undefined,
-      isGone: store => this.manager.accounts.isGone(store),
+      isGone: store => this.manager.statuses.isGone(store),
     });
     const { raft, attempts } = this.ranges;
     const begun = this.#begun;
     world.named(raft.id, node);
     this.manager = new StoreManager({
       ...{ store: raft, env, loadOf: () => ({ ...NO_HINTS, ...attempts.load.of(0) }) },
-      account: {
+      status: {
         host: this.gossip.host,
         name: node.label,
         cores: 4,
@@ -141,7 +141,7 @@ export class StoreNode implements Process {
     });
     this.manager.rules = world.settings.rules;
     this.manager.isSettled = node.index < world.settings.stores;
-    this.gossip.onEntry = (key, bytes) => this.manager.accounts.hear(key, bytes);
+    this.gossip.onEntry = (key, bytes) => this.manager.statuses.applyEntry(key, bytes);
     this.front = new Front(this, env, (from, frame) => this.#toStore.push([from, frame]));
     this.#nextTickMs = env.clock.monotonicMs() + random.between(0, TICK_MS);
     this.#nextManagerMs = this.#nextTickMs;
@@ -187,11 +187,11 @@ export class StoreNode implements Process {
   }
 
   #take(parcel: Parcel): void {
-    const { fence, raft } = this.ranges;
+    const { writeBarrier, raft } = this.ranges;
     if (parcel.kind === 'frame') raft.step(parcel.from, parcel.bytes);
     else if (parcel.kind === 'gossip') this.gossip.hear(parcel.entries);
-    else if (parcel.kind === 'fence') fence.asked(parcel.from, parcel.round);
-    else if (parcel.kind === 'fenced') fence.answered(parcel.from, parcel.round, parcel.marks);
+    else if (parcel.kind === 'fence') writeBarrier.asked(parcel.from, parcel.round);
+    else if (parcel.kind === 'fenced') writeBarrier.answered(parcel.from, parcel.round, parcel.marks);
     else this.front.packet(parcel.link, parcel.packet);
   }
 
@@ -224,13 +224,13 @@ export class StoreNode implements Process {
     const hosts = this.gossip.hostsAlive(nowMs);
     const peers = new Set([...hosts].map(host => Math.floor(host / 1000) + 1));
     peers.delete(this.#peer);
-    for (const peer of this.#peers) if (!peers.has(peer)) this.ranges.fence.lost(peer);
+    for (const peer of this.#peers) if (!peers.has(peer)) this.ranges.writeBarrier.lost(peer);
     this.#peers = peers;
     // One that comes later has seeds, and waits for them longer than a cut lasts here (node/cluster/bootstrap-gate.ts).
     if (peers.size > 0) this.manager.isSettled = true;
-    this.manager.accounts.hostsAre(hosts);
+    this.manager.statuses.setHosts(hosts);
     this.manager.tick();
-    for (const { replicas } of this.manager.accounts.picture().stores)
+    for (const { replicas } of this.manager.statuses.view().stores)
       for (const { pristine, boundary } of replicas) if (!pristine) this.#begun.add(boundary.start[0]!);
     for (const { node } of this.random.sample(this.world.stores, 2))
       if (node !== this.node) this.#post(node, { kind: 'gossip', entries: this.gossip.all() });

@@ -141,7 +141,7 @@ function settingsOf(
     tuning: {
       limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,
       snapshots: { chunkBytesMax: random.pick([5000, 100_000]) },
-      shareSessions: random.pick([1, 2, 1000]),
+      chunkSessions: random.pick([1, 2, 1000]),
     },
   };
 }

@@ -1,6 +1,6 @@
 import type { Session } from '../../../src/inbox/state/session.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
-import { EVERYWHERE, SERVICE } from '../../../src/kv/keys.js';
+import { FULLY_REPLICATED, SERVICE } from '../../../src/kv/keys.js';
 import { stateSpans } from '../../../src/kv/replicated/spans.js';
 import type { StoreTuning } from '../../../src/store/store.js';
 import { LAN, type LinkSettings, Network } from '../network.js';
@@ -139,7 +139,7 @@ export class SessionWorld {
   }
 
   #unequal(): string | undefined {
-    const lacking = this.stores.find(({ ranges }) => [...EVERYWHERE].some(service => !ranges.has(service)));
+    const lacking = this.stores.find(({ ranges }) => [...FULLY_REPLICATED].some(service => !ranges.has(service)));
     if (lacking !== undefined) return `${lacking.node.label} lacks a range`;
     for (const { rangeId } of this.stores[0]!.replicas.filter(({ state }) => state !== undefined)) {
       const held = this.stores.flatMap(store =>

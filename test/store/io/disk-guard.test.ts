@@ -2,7 +2,7 @@ import { tmpdir } from 'node:os';
 import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { CounterBlock, STORE_FULL } from '../../../src/base/metrics.js';
-import { NO_ROOM, OP, STATUS } from '../../../src/contract/contract.js';
+import { DISK_FULL, OP, STATUS } from '../../../src/contract/contract.js';
 import { DiskGuard } from '../../../src/store/io/disk-guard.js';
 import { attachRequest, insertRequest, subscribeRequest, to } from '../../inbox/inbox-calls.js';
 import { message } from '../../kv/store-harness.js';
@@ -17,7 +17,7 @@ describe('a store with next to no room', () => {
       return true;
     };
     let roomBytes = 100;
-    const keeper = new DiskGuard({ roomBytes: () => roomBytes }, tmpdir(), counters, { send });
+    const keeper = new DiskGuard({ freeBytes: () => roomBytes }, tmpdir(), counters, { send });
     const refuses = (op: number, write: (writer: ByteWriter) => void): boolean => {
       const frame = new ByteWriter().u8(op).u32(7);
       write(frame);
@@ -32,16 +32,16 @@ describe('a store with next to no room', () => {
     ];
     expect(asked()).toEqual([true, true, false, false, false]);
     expect(answers).toEqual(
-      Array.from({ length: 2 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE, NO_ROOM]),
+      Array.from({ length: 2 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE, DISK_FULL]),
     );
     expect(counters.values[STORE_FULL]).toBe(1);
     roomBytes = 2 ** 50;
     // What has come in since the last look is much for the little that was left then.
-    keeper.look(0);
+    keeper.check(0);
     expect(asked()).toEqual([false, false, false, false, false]);
     expect(counters.values[STORE_FULL]).toBe(0);
     // A transaction that finds no room says more than any figure.
-    keeper.look(1);
+    keeper.check(1);
     expect(asked()[0]).toBe(true);
   });
 });

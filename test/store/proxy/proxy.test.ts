@@ -209,7 +209,7 @@ describe('a guest', () => {
     proxyClient.hosts(list(1, 2));
     carry();
     const first = backendNow();
-    first.frontends.sendAway();
+    first.frontends.closeAll();
     carry();
     expect(backendNow()).not.toBe(first);
   });

@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import {
-  type Adopting,
-  encodeStateAsk,
+  type ImportStatus,
+  encodeStateRequest,
   RECORD,
   RecordReader,
-  readAdopting,
+  readImportStatus,
   readStatePage,
   STATE,
-  STATE_ASK,
+  STATE_REQUEST,
   type StatePage,
   type StateRecord,
   writeRecord,
@@ -41,7 +41,7 @@ class World {
 
   ask(service: number, reader = 0): StatePage {
     return readStatePage(
-      new ByteReader(this.desk.ask(encodeStateAsk({ kind: STATE_ASK.READ, service, reader }))),
+      new ByteReader(this.desk.ask(encodeStateRequest({ kind: STATE_REQUEST.READ, service, reader }))),
     );
   }
 
@@ -56,15 +56,15 @@ class World {
     }
   }
 
-  give(service: number, records: readonly StateRecord[], source = SOURCE): Adopting {
+  give(service: number, records: readonly StateRecord[], source = SOURCE): ImportStatus {
     const stream = new ByteWriter();
     for (const record of records) writeRecord(stream, record);
     return this.giveBytes(service, stream.view(), source);
   }
 
-  giveBytes(service: number, piece: Uint8Array, source = SOURCE, at = 0): Adopting {
-    const ask = encodeStateAsk({ kind: STATE_ASK.ADOPT, service, source, at, piece });
-    const answer = readAdopting(new ByteReader(this.desk.ask(Buffer.from(ask))));
+  giveBytes(service: number, piece: Uint8Array, source = SOURCE, at = 0): ImportStatus {
+    const ask = encodeStateRequest({ kind: STATE_REQUEST.IMPORT, service, source, at, piece });
+    const answer = readImportStatus(new ByteReader(this.desk.ask(Buffer.from(ask))));
     this.rest();
     return answer;
   }
@@ -144,7 +144,7 @@ describe('what the cluster keeps', () => {
     ];
     for (const [i, [service, records]] of cases.entries())
       expect(other.give(service, records, i + 1), `case ${i}`).toMatchObject({
-        state: STATE.GARBLED,
+        state: STATE.MALFORMED,
         held: 0,
       });
     expect(other.give(SERVICE.SESSIONS, [session!]).state).toBe(STATE.OK);
@@ -157,7 +157,7 @@ describe('what the cluster keeps', () => {
     const world = filled();
     const { reader } = world.ask(SERVICE.SESSIONS);
     world.store.nowMs += 61_000;
-    world.desk.look();
+    world.desk.closeIdle();
     expect(world.ask(SERVICE.SESSIONS, reader).state).toBe(STATE.LOST);
   });
 });

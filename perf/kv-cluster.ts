@@ -9,7 +9,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { KvMemberSettings } from '../test/e2e/kv-member.js';
+import type { KvMemberSettings } from './kv-member.js';
 import type { PeerCommands, PeerSeen, PutsWanted } from './kv-peer.js';
 import { at, Plain, singles, VALUE_BYTES } from './kv-store.js';
 import { median } from './statistics.js';

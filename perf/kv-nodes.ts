@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { askAdmin, findAdmin } from '../src/admin/io/client.js';
 import type { RangesReport } from '../src/admin/ranges.js';
 import { loadConfig } from '../src/config/config.js';
-import { CLUSTER_KEY, ENVIRONMENT } from '../test/e2e/kv-member.js';
+import { CLUSTER_KEY, ENVIRONMENT } from './kv-member.js';
 import { type ClusterFigures, freePort, Peer } from './kv-cluster.js';
 import { at, VALUE_BYTES } from './kv-store.js';
 import { median } from './statistics.js';

@@ -6,7 +6,7 @@
 import { ASK } from '../src/kv/client/client.js';
 import { SERVICE } from '../src/kv/keys.js';
 import { encodePut, mapKey } from '../src/kv/map/map-codec.js';
-import { KvMember, type KvMemberSettings } from '../test/e2e/kv-member.js';
+import { KvMember, type KvMemberSettings } from './kv-member.js';
 import { KEY_BYTES, Puts } from './kv-store.js';
 
 export interface PutsWanted {

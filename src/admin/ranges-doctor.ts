@@ -6,7 +6,7 @@ import {
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
-} from '../kv/balance/cluster-picture.js';
+} from '../kv/balance/cluster-view.js';
 import type { Rules } from '../kv/balance/rules.js';
 import { overlap } from '../kv/kv.js';
 import { duration, type Finding, list, NAMES_MAX, note, wrong } from './finding.js';

@@ -5,7 +5,7 @@ import {
   leadersOf,
   type StoreStatus,
   serviceOf,
-} from '../kv/balance/cluster-picture.js';
+} from '../kv/balance/cluster-view.js';
 import { decodeAnswer, encodeOrder, type OrderAnswer, type RangeOrder } from '../kv/balance/order-codec.js';
 import { changedRules, DEFAULT_RULES, type Rules } from '../kv/balance/rules.js';
 import { encodeOverrides, RULES_KEY, rulesOf, type RuleOverrides } from '../kv/balance/rules-entry.js';

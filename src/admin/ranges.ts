@@ -6,7 +6,7 @@ import {
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
-} from '../kv/balance/cluster-picture.js';
+} from '../kv/balance/cluster-view.js';
 import { formatRange } from '../kv/balance/orders.js';
 import { KIND_CLIENT, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';

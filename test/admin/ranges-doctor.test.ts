@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { Finding } from '../../src/admin/finding.js';
 import { type KvPatient, kvFindings } from '../../src/admin/ranges-doctor.js';
-import type { ClusterView } from '../../src/kv/balance/cluster-picture.js';
+import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
 import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
 

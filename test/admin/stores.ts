@@ -3,7 +3,7 @@ import {
   MEMBER,
   type ReplicaStatus,
   type StoreStatus,
-} from '../../src/kv/balance/cluster-picture.js';
+} from '../../src/kv/balance/cluster-view.js';
 import { SERVICE } from '../../src/kv/keys.js';
 
 /** ClusterPictures to be looked at: stores 1, 2, 3 … called apply-0@a, apply-0@b, apply-0@c …. */

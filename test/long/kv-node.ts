@@ -3,7 +3,7 @@
  * standard input, and ends with it.
  */
 import { createInterface } from 'node:readline';
-import { KvMember } from '../e2e/kv-member.js';
+import { KvMember } from '../../perf/kv-member.js';
 import type { Line } from './echo/driven-process.js';
 import { HistoryWriter } from './kv-history.js';
 import { KvLoad } from './kv-load.js';

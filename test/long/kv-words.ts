@@ -1,5 +1,5 @@
 /** What a test and a process of the replicated storage say to each other: lines of JSON. */
-import type { KvMemberSettings } from '../e2e/kv-member.js';
+import type { KvMemberSettings } from '../../perf/kv-member.js';
 
 export interface KvSettings extends KvMemberSettings {
   /** File to which what its load does is appended as it happens (kv-history.ts). */

@@ -1,6 +1,6 @@
 import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
-import type { ClusterView } from './cluster-picture.js';
+import type { ClusterView } from './cluster-view.js';
 import type { Rules } from './rules.js';
 
 /**
@@ -41,11 +41,11 @@ import type { Rules } from './rules.js';
  */
 export interface Balancer {
   readonly name: string;
-  decide(sight: Sight): Decision;
+  decide(input: BalancerInput): Decision;
 }
 
 /** What a balancer may look at. Two calls with equal sights give equal decisions. */
-export interface Sight {
+export interface BalancerInput {
   /** The store that asks. */
   readonly self: number;
   readonly picture: ClusterView;
@@ -54,10 +54,10 @@ export interface Sight {
   /** The key space to be covered: the boundaries of all services. */
   readonly services: readonly Boundary[];
   /** A number in [0, 1) that stays the same for this store and process: for delays that should differ. */
-  readonly spread: number;
+  readonly jitter: number;
 }
 
-export type Decision = Command | Later | Content;
+export type Decision = Command | Later | NoAction;
 
 /** Nothing to do before `atMs`, unless the picture changes. */
 export interface Later {
@@ -65,11 +65,11 @@ export interface Later {
   readonly atMs: number;
 }
 
-export interface Content {
+export interface NoAction {
   readonly kind: 'content';
 }
 
-export const CONTENT: Content = { kind: 'content' };
+export const NO_ACTION: NoAction = { kind: 'content' };
 
 export type Command = Bootstrap | Change | Transfer | Split | Merge | Retire | Discard | Raise;
 

@@ -1,6 +1,6 @@
 import { type Boundary, overlap } from '../kv.js';
-import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { statusOf } from './cluster-picture.js';
+import { type Balancer, NO_ACTION, type Decision, sooner } from './balancer.js';
+import { statusOf } from './cluster-view.js';
 
 /**
  * Makes the first range of a service where no store, alive or lost, has any of it. One store does it: of the living ones
@@ -10,11 +10,11 @@ import { statusOf } from './cluster-picture.js';
  */
 export const bootstrap: Balancer = {
   name: 'bootstrap',
-  decide({ self, picture, rules, nowMs, services, spread }): Decision {
+  decide({ self, picture, rules, nowMs, services, jitter }): Decision {
     const account = statusOf(picture, self);
-    if (account === undefined) return CONTENT;
-    const dueMs = account.sinceMs + rules.bootstrapAfterMs * (1 + spread);
-    let decision: Decision = CONTENT;
+    if (account === undefined) return NO_ACTION;
+    const dueMs = account.sinceMs + rules.bootstrapAfterMs * (1 + jitter);
+    let decision: Decision = NO_ACTION;
     const boundaries: Boundary[] = [];
     for (const boundary of services) {
       const service = boundary.start[0]!;

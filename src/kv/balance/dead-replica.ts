@@ -1,5 +1,5 @@
-import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { statusOf, ledBy, MEMBER, replicaAt, storesOf } from './cluster-picture.js';
+import { type Balancer, NO_ACTION, type Decision, sooner } from './balancer.js';
+import { statusOf, ledBy, MEMBER, replicaAt, storesOf } from './cluster-view.js';
 
 /**
  * Takes a member out that never answers although its store lives, because the store does not hold it: its data was
@@ -8,7 +8,7 @@ import { statusOf, ledBy, MEMBER, replicaAt, storesOf } from './cluster-picture.
 export const deadReplica: Balancer = {
   name: 'dead-replica',
   decide({ self, picture, rules, nowMs }): Decision {
-    let decision: Decision = CONTENT;
+    let decision: Decision = NO_ACTION;
     for (const { range, members, membersAt, silent } of ledBy(picture, self))
       for (const { replica, sinceMs } of silent) {
         const member = members.find(one => one.replica === replica);

@@ -7,7 +7,7 @@ import {
   type ReplicaStatus,
   serviceOf,
   storesOf,
-} from './cluster-picture.js';
+} from './cluster-view.js';
 import { replicaCount } from './replica-count.js';
 
 /** What becomes of ranges when some stores are emptied and stop: of one node, as a rule. */
@@ -45,15 +45,15 @@ export function departure(
     const voters = storesOf(replica.members, MEMBER.VOTER);
     const staying = voters.filter(store => !leaving.includes(store));
     const votes = voters.length - staying.length;
-    const heirs = eligible(picture, service).filter(({ store }) => !leaving.includes(store));
-    const free = heirs.filter(({ store }) => !voters.includes(store)).length;
-    const movable = isForGood && heirs.length > 0 ? votes : Math.min(votes, free);
+    const candidates = eligible(picture, service).filter(({ store }) => !leaving.includes(store));
+    const free = candidates.filter(({ store }) => !voters.includes(store)).length;
+    const movable = isForGood && candidates.length > 0 ? votes : Math.min(votes, free);
     const moving = areMoved ? movable : 0;
     const living = staying.filter(store => {
       const account = statusOf(picture, store);
       return account?.alive === true && !account.draining;
     }).length;
-    const isServed = isForGood && areMoved ? heirs.length > 0 : (living + moving) * 2 > voters.length;
+    const isServed = isForGood && areMoved ? candidates.length > 0 : (living + moving) * 2 > voters.length;
     const leader = leadersOf(picture).of(replica.range)?.account.store;
     if (votes > 0 && (leader === undefined || !isServed)) stranded.add(service);
     if (leader === undefined) continue;

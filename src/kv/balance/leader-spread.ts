@@ -1,4 +1,4 @@
-import { type Balancer, CONTENT, type Decision, type Sight } from './balancer.js';
+import { type Balancer, NO_ACTION, type Decision, type BalancerInput } from './balancer.js';
 import {
   statusOf,
   eligible,
@@ -7,7 +7,7 @@ import {
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
-} from './cluster-picture.js';
+} from './cluster-view.js';
 
 /**
  * Evens how many ranges of a service each store leads, and then how many of all services, by giving leadership to the voter
@@ -22,7 +22,7 @@ export const leaderSpread: Balancer = {
     const services = new Set(own.map(serviceOf));
     for (const counted of [isLedOf, isLed])
       for (const service of services) {
-        const decision = spread(
+        const decision = spreadLeaders(
           sight,
           service,
           own.filter(replica => serviceOf(replica) === service),
@@ -30,7 +30,7 @@ export const leaderSpread: Balancer = {
         );
         if (decision.kind !== 'content') return decision;
       }
-    return CONTENT;
+    return NO_ACTION;
   },
 };
 
@@ -43,8 +43,8 @@ function isLedOf(replica: ReplicaStatus, service: number): boolean {
 }
 
 /** `own`: what this store leads of the service. `isCounted`: what is to be evened. */
-function spread(
-  { self, picture }: Sight,
+function spreadLeaders(
+  { self, picture }: BalancerInput,
   service: number,
   own: readonly ReplicaStatus[],
   isCounted: (replica: ReplicaStatus) => boolean,
@@ -56,21 +56,21 @@ function spread(
   const mine = led.get(self) ?? 0;
   const isDraining = statusOf(picture, self)?.draining === true;
   const mean = open.reduce((sum, { store }) => sum + led.get(store)!, 0) / open.length;
-  if (!isDraining && mine <= Math.ceil(mean)) return CONTENT;
+  if (!isDraining && mine <= Math.ceil(mean)) return NO_ACTION;
   let best: { readonly replica: ReplicaStatus; readonly to: number } | undefined;
   for (const replica of own)
-    for (const to of heirs(self, open, replica)) {
+    for (const to of transferTargets(self, open, replica)) {
       const its = led.get(to)!;
       const isBetter = isDraining || (its <= Math.floor(mean) && mine - its >= 2 && leadsFewer(to));
       if (isBetter && (best === undefined || its < led.get(best.to)!)) best = { replica, to };
     }
-  if (best === undefined) return CONTENT;
+  if (best === undefined) return NO_ACTION;
   const { range, term } = best.replica;
   return { kind: 'transfer', range, term, to: best.to };
 }
 
 /** Stores of other voters that answer. */
-function heirs(
+function transferTargets(
   self: number,
   open: readonly StoreStatus[],
   { members, silent }: ReplicaStatus,

@@ -1,4 +1,4 @@
-import { type Balancer, CONTENT, type Decision, type Sight, sooner } from './balancer.js';
+import { type Balancer, NO_ACTION, type Decision, type BalancerInput, sooner } from './balancer.js';
 import {
   type Leadership,
   leadersOf,
@@ -6,7 +6,7 @@ import {
   MEMBER,
   type ReplicaStatus,
   storesOf,
-} from './cluster-picture.js';
+} from './cluster-view.js';
 
 /**
  * Joins two neighbours that are cold together: the upper one goes into the lower. Its leader first brings it to the lower
@@ -16,12 +16,12 @@ import {
 export const merge: Balancer = {
   name: 'merge',
   decide(sight): Decision {
-    let decision: Decision = CONTENT;
+    let decision: Decision = NO_ACTION;
     for (const replica of ledBy(sight.picture, sight.self)) {
       const upper = neighbour(sight, replica, 'upper');
       const lower = neighbour(sight, replica, 'lower');
       const step =
-        (upper && intoLower(sight, replica, upper)) || (lower && towards(sight, lower, replica)) || CONTENT;
+        (upper && intoLower(sight, replica, upper)) || (lower && towards(sight, lower, replica)) || NO_ACTION;
       if (step.kind === 'later') decision = sooner(decision, step);
       else if (step.kind !== 'content') return step;
     }
@@ -31,7 +31,7 @@ export const merge: Balancer = {
 
 /** The range on the other side of a boundary, with its leader: of the same service and key space, and left alone. */
 function neighbour(
-  { picture }: Sight,
+  { picture }: BalancerInput,
   { boundary, genesis }: ReplicaStatus,
   side: 'upper' | 'lower',
 ): Leadership | undefined {
@@ -44,7 +44,7 @@ function neighbour(
 }
 
 function intoLower(
-  sight: Sight,
+  sight: BalancerInput,
   lower: ReplicaStatus,
   { account, replica }: Leadership,
 ): Decision | undefined {
@@ -58,7 +58,7 @@ function intoLower(
   return { kind: 'merge', range, epoch, upper: replica.range, upperEpoch: replica.epoch };
 }
 
-function towards(sight: Sight, lower: Leadership, upper: ReplicaStatus): Decision | undefined {
+function towards(sight: BalancerInput, lower: Leadership, upper: ReplicaStatus): Decision | undefined {
   const { account, replica } = lower;
   const wait = coldFrom(sight, replica, upper);
   if (wait === undefined) return undefined;
@@ -73,7 +73,7 @@ function towards(sight: Sight, lower: Leadership, upper: ReplicaStatus): Decisio
 }
 
 /** When the two may be merged; undefined if they are not cold. */
-function coldFrom({ rules }: Sight, one: ReplicaStatus, other: ReplicaStatus): number | undefined {
+function coldFrom({ rules }: BalancerInput, one: ReplicaStatus, other: ReplicaStatus): number | undefined {
   const writes = one.load.writesPerSecond + other.load.writesPerSecond;
   if (one.load.bytes + other.load.bytes >= rules.mergeBytes || writes >= rules.mergeWritesPerSecond)
     return undefined;

@@ -10,7 +10,7 @@ import {
   type Member,
   type StoreStatus,
   storesOf,
-} from './cluster-picture.js';
+} from './cluster-view.js';
 import type { OrderAnswer, RangeOrder } from './order-codec.js';
 
 /** What an order is carried out with: the store, and what its manager knows and does. */
@@ -21,11 +21,11 @@ export interface OrderContext {
   /** Where the coprocessor would divide a range; empty if nowhere. */
   splitKeyOf(range: number): Uint8Array;
   /** Carries out a command as it would a balancer's. False: the range is not any more what it was. */
-  give(command: Command): boolean;
+  execute(command: Command): boolean;
 }
 
 /** A range of this store as an order meets it. */
-interface Subject {
+interface LocalRange {
   readonly replica: Replica;
   readonly descriptor: Descriptor;
   readonly members: readonly Member[];
@@ -35,7 +35,7 @@ interface Subject {
  * Carries out an operator's order, or says in words why not. Nothing that balancers would be refused is done for an
  * operator either: `recover` apart, the range's own log has the last word.
  */
-export function obey(order: RangeOrder, context: OrderContext): OrderAnswer {
+export function executeOrder(order: RangeOrder, context: OrderContext): OrderAnswer {
   const { store } = context;
   const name = formatRange(order.range);
   const replica = store.replica(order.range);
@@ -45,20 +45,20 @@ export function obey(order: RangeOrder, context: OrderContext): OrderAnswer {
     return order.kind === 'recover'
       ? refused(`${own(context)} has no data of range ${name}: name a store that has`)
       : notHere(context, name, leader);
-  const subject = { replica, descriptor, members: context.membersOf(descriptor) };
-  if (order.kind === 'recover') return recover(order, subject, leader, context);
+  const local = { replica, descriptor, members: context.membersOf(descriptor) };
+  if (order.kind === 'recover') return recover(order, local, leader, context);
   if (!replica.isLeader) return notHere(context, name, leader);
   if (descriptor.changing || descriptor.merging !== undefined)
     return refused(`range ${name} is changing already: wait until that is done`);
   switch (order.kind) {
     case 'transfer':
-      return transfer(order, subject, context);
+      return transfer(order, local, context);
     case 'split':
-      return split(order, subject, context);
+      return split(order, local, context);
     case 'merge':
-      return merge(subject, context);
+      return merge(local, context);
     case 'move':
-      return move(order, subject, context);
+      return move(order, local, context);
   }
 }
 
@@ -67,34 +67,34 @@ function notHere(
   name: string,
   leader: StoreStatus | undefined,
 ): OrderAnswer {
-  const here = storeWords(picture, store.id);
+  const here = formatStore(picture, store.id);
   if (leader === undefined || leader.store === store.id)
     return refused(`range ${name} has no leader now; "kv ranges" shows which of its stores live`);
-  const why = `${here} does not lead range ${name}, ${storeWords(picture, leader.store)} does`;
+  const why = `${here} does not lead range ${name}, ${formatStore(picture, leader.store)} does`;
   return { kind: 'refused', why, leader: leader.store };
 }
 
 function transfer(
   { range, to }: RangeOrder & { readonly kind: 'transfer' },
-  { replica, members }: Subject,
+  { replica, members }: LocalRange,
   context: OrderContext,
 ): OrderAnswer {
   const { picture, store } = context;
-  const heir = storeWords(picture, to);
-  if (to === store.id) return refused(`${heir} leads range ${rangeWords(range)} already`);
+  const target = formatStore(picture, to);
+  if (to === store.id) return refused(`${target} leads range ${formatRange(range)} already`);
   const member = members.find(other => other.store === to);
   if (member?.role !== MEMBER.VOTER)
     return refused(
-      `${heir} holds no voter of range ${rangeWords(range)}; ${votersWords(picture, members)} do`,
+      `${target} holds no voter of range ${formatRange(range)}; ${formatMembers(picture, members)} do`,
     );
   const why = cannotServe(picture, to);
   if (why !== undefined) return refused(why);
-  return given(context.give({ kind: 'transfer', range, term: replica.raft.term, to }), range);
+  return startedOrStale(context.execute({ kind: 'transfer', range, term: replica.raft.term, to }), range);
 }
 
 function split(
   { range, key: wanted }: RangeOrder & { readonly kind: 'split' },
-  { replica, descriptor }: Subject,
+  { replica, descriptor }: LocalRange,
   context: OrderContext,
 ): OrderAnswer {
   const { start, end } = descriptor.boundary;
@@ -108,11 +108,11 @@ function split(
     return refused(`that key is not inside range ${name}; it would be the first one of the upper half`);
   const objection = replica.state?.coprocessor.checkSplit?.(key, context.store.engine);
   if (objection !== undefined) return refused(`range ${name} cannot be divided there: ${objection}`);
-  return given(context.give({ kind: 'split', range, epoch: descriptor.epoch, key }), range);
+  return startedOrStale(context.execute({ kind: 'split', range, epoch: descriptor.epoch, key }), range);
 }
 
 /** Both have to be led here and held by the same stores; what is missing for that is said. */
-function merge({ descriptor, members }: Subject, context: OrderContext): OrderAnswer {
+function merge({ descriptor, members }: LocalRange, context: OrderContext): OrderAnswer {
   const { picture, store } = context;
   const { id: range, epoch, boundary, genesis } = descriptor;
   const name = formatRange(range);
@@ -127,45 +127,45 @@ function merge({ descriptor, members }: Subject, context: OrderContext): OrderAn
   const stores = (of: readonly Member[]) =>
     [MEMBER.VOTER, MEMBER.LEARNER].map(role => storesOf(of, role).join());
   if (stores(members).join(';') !== stores(replica.members).join(';')) {
-    const [mine, its] = [members, replica.members].map(of => votersWords(picture, of));
+    const [mine, its] = [members, replica.members].map(of => formatMembers(picture, of));
     return refused(
       `its neighbour ${upper} has other stores (${its}) than range ${name} (${mine}): "kv move" it there first`,
     );
   }
   if (account.store !== store.id)
     return refused(
-      `its neighbour ${upper} is led by ${storeWords(picture, account.store)}: "kv transfer ${upper} ${storeWords(picture, store.id)}" first`,
+      `its neighbour ${upper} is led by ${formatStore(picture, account.store)}: "kv transfer ${upper} ${formatStore(picture, store.id)}" first`,
     );
   const silent = replica.members.find(one => replica.silent.some(({ replica }) => replica === one.replica));
   if (silent !== undefined)
     return refused(
-      `${storeWords(picture, silent.store)} does not answer, and a merge needs all replicas: try again when it is back`,
+      `${formatStore(picture, silent.store)} does not answer, and a merge needs all replicas: try again when it is back`,
     );
-  if (store.replica(range)?.terms !== store.replica(replica.range)?.terms)
+  if (store.replica(range)?.mergeFingerprint !== store.replica(replica.range)?.mergeFingerprint)
     return refused(
       'an import or the move of a tenant has come further in one of the two: let it end, or repeat it',
     );
   const upperEpoch = store.replica(replica.range)?.descriptor?.epoch ?? 0;
-  return given(context.give({ kind: 'merge', range, epoch, upper: replica.range, upperEpoch }), range);
+  return startedOrStale(context.execute({ kind: 'merge', range, epoch, upper: replica.range, upperEpoch }), range);
 }
 
 function move(
   { range, from, to }: RangeOrder & { readonly kind: 'move' },
-  { descriptor, members }: Subject,
+  { descriptor, members }: LocalRange,
   context: OrderContext,
 ): OrderAnswer {
   const { picture } = context;
   const name = formatRange(range);
   if (!members.some(({ store }) => store === from))
     return refused(
-      `${storeWords(picture, from)} holds no replica of range ${name}; ${votersWords(picture, members)} do`,
+      `${formatStore(picture, from)} holds no replica of range ${name}; ${formatMembers(picture, members)} do`,
     );
   if (members.some(({ store }) => store === to))
-    return refused(`${storeWords(picture, to)} holds a replica of range ${name} already`);
+    return refused(`${formatStore(picture, to)} holds a replica of range ${name} already`);
   const why = cannotServe(picture, to);
   if (why !== undefined) return refused(why);
   if (statusOf(picture, to)?.services.includes(descriptor.service) !== true)
-    return refused(`${storeWords(picture, to)} does not take ranges of this service`);
+    return refused(`${formatStore(picture, to)} does not take ranges of this service`);
   const moved = members.map(member => (member.store === from ? { ...member, store: to } : member));
   const voters = storesOf(moved, MEMBER.VOTER);
   const living = voters.filter(store => statusOf(picture, store)?.alive === true);
@@ -173,7 +173,7 @@ function move(
     return refused(`of its ${voters.length} voters only ${living.length} would live: that is no majority`);
   const { membersAt } = descriptor;
   const learners = storesOf(moved, MEMBER.LEARNER);
-  return given(context.give({ kind: 'change', range, membersAt, voters, learners }), range);
+  return startedOrStale(context.execute({ kind: 'change', range, membersAt, voters, learners }), range);
 }
 
 /**
@@ -182,7 +182,7 @@ function move(
  */
 function recover(
   { range, forced }: RangeOrder & { readonly kind: 'recover' },
-  { members }: Subject,
+  { members }: LocalRange,
   leader: StoreStatus | undefined,
   { picture, store }: OrderContext,
 ): OrderAnswer {
@@ -191,7 +191,7 @@ function recover(
   const living = voters.filter(id => statusOf(picture, id)?.alive === true);
   if (!forced && leader !== undefined)
     return refused(
-      `range ${name} has a leader that lives, ${storeWords(picture, leader.store)}: nothing is to be recovered`,
+      `range ${name} has a leader that lives, ${formatStore(picture, leader.store)}: nothing is to be recovered`,
     );
   if (!forced && living.length * 2 > voters.length)
     return refused(
@@ -200,7 +200,7 @@ function recover(
   return store.recoverAsSoleVoterAndLoseWhatOnlyOthersHave(range)
     ? { kind: 'begun' }
     : refused(
-        `${storeWords(picture, store.id)} has heard a leader of range ${name} within the last seconds: try again`,
+        `${formatStore(picture, store.id)} has heard a leader of range ${name} within the last seconds: try again`,
       );
 }
 
@@ -212,27 +212,27 @@ export function formatRange(range: number): string {
 }
 
 /** The name that people give it, or its id where that is not known. */
-export function storeWords(picture: ClusterPicture, store: number): string {
+export function formatStore(picture: ClusterView, store: number): string {
   return statusOf(picture, store)?.name || store.toString(36);
 }
 
-function votersWords(picture: ClusterPicture, members: readonly Member[]): string {
-  return members.map(({ store }) => storeWords(picture, store)).join(', ');
+function formatMembers(picture: ClusterView, members: readonly Member[]): string {
+  return members.map(({ store }) => formatStore(picture, store)).join(', ');
 }
 
 function own({ picture, store }: OrderContext): string {
-  return storeWords(picture, store.id);
+  return formatStore(picture, store.id);
 }
 
 function cannotServe(picture: ClusterView, store: number): string | undefined {
   const account = statusOf(picture, store);
-  if (account === undefined) return `no store is known as ${storeWords(picture, store)}`;
+  if (account === undefined) return `no store is known as ${formatStore(picture, store)}`;
   if (!account.alive)
-    return `${storeWords(picture, store)} is lost: it does not run, or its node is not in the cluster now`;
-  return account.draining ? `${storeWords(picture, store)} is about to leave` : undefined;
+    return `${formatStore(picture, store)} is lost: it does not run, or its node is not in the cluster now`;
+  return account.draining ? `${formatStore(picture, store)} is about to leave` : undefined;
 }
 
-function given(isTaken: boolean, range: number): OrderAnswer {
+function startedOrStale(isTaken: boolean, range: number): OrderAnswer {
   return isTaken
     ? { kind: 'begun' }
     : refused(`range ${formatRange(range)} has changed just now: look at "kv ranges" and try again`);
@@ -243,8 +243,8 @@ function refused(why: string): OrderAnswer {
 }
 
 /** A balancer's command, for people. */
-export function commandWords(command: Command, picture: ClusterPicture): string {
-  const store = (id: number) => storeWords(picture, id);
+export function formatCommand(command: Command, picture: ClusterView): string {
+  const store = (id: number) => formatStore(picture, id);
   if (command.kind === 'bootstrap') return 'bootstrap';
   const range = formatRange(command.range);
   switch (command.kind) {

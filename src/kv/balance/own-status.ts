@@ -1,7 +1,7 @@
 import type { ReplicaId } from '../raft/configuration.js';
 import { type Descriptor, ROLE } from '../replicated/descriptor.js';
 import type { Replica } from '../replicated/replica.js';
-import { MEMBER, type Member, type RangeLoad, type ReplicaStatus, type Silence } from './cluster-picture.js';
+import { MEMBER, type Member, type RangeLoad, type ReplicaStatus, type Silence } from './cluster-view.js';
 
 export interface StatusSources {
   /** What is known of a range's load here; `epochSinceMs` is filled in. */
@@ -15,7 +15,7 @@ interface Known {
   account: ReplicaStatus;
   /** Followers of a range that is led here which lack entries: what they have confirmed, and since when it is the same. */
   lagging: Map<ReplicaId, { readonly match: number; readonly sinceMs: number }> | undefined;
-  look: number;
+  scan: number;
 }
 
 /**
@@ -27,7 +27,7 @@ export class OwnStatus {
   private readonly sources: StatusSources;
   private readonly byRange = new Map<number, Known>();
   private list: readonly ReplicaStatus[] = [];
-  private looks = 0;
+  private scans = 0;
 
   constructor(sources: StatusSources) {
     this.sources = sources;
@@ -35,7 +35,7 @@ export class OwnStatus {
 
   /** In the order of the ranges; those without a state are left out. */
   of(replicas: Iterable<Replica>, nowMs: number): readonly ReplicaStatus[] {
-    const look = ++this.looks;
+    const scan = ++this.scans;
     let count = 0;
     let isSame = true;
     for (const replica of replicas) {
@@ -46,22 +46,22 @@ export class OwnStatus {
       const before = known?.account;
       if (known?.descriptor === descriptor) this.renew(known, replica, nowMs);
       else this.byRange.set(replica.rangeId, (known = this.begin(replica, descriptor, known, nowMs)));
-      known.look = look;
+      known.scan = scan;
       if (known.account !== before) isSame = false;
     }
     if (isSame && count === this.list.length) return this.list;
-    for (const [range, known] of this.byRange) if (known.look !== look) this.byRange.delete(range);
+    for (const [range, known] of this.byRange) if (known.scan !== scan) this.byRange.delete(range);
     this.list = [...this.byRange.values()].map(({ account }) => account).sort(byRange);
     return this.list;
   }
 
-  private begin(replica: Replica, descriptor: Descriptor, former: Known | undefined, nowMs: number): Known {
+  private begin(replica: Replica, descriptor: Descriptor, previous: Known | undefined, nowMs: number): Known {
     const { id: range, epoch, boundary, genesis, level, pristine, membersAt, changing, merging } = descriptor;
-    const isSameEpoch = former?.descriptor.epoch === epoch;
-    const epochSinceMs = isSameEpoch ? former.epochSinceMs : nowMs;
+    const isSameEpoch = previous?.descriptor.epoch === epoch;
+    const epochSinceMs = isSameEpoch ? previous.epochSinceMs : nowMs;
     const leads = replica.isLeader;
     const known: Known = {
-      ...{ descriptor, epochSinceMs, lagging: former?.lagging, look: 0 },
+      ...{ descriptor, epochSinceMs, lagging: previous?.lagging, scan: 0 },
       account: {
         ...{ range, epoch, boundary, genesis, level, pristine, membersAt, leads },
         replica: replica.id,

@@ -1,4 +1,4 @@
-import { type Balancer, type Change, CONTENT, type Decision, type Sight } from './balancer.js';
+import { type Balancer, type Change, NO_ACTION, type Decision, type BalancerInput } from './balancer.js';
 import {
   cost,
   costs,
@@ -8,7 +8,7 @@ import {
   type ReplicaStatus,
   serviceOf,
   storesOf,
-} from './cluster-picture.js';
+} from './cluster-view.js';
 
 /**
  * Moves one replica at a time from the store with the highest cost to the one with the lowest, of those that take ranges
@@ -27,12 +27,12 @@ export const placement: Balancer = {
       );
       if (change !== undefined) return change;
     }
-    return CONTENT;
+    return NO_ACTION;
   },
 };
 
 function moved(
-  { picture, rules }: Sight,
+  { picture, rules }: BalancerInput,
   service: number,
   own: readonly ReplicaStatus[],
 ): Change | undefined {

@@ -1,6 +1,6 @@
 import { overlap } from '../kv.js';
-import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { statusOf, type ClusterView, leadersOf, type ReplicaStatus } from './cluster-picture.js';
+import { type Balancer, NO_ACTION, type Decision, sooner } from './balancer.js';
+import { statusOf, type ClusterView, leadersOf, type ReplicaStatus } from './cluster-view.js';
 
 /**
  * Retires this store's replicas that their ranges count no more, and those of ranges that are no more; discards an empty
@@ -10,7 +10,7 @@ export const redundant: Balancer = {
   name: 'redundant',
   decide({ self, picture, nowMs }): Decision {
     const account = statusOf(picture, self);
-    let decision: Decision = CONTENT;
+    let decision: Decision = NO_ACTION;
     for (const replica of account?.replicas ?? []) {
       const { range, genesis, load } = replica;
       const isLost = isLeaderless(picture, replica);

@@ -1,5 +1,5 @@
 import { FULLY_REPLICATED } from '../keys.js';
-import { type Balancer, CONTENT, type Decision, type Sight, sooner } from './balancer.js';
+import { type Balancer, NO_ACTION, type Decision, type BalancerInput, sooner } from './balancer.js';
 import {
   statusOf,
   costs,
@@ -10,7 +10,7 @@ import {
   type StoreStatus,
   serviceOf,
   storesOf,
-} from './cluster-picture.js';
+} from './cluster-view.js';
 
 /**
  * Keeps the voters of a range at the number that the rules want, and learners likewise. Members on stores that drain,
@@ -28,7 +28,7 @@ export const replicaCount: Balancer = {
   decide(sight): Decision {
     const { self, picture, rules, nowMs } = sight;
     const byService = new Map<number, readonly number[]>();
-    let decision: Decision = CONTENT;
+    let decision: Decision = NO_ACTION;
     for (const replica of statusOf(picture, self)?.replicas ?? []) {
       if (!replica.leads || (replica.changing && !isStranded(sight, replica))) continue;
       const service = serviceOf(replica);
@@ -54,7 +54,7 @@ export const replicaCount: Balancer = {
 };
 
 /** A member's store is lost for so long that it is to be replaced, or forgotten. */
-function isStranded({ picture, rules, nowMs }: Sight, { members }: ReplicaStatus): boolean {
+function isStranded({ picture, rules, nowMs }: BalancerInput, { members }: ReplicaStatus): boolean {
   return members.some(({ store }) => {
     const account = statusOf(picture, store);
     return account === undefined || (!account.alive && nowMs - account.sinceMs >= rules.replaceAfterMs);
@@ -62,7 +62,7 @@ function isStranded({ picture, rules, nowMs }: Sight, { members }: ReplicaStatus
 }
 
 /** Stores that may take a replica, the least burdened first. */
-function byCost({ picture }: Sight, service: number): readonly number[] {
+function byCost({ picture }: BalancerInput, service: number): readonly number[] {
   const burden = costs(picture);
   return eligible(picture, service)
     .map(({ store }) => store)
@@ -70,7 +70,7 @@ function byCost({ picture }: Sight, service: number): readonly number[] {
 }
 
 function votersWanted(
-  sight: Sight,
+  sight: BalancerInput,
   replica: ReplicaStatus,
   candidates: readonly number[],
 ): readonly number[] {
@@ -87,7 +87,7 @@ function votersWanted(
     .sort((a, b) => Number(learners.includes(b)) - Number(learners.includes(a)));
   const service = serviceOf(replica);
   const worth = (store: number) =>
-    store === self && !isDraining(sight, self) ? 3 : standing(sight, store, service);
+    store === self && !isDraining(sight, self) ? 3 : fitness(sight, store, service);
   // The best first; of equals the least burdened stays.
   const ranked = [...now].sort(
     (a, b) => worth(b) - worth(a) || rank(candidates, a) - rank(candidates, b) || a - b,
@@ -104,7 +104,7 @@ function votersWanted(
 }
 
 function learnersWanted(
-  sight: Sight,
+  sight: BalancerInput,
   { members, boundary }: ReplicaStatus,
   voters: readonly number[],
   candidates: readonly number[],
@@ -117,7 +117,7 @@ function learnersWanted(
     .filter(({ store, role }) =>
       isEverywhere
         ? presence(sight, store, service) > 0
-        : role === MEMBER.LEARNER && standing(sight, store, service) > 0,
+        : role === MEMBER.LEARNER && fitness(sight, store, service) > 0,
     )
     .map(({ store }) => store);
   const fresh = candidates.filter(store => !voters.includes(store) && !kept.includes(store));
@@ -126,12 +126,12 @@ function learnersWanted(
 }
 
 /** 2: fine; 1: lost, but not for long; 0: to be replaced. */
-function standing(sight: Sight, store: number, service: number): number {
+function fitness(sight: BalancerInput, store: number, service: number): number {
   return isDraining(sight, store) ? 0 : presence(sight, store, service);
 }
 
 /** The same, whether it drains or not. */
-function presence({ picture, rules, nowMs }: Sight, store: number, service: number): number {
+function presence({ picture, rules, nowMs }: BalancerInput, store: number, service: number): number {
   const account: StoreStatus | undefined = statusOf(picture, store);
   if (account === undefined) return 0;
   // Its node keeps other things only. One that takes nothing at all is about to go, and may come back.
@@ -140,7 +140,7 @@ function presence({ picture, rules, nowMs }: Sight, store: number, service: numb
   return nowMs - account.sinceMs < rules.replaceAfterMs ? 1 : 0;
 }
 
-function isDraining({ picture }: Sight, store: number): boolean {
+function isDraining({ picture }: BalancerInput, store: number): boolean {
   return statusOf(picture, store)?.draining === true;
 }
 

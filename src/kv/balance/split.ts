@@ -1,5 +1,5 @@
-import { type Balancer, CONTENT, type Decision, sooner } from './balancer.js';
-import { statusOf, LOAD_WINDOW_MS, ledBy, type RangeLoad, type ReplicaStatus } from './cluster-picture.js';
+import { type Balancer, NO_ACTION, type Decision, sooner } from './balancer.js';
+import { statusOf, LOAD_WINDOW_MS, ledBy, type RangeLoad, type ReplicaStatus } from './cluster-view.js';
 import type { Rules } from './rules.js';
 
 /**
@@ -10,10 +10,10 @@ export const split: Balancer = {
   name: 'split',
   decide({ self, picture, rules, nowMs }): Decision {
     const account = statusOf(picture, self);
-    if (account === undefined) return CONTENT;
+    if (account === undefined) return NO_ACTION;
     const leads = account.replicas.filter(replica => replica.leads).length;
-    if (leads >= account.cores * rules.rangesPerCoreMax) return CONTENT;
-    let decision: Decision = CONTENT;
+    if (leads >= account.cores * rules.rangesPerCoreMax) return NO_ACTION;
+    let decision: Decision = NO_ACTION;
     let worst: ReplicaStatus | undefined;
     let worstExcess = 1;
     for (const replica of ledBy(picture, self)) {
@@ -34,14 +34,14 @@ export const split: Balancer = {
 };
 
 /** Microseconds of queries a second: a tenth of a core. */
-const QUERY_SHARE = 100_000;
+const QUERY_MICROS_MIN = 100_000;
 
 function excessOf(load: RangeLoad, rules: Rules): number {
   return Math.max(
     load.bytes / rules.splitBytes,
     load.writesPerSecond / rules.splitWritesPerSecond,
     // Few slow queries are no load, and they are slow wherever others have the processor.
-    load.queriesPerSecond * load.queryMicros >= QUERY_SHARE ? load.queryMicros / rules.splitQueryMicros : 0,
+    load.queriesPerSecond * load.queryMicros >= QUERY_MICROS_MIN ? load.queryMicros / rules.splitQueryMicros : 0,
     load.fanOut / rules.splitFanOut,
   );
 }

@@ -4,7 +4,7 @@ import { RangeMember } from '../../schema/gen/range-member.js';
 import { ReplicaRecord } from '../../schema/gen/replica-record.js';
 import { StoreRecord } from '../../schema/gen/store-record.js';
 import type { MessageBuilder } from '../../schema/schema.js';
-import { MEMBER, type Member, type ReplicaStatus } from './cluster-picture.js';
+import { MEMBER, type Member, type ReplicaStatus } from './cluster-view.js';
 
 /**
  * How accounts stand in the shared map of the stores' agent: one entry for a store and one for each of its replicas, so

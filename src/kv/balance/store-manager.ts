@@ -1,12 +1,12 @@
 import type { Env } from '../../base/env.js';
 import { type Boundary, overlap } from '../kv.js';
-import { OUTCOME, type Place, raiseCommand } from '../replicated/commands.js';
+import { OUTCOME, type MemberSpec, raiseCommand } from '../replicated/commands.js';
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
-import { statusOf, eligible, leadersOf, MEMBER, type RangeLoad } from './cluster-picture.js';
+import { statusOf, eligible, leadersOf, MEMBER, type RangeLoad } from './cluster-view.js';
 import {
   type BalancerReport,
   decodeOrder,
@@ -15,7 +15,7 @@ import {
   type OrderAnswer,
   STAND_BACK_MS,
 } from './order-codec.js';
-import { commandWords, obey } from './orders.js';
+import { formatCommand, executeOrder } from './orders.js';
 import { membersOf, OwnStatus } from './own-status.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_OVERRIDES, rulesOf, type RuleOverrides } from './rules-entry.js';
@@ -58,16 +58,16 @@ export class StoreManager {
   readonly balancerLoop = new BalancerLoop();
   /** Where operators have said nothing else. */
   rules: Rules = DEFAULT_RULES;
-  private steering = NO_STEERING;
+  private overrides = NO_OVERRIDES;
   private readonly options: StoreManagerOptions;
   private readonly session: number;
-  private readonly spread: number;
+  private readonly jitter: number;
   private status: PublishedStore;
   private lastSequence = 0;
   private rangeRequest: RangeRequest | undefined;
   private readonly ownStatus: OwnStatus;
   /** The rules in effect, and what they were made of. */
-  private inEffect: { readonly steering: Steering; readonly base: Rules; readonly rules: Rules } | undefined;
+  private inEffect: { readonly overrides: RuleOverrides; readonly base: Rules; readonly rules: Rules } | undefined;
   /** The cluster was found, or there is none to be found: only then may key spaces begin. */
   isSettled = false;
 
@@ -76,10 +76,10 @@ export class StoreManager {
     this.options = options;
     this.status = status;
     this.session = randomU53(env.random) + 1;
-    this.spread = env.random.u32() / 2 ** 32;
+    this.jitter = env.random.u32() / 2 ** 32;
     const { loadOf } = options;
     this.ownStatus = new OwnStatus({ loadOf });
-    this.accounts = new StoreStatuses(env.clock, { id: store.id, account });
+    this.statuses = new StoreStatuses(env.clock, { id: store.id, status });
   }
 
   /** The host is another one now, or its name. */
@@ -92,32 +92,32 @@ export class StoreManager {
   tick(): void {
     const { store, env, publish } = this.options;
     const nowMs = env.clock.monotonicMs();
-    this.accounts.ownIs(this.account, this.ownStatus.of(store.replicas, nowMs));
+    this.statuses.setOwn(this.status, this.ownStatus.of(store.replicas, nowMs));
     const changes = this.statuses.publications();
     if (changes.length > 0) publish(changes);
     const picture = this.statuses.view();
     this.settleRangeRequest(nowMs);
-    this.steer();
+    this.applyOverrides();
     if (!this.isSettled) return;
-    const { spread } = this;
+    const { jitter } = this;
     const rules = this.rulesInEffect();
     const { services } = this.options;
-    const command = this.balancerLoop.decide({ self: store.id, picture, rules, nowMs, services, spread });
+    const command = this.balancerLoop.decide({ self: store.id, picture, rules, nowMs, services, jitter });
     if (command !== undefined) this.begin(command, nowMs);
   }
 
   private rulesInEffect(): Rules {
-    const { steering, rules: base } = this;
-    if (this.inEffect?.steering !== steering || this.inEffect.base !== base)
-      this.inEffect = { steering, base, rules: rulesOf(steering, base) };
+    const { overrides, rules: base } = this;
+    if (this.inEffect?.overrides !== overrides || this.inEffect.base !== base)
+      this.inEffect = { overrides, base, rules: rulesOf(overrides, base) };
     return this.inEffect.rules;
   }
 
   /** Does what operators have said since. */
-  private steer(): void {
+  private applyOverrides(): void {
     const { overrides } = this.statuses;
-    if (steering === this.steering) return;
-    this.steering = steering;
+    if (overrides === this.overrides) return;
+    this.overrides = overrides;
     for (const { name, running } of this.balancerLoop.states()) {
       const wanted = !overrides.stopped.includes(name);
       if (running !== wanted) this.balancerLoop.setRunning(name, wanted);
@@ -142,13 +142,13 @@ export class StoreManager {
       return encodeAnswer({ kind: 'balancers', balancers: this.balancerReports() });
     const { store, env, loadOf } = this.options;
     if (order.kind === 'stand-back') {
-      this.balancerLoop.standBack(env.clock.monotonicMs() + STAND_BACK_MS);
+      this.balancerLoop.pauseOptional(env.clock.monotonicMs() + STAND_BACK_MS);
       return encodeAnswer({ kind: 'done' });
     }
-    const answer = obey(order, {
+    const answer = executeOrder(order, {
       ...{ store, membersOf, picture: this.statuses.view() },
       splitKeyOf: range => loadOf(range).splitKey,
-      give: command => this.give(command, ++this.lastSequence),
+      execute: command => this.execute(command, ++this.lastSequence),
     });
     return encodeAnswer(answer);
   }
@@ -170,12 +170,12 @@ export class StoreManager {
       const matched = (id: number) => replica.raft.progress.get(id)?.match ?? 0;
       // One that is about to go itself would only hand it on.
       const staying = eligible(picture, descriptor.service).map(({ store }) => store);
-      const [heir] = membersOf(descriptor)
+      const [target] = membersOf(descriptor)
         .filter(({ role, store }) => role === MEMBER.VOTER && store !== this.options.store.id)
         .filter(({ store }) => staying.includes(store))
         .sort((one, other) => matched(other.replica) - matched(one.replica));
-      if (heir === undefined) continue;
-      this.options.store.transfer(rangeId, heir.store);
+      if (target === undefined) continue;
+      this.options.store.transfer(rangeId, target.store);
       left++;
     }
     return { kind: left === 0 ? 'done' : 'begun' };
@@ -193,7 +193,7 @@ export class StoreManager {
     const picture = this.statuses.view();
     return this.balancerLoop.states().map(({ last, lastMs, restsUntilMs, ...state }) => ({
       ...state,
-      last: last === undefined ? '' : commandWords(last, picture).slice(0, LAST_LENGTH_MAX),
+      last: last === undefined ? '' : formatCommand(last, picture).slice(0, LAST_LENGTH_MAX),
       lastAgoMs: last === undefined ? 0 : nowMs - lastMs,
       restsMs: Math.max(0, restsUntilMs - nowMs),
     }));
@@ -202,11 +202,11 @@ export class StoreManager {
   private begin(command: Command, nowMs: number): void {
     const sequence = ++this.lastSequence;
     const untilMs = nowMs + (command.kind === 'retire' ? RETIRE_MS_MAX : COMMAND_MS_MAX);
-    if (this.give(command, sequence)) this.rangeRequest = { command, untilMs, sequence };
-    else this.balancerLoop.finished(false, nowMs, this.spread);
+    if (this.execute(command, sequence)) this.rangeRequest = { command, untilMs, sequence };
+    else this.balancerLoop.finished(false, nowMs, this.jitter);
   }
 
-  private give(command: Command, sequence: number): boolean {
+  private execute(command: Command, sequence: number): boolean {
     const { store } = this.options;
     const { session } = this;
     switch (command.kind) {
@@ -217,8 +217,8 @@ export class StoreManager {
       case 'change': {
         if (store.replica(command.range)?.descriptor?.membersAt !== command.membersAt) return false;
         const places = [
-          ...command.voters.map((at): Place => ({ store: at, role: ROLE.VOTER })),
-          ...command.learners.map((at): Place => ({ store: at, role: ROLE.LEARNER })),
+          ...command.voters.map((at): MemberSpec => ({ store: at, role: ROLE.VOTER })),
+          ...command.learners.map((at): MemberSpec => ({ store: at, role: ROLE.LEARNER })),
         ];
         store.configure(command.range, session, sequence, places);
         return true;
@@ -261,12 +261,12 @@ export class StoreManager {
   private settleRangeRequest(nowMs: number): void {
     if (this.rangeRequest === undefined) return;
     const { command } = this.rangeRequest;
-    if (isSeen(command, this.options.store) || this.meetsRival(command)) this.end(true, nowMs);
+    if (hasTakenEffect(command, this.options.store) || this.overlapsOtherGenesis(command)) this.end(true, nowMs);
     else if (nowMs >= this.rangeRequest.untilMs) this.end(false, nowMs);
   }
 
   /** A newcomer has these keys of another key space, and takes no state before that is gone: other ranges must not wait. */
-  private meetsRival(command: Command): boolean {
+  private overlapsOtherGenesis(command: Command): boolean {
     if (command.kind !== 'change') return false;
     const own = this.options.store.replica(command.range)?.descriptor;
     if (own?.changing !== true) return false;
@@ -280,17 +280,17 @@ export class StoreManager {
 
   private end(isDone: boolean, nowMs: number): void {
     this.rangeRequest = undefined;
-    this.balancerLoop.finished(isDone, nowMs, this.spread);
+    this.balancerLoop.finished(isDone, nowMs, this.jitter);
   }
 }
 
 const LAST_LENGTH_MAX = 200;
 
 /** Whether what was ordered has come about. */
-function isSeen(command: Command, store: RaftStore): boolean {
+function hasTakenEffect(command: Command, store: RaftStore): boolean {
   if (command.kind === 'bootstrap') {
-    const begun = new Set([...store.replicas].map(({ descriptor }) => descriptor?.service));
-    return command.boundaries.every(({ start }) => begun.has(start[0]));
+    const started = new Set([...store.replicas].map(({ descriptor }) => descriptor?.service));
+    return command.boundaries.every(({ start }) => started.has(start[0]));
   }
   const replica = store.replica(command.range);
   const descriptor = replica?.descriptor;

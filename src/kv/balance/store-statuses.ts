@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/env.js';
-import { followLevel } from '../replicated/log-records.js';
-import type { ClusterView, RangeLoad, ReplicaStatus, StoreStatus } from './cluster-picture.js';
+import { assertLevelSupported } from '../replicated/log-records.js';
+import type { ClusterView, RangeLoad, ReplicaStatus, StoreStatus } from './cluster-view.js';
 import { decodeOverrides, NO_OVERRIDES, RULES_KEY, type RuleOverrides } from './rules-entry.js';
 import {
   decodeReplica,
@@ -29,18 +29,18 @@ interface Known {
   /** By range. */
   readonly replicas: Map<number, ReplicaStatus>;
   /** Made of the above; undefined when that has changed. */
-  account: StoreStatus | undefined;
+  status: StoreStatus | undefined;
 }
 
 /** What was published last of an own replica, and when. */
 interface Published {
   /** The one that was looked at last, whose form is `form`. */
-  account: ReplicaStatus;
+  status: ReplicaStatus;
   form: string;
   load: RangeLoad;
   atMs: number;
   /** The look that found the replica last. */
-  look: number;
+  scan: number;
 }
 
 /**
@@ -65,24 +65,24 @@ export class StoreStatuses {
   /** Something was said of the own entries, or the own account is another, since they were gone through. */
   private isStale = true;
   /** Until then figures that differ are not due. */
-  private figuresDueMs = Number.POSITIVE_INFINITY;
-  private looks = 0;
+  private loadDueMs = Number.POSITIVE_INFINITY;
+  private scans = 0;
   private seen: ClusterView | undefined;
   private latest = NO_OVERRIDES;
   /** Of the entry that the map has. */
-  private toldAtMs = 0;
+  private publishedOverridesAtMs = 0;
 
   /** `own`: the store that it belongs to, if any. */
-  constructor(clock: Clock, own?: { readonly id: number; readonly account: PublishedStore }) {
+  constructor(clock: Clock, own?: { readonly id: number; readonly status: PublishedStore }) {
     this.clock = clock;
     this.self = own?.id ?? 0;
-    this.ownStore = own?.account;
+    this.ownStore = own?.status;
     if (own !== undefined) this.known.set(own.id, newKnown(clock.monotonicMs(), true));
   }
 
   /** An entry of the shared map is now this; undefined when it was deleted. False if it is none of ours, or malformed. */
   applyEntry(key: string, bytes: Uint8Array | undefined): boolean {
-    if (key === RULES_KEY) return this.hearSteering(bytes);
+    if (key === RULES_KEY) return this.applyOverrides(bytes);
     const names = statusKey(key);
     if (names === undefined) return false;
     const { store, range } = names;
@@ -101,7 +101,7 @@ export class StoreStatuses {
       if (bytes !== undefined && entry === undefined) return false;
       const known = this.knownOf(store, nowMs);
       known.store = entry;
-      this.judge(known, nowMs);
+      this.updateLiveness(known, nowMs);
     } else if (bytes === undefined) this.known.get(store)?.replicas.delete(range);
     else {
       const entry = decodeReplica(bytes);
@@ -114,10 +114,10 @@ export class StoreStatuses {
     return true;
   }
 
-  private hearSteering(bytes: Uint8Array | undefined): boolean {
+  private applyOverrides(bytes: Uint8Array | undefined): boolean {
     const overrides = bytes === undefined ? NO_OVERRIDES : decodeOverrides(bytes);
     if (overrides === undefined) return false;
-    this.toldAtMs = steering.atMs;
+    this.publishedOverridesAtMs = overrides.atMs;
     return this.restoreOverrides(overrides);
   }
 
@@ -135,7 +135,7 @@ export class StoreStatuses {
 
   /** The map is behind that: it wants to be told. */
   get areOverridesUnpublished(): boolean {
-    return this.latest.atMs > this.toldAtMs;
+    return this.latest.atMs > this.publishedOverridesAtMs;
   }
 
   /** Whether the store is known, and its host is not in the cluster any more. */
@@ -159,10 +159,10 @@ export class StoreStatuses {
   setHosts(hosts: ReadonlySet<number>): void {
     this.hosts = hosts;
     const nowMs = this.clock.monotonicMs();
-    for (const [store, known] of this.known) if (store !== this.self) this.judge(known, nowMs);
+    for (const [store, known] of this.known) if (store !== this.self) this.updateLiveness(known, nowMs);
   }
 
-  private judge(known: Known, nowMs: number): void {
+  private updateLiveness(known: Known, nowMs: number): void {
     const alive = known.store !== undefined && this.hosts.has(known.store.host);
     if (alive === known.alive) return;
     const wasBack = known.alive && nowMs - known.sinceMs >= RETURN_MS;
@@ -173,19 +173,19 @@ export class StoreStatuses {
   }
 
   private changed(known: Known): void {
-    known.account = undefined;
+    known.status = undefined;
     this.seen = undefined;
   }
 
   private replicaOf(range: number, entry: PublishedReplica, nowMs: number): ReplicaStatus {
     // A store that cannot follow the others would wait for ever for what they have.
-    if (this.self !== 0) followLevel(entry.level);
+    if (this.self !== 0) assertLevelSupported(entry.level);
     const ageMs = Math.max(0, this.clock.wallMs() - entry.load.epochSinceMs);
     return { ...entry, range, load: { ...entry.load, epochSinceMs: nowMs - ageMs }, silent: [] };
   }
 
   /** This store's own account is now this, in the order of the ranges. The same objects as before are no news. */
-  ownIs(store: PublishedStore, replicas: readonly ReplicaStatus[]): void {
+  setOwn(store: PublishedStore, replicas: readonly ReplicaStatus[]): void {
     if (store === this.ownStore && replicas === this.own) return;
     this.ownStore = store;
     this.own = replicas;
@@ -197,12 +197,12 @@ export class StoreStatuses {
   /** The same object as before if nothing has changed. */
   view(): ClusterView {
     this.seen ??= {
-      stores: [...this.known].map(([id, known]) => (known.account ??= this.accountOf(id, known))).sort(byId),
+      stores: [...this.known].map(([id, known]) => (known.status ??= this.buildStatus(id, known))).sort(byId),
     };
     return this.seen;
   }
 
-  private accountOf(id: number, known: Known): StoreStatus {
+  private buildStatus(id: number, known: Known): StoreStatus {
     const isSelf = id === this.self;
     const store = isSelf ? this.ownStore : known.store;
     return {
@@ -228,22 +228,22 @@ export class StoreStatuses {
   /** What of the own account is to be published now. Without news it is not gone through. */
   publications(): readonly Publication[] {
     const nowMs = this.clock.monotonicMs();
-    if (this.ownStore === undefined || (!this.isStale && nowMs < this.figuresDueMs)) return NO_PUBLICATIONS;
+    if (this.ownStore === undefined || (!this.isStale && nowMs < this.loadDueMs)) return NO_PUBLICATIONS;
     this.isStale = false;
-    this.figuresDueMs = Number.POSITIVE_INFINITY;
-    const look = ++this.looks;
+    this.loadDueMs = Number.POSITIVE_INFINITY;
+    const scan = ++this.scans;
     const changes: Publication[] = [];
     const form = JSON.stringify(this.ownStore);
     if (form !== this.publishedStore)
       changes.push({ key: storeKey(this.self), bytes: encodeStore(this.ownStore) });
     this.publishedStore = form;
     for (const replica of this.own) {
-      if (!this.isDue(replica, nowMs, look)) continue;
+      if (!this.isDue(replica, nowMs, scan)) continue;
       const key = replicaKey(this.self, replica.range);
       changes.push({ key, bytes: encodeReplica(this.publishedOf(replica, nowMs)) });
     }
-    for (const [range, { look: found }] of this.published) {
-      if (found === look) this.leftBehind.delete(range);
+    for (const [range, { scan: found }] of this.published) {
+      if (found === scan) this.leftBehind.delete(range);
       else {
         this.published.delete(range);
         this.leftBehind.add(range);
@@ -256,21 +256,21 @@ export class StoreStatuses {
   }
 
   /** Whether an own replica is to be published; then it counts as published. */
-  private isDue(account: ReplicaStatus, nowMs: number, look: number): boolean {
-    const { range, load } = account;
+  private isDue(status: ReplicaStatus, nowMs: number, scan: number): boolean {
+    const { range, load } = status;
     const before = this.published.get(range);
     if (before === undefined) {
-      this.published.set(range, { account, form: formOf(account), load, atMs: nowMs, look });
+      this.published.set(range, { status, form: formOf(status), load, atMs: nowMs, scan });
       return true;
     }
-    before.look = look;
-    const form = before.account === account ? before.form : formOf(account);
-    before.account = account;
+    before.scan = scan;
+    const form = before.status === status ? before.form : formOf(status);
+    before.status = status;
     if (form === before.form) {
       if (!differs(before.load, load)) return false;
-      const dueMs = before.atMs + FIGURES_MS;
+      const dueMs = before.atMs + LOAD_PUBLISH_MS;
       if (nowMs < dueMs) {
-        this.figuresDueMs = Math.min(this.figuresDueMs, dueMs);
+        this.loadDueMs = Math.min(this.loadDueMs, dueMs);
         return false;
       }
     }
@@ -290,10 +290,10 @@ export class StoreStatuses {
 }
 
 /** Figures of a range are published no more often than this. */
-export const FIGURES_MS = 5000;
+export const LOAD_PUBLISH_MS = 5000;
 /** Nor when none of them has changed by more than this share, or is small. */
-const FIGURES_SHARE = 0.1;
-const FIGURES_FLOOR = 100;
+const LOAD_CHANGE_MIN = 0.1;
+const LOAD_FLOOR = 100;
 
 export const RETURN_MS = 60_000;
 const NEVER = Number.NEGATIVE_INFINITY;
@@ -301,7 +301,7 @@ const NEVER = Number.NEGATIVE_INFINITY;
 const NO_PUBLICATIONS: readonly Publication[] = [];
 
 function newKnown(nowMs: number, alive: boolean): Known {
-  return { store: undefined, alive, sinceMs: nowMs, lostMs: NEVER, replicas: new Map(), account: undefined };
+  return { store: undefined, alive, sinceMs: nowMs, lostMs: NEVER, replicas: new Map(), status: undefined };
 }
 
 function byId(one: StoreStatus, other: StoreStatus): number {
@@ -326,5 +326,5 @@ function differs(one: RangeLoad, other: RangeLoad): boolean {
 }
 
 function isOther(one: number, other: number): boolean {
-  return Math.abs(one - other) > Math.max(FIGURES_FLOOR, FIGURES_SHARE * Math.max(one, other));
+  return Math.abs(one - other) > Math.max(LOAD_FLOOR, LOAD_CHANGE_MIN * Math.max(one, other));
 }

@@ -1,5 +1,5 @@
-import { type Balancer, CONTENT, type Decision } from './balancer.js';
-import { statusOf, ledBy, type ReplicaStatus, type StoreStatus, serviceOf } from './cluster-picture.js';
+import { type Balancer, NO_ACTION, type Decision } from './balancer.js';
+import { statusOf, ledBy, type ReplicaStatus, type StoreStatus, serviceOf } from './cluster-view.js';
 
 /**
  * Raises the level of a range (RANGE_VERSION in replicated/records.ts) to what all can follow: its members, and whoever takes ranges of
@@ -17,7 +17,7 @@ export const upgrade: Balancer = {
       );
       if (level > replica.level) return { kind: 'raise', range: replica.range, level };
     }
-    return CONTENT;
+    return NO_ACTION;
   },
 };
 

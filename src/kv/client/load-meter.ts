@@ -1,4 +1,4 @@
-import { LOAD_WINDOW_MS, type RangeLoad } from '../balance/cluster-picture.js';
+import { LOAD_WINDOW_MS, type RangeLoad } from '../balance/cluster-view.js';
 
 /** What ranges are asked. */
 export type Load = Pick<RangeLoad, 'writesPerSecond' | 'queriesPerSecond' | 'queryMicros'>;

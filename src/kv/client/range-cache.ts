@@ -1,8 +1,8 @@
-import { type ClusterView, MEMBER, storesOf } from '../balance/cluster-picture.js';
+import { type ClusterView, MEMBER, storesOf } from '../balance/cluster-view.js';
 import type { Boundary } from '../kv.js';
 
 /** Where a range is, as far as is known here. */
-export interface Place {
+export interface RangeLocation {
   readonly range: number;
   readonly epoch: number;
   readonly boundary: Boundary;
@@ -18,7 +18,7 @@ export interface Place {
 
 /** Places in the order of their keys, and whether they leave no gap. */
 export interface Cover {
-  readonly places: readonly Place[];
+  readonly places: readonly RangeLocation[];
   readonly isWhole: boolean;
 }
 
@@ -31,11 +31,11 @@ export interface Cover {
  * overlap the one that holds data counts, and of two such the one of the lower genesis, for everybody alike.
  */
 export class RangeCache {
-  private told = new Map<number, Place>();
+  private published = new Map<number, RangeLocation>();
   /** By range, the oldest correction first; at most {@link CORRECTIONS_MAX}. */
-  private readonly corrections = new Map<number, Place>();
+  private readonly corrections = new Map<number, RangeLocation>();
   /** Effective places, sorted, free of overlap. */
-  private places: readonly Place[] = [];
+  private places: readonly RangeLocation[] = [];
   private isStale = false;
   private changes = 0;
 
@@ -47,17 +47,17 @@ export class RangeCache {
 
   /** The picture is now this. */
   update(picture: ClusterView): void {
-    this.told = placesOf(picture);
+    this.published = placesOf(picture);
     for (const [range, place] of this.corrections) {
-      const told = this.told.get(range);
-      if (told !== undefined && !isNewer(place, told)) this.corrections.delete(range);
+      const published = this.published.get(range);
+      if (published !== undefined && !isNewer(place, published)) this.corrections.delete(range);
     }
     this.isStale = true;
   }
 
   /** A store says that this is the place. False if something newer is known. */
-  correct(place: Place): boolean {
-    const known = this.corrections.get(place.range) ?? this.told.get(place.range);
+  correct(place: RangeLocation): boolean {
+    const known = this.corrections.get(place.range) ?? this.published.get(place.range);
     if (known !== undefined && !isNewer(place, known)) return false;
     this.corrections.delete(place.range);
     this.corrections.set(place.range, place);
@@ -68,7 +68,7 @@ export class RangeCache {
   }
 
   /** The place of a key; undefined while none is known: to be asked again after the next change. */
-  find(key: Uint8Array): Place | undefined {
+  find(key: Uint8Array): RangeLocation | undefined {
     this.settle();
     const at = this.at(key);
     const place = this.places[at];
@@ -78,7 +78,7 @@ export class RangeCache {
   /** The places of an interval, in order. */
   within({ start, end }: Boundary): Cover {
     this.settle();
-    const places: Place[] = [];
+    const places: RangeLocation[] = [];
     let covered = start;
     let isWhole = true;
     for (let at = Math.max(this.at(start), 0); at < this.places.length; at++) {
@@ -108,8 +108,8 @@ export class RangeCache {
   private settle(): void {
     if (!this.isStale) return;
     this.isStale = false;
-    const known = [...new Map([...this.told, ...this.corrections]).values()].sort(byPrecedence);
-    const placed: Place[] = [];
+    const known = [...new Map([...this.published, ...this.corrections]).values()].sort(byPrecedence);
+    const placed: RangeLocation[] = [];
     for (const place of known) {
       const at = indexFor(placed, place);
       const before = placed[at - 1];
@@ -129,12 +129,12 @@ export class RangeCache {
 export const CORRECTIONS_MAX = 4096;
 
 /** The newest account of each range that living stores give. */
-function placesOf({ stores }: ClusterPicture): Map<number, Place> {
-  const places = new Map<number, Place>();
+function placesOf({ stores }: ClusterView): Map<number, RangeLocation> {
+  const places = new Map<number, RangeLocation>();
   for (const { store, alive, replicas } of stores) {
     if (!alive) continue;
     for (const { range, epoch, boundary, genesis, pristine, leads, term, members } of replicas) {
-      const place: Place = {
+      const place: RangeLocation = {
         range,
         epoch,
         boundary,
@@ -152,7 +152,7 @@ function placesOf({ stores }: ClusterPicture): Map<number, Place> {
 }
 
 /** A later epoch, then a later term; at the same ones, who knows the leader knows more. */
-function isNewer(one: Place, other: Place): boolean {
+function isNewer(one: RangeLocation, other: RangeLocation): boolean {
   if (one.epoch !== other.epoch) return one.epoch > other.epoch;
   // A replica that fell behind may have heard of the latest term without knowing who leads in it.
   if (one.term !== other.term)
@@ -160,7 +160,7 @@ function isNewer(one: Place, other: Place): boolean {
   return one.leader !== 0 && other.leader === 0;
 }
 
-function byPrecedence(one: Place, other: Place): number {
+function byPrecedence(one: RangeLocation, other: RangeLocation): number {
   if (one.genesis !== other.genesis) {
     if (one.pristine !== other.pristine) return one.pristine ? 1 : -1;
     return one.genesis - other.genesis;
@@ -168,7 +168,7 @@ function byPrecedence(one: Place, other: Place): number {
   return other.epoch - one.epoch || other.term - one.term || one.range - other.range;
 }
 
-function indexFor(placed: readonly Place[], place: Place): number {
+function indexFor(placed: readonly RangeLocation[], place: RangeLocation): number {
   let low = 0;
   let high = placed.length;
   while (low < high) {
@@ -179,7 +179,7 @@ function indexFor(placed: readonly Place[], place: Place): number {
   return low;
 }
 
-function isSame(one: Place, other: Place): boolean {
+function isSame(one: RangeLocation, other: RangeLocation): boolean {
   return (
     one.range === other.range &&
     one.epoch === other.epoch &&

@@ -1,7 +1,7 @@
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { NODE_AGENT } from '../../contract/host-ports.js';
-import type { ClusterView } from '../../kv/balance/cluster-picture.js';
+import type { ClusterView } from '../../kv/balance/cluster-view.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 import { type CallSink, KvClient } from '../../kv/client/client.js';
 import { RangeCache } from '../../kv/client/range-cache.js';
@@ -85,7 +85,7 @@ export class KvAccess implements Closable {
   private seen: ClusterView | undefined;
   private timer: NodeJS.Timeout | undefined;
   private armedMs = Number.POSITIVE_INFINITY;
-  private gathering: NodeJS.Timeout | undefined;
+  private debounceTimer: NodeJS.Timeout | undefined;
   private isClosed = false;
 
   constructor({
@@ -108,7 +108,7 @@ export class KvAccess implements Closable {
         this.arm();
       },
     };
-    this.look();
+    this.refreshRoute();
   }
 
   /** As {@link KvClient.call}; the deadline is `timeoutMs` from now. */
@@ -121,14 +121,14 @@ export class KvAccess implements Closable {
 
   /** The accounts have heard something. */
   changed(): void {
-    if (this.gathering !== undefined || this.isClosed) return;
-    this.gathering = setTimeout(() => {
-      this.gathering = undefined;
-      this.look();
+    if (this.debounceTimer !== undefined || this.isClosed) return;
+    this.debounceTimer = setTimeout(() => {
+      this.debounceTimer = undefined;
+      this.refreshRoute();
     }, GATHER_MS);
   }
 
-  private look(): void {
+  private refreshRoute(): void {
     const picture = this.accounts.view();
     if (picture === this.seen) return;
     this.seen = picture;
@@ -159,7 +159,7 @@ export class KvAccess implements Closable {
     if (this.isClosed) return;
     this.isClosed = true;
     clearTimeout(this.timer);
-    clearTimeout(this.gathering);
+    clearTimeout(this.debounceTimer);
     this.calls.close();
     this.client.close();
   }

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { bootstrap } from '../../../src/kv/balance/bootstrap.js';
-import { MEMBER, type ReplicaStatus } from '../../../src/kv/balance/cluster-picture.js';
+import { MEMBER, type ReplicaStatus } from '../../../src/kv/balance/cluster-view.js';
 import { deadReplica } from '../../../src/kv/balance/dead-replica.js';
 import { leaderSpread } from '../../../src/kv/balance/leader-spread.js';
 import { merge } from '../../../src/kv/balance/merge.js';

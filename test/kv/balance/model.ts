@@ -1,4 +1,4 @@
-import type { Command, Sight } from '../../../src/kv/balance/balancer.js';
+import type { Command, BalancerInput } from '../../../src/kv/balance/balancer.js';
 import { BalancerLoop } from '../../../src/kv/balance/balancer-loop.js';
 import {
   type ClusterView,
@@ -7,7 +7,7 @@ import {
   type RangeLoad,
   type ReplicaStatus,
   type StoreStatus,
-} from '../../../src/kv/balance/cluster-picture.js';
+} from '../../../src/kv/balance/cluster-view.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import type { Boundary } from '../../../src/kv/kv.js';
 
@@ -160,14 +160,14 @@ export class Model {
     };
   }
 
-  sight(self: number): Sight {
+  sight(self: number): BalancerInput {
     return {
       self,
       picture: this.picture(),
       rules: this.rules,
       nowMs: this.nowMs,
       services: this.services,
-      spread: (self * 0.37) % 1,
+      jitter: (self * 0.37) % 1,
     };
   }
 
@@ -184,7 +184,7 @@ export class Model {
         if (command === undefined) continue;
         this.commands.push(command);
         this.carryOut(store.id, command);
-        store.balancerLoop.finished(true, this.nowMs, sight.spread);
+        store.balancerLoop.finished(true, this.nowMs, sight.jitter);
         lastMs = this.nowMs;
       }
       if (this.nowMs - lastMs > calmMs) return;

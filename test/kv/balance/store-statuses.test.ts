@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import type { ReplicaStatus } from '../../../src/kv/balance/cluster-picture.js';
+import type { ReplicaStatus } from '../../../src/kv/balance/cluster-view.js';
 import {
   encodeReplica,
   encodeStore,
@@ -7,7 +7,7 @@ import {
   replicaKey,
   storeKey,
 } from '../../../src/kv/balance/status-codec.js';
-import { FIGURES_MS, RETURN_MS, StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
+import { LOAD_PUBLISH_MS, RETURN_MS, StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { Model } from './model.js';
 
 const STORE = { host: 71, name: 'n1', cores: 2, draining: false, services: [0x61], level: 2 };
@@ -41,13 +41,13 @@ function replicaOf(more: Partial<ReplicaStatus> = {}): ReplicaStatus {
 describe('Board', () => {
   it('brings an account to others, with times of their own clock', () => {
     const here = new Desk();
-    const writer = new StoreStatuses(here.clock, { id: 1, account: STORE });
+    const writer = new StoreStatuses(here.clock, { id: 1, status: STORE });
     const replica = replicaOf({ silent: [{ replica: 3, sinceMs: 1 }] });
-    writer.ownIs(STORE, [replica]);
+    writer.setOwn(STORE, [replica]);
     here.publish(writer);
     const there = new Desk();
     there.mono = 90_000;
-    const reader = new StoreStatuses(there.clock, { id: 2, account: { ...STORE, host: 72 } });
+    const reader = new StoreStatuses(there.clock, { id: 2, status: { ...STORE, host: 72 } });
     for (const [key, bytes] of here.map) expect(reader.applyEntry(key, bytes)).toBe(true);
     reader.setHosts(new Set([71, 72]));
     const [account] = reader.view().stores;
@@ -93,30 +93,30 @@ describe('Board', () => {
 
   it('publishes a change of form at once, figures now and then and when they differ, and nothing twice', () => {
     const desk = new Desk();
-    const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
+    const accounts = new StoreStatuses(desk.clock, { id: 1, status: STORE });
     const replica = replicaOf();
     const key = replicaKey(1, replica.range);
-    accounts.ownIs(STORE, [replica]);
+    accounts.setOwn(STORE, [replica]);
     expect(desk.publish(accounts)).toEqual([storeKey(1), key]);
     expect(desk.publish(accounts)).toEqual([]);
     const figures = (bytes: number) => ({ ...replica, load: { ...replica.load, bytes } });
-    accounts.ownIs(STORE, [figures(9000)]);
+    accounts.setOwn(STORE, [figures(9000)]);
     expect(desk.publish(accounts)).toEqual([]);
-    desk.pass(FIGURES_MS);
+    desk.pass(LOAD_PUBLISH_MS);
     expect(desk.publish(accounts)).toEqual([key]);
-    desk.pass(FIGURES_MS);
-    accounts.ownIs(STORE, [figures(9500)]);
+    desk.pass(LOAD_PUBLISH_MS);
+    accounts.setOwn(STORE, [figures(9500)]);
     expect(desk.publish(accounts)).toEqual([]);
-    accounts.ownIs(STORE, [{ ...figures(9500), leads: false }]);
+    accounts.setOwn(STORE, [{ ...figures(9500), leads: false }]);
     expect(desk.publish(accounts)).toEqual([key]);
-    accounts.ownIs({ ...STORE, draining: true }, []);
+    accounts.setOwn({ ...STORE, draining: true }, []);
     expect(desk.publish(accounts)).toEqual([storeKey(1), key]);
     expect(desk.map.has(key)).toBe(false);
   });
 
   it('takes a store for alive while the underlay has its host, and keeps the account of one that is lost', () => {
     const desk = new Desk();
-    const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
+    const accounts = new StoreStatuses(desk.clock, { id: 1, status: STORE });
     accounts.applyEntry(storeKey(9), encodeStore({ ...STORE, host: 79 }));
     accounts.applyEntry(replicaKey(9, 5), encodeReplica(replicaOf()));
     const account = () => accounts.view().stores[1]!;
@@ -138,11 +138,11 @@ describe('Board', () => {
 
   it('deletes what an earlier life of its store has left in the map', () => {
     const desk = new Desk();
-    const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
+    const accounts = new StoreStatuses(desk.clock, { id: 1, status: STORE });
     const replica = replicaOf();
     const [held, gone] = [replicaKey(1, replica.range), replicaKey(1, 7)];
     for (const key of [held, gone]) accounts.applyEntry(key, encodeReplica(replica));
-    accounts.ownIs(STORE, [replica]);
+    accounts.setOwn(STORE, [replica]);
     expect(accounts.publications()).toMatchObject([
       { key: storeKey(1) },
       { key: held, bytes: expect.any(Uint8Array) },
@@ -153,7 +153,7 @@ describe('Board', () => {
 
   it('refuses what is no account, and hears nothing of itself from others', () => {
     const desk = new Desk();
-    const accounts = new StoreStatuses(desk.clock, { id: 1, account: STORE });
+    const accounts = new StoreStatuses(desk.clock, { id: 1, status: STORE });
     expect(accounts.applyEntry('x', new Uint8Array(3))).toBe(false);
     expect(accounts.applyEntry(storeKey(2), new Uint8Array(3))).toBe(false);
     expect(accounts.applyEntry(replicaKey(2, 1), new Uint8Array(3))).toBe(false);

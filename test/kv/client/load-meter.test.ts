@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { LOAD_WINDOW_MS } from '../../../src/kv/balance/cluster-picture.js';
+import { LOAD_WINDOW_MS } from '../../../src/kv/balance/cluster-view.js';
 import { LoadMeter } from '../../../src/kv/client/load-meter.js';
 
 const IDLE = { writesPerSecond: 0, queriesPerSecond: 0, queryMicros: 0 };

@@ -1,4 +1,4 @@
-import { statusOf } from '../../../src/kv/balance/cluster-picture.js';
+import { statusOf } from '../../../src/kv/balance/cluster-view.js';
 import { decodeAnswer, encodeOrder } from '../../../src/kv/balance/order-codec.js';
 import type { Attempt } from '../../../src/kv/client/client.js';
 import { type Boundary, overlap } from '../../../src/kv/kv.js';

@@ -1,30 +1,14 @@
-import { ByteReader } from '../base/bytes.js';
 import type { Env, Log } from '../base/env.js';
-import {
-  CONNECTIONS,
-  type CounterBlock,
-  PENDING_BYTES,
-  SESSIONS,
-  SOCKET_WRITES,
-  TAKEOVERS,
-  TRANSPORT_INDEX,
-} from '../base/metrics.js';
-import { OP, STATUS } from '../contract/contract.js';
-import { MODULE } from '../contract/hosts.js';
-import { PushReader } from '../contract/inbox-messages.js';
-import { Message, readMessage } from '../contract/message.js';
-import { readInvalidation } from '../contract/routes.js';
-import { KICK, type Ownership, writeOwnership } from '../contract/session-dict.js';
-import { readPublishTenant } from '../contract/shard.js';
-import { isOf } from '../contract/store-proxy.js';
+import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import { type Authenticator, type Authorizer, type Observer, permitAll } from '../plugin/plugin.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import type { TopicLimits } from '../topic/topic.js';
-import { type Rights, recheck, rightsNow } from './auth/recheck.js';
+import { type Rights, rightsNow } from './auth/recheck.js';
 import { REASON } from './codec/packet.js';
 import { ClientLog } from './connection/client-log.js';
-import { Connection } from './connection/connection.js';
+import type { Connection } from './connection/connection.js';
+import { ConnectionTable, TICKS_PER_ROUND } from './connection/connection-table.js';
 import { Outbox } from './connection/outbox.js';
 import { HeldReaders } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
@@ -32,23 +16,19 @@ import type { Gatherer, Peer, PeerHandler } from './connection/transport.js';
 import type { Features, Limits, ShardOptions } from './mqtt.js';
 import { Caller, type Wire } from './peers/caller.js';
 import { Egress } from './peers/egress.js';
-import { Forwarded } from './peers/forwarded.js';
+import { FrameDispatcher } from './peers/frame-dispatcher.js';
 import { Ingress } from './peers/ingress.js';
 import { JoinedWire } from './peers/remote.js';
 import type { Links, StorePeers } from './peers/thread-peers.js';
-import { BrokerPublisher, publishLeftWill } from './publish/broker-publisher.js';
+import { BrokerPublisher } from './publish/broker-publisher.js';
 import { Publication } from './publish/publication.js';
 import { Router } from './routing/router.js';
 import { ClosingSessions } from './session/closing.js';
-import { depart, type Farewell } from './session/disconnect.js';
+import type { Farewell } from './session/disconnect.js';
 import { DropLog } from './session/drop-log.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
-import type { Session } from './session/session.js';
 import { WillNumbers } from './session/will.js';
-
-/** Each connection is looked at once in this many ticks. */
-const TICKS_PER_ROUND = 10;
 
 /**
  * One mqtt shard: all connections and sessions of one thread, and what other threads tell it. It is driven from
@@ -88,11 +68,10 @@ export class Shard {
   private readonly wire: Wire;
   private readonly keys: HashKeys;
   private readonly schedule: () => void;
-  private readonly connections: Connection[] = [];
-  private readonly byId = new Map<number, Connection>();
+  readonly connections = new ConnectionTable(this);
   readonly closingSessions = new ClosingSessions();
-  private readonly inboxConsumers = new InboxConsumers();
-  private readonly forwarded: Forwarded;
+  readonly inboxConsumers = new InboxConsumers();
+  private readonly frames: FrameDispatcher;
   private readonly held = new HeldReaders();
   /** Messages to and from other nodes; null where there are none. */
   private readonly egress: Egress | null = null;
@@ -100,11 +79,7 @@ export class Shard {
   private finished: InboxConsumer[] = [];
   private gatherers: Gatherer[] = [];
   private isTurnEnding = false;
-  private lastId = 0;
   private ticks = 0;
-  private readonly reader = new ByteReader();
-  private readonly message = new Message();
-  private readonly push = new PushReader();
   private draining = false;
 
   constructor(options: ShardOptions) {
@@ -154,59 +129,17 @@ export class Shard {
       this.router.cacheLease.watch(() => this.monotonicMs());
     }
     this.router.dropLog = new DropLog(this.log, limits, () => this.monotonicMs());
-    this.forwarded = new Forwarded(this.router, this.outbox.received);
+    this.frames = new FrameDispatcher(this, this.ingress);
     this.broker = new BrokerPublisher(this.router);
   }
 
   // -- connections -------------------------------------------------------------------------------------------
 
   readonly accept = (peer: Peer): PeerHandler => {
-    this.lastId = (this.lastId % 0xffff_ffff) + 1;
-    const connection = new Connection(this, peer, this.lastId);
-    connection.place = this.connections.push(connection) - 1;
-    this.byId.set(connection.id, connection);
-    this.counters.values[CONNECTIONS + TRANSPORT_INDEX[peer.transport]]! += 1;
+    const connection = this.connections.add(peer);
     if (this.draining) connection.close(); // its TLS or WebSocket handshake ended after the listener had closed
     return connection;
   };
-
-  get connectionCount(): number {
-    return this.connections.length;
-  }
-
-  /** The connection is closed. */
-  forget(connection: Connection): void {
-    const last = this.connections.pop()!;
-    if (last !== connection) {
-      this.connections[connection.place] = last;
-      last.place = connection.place;
-    }
-    this.byId.delete(connection.id);
-    this.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.remote.transport]]! -= 1;
-  }
-
-  sessionOpened(session: Session): void {
-    const { inboxConsumer } = session;
-    session.opened = true;
-    this.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! += 1;
-    if (inboxConsumer !== null) this.inboxConsumers.add(inboxConsumer);
-  }
-
-  /** The session's connection ended: its client id is let go when nothing of it is left here. */
-  depart(session: Session, farewell: Farewell): void {
-    const { inboxConsumer, tenant, clientId, connection } = session;
-    if (inboxConsumer !== null) this.inboxConsumers.remove(inboxConsumer);
-    if (session.opened) this.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;
-    this.closingSessions.begin(connection.id);
-    depart(session, farewell, () => this.letGo({ tenant: tenant.name, clientId, connection: connection.id }));
-  }
-
-  /** Nothing of a connection's session is left here. */
-  letGo(ownership: Ownership): void {
-    writeOwnership(this.caller.begin(OP.DICT_RELEASE, null), ownership);
-    this.caller.send(this.links.main);
-    this.closingSessions.end(ownership.connection);
-  }
 
   assignClientId(): string {
     let id = 'shoal-';
@@ -241,27 +174,8 @@ export class Shard {
   tick(): void {
     const nowMs = this.beginTurn();
     this.rights = rightsNow(this.authorizer, this.authenticator, this.rights);
-    const { connections } = this;
     const part = this.ticks++ % TICKS_PER_ROUND;
-    // Backwards, since a connection that is closed is replaced by the last one.
-    for (let i = connections.length - 1; i >= 0; i--) {
-      const connection = connections[i];
-      if (connection === undefined || connection.id % TICKS_PER_ROUND !== part) continue;
-      const silentMs = nowMs - connection.heardMs;
-      const { session } = connection;
-      if (session !== null && session.rights !== this.rights) recheck(session, this.rights);
-      if (session === null) {
-        if (silentMs > this.limits.connectTimeoutMs) connection.onConnectTimeout();
-      } else if (connection.isHeld) {
-        connection.heardMs = nowMs; // we do not listen, so silence says nothing
-      } else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax) {
-        connection.fail(
-          REASON.keepAliveTimeout,
-          'MQTT-3.1.2-22',
-          'nothing came for one and a half times the keep-alive',
-        );
-      }
-    }
+    this.connections.sweep(part, nowMs);
     if (part === 0) this.readGauges();
     this.egress?.tick();
     this.held.tick();
@@ -270,11 +184,8 @@ export class Shard {
 
   private readGauges(): void {
     const { values } = this.counters;
-    let pending = 0;
-    for (const { blocked, peer } of this.connections)
-      if (blocked && peer !== null) pending += peer.pendingBytes;
     this.router.readGauges();
-    values[PENDING_BYTES] = pending;
+    values[PENDING_BYTES] = this.connections.pendingBytes();
     values[SOCKET_WRITES] = this.outbox.writes;
   }
 
@@ -348,72 +259,9 @@ export class Shard {
     this.endTurn();
   }
 
-  /** A frame from another thread; the bytes are valid during the call only. */
+  /** Handles a frame from another thread or node. The bytes are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
-    const op = bytes[start]!;
-    if (op === OP.REPLY) {
-      this.caller.onReply(peer, bytes, start + 1, end);
-      return;
-    }
-    const reader = this.reader.over(bytes, start + 1, end);
-    const callId = reader.u32();
-    switch (op) {
-      case OP.SHARD_PUBLISH:
-        return this.forwarded.onMessage(peer, callId, reader);
-      case OP.SHARD_PACKETS:
-        return this.forwarded.onPackets(reader);
-      case OP.HOST_PUBLISH:
-        if (this.ingress?.onPublish(peer, callId, bytes, start, end) === true) return this.endTurn();
-        break;
-      case OP.INBOX_MESSAGES:
-        return this.onMessages(peer, reader);
-      case OP.ROUTES_INVALIDATE:
-        return this.onInvalidate(peer, callId, reader);
-      case OP.SHARD_SHARED:
-        return this.router.shared.onOffer(peer, callId, reader);
-      case OP.DICT_KICK:
-        return this.onKick(peer, callId, reader);
-      case OP.INBOX_WILL:
-        return publishLeftWill(this.router, peer, callId, reader);
-      case OP.BACKEND_LOST:
-        return this.backendLost(peer, callId, reader.u8());
-      case OP.SHARD_ANNOUNCE:
-        return this.broker.publish(
-          this.router.tenant(readPublishTenant(reader)),
-          Publication.of(readMessage(reader, this.message)),
-        );
-    }
-    this.log.error({ op, peer }, 'a frame that cannot be read was dropped');
-  }
-
-  private onMessages(store: number, reader: ByteReader): void {
-    const { push } = this;
-    const inboxConsumer = this.inboxConsumers.find(store, push.over(reader).attachment);
-    if (push.count === 0) inboxConsumer?.session.onStoreLost();
-    else inboxConsumer?.onMessages(push, reader);
-  }
-
-  private onInvalidate(peer: number, callId: number, reader: ByteReader): void {
-    const { tenant: name, filters } = readInvalidation(reader);
-    if (filters.length === 0) this.router.invalidateAll();
-    else for (const filter of filters) this.router.invalidate(this.router.tenant(name), filter);
-    if (callId === 0) return;
-    this.caller.beginReply(callId, STATUS.OK);
-    this.caller.send(peer);
-  }
-
-  private onKick(peer: number, callId: number, reader: ByteReader): void {
-    const id = reader.u32();
-    const why = reader.u8();
-    const incarnation = this.caller.incarnationOf(peer);
-    const done = () => this.caller.reply(peer, incarnation, callId, STATUS.OK);
-    const connection = this.byId.get(id);
-    if (connection === undefined) return this.closingSessions.whenGone(id, done);
-    this.closingSessions.begin(id);
-    this.closingSessions.whenGone(id, done);
-    if (why === KICK.HELD_FOR_DEAD) return connection.heldForDead();
-    this.counters.values[TAKEOVERS]! += 1;
-    connection.takenOver();
+    this.frames.onFrame(peer, bytes, start, end);
   }
 
   /** The thread behind a mesh peer died; its successor is in place already. */
@@ -421,7 +269,7 @@ export class Shard {
     if (peer === this.links.routesPeer) this.router.routesReplaced();
     this.caller.peerLost(peer);
     this.inboxConsumers.lose(({ store }) => store === peer);
-    if (peer === this.links.main) for (const connection of [...this.connections]) connection.close();
+    if (peer === this.links.main) this.connections.closeAll();
     this.onDrained();
     this.endTurn();
   }
@@ -430,15 +278,6 @@ export class Shard {
   place(places: StorePeers): void {
     this.router.place(places);
     this.inboxConsumers.lose(({ store, session }) => store !== session.tenant.store);
-    this.endTurn();
-  }
-
-  /** Another node kept for this one what a module keeps, and does so no more. What is asked from the reply on goes to the next. */
-  private backendLost(peer: number, callId: number, module: number): void {
-    this.caller.beginReply(callId, STATUS.OK);
-    this.caller.send(peer);
-    this.caller.giveUp(peer, op => isOf(module, op));
-    if (module === MODULE.INBOX) this.inboxConsumers.lose(({ store }) => store === peer);
     this.endTurn();
   }
 
@@ -473,22 +312,17 @@ export class Shard {
    * those that have a session; all connections if it is left out.
    */
   sendAway(reasonCode: number, why: string, farewell: Farewell, countMax?: number): void {
-    let left = countMax ?? Number.POSITIVE_INFINITY;
-    for (const connection of this.byId.values()) {
-      if (countMax !== undefined && connection.session === null) continue;
-      if (left-- <= 0) break;
-      connection.disconnect(reasonCode, why, farewell);
-    }
+    this.connections.disconnectOldest(reasonCode, why, farewell, countMax);
     this.endTurn();
   }
 
   /** An invariant broke: nothing of this shard may be trusted, so its sockets close without a word to it. */
   halt(): void {
-    for (const connection of this.connections) connection.halt();
+    this.connections.haltAll();
   }
 
   /** Nothing is under way any more. */
   get idle(): boolean {
-    return this.connections.length === 0 && this.caller.waitingCount === 0 && this.broker.pendingCount === 0;
+    return this.connections.size === 0 && this.caller.waitingCount === 0 && this.broker.pendingCount === 0;
   }
 }

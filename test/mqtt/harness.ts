@@ -476,7 +476,7 @@ export class Broker {
     for (const client of this.open) client.peer.cut();
     this.pump();
     for (const shard of this.shards) {
-      expect(shard.connectionCount, 'connections left').toBe(0);
+      expect(shard.connections.size, 'connections left').toBe(0);
       expect(shard.caller.waitingCount, 'calls that nobody answered').toBe(0);
       expect(shard.broker.pendingCount, 'messages of the broker left').toBe(0);
     }

@@ -52,24 +52,6 @@ export function whenDecided<T>(shard: Shard, answer: T | Promise<T>, goOn: (answ
   });
 }
 
-/** Nothing more is read from the client until it is decided, so the view stays as it is. */
-export function decidePublish(session: Session, view: PublishView): void {
-  const { connection, shard, identity } = session;
-  const topic = session.topics.of(view);
-  const answer = topic === null || decide(shard, identity, 'publish', topic.name, view.qos);
-  if (typeof answer !== 'boolean') {
-    connection.memory.keep();
-    connection.holdDeciding();
-  }
-  whenDecided(shard, answer, isAllowed => {
-    if (session.ended) return;
-    session.isRefused = !isAllowed;
-    session.onPublish(view);
-    session.isRefused = false;
-    connection.releaseDeciding();
-  });
-}
-
 export function tellPublished({ shard, identity }: Session, view: PublishView, topic: Topic): void {
   const { buffer, payloadStart, payloadEnd, qos, retain } = view;
   const payload = buffer.subarray(payloadStart, payloadEnd);

@@ -8,7 +8,7 @@ import {
   VIOLATION,
   VIOLATIONS,
 } from '../../base/metrics.js';
-import { decidePublish } from '../auth/async-acl.js';
+import { continueAuthentication } from '../auth/authentication.js';
 import { reauthenticate } from '../auth/reauthentication.js';
 import { Decoder, type PacketSink } from '../codec/decoder.js';
 import {
@@ -26,6 +26,7 @@ import {
   PINGRESP,
   type ProtocolVersion,
   PUBLISH,
+  PUBREL,
   pointsElsewhere,
   REASON,
   type Violation,
@@ -33,7 +34,9 @@ import {
 import type { PublishView } from '../codec/publish-view.js';
 import type { Publication } from '../publish/publication.js';
 import { Connect } from '../session/connect.js';
-import { type Farewell, onDisconnect } from '../session/disconnect.js';
+import { endSession, type Farewell, onDisconnect } from '../session/disconnect.js';
+import { decidePublish, receivePublish, receivePubrel } from '../session/publish-in.js';
+import { receiveAck, resumeSending } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import { Subscribing, Unsubscribing } from '../session/subscribe.js';
 import type { Shard } from '../shard.js';
@@ -136,14 +139,15 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
     if (this.shard.decides) decidePublish(this.session, view);
-    else this.session.onPublish(view);
+    else receivePublish(this.session, view);
   }
 
   onAck(type: number, packetId: number, reasonCode: number): void {
     this.countReceived(type);
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
-    this.session.onAck(type, packetId, reasonCode);
+    if (type === PUBREL) receivePubrel(this.session, packetId);
+    else receiveAck(this.session, type, packetId, reasonCode);
   }
 
   onPingreq(): void {
@@ -162,7 +166,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
       this.hold(HOLD.CONNECTING);
       this.connect.begin(packet);
     } else if (session === null) {
-      if (packet.kind === 'auth' && this.connect !== null) this.connect.onAuth(packet);
+      if (packet.kind === 'auth' && this.connect !== null) continueAuthentication(this.connect, packet);
       else if (packet.kind === 'disconnect') this.close();
       else this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
     } else if (packet.kind === 'subscribe')
@@ -312,7 +316,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   /** Everything is written: whoever was refused for want of room can go on. */
   onRoom(): void {
     this.starved = false;
-    this.session?.pump();
+    if (this.session !== null) resumeSending(this.session);
     this.release(HOLD.OUTPUT);
     this.shard.endTurn();
   }
@@ -423,11 +427,11 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     if (session !== null) this.shard.clientLog.comesOrGoes(this, 'a client has gone');
     this.session = null;
     this.connect = null;
-    this.shard.forget(this);
+    this.shard.connections.remove(this);
     if (session !== null) {
       // What a session that persists had subscribed to is to be stored before it is left.
       if (session.inboxConsumer !== null) session.beginSteps();
-      this.shard.depart(session, farewell);
+      endSession(session, farewell);
       this.shard.observer?.disconnected?.(session.identity);
     } else connect?.abandon();
   }

@@ -3,11 +3,12 @@ import { STATUS } from '../../contract/contract.js';
 import { writeTarget } from '../../contract/inbox-messages.js';
 import { FrameStatuses, HostPublish } from '../../contract/remote.js';
 import type { Outbox } from '../connection/outbox.js';
-import { lengthen, roomForRemote } from '../publish/burst.js';
+import { lengthen } from '../publish/burst.js';
 import { Publication } from '../publish/publication.js';
 import { Publisher } from '../publish/publisher.js';
 import { statusOf } from '../publish/store-calls.js';
 import type { Router } from '../routing/router.js';
+import { roomForRemote } from '../session/publish-out.js';
 import type { Tenant, Topic } from '../tenant.js';
 import type { Remote } from './remote.js';
 

@@ -78,13 +78,6 @@ export function lengthen(run: Publication, limit: number, countMax: number): voi
   run.passEnd = run.payloadEnd = at;
 }
 
-/** How many messages of QoS 1 from another node may go as a run of `bytes`: their packet ids can be those of one session. */
-export function roomForRemote(first: Publication, bytes: number): number {
-  const { locals, shards, resolved } = first.topic!;
-  if (first.qos !== 1 || !resolved || locals.length !== 1 || shards.length > 0) return 0;
-  return locals[0]!.session.roomForRun(first, locals[0]!, Math.min(bytes, RUN_BYTES_MAX));
-}
-
 /** Gives the packets of a run of QoS 1 the next ids of the window behind `lastId`; gives the last of them. */
 export function renumber(
   { buffer, passStart, passEnd, topicBytes }: Publication,

@@ -103,7 +103,7 @@ export abstract class Publisher implements Source {
   }
 
   /** Takes a message that goes nowhere but must be answered in its turn. False when it is answered already. */
-  protected submitRefused(publication: Publication): boolean {
+  submitRefused(publication: Publication): boolean {
     if (this.head === this.queue.length) {
       this.acknowledge(publication);
       return false;

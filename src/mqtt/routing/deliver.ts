@@ -2,6 +2,7 @@ import { REASON } from '../codec/packet.js';
 import type { RunParts } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
+import { deliverOrQueue, deliverQos0, passRun } from '../session/publish-out.js';
 import { merge, type Subscription } from '../tenant.js';
 
 /** Hands a message to the sessions of this shard that subscribe to its topic. */
@@ -20,8 +21,8 @@ export function deliver(
     }
     const effective = qos < subscription.qos ? qos : subscription.qos;
     if (retain && (effective === 0 || session.inboxConsumer === null)) session.feed?.saw(publication);
-    if (effective === 0) session.deliverQos0(publication, subscription);
-    else if (session.inboxConsumer === null && !session.deliver(publication, subscription, effective))
+    if (effective === 0) deliverQos0(session, publication, subscription);
+    else if (session.inboxConsumer === null && !deliverOrQueue(session, publication, subscription, effective))
       tellFull(publication, publisher);
     // A persistent session gets QoS 1 and 2 from its inbox.
   }
@@ -40,7 +41,10 @@ export function deliverRun(
   publisher: Source | null,
   parts: RunParts,
 ): void {
-  if (run.qos > 0) return locals[0]?.session.passRun(run);
+  if (run.qos > 0) {
+    if (locals.length > 0) passRun(locals[0]!.session, run);
+    return;
+  }
   let others: Subscription[] | null = null;
   for (let i = 0; i < locals.length; i++) {
     const subscription = locals[i]!;

@@ -4,6 +4,7 @@ import { WANTS } from '../../contract/interest.js';
 import { type GroupOffer, TAKE } from '../../contract/remote.js';
 import type { HostRoute } from '../../contract/routes.js';
 import type { Source } from '../publish/publisher.js';
+import { canDeliverNow } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import type { Subscription } from '../tenant.js';
 
@@ -110,7 +111,10 @@ export class LocalGroup {
 function hasRoom(member: Subscription, qos: number): boolean {
   const { session } = member;
   const effective = Math.min(qos, member.qos);
-  return session.hasRoom(effective) && (effective === 0 || (session.inboxConsumer?.hasRoomToPromise ?? true));
+  return (
+    canDeliverNow(session, effective) &&
+    (effective === 0 || (session.inboxConsumer?.hasRoomToPromise ?? true))
+  );
 }
 
 /** A uniform 32-bit number for a pair (Thaler and Ravishankar's highest random weight). */

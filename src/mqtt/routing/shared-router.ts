@@ -11,6 +11,7 @@ import type { FrameCall } from '../peers/egress.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { failureOf, statusOf } from '../publish/store-calls.js';
+import { deliverOrQueue, deliverQos0 } from '../session/publish-out.js';
 import type { InboxTarget, Subscription } from '../tenant.js';
 import { tellFull } from './deliver.js';
 import type { Router } from './router.js';
@@ -177,10 +178,10 @@ export class SharedRouter {
   private give(publication: Publication, publisher: Source, member: Subscription): void {
     const { session } = member;
     const effective = Math.min(publication.qos, member.qos);
-    if (effective === 0) session.deliverQos0(publication, member);
+    if (effective === 0) deliverQos0(session, publication, member);
     else if (session.inboxConsumer !== null)
       this.store(publication, publisher, inboxOf(member, effective, publication.retain));
-    else if (!session.deliver(publication, member, effective)) tellFull(publication, publisher);
+    else if (!deliverOrQueue(session, publication, member, effective)) tellFull(publication, publisher);
   }
 
   /** Another shard offers a message to our members. */

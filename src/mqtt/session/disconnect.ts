@@ -1,8 +1,11 @@
-import { DISCONNECTS, WILLS } from '../../base/metrics.js';
+import { DISCONNECTS, SESSIONS, WILLS } from '../../base/metrics.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
+import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
 import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
+import type { Shard } from '../shard.js';
+import { takeRedeliveries } from './publish-out.js';
 import type { Session } from './session.js';
 import { detach } from './subscribe.js';
 import { willOf } from './will.js';
@@ -38,17 +41,36 @@ export function clampExpiry(seconds: number, secondsMax: number): number {
   return Math.min(seconds, secondsMax, SESSION_EXPIRY_NEVER);
 }
 
+/** Removes the session of a closed connection from its shard, and releases the client id when that is complete. */
+export function endSession(session: Session, farewell: Farewell): void {
+  const { shard, inboxConsumer, tenant, clientId, connection } = session;
+  if (inboxConsumer !== null) shard.inboxConsumers.remove(inboxConsumer);
+  if (session.opened) shard.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;
+  shard.closingSessions.begin(connection.id);
+  depart(session, farewell, () =>
+    releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id }),
+  );
+}
+
+/** Releases a client id in the session directory. Nothing of the connection's session may be left on the shard. */
+export function releaseClientId(shard: Shard, ownership: Ownership): void {
+  writeOwnership(shard.caller.begin(OP.DICT_RELEASE, null), ownership);
+  shard.caller.send(shard.links.main);
+  shard.closingSessions.end(ownership.connection);
+}
+
 /**
  * The connection is gone: the session leaves this shard. Its will is published or left with the inbox, what shared
  * groups gave it goes to other members. `done` is called when the inbox has been told and all have the will who must:
  * what a successor publishes comes after it.
  */
-export function depart(session: Session, farewell: Farewell, done: () => void): void {
+function depart(session: Session, farewell: Farewell, done: () => void): void {
   const { shard, tenant, inboxConsumer, clientId } = session;
   session.ended = true;
   if (tenant.sessions.get(clientId) === session) tenant.sessions.delete(clientId);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
-  for (const { publication, group } of session.takeShared()) shard.broker.reroute(tenant, publication, group);
+  for (const { publication, group } of takeRedeliveries(session))
+    shard.broker.reroute(tenant, publication, group);
   const { will } = session;
   const persists = inboxConsumer !== null && session.expirySeconds > 0;
   const isPutOff = farewell === 'put-off-will';

@@ -11,6 +11,7 @@ import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
 import { AWAITING, Window } from './inflight-out.js';
+import { onStrayAck } from './publish-out.js';
 import type { Session } from './session.js';
 
 /** Messages asked for ahead of the window, so that it never runs dry. */
@@ -160,7 +161,7 @@ export class InboxConsumer {
 
   onPuback(id: number): void {
     const state = this.window.stateOf(id);
-    if (state !== AWAITING.PUBACK) return this.session.onStrayAck(state);
+    if (state !== AWAITING.PUBACK) return onStrayAck(this.session, state);
     this.finish(id);
     this.pump();
   }
@@ -175,7 +176,7 @@ export class InboxConsumer {
     if (state === AWAITING.STORED_PUBREC) return true;
     if (state === AWAITING.NOTHING) return false;
     if (state !== AWAITING.PUBREC) {
-      this.session.onStrayAck(state);
+      onStrayAck(this.session, state);
       return true;
     }
     if (reasonCode >= 0x80) {
@@ -206,7 +207,7 @@ export class InboxConsumer {
 
   onPubcomp(id: number): void {
     const state = this.window.stateOf(id);
-    if (state !== AWAITING.PUBCOMP) return this.session.onStrayAck(state);
+    if (state !== AWAITING.PUBCOMP) return onStrayAck(this.session, state);
     this.finish(id);
     this.pump();
   }

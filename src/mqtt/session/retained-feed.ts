@@ -7,6 +7,7 @@ import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { type Subscription, Topic } from '../tenant.js';
+import { canDeliverNow, deliverRetained } from './publish-out.js';
 import type { Session } from './session.js';
 
 /** Asked for at a time: enough to keep a socket busy, little enough to wait in memory. */
@@ -133,7 +134,7 @@ export class RetainedFeed implements Source {
       if (this.subscribing + this.inInbox + session.queuedCount === 0) session.feed = null;
       return;
     }
-    if (!session.hasRoom(current[0]!.qos)) return;
+    if (!canDeliverNow(session, current[0]!.qos)) return;
     this.asked = true;
     const { router, tenant } = session;
     const call = callback(
@@ -204,7 +205,7 @@ export class RetainedFeed implements Source {
     const qos = Math.min(publication.qos, subscription.qos);
     publication.retain = false;
     if (qos === 0 || session.inboxConsumer === null)
-      return session.deliverRetained(publication, subscription, qos);
+      return deliverRetained(session, publication, subscription, qos);
     publication.topic = this.topic;
     this.inInbox++;
     const ids = subscription.ids ?? NO_IDS;

@@ -1,0 +1,118 @@
+/** Authentication before CONNACK, including the AUTH exchange of MQTT 5 (4.12). reauthentication.ts handles later AUTH packets. */
+import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
+import { type AuthDecision, type AuthRequest, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
+import { type AuthPacket, type ConnectPacket, REASON } from '../codec/packet.js';
+import type { Connection } from '../connection/connection.js';
+
+export type Accepted = Extract<AuthDecision, { kind: 'accept' }>;
+
+/** The part of a CONNECT handshake that authentication reads and updates. */
+export interface AuthHandshake {
+  readonly connection: Connection;
+  /** True once the handshake has ended, so that a late decision must be ignored. */
+  readonly isOver: boolean;
+  /** The authentication method that CONNECT named, or null. */
+  readonly authMethod: string | null;
+  /** The authenticator's state while the client's next AUTH is awaited, otherwise null. */
+  exchange: object | null;
+  /** The number of AUTH challenges so far. */
+  exchangeSteps: number;
+  onAuthenticated(accepted: Accepted): void;
+  refuse(reasonCode: number, reason: string): void;
+}
+
+/** Passes a CONNECT to the authenticator. The handshake is then accepted or refused, or the client is sent AUTH. */
+export function authenticate(handshake: AuthHandshake, packet: ConnectPacket): void {
+  const { connection } = handshake;
+  callAuthenticator(handshake, () =>
+    connection.shard.authenticator.authenticate(requestOf(connection, packet)),
+  );
+}
+
+/** Passes the client's answer to an AUTH challenge to the authenticator. */
+export function continueAuthentication(handshake: AuthHandshake, packet: AuthPacket): void {
+  const { connection, exchange, authMethod } = handshake;
+  if (
+    exchange === null ||
+    packet.reasonCode !== REASON.continueAuthentication ||
+    packet.authenticationMethod !== authMethod
+  )
+    return handshake.refuse(
+      REASON.protocolError,
+      'AUTH does not continue an exchange [MQTT-4.12.0-3], [MQTT-4.12.0-5]',
+    );
+  handshake.exchange = null;
+  connection.holdConnecting();
+  const { authenticator } = connection.shard;
+  callAuthenticator(handshake, () =>
+    authenticator.continue(exchange, packet.authenticationData ?? undefined),
+  );
+}
+
+function requestOf({ remote }: Connection, packet: ConnectPacket): AuthRequest {
+  return {
+    clientId: packet.clientId,
+    userName: packet.userName ?? undefined,
+    password: packet.password ?? undefined,
+    protocolVersion: packet.version,
+    transport: remote.transport,
+    remoteAddress: remote.remoteAddress,
+    remotePort: remote.remotePort,
+    certificate: remote.certificate,
+    userProperties: packet.userProperties,
+    authMethod: packet.authenticationMethod ?? undefined,
+    authData: packet.authenticationData ?? undefined,
+    established: undefined,
+  };
+}
+
+function callAuthenticator(handshake: AuthHandshake, hook: () => AuthDecision | Promise<AuthDecision>): void {
+  const { shard } = handshake.connection;
+  try {
+    const decision = hook();
+    if (!(decision instanceof Promise)) return onDecision(handshake, decision);
+    decision.then(
+      answer => {
+        onDecision(handshake, answer);
+        shard.endTurn();
+      },
+      error => {
+        onPluginFailure(handshake, error);
+        shard.endTurn();
+      },
+    );
+  } catch (error) {
+    onPluginFailure(handshake, error);
+  }
+}
+
+function onPluginFailure(handshake: AuthHandshake, error: unknown): void {
+  const { shard } = handshake.connection;
+  shard.counters.values[AUTH_RESULTS + AUTH_RESULT.FAILED]! += 1;
+  shard.log.error({ err: error }, 'the authenticator failed');
+  handshake.refuse(REASON.implementationSpecificError, 'authentication is not possible now');
+}
+
+function onDecision(handshake: AuthHandshake, decision: AuthDecision): void {
+  if (handshake.isOver) return;
+  const { connection } = handshake;
+  const { counters } = connection.shard;
+  if (decision.kind === 'refuse') {
+    const result = decision.reasonCode === REASON.serverBusy ? AUTH_RESULT.BUSY : AUTH_RESULT.REFUSED;
+    counters.values[AUTH_RESULTS + result]! += 1;
+    return handshake.refuse(decision.reasonCode, decision.reason);
+  }
+  if (decision.kind === 'continue') {
+    if (++handshake.exchangeSteps > EXCHANGE_STEPS_MAX)
+      return handshake.refuse(REASON.notAuthorized, 'authentication takes too many steps');
+    handshake.exchange = decision.exchange;
+    connection.sendAuth({
+      reasonCode: REASON.continueAuthentication,
+      authenticationMethod: handshake.authMethod!,
+      authenticationData: Buffer.from(decision.data),
+    });
+    return connection.releaseConnecting();
+  }
+  counters.values[AUTH_RESULTS + AUTH_RESULT.ACCEPTED]! += 1;
+  handshake.onAuthenticated(decision);
+}

@@ -1,0 +1,105 @@
+import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
+import { recheck } from '../auth/recheck.js';
+import { REASON } from '../codec/packet.js';
+import type { Farewell } from '../session/disconnect.js';
+import type { Shard } from '../shard.js';
+import { Connection } from './connection.js';
+import type { Peer } from './transport.js';
+
+/** Each connection is checked once in this many ticks. */
+export const TICKS_PER_ROUND = 10;
+
+/** The open connections of one shard, with the operations that visit all of them. */
+export class ConnectionTable {
+  private readonly shard: Shard;
+  /** All connections, in no order. `Connection.index` is the position in this list. */
+  private readonly list: Connection[] = [];
+  /** The same connections by id, oldest first. */
+  private readonly byId = new Map<number, Connection>();
+  private lastId = 0;
+
+  constructor(shard: Shard) {
+    this.shard = shard;
+  }
+
+  get size(): number {
+    return this.list.length;
+  }
+
+  get(id: number): Connection | undefined {
+    return this.byId.get(id);
+  }
+
+  /** Creates the connection for an accepted socket. */
+  add(peer: Peer): Connection {
+    this.lastId = (this.lastId % 0xffff_ffff) + 1;
+    const connection = new Connection(this.shard, peer, this.lastId);
+    connection.place = this.list.push(connection) - 1;
+    this.byId.set(connection.id, connection);
+    this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[peer.transport]]! += 1;
+    return connection;
+  }
+
+  remove(connection: Connection): void {
+    const last = this.list.pop()!;
+    if (last !== connection) {
+      this.list[connection.place] = last;
+      last.place = connection.place;
+    }
+    this.byId.delete(connection.id);
+    this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.remote.transport]]! -= 1;
+  }
+
+  /** Checks the time-outs and permissions of the connections whose id modulo `TICKS_PER_ROUND` is `part`. */
+  sweep(part: number, nowMs: number): void {
+    const { list } = this;
+    const { rights, limits } = this.shard;
+    // Backwards, since a connection that is closed is replaced by the last one.
+    for (let i = list.length - 1; i >= 0; i--) {
+      const connection = list[i];
+      if (connection === undefined || connection.id % TICKS_PER_ROUND !== part) continue;
+      const silentMs = nowMs - connection.heardMs;
+      const { session } = connection;
+      if (session !== null && session.rights !== rights) recheck(session, rights);
+      if (session === null) {
+        if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
+      } else if (connection.isHeld) {
+        connection.heardMs = nowMs; // we do not listen, so silence says nothing
+      } else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax) {
+        connection.fail(
+          REASON.keepAliveTimeout,
+          'MQTT-3.1.2-22',
+          'nothing came for one and a half times the keep-alive',
+        );
+      }
+    }
+  }
+
+  /** Returns the bytes of output that the kernel has not taken yet, summed over all connections. */
+  pendingBytes(): number {
+    let pending = 0;
+    for (const { blocked, peer } of this.list) if (blocked && peer !== null) pending += peer.pendingBytes;
+    return pending;
+  }
+
+  /**
+   * Disconnects up to `countMax` clients that have a session, or every connection if `countMax` is left out. The oldest
+   * go first, so that a client that has just reconnected is not sent away again.
+   */
+  disconnectOldest(reasonCode: number, why: string, farewell: Farewell, countMax?: number): void {
+    let left = countMax ?? Number.POSITIVE_INFINITY;
+    for (const connection of this.byId.values()) {
+      if (countMax !== undefined && connection.session === null) continue;
+      if (left-- <= 0) break;
+      connection.disconnect(reasonCode, why, farewell);
+    }
+  }
+
+  closeAll(): void {
+    for (const connection of [...this.list]) connection.close();
+  }
+
+  haltAll(): void {
+    for (const connection of this.list) connection.halt();
+  }
+}

@@ -1,0 +1,115 @@
+import { ByteReader } from '../../base/bytes.js';
+import { TAKEOVERS } from '../../base/metrics.js';
+import { OP, STATUS } from '../../contract/contract.js';
+import { MODULE } from '../../contract/hosts.js';
+import { PushReader } from '../../contract/inbox-messages.js';
+import { Message, readMessage } from '../../contract/message.js';
+import { readInvalidation } from '../../contract/routes.js';
+import { KICK } from '../../contract/session-dict.js';
+import { readPublishTenant } from '../../contract/shard.js';
+import { isOf } from '../../contract/store-proxy.js';
+import { publishLeftWill } from '../publish/broker-publisher.js';
+import { Publication } from '../publish/publication.js';
+import type { Router } from '../routing/router.js';
+import type { Shard } from '../shard.js';
+import type { Caller } from './caller.js';
+import { Forwarded } from './forwarded.js';
+import type { Ingress } from './ingress.js';
+
+/** Decodes the frames that a shard receives from other threads and nodes, and calls the handler of each op. */
+export class FrameDispatcher {
+  private readonly shard: Shard;
+  private readonly caller: Caller;
+  private readonly router: Router;
+  private readonly forwarded: Forwarded;
+  /** Null on a node that is not in a cluster. */
+  private readonly ingress: Ingress | null;
+  private readonly reader = new ByteReader();
+  private readonly message = new Message();
+  private readonly push = new PushReader();
+
+  constructor(shard: Shard, ingress: Ingress | null) {
+    this.shard = shard;
+    this.caller = shard.caller;
+    this.router = shard.router;
+    this.forwarded = new Forwarded(shard.router, shard.outbox.received);
+    this.ingress = ingress;
+  }
+
+  /** A frame from another thread; the bytes are valid during the call only. */
+  onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
+    const op = bytes[start]!;
+    if (op === OP.REPLY) {
+      this.caller.onReply(peer, bytes, start + 1, end);
+      return;
+    }
+    const reader = this.reader.over(bytes, start + 1, end);
+    const callId = reader.u32();
+    switch (op) {
+      case OP.SHARD_PUBLISH:
+        return this.forwarded.onMessage(peer, callId, reader);
+      case OP.SHARD_PACKETS:
+        return this.forwarded.onPackets(reader);
+      case OP.HOST_PUBLISH:
+        if (this.ingress?.onPublish(peer, callId, bytes, start, end) === true) return this.shard.endTurn();
+        break;
+      case OP.INBOX_MESSAGES:
+        return this.onMessages(peer, reader);
+      case OP.ROUTES_INVALIDATE:
+        return this.onInvalidate(peer, callId, reader);
+      case OP.SHARD_SHARED:
+        return this.router.shared.onOffer(peer, callId, reader);
+      case OP.DICT_KICK:
+        return this.onKick(peer, callId, reader);
+      case OP.INBOX_WILL:
+        return publishLeftWill(this.router, peer, callId, reader);
+      case OP.BACKEND_LOST:
+        return this.backendLost(peer, callId, reader.u8());
+      case OP.SHARD_ANNOUNCE:
+        return this.shard.broker.publish(
+          this.router.tenant(readPublishTenant(reader)),
+          Publication.of(readMessage(reader, this.message)),
+        );
+    }
+    this.shard.log.error({ op, peer }, 'a frame that cannot be read was dropped');
+  }
+
+  private onMessages(store: number, reader: ByteReader): void {
+    const { push } = this;
+    const inboxConsumer = this.shard.inboxConsumers.find(store, push.over(reader).attachment);
+    if (push.count === 0) inboxConsumer?.session.onStoreLost();
+    else inboxConsumer?.onMessages(push, reader);
+  }
+
+  private onInvalidate(peer: number, callId: number, reader: ByteReader): void {
+    const { tenant: name, filters } = readInvalidation(reader);
+    if (filters.length === 0) this.router.invalidateAll();
+    else for (const filter of filters) this.router.invalidate(this.router.tenant(name), filter);
+    if (callId === 0) return;
+    this.caller.beginReply(callId, STATUS.OK);
+    this.caller.send(peer);
+  }
+
+  private onKick(peer: number, callId: number, reader: ByteReader): void {
+    const id = reader.u32();
+    const why = reader.u8();
+    const incarnation = this.caller.incarnationOf(peer);
+    const done = () => this.caller.reply(peer, incarnation, callId, STATUS.OK);
+    const connection = this.shard.connections.get(id);
+    if (connection === undefined) return this.shard.closingSessions.whenGone(id, done);
+    this.shard.closingSessions.begin(id);
+    this.shard.closingSessions.whenGone(id, done);
+    if (why === KICK.HELD_FOR_DEAD) return connection.heldForDead();
+    this.shard.counters.values[TAKEOVERS]! += 1;
+    connection.takenOver();
+  }
+
+  /** Another node kept for this one what a module keeps, and does so no more. What is asked from the reply on goes to the next. */
+  private backendLost(peer: number, callId: number, module: number): void {
+    this.caller.beginReply(callId, STATUS.OK);
+    this.caller.send(peer);
+    this.caller.giveUp(peer, op => isOf(module, op));
+    if (module === MODULE.INBOX) this.shard.inboxConsumers.lose(({ store }) => store === peer);
+    this.shard.endTurn();
+  }
+}

@@ -1,0 +1,253 @@
+import { OP, STATUS } from '../../contract/contract.js';
+import {
+  type Attached,
+  NOT_ATTACHED,
+  readAttached,
+  WILL,
+  writeAttach,
+  writeDetach,
+  writeWill,
+} from '../../contract/inbox.js';
+import { writeMessage } from '../../contract/message.js';
+import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
+import type { Subscription as StoredSubscription } from '../../contract/subscription.js';
+import type { Identity } from '../../plugin/plugin.js';
+import { isReserved, parseFilter } from '../../topic/topic.js';
+import { decide, decideFilters, whenDecided } from '../auth/async-acl.js';
+import { narrow } from '../auth/recheck.js';
+import { type ConnectPacket, REASON } from '../codec/packet.js';
+import type { Connection } from '../connection/connection.js';
+import { callback } from '../peers/caller.js';
+import { type Filter, wantsOf } from '../routing/local-routes.js';
+import { NONE } from '../routing/topic-cache.js';
+import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
+import { InboxConsumer } from './inbox-consumer.js';
+import { restoreReceived } from './publish-in.js';
+import { Session } from './session.js';
+import { addShardRoute, attach, drop } from './subscribe.js';
+import { keptWill, type Will } from './will.js';
+
+interface Stored extends StoredSubscription {
+  readonly parsed: Filter;
+}
+
+/** The part of a CONNECT handshake that receives the result of a `SessionOpener`. */
+export interface OpeningHandshake {
+  readonly connection: Connection;
+  /** True once the handshake has ended, so that the opener must undo its work instead of continuing. */
+  readonly isOver: boolean;
+  /** Takes the session when its routes are in effect. `owed` lists the sequence numbers whose PUBREL must be resent. */
+  onSessionReady(session: Session, present: boolean, owed: readonly number[]): void;
+  refuse(reasonCode: number, reason: string): void;
+}
+
+/**
+ * Opens the session of an authenticated client. It claims the client id (which ends an older connection with that id on
+ * any shard), attaches the stored session, and adds the routes of the stored subscriptions. Each step starts the next
+ * unless the connection has ended. The object is garbage after CONNACK.
+ */
+export class SessionOpener {
+  private readonly handshake: OpeningHandshake;
+  private readonly connection: Connection;
+  private readonly packet: ConnectPacket;
+  private readonly identity: Identity;
+  /** The will with its number if the inbox stores it, otherwise null. */
+  private will: Will | null = null;
+  /** True once the claim on the client id has been sent. */
+  private claimed = false;
+  /** True while a step awaits the reply of another thread. */
+  private waits = false;
+  /** The subscriptions that were restored from the stored session. */
+  private readonly stored: Stored[] = [];
+  /** The restored subscriptions that the authorizer no longer allows. */
+  private refused: readonly Stored[] = NONE;
+  /** The new session, from its creation until CONNACK. */
+  private session: Session | null = null;
+
+  constructor(handshake: OpeningHandshake, packet: ConnectPacket, identity: Identity) {
+    this.handshake = handshake;
+    this.connection = handshake.connection;
+    this.packet = packet;
+    this.identity = identity;
+  }
+
+  /** Begins with the check that the client may publish its will. */
+  open(): void {
+    whenDecided(this.connection.shard, this.mayPublishWill(), isAllowed => {
+      if (isAllowed) this.claimId();
+      else this.handshake.refuse(REASON.notAuthorized, 'the will may not be published there');
+    });
+  }
+
+  private mayPublishWill(): boolean | Promise<boolean> {
+    const { identity } = this;
+    const { will } = this.packet;
+    if (will === null) return true;
+    const { shard } = this.connection;
+    const { topic, qos, retain } = will;
+    if (isReserved(topic) || !shard.authorizer.mayPublish(identity, topic, qos, retain)) return false;
+    return decide(shard, identity, 'publish', topic, qos);
+  }
+
+  private claimId(): void {
+    const { shard } = this.connection;
+    if (this.handshake.isOver) return;
+    this.claimed = this.waits = true;
+    const call = callback(
+      status => (status === STATUS.OK ? this.attachInbox() : this.onSuperseded()),
+      () => {
+        this.waits = false;
+        this.handshake.refuse(REASON.serverUnavailable, 'the session directory is gone');
+      },
+    );
+    const writer = shard.caller.begin(OP.DICT_CLAIM, call);
+    writeOwnership(writer, this.ownership);
+    const { will } = this.packet;
+    // The inbox knows the will of a session that persists; another node is to know the others.
+    if (will !== null && this.expirySeconds === 0 && shard.router.egress !== null)
+      writeMessage(writer, keptWill(will));
+    shard.caller.send(shard.links.main);
+  }
+
+  /** Another connection has claimed the client id before this one had it. */
+  private onSuperseded(): void {
+    this.waits = false;
+    if (this.handshake.isOver) this.letGo();
+    else this.connection.takenOver();
+  }
+
+  private get ownership(): Ownership {
+    const { tenant, clientId } = this.identity;
+    return { tenant, clientId, connection: this.connection.id };
+  }
+
+  /** That the client asks for, as far as it may. */
+  private get expirySeconds(): number {
+    const { sessionExpirySecondsMax } = this.connection.shard.limits;
+    return clampExpiry(this.packet.sessionExpirySeconds, sessionExpirySecondsMax);
+  }
+
+  private attachInbox(): void {
+    const { connection, packet, identity } = this;
+    const { shard } = connection;
+    if (this.handshake.isOver) return this.letGo();
+    const { store } = shard.router.tenant(identity.tenant);
+    const { will, cleanStart } = packet;
+    const expiry = this.expirySeconds;
+    if (expiry === 0 && shard.stored?.mayHave(identity.clientId) === false)
+      return this.onAttached(store, NOT_ATTACHED);
+    const call = callback(
+      (status, body) => {
+        if (status === STATUS.OK) this.onAttached(store, readAttached(body));
+        else this.onStoreLost('the session cannot be stored now');
+      },
+      () => this.onStoreLost('the session store was restarted'),
+    );
+    // The inbox needs the will only where it may have to outlive this thread.
+    const hasWill = will !== null && expiry > 0;
+    if (hasWill) this.will = { ...will, number: shard.router.wills.next() };
+    const nowMs = shard.wallMs();
+    const writer = shard.caller.begin(OP.INBOX_ATTACH, call);
+    writeAttach(writer, {
+      tenant: identity.tenant,
+      clientId: identity.clientId,
+      cleanStart,
+      expirySeconds: expiry,
+      nowMs,
+      hasWill,
+    });
+    if (hasWill) writeWill(writer, will.delaySeconds, keptWill(this.will!));
+    shard.caller.send(store);
+  }
+
+  /** Nothing is attached, or nobody knows. */
+  private onStoreLost(why: string): void {
+    if (this.handshake.isOver) return this.letGo();
+    this.waits = false;
+    this.handshake.refuse(REASON.serverUnavailable, why);
+  }
+
+  private onAttached(store: number, attached: Attached): void {
+    const { connection, packet, identity } = this;
+    const { shard } = connection;
+    const { attachment, sessionPresent: present, subscriptions, received, sentSeq, owed } = attached;
+    for (const stored of subscriptions) {
+      const filter = parseFilter(stored.filter, shard.topicLimits);
+      if (filter.kind !== 'invalid') this.stored.push({ ...stored, parsed: filter });
+    }
+
+    const tenant = shard.router.tenant(identity.tenant);
+    const session = new Session(shard, connection, tenant, identity, packet.receiveMax);
+    session.expirySeconds = this.expirySeconds;
+    session.will = this.will ?? packet.will;
+    session.authMethod = packet.authenticationMethod;
+    restoreReceived(session, received);
+    if (attachment !== 0)
+      session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.windowMax);
+    if (this.handshake.isOver) return this.detachAgain(store, attachment, present);
+    this.waits = false;
+    this.session = session;
+    const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
+    whenDecided(shard, decideFilters(shard, identity, requests), decided => {
+      if (this.handshake.isOver) return;
+      this.refused = this.stored.filter((_, i) => decided[i] === false);
+      this.addStored(session, present, owed);
+    });
+  }
+
+  private addStored(session: Session, present: boolean, owed: readonly number[]): void {
+    const change = session.router.routes.change(session.tenant, () => {
+      if (this.handshake.isOver) return;
+      this.handshake.onSessionReady(session, present, owed);
+    });
+    for (const { parsed, options } of this.stored)
+      addShardRoute(change, parsed, true, wantsOf(session.inboxConsumer !== null, options & 3));
+    change.commit();
+  }
+
+  /** Until CONNACK the session is in no index, so that nothing is delivered before it [MQTT-3.2.0-1]. */
+  attachStored(session: Session): void {
+    for (const { filter, parsed, options, subscriptionId } of this.stored)
+      attach(session, filter, parsed, options, subscriptionId);
+    if (!session.shard.permitsAll) narrow(session); // rules may have changed, and the user
+    for (const { filter } of this.refused) drop(session, filter);
+  }
+
+  /**
+   * The client went while its inbox was attached. If it had a session, a will that it had left there is gone by that, so this
+   * one stands for it.
+   */
+  private detachAgain(store: number, attachment: number, wasPresent: boolean): void {
+    if (attachment === 0) return this.letGo();
+    const { shard } = this.connection;
+    const expiry = this.expirySeconds;
+    const letGo = () => this.letGo();
+    const call = callback(letGo, letGo);
+    const writer = shard.caller.begin(OP.INBOX_DETACH, call);
+    writeDetach(writer, {
+      attachment,
+      expirySeconds: expiry,
+      nowMs: shard.wallMs(),
+      will: wasPresent ? WILL.KEEP : WILL.DISCARD,
+      sentSeq: 0,
+    });
+    shard.caller.send(store);
+  }
+
+  private letGo(): void {
+    releaseClientId(this.connection.shard, this.ownership);
+  }
+
+  /** Undoes the steps taken, because the connection ended. A pending step releases the client id when its reply arrives. */
+  abandon(): void {
+    const { shard, id } = this.connection;
+    const { session } = this;
+    if (session !== null) {
+      this.attachStored(session);
+      endSession(session, 'drop-will');
+    } else if (this.claimed) {
+      shard.closingSessions.begin(id);
+      if (!this.waits) this.letGo();
+    }
+  }
+}

@@ -1,3 +1,4 @@
+import { TIMINGS } from '../base/timings.js';
 import type { DrainMode } from '../kv/balance/order-codec.js';
 
 /**
@@ -52,8 +53,6 @@ export interface Steps {
   readonly stores: DrainMode;
 }
 
-/** Clients that come back do so within seconds: before that a node that has few enough may soon have too many again. */
-const CALM_MS = 5_000;
 /** What a late tick makes good at the most. */
 const LATE_MS_MAX = 1_000;
 
@@ -126,7 +125,7 @@ export class Maintenance {
   private given(shed: Shed, { nowMs, clients }: Sight): number {
     const excess = Math.min(clients - shed.downTo, shed.countMax);
     if (excess > 0) this.calmMs = nowMs;
-    if (shed.countMax === 0 || nowMs - this.calmMs >= CALM_MS) this.shed = undefined;
+    if (shed.countMax === 0 || nowMs - this.calmMs >= TIMINGS.drainSettleMs) this.shed = undefined;
     const going = this.paced(shed.clientsPerSecond, Math.max(0, excess), nowMs);
     if (this.shed !== undefined) this.shed = { ...shed, countMax: shed.countMax - going };
     return going;

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { TIMINGS } from '../base/timings.js';
 
 /**
  * Every configuration key with its type, default and meaning: the only declaration. The `Config` type, the
@@ -140,8 +141,18 @@ const cluster = z.strictObject({
         .describe("the cluster's own authority, PEM; both sides must show what it signed"),
     })
     .prefault({}),
-  probeIntervalMs: whole(1_000, 100, 60_000, 'time between two probes; a longer one finds dead hosts later'),
-  probeTimeoutMs: whole(500, 20, 30_000, 'wait for a direct answer before other hosts are asked to probe'),
+  probeIntervalMs: whole(
+    TIMINGS.probeIntervalMs,
+    100,
+    60_000,
+    'time between two probes; a longer one finds dead hosts later',
+  ),
+  probeTimeoutMs: whole(
+    TIMINGS.probeTimeoutMs,
+    20,
+    30_000,
+    'wait for a direct answer before other hosts are asked to probe',
+  ),
   seedRetryMsMax: whole(30_000, 100, 600_000, 'longest pause between two joins to a seed that is away'),
 });
 

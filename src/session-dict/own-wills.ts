@@ -1,18 +1,18 @@
-import type { Link } from './mail.js';
-import { NOTE } from './notes.js';
+import type { OutboundLink } from './links.js';
+import { MESSAGE } from './messages.js';
 import type { Registrars } from './registrars.js';
 import type { WillQuota } from './will-quota.js';
 
 const NONE: readonly number[] = [];
-const FORMER_MAX = 8;
+const PREVIOUS_EPOCHS_MAX = 8;
 
 class Will {
   readonly message: string;
   readonly sinceMs: number;
-  /** The host that has it. */
-  told: Link | null = null;
-  /** The epochs in which others had it before, who may have held this host for dead. */
-  formerEpochs: readonly number[] = NONE;
+  /** The link to the host that has a copy of the will. */
+  backup: OutboundLink | null = null;
+  /** The epochs of the links to earlier backups, any of which may have declared this host dead. */
+  previousEpochs: readonly number[] = NONE;
 
   constructor(message: string, sinceMs: number) {
     this.message = message;
@@ -21,103 +21,105 @@ class Will {
 }
 
 /**
- * Wills of clients that are connected here, each of which another host knows, to publish it should this one die. They are told a
- * tick after the client has come, so who comes and goes at once costs nobody anything.
+ * Copies the will of each local client to another host, which publishes it if this host dies. A will is copied one tick
+ * after its client connects, so a very short connection causes no traffic.
  */
 export class OwnWills {
   private readonly wills = new Map<string, Will>();
   private readonly registrars: Registrars;
-  private readonly room: WillQuota;
-  private readonly onExecuted: (key: string) => void;
-  /** Keys of wills that have come since the last tick. */
-  private young: string[] = [];
-  /** Those to be looked at, from `next` on. */
-  private unsure: string[] = [];
+  private readonly quota: WillQuota;
+  private readonly onPublishedElsewhere: (key: string) => void;
+  /** The keys of the wills that were added since the last tick. */
+  private added: string[] = [];
+  /** The keys of the wills whose backup must be checked, starting at index `next`. */
+  private unchecked: string[] = [];
   private next = 0;
-  private readonly executed = new Set<number>();
+  private readonly publishedEpochs = new Set<number>();
 
-  /** `onExecuted`: the will of a client that is connected here was published, and is not to be again. */
-  constructor(registrars: Registrars, room: WillQuota, onExecuted: (key: string) => void) {
+  /** `onPublishedElsewhere` is called for a connected client whose will a backup has already published. */
+  constructor(registrars: Registrars, quota: WillQuota, onPublishedElsewhere: (key: string) => void) {
     this.registrars = registrars;
-    this.room = room;
-    this.onExecuted = onExecuted;
+    this.quota = quota;
+    this.onPublishedElsewhere = onPublishedElsewhere;
   }
 
   get size(): number {
     return this.wills.size;
   }
 
-  /** Of the client that has the id now; '' none. */
-  made(key: string, message: string): void {
-    this.over(key);
-    if (message === '' || !this.room.take(key, message)) return;
+  /** Sets the will of the client id's new owner. An empty message means that it has no will. */
+  set(key: string, message: string): void {
+    this.remove(key);
+    if (message === '' || !this.quota.reserve(key, message)) return;
     this.wills.set(key, new Will(message, this.registrars.nowMs));
-    this.young.push(key);
+    this.added.push(key);
   }
 
-  /** This host has said of it what was to be said. */
-  over(key: string): void {
+  /** Removes a will that this host has published or discarded, and deletes the backup's copy. */
+  remove(key: string): void {
     const will = this.wills.get(key);
     if (will === undefined) return;
     this.wills.delete(key);
-    this.room.give(key, will.message);
-    if (will.told !== null) this.tell(will.told, key, will, '');
+    this.quota.release(key, will.message);
+    if (will.backup !== null) this.notify(will.backup, key, will, '');
   }
 
-  private tell(link: Link, key: string, { sinceMs }: Will, will: string): void {
-    this.registrars.tell(link, { kind: NOTE.WILL, key, claim: 0, more: sinceMs, will });
+  private notify(link: OutboundLink, key: string, { sinceMs }: Will, will: string): void {
+    this.registrars.enqueue(link, { kind: MESSAGE.WILL, key, claim: 0, value: sinceMs, will });
   }
 
-  /** The host at the other end has not heard of it. */
-  onUnsent(link: Link, key: string): void {
+  /** Records that the will never reached the backup at the other end of `link`. */
+  onUnsent(link: OutboundLink, key: string): void {
     const will = this.wills.get(key);
-    if (will?.told === link) will.told = null;
+    if (will?.backup === link) will.backup = null;
   }
 
-  /** Some may have nobody any more who has them. */
-  moved(): void {
-    this.young = [];
-    this.unsure = [...this.wills.keys()];
+  /** Schedules a check of all wills, because some may have lost their backup. */
+  recheckAll(): void {
+    this.added = [];
+    this.unchecked = [...this.wills.keys()];
     this.next = 0;
   }
 
-  /** Another host has published what it was told in that epoch. */
-  onEpochExecuted(epoch: number): void {
-    this.executed.add(epoch);
-    this.moved();
+  /** Records that a backup has published the wills that it received in this epoch. */
+  onEpochPublished(epoch: number): void {
+    this.publishedEpochs.add(epoch);
+    this.recheckAll();
   }
 
   tick(): void {
-    if (this.young.length === 0) return;
-    this.unsure = [...this.unsure.slice(this.next), ...this.young];
+    if (this.added.length === 0) return;
+    this.unchecked = [...this.unchecked.slice(this.next), ...this.added];
     this.next = 0;
-    this.young = [];
+    this.added = [];
   }
 
-  /** Looks at so many; true when all are told. */
+  /** Checks the backups of up to `count` wills. Returns true when no will is left to check. */
   turn(count: number): boolean {
-    const { unsure } = this;
-    if (unsure.length === 0 && this.executed.size === 0) return true;
-    for (let left = count; left > 0 && this.next < unsure.length; left--) this.look(unsure[this.next++]!);
-    if (this.next < this.unsure.length) return false;
-    this.executed.clear();
-    this.unsure = [];
+    const { unchecked } = this;
+    if (unchecked.length === 0 && this.publishedEpochs.size === 0) return true;
+    for (let left = count; left > 0 && this.next < unchecked.length; left--)
+      this.checkBackup(unchecked[this.next++]!);
+    if (this.next < this.unchecked.length) return false;
+    this.publishedEpochs.clear();
+    this.unchecked = [];
     this.next = 0;
     return true;
   }
 
-  private look(key: string): void {
+  private checkBackup(key: string): void {
     const will = this.wills.get(key);
     if (will === undefined) return;
-    const { told, formerEpochs } = will;
-    const epochs = told === null ? formerEpochs : [told.epoch, ...formerEpochs.slice(0, FORMER_MAX - 1)];
-    if (this.executed.size > 0 && epochs.some(epoch => this.executed.has(epoch))) {
-      this.onExecuted(key);
+    const { backup, previousEpochs } = will;
+    const epochs =
+      backup === null ? previousEpochs : [backup.epoch, ...previousEpochs.slice(0, PREVIOUS_EPOCHS_MAX - 1)];
+    if (this.publishedEpochs.size > 0 && epochs.some(epoch => this.publishedEpochs.has(epoch))) {
+      this.onPublishedElsewhere(key);
       return;
     }
-    if (told?.isOver === false) return;
-    will.formerEpochs = epochs;
-    will.told = this.registrars.willBackupOf(key);
-    if (will.told !== null) this.tell(will.told, key, will, will.message);
+    if (backup?.isClosed === false) return;
+    will.previousEpochs = epochs;
+    will.backup = this.registrars.willBackupOf(key);
+    if (will.backup !== null) this.notify(will.backup, key, will, will.message);
   }
 }

@@ -1,140 +1,142 @@
-import type { Origin } from './mail.js';
-import { NOTE, type Note } from './notes.js';
+import type { InboundLink } from './links.js';
+import { type DictMessage, MESSAGE } from './messages.js';
 
-/** A connection. */
-interface Place {
-  readonly origin: Origin;
+/** Identifies a connection on some host, and says when it began. */
+interface Claimant {
+  readonly inbound: InboundLink;
   readonly claim: number;
   readonly sinceMs: number;
 }
 
-/** What is known of one client id. */
-class Kept {
-  holder: Origin | null = null;
+/** The registrar's state for one client id. */
+class Registration {
+  owner: InboundLink | null = null;
   claim = 0;
   sinceMs = 0;
-  /** The holder has not been told GRANTED. */
-  waits = false;
-  /** CLOSEs without an answer. */
-  closing = 0;
+  /** True while the owner waits for GRANTED. */
+  awaitsGrant = false;
+  /** The number of CLOSE messages that have not been answered. */
+  pendingCloses = 0;
 }
 
 interface Close {
   readonly key: string;
-  readonly kept: Kept;
-  readonly origin: Origin;
+  readonly entry: Registration;
+  readonly inbound: InboundLink;
   readonly claim: number;
 }
 
 /**
- * The client ids that this host keeps: for each the host that has its connection. The youngest stays; all others are told to
- * end, and the youngest is granted when they have. Which ids come here is the holders' business, so nothing here knows the view.
+ * Records which host has the connection of each client id for which this host is the registrar. The youngest connection
+ * wins: all others are sent CLOSE, and the youngest is granted when they have ended. Owners choose the registrar, so
+ * this class does not need the membership view.
  */
 export class Registrar {
-  private readonly entries = new Map<string, Kept>();
+  private readonly entries = new Map<string, Registration>();
   private readonly closes = new Map<number, Close>();
-  private readonly say: (host: number, note: Note) => void;
+  private readonly send: (host: number, message: DictMessage) => void;
   private lastClose = 0;
-  private round: Iterator<[string, Kept]> | undefined;
+  private cursor: Iterator<[string, Registration]> | undefined;
 
-  /** `say` tells a host, this one too, about its own connections. */
-  constructor(say: (host: number, note: Note) => void) {
-    this.say = say;
+  /** `send` delivers a message to the host of a connection, which may be this host. */
+  constructor(send: (host: number, message: DictMessage) => void) {
+    this.send = send;
   }
 
   counts(): Readonly<Record<string, number>> {
-    return { kept: this.entries.size, closes: this.closes.size };
+    return { entry: this.entries.size, closes: this.closes.size };
   }
 
-  /** Notes of holders: CLAIM, KEEP, LEFT. */
-  onTold(origin: Origin, { kind, key, claim, more }: Note): void {
+  /** Handles CLAIM, REGISTER or RELEASE from an owner. */
+  onOwnerMessage(inbound: InboundLink, { kind, key, claim, value }: DictMessage): void {
     const known = this.entries.get(key);
-    if (kind === NOTE.LEFT && known === undefined) return;
-    const kept = known ?? new Kept();
-    if (known === undefined) this.entries.set(key, kept);
-    if (kind <= NOTE.KEEP) this.claim(key, kept, { origin, claim, sinceMs: more }, kind === NOTE.CLAIM);
-    else if (kept.holder === origin && kept.claim <= claim) {
-      kept.holder = null;
-      kept.waits = false;
+    if (kind === MESSAGE.RELEASE && known === undefined) return;
+    const entry = known ?? new Registration();
+    if (known === undefined) this.entries.set(key, entry);
+    if (kind <= MESSAGE.REGISTER)
+      this.claim(key, entry, { inbound, claim, sinceMs: value }, kind === MESSAGE.CLAIM);
+    else if (entry.owner === inbound && entry.claim <= claim) {
+      entry.owner = null;
+      entry.awaitsGrant = false;
     }
-    this.settle(key, kept);
+    this.settle(key, entry);
   }
 
-  private claim(key: string, kept: Kept, place: Place, isNew: boolean): void {
-    const { origin, claim, sinceMs } = place;
-    const holder = holderOf(kept);
-    if (holder !== null && holder !== origin) {
-      if (sinceMs < kept.sinceMs) {
-        this.close(key, kept, place);
+  private claim(key: string, entry: Registration, claimant: Claimant, isNew: boolean): void {
+    const { inbound, claim, sinceMs } = claimant;
+    const owner = liveOwnerOf(entry);
+    if (owner !== null && owner !== inbound) {
+      if (sinceMs < entry.sinceMs) {
+        this.close(key, entry, claimant);
         return;
       }
-      this.close(key, kept, { origin: holder, claim: kept.claim, sinceMs: 0 });
+      this.close(key, entry, { inbound: owner, claim: entry.claim, sinceMs: 0 });
     }
-    kept.holder = origin;
-    kept.claim = claim;
-    kept.sinceMs = sinceMs;
-    kept.waits = isNew;
+    entry.owner = inbound;
+    entry.claim = claim;
+    entry.sinceMs = sinceMs;
+    entry.awaitsGrant = isNew;
   }
 
-  private close(key: string, kept: Kept, { origin, claim }: Place): void {
-    if (origin.isOver) return;
-    const number = ++this.lastClose;
-    kept.closing++;
-    this.closes.set(number, { key, kept, origin, claim });
-    this.say(origin.host, { kind: NOTE.CLOSE, key, claim, more: number });
+  private close(key: string, entry: Registration, { inbound, claim }: Claimant): void {
+    if (inbound.isClosed) return;
+    const closeId = ++this.lastClose;
+    entry.pendingCloses++;
+    this.closes.set(closeId, { key, entry, inbound, claim });
+    this.send(inbound.host, { kind: MESSAGE.CLOSE, key, claim, value: closeId });
   }
 
-  /** The answer to a CLOSE. */
-  onClosed(number: number): void {
-    const close = this.closes.get(number);
+  /** Handles CLOSED, the answer to a CLOSE. */
+  onClosed(closeId: number): void {
+    const close = this.closes.get(closeId);
     if (close === undefined) return;
-    const { key, kept, origin, claim } = close;
-    this.closes.delete(number);
-    kept.closing--;
-    if (kept.holder === origin && kept.claim <= claim) kept.holder = null;
-    this.settle(key, kept);
+    const { key, entry, inbound, claim } = close;
+    this.closes.delete(closeId);
+    entry.pendingCloses--;
+    if (entry.owner === inbound && entry.claim <= claim) entry.owner = null;
+    this.settle(key, entry);
   }
 
-  private settle(key: string, kept: Kept): void {
-    if (kept.closing > 0) return;
-    const holder = holderOf(kept);
-    if (holder === null) {
-      kept.holder = null;
+  private settle(key: string, entry: Registration): void {
+    if (entry.pendingCloses > 0) return;
+    const owner = liveOwnerOf(entry);
+    if (owner === null) {
+      entry.owner = null;
       this.entries.delete(key);
-    } else if (kept.waits) {
-      kept.waits = false;
-      this.say(holder.host, { kind: NOTE.GRANTED, key: '', claim: kept.claim, more: 0 });
+    } else if (entry.awaitsGrant) {
+      entry.awaitsGrant = false;
+      this.send(owner.host, { kind: MESSAGE.GRANTED, key: '', claim: entry.claim, value: 0 });
     }
   }
 
-  /** All that it had told is void: nobody waits for it. */
-  originOver(origin: Origin): void {
-    for (const [number, close] of this.closes) if (close.origin === origin) this.onClosed(number);
-    this.round = undefined;
+  /** Stops waiting for CLOSED messages from a link that has closed. */
+  onInboundClosed(inbound: InboundLink): void {
+    for (const [closeId, close] of this.closes) if (close.inbound === inbound) this.onClosed(closeId);
+    this.cursor = undefined;
   }
 
-  /** What was told to a host may be lost. */
-  repeat(host: number): void {
-    for (const [more, { key, origin, claim }] of this.closes)
-      if (origin.host === host) this.say(host, { kind: NOTE.CLOSE, key, claim, more });
+  /** Resends the unanswered CLOSE messages for a host, because they may have been lost with its link. */
+  resendCloses(host: number): void {
+    for (const [value, { key, inbound, claim }] of this.closes)
+      if (inbound.host === host) this.send(host, { kind: MESSAGE.CLOSE, key, claim, value });
   }
 
-  /** Looks through `count` entries for what is void; true at the end of a round. */
+  /** Checks up to `count` entries and removes those of closed links. Returns true when a full pass is complete. */
   sweep(count: number): boolean {
-    this.round ??= this.entries.entries();
+    this.cursor ??= this.entries.entries();
     for (let left = count; left > 0; left--) {
-      const { done, value } = this.round.next();
+      const { done, value } = this.cursor.next();
       if (done === true) {
-        this.round = undefined;
+        this.cursor = undefined;
         return true;
       }
-      const [key, kept] = value;
-      this.settle(key, kept);
+      const [key, entry] = value;
+      this.settle(key, entry);
     }
     return false;
   }
 }
 
-function holderOf({ holder }: Kept): Origin | null {
-  return holder?.isOver === false ? holder : null;
+function liveOwnerOf({ owner }: Registration): InboundLink | null {
+  return owner?.isClosed === false ? owner : null;
 }

@@ -1,81 +1,81 @@
 import type { Clock, Log } from '../base/env.js';
 import { rendezvousPick } from '../base/rendezvous.js';
-import { Link, Mail, type NotedHost, Origin, type Post } from './mail.js';
-import { NOTE, NOTE_VERSION, type Note } from './notes.js';
+import { type DictHost, HostLinks, InboundLink, OutboundLink, type SendBatch } from './links.js';
+import { BATCH_VERSION, type DictMessage, MESSAGE } from './messages.js';
 import { Registrar } from './registrar.js';
 import { WillBackup } from './will-backup.js';
 import { WillQuota } from './will-quota.js';
 
-/** What it takes to be one of several hosts. */
+/** The dependencies that the session dictionary needs to run in a cluster. */
 export interface DictCluster {
-  /** This host. */
+  /** The id of this host. */
   readonly self: number;
   readonly clock: Clock;
   readonly log: Log;
-  readonly post: Post;
-  /** Peers of the threads that publish wills. */
+  readonly sendBatch: SendBatch;
+  /** The mesh peers of the threads that publish wills. */
   readonly publishers: readonly number[];
-  /** For wills of own clients, and again for those of others. */
+  /** The memory limit for the wills of local clients. Copies from other hosts get the same amount again. */
   readonly willBytesMax: number;
-  /** Has `turn` called soon, when what is at hand is done. */
+  /** Requests a call of `SessionDict.turn` as soon as the current work is done. */
   schedule(): void;
 }
 
 export interface OwnerEvents {
-  /** The id has a connection here. */
+  /** Returns whether the client id has a connection on this node. */
   isHere(key: string): boolean;
-  /** What others say of connections here, or want of them: GRANTED, CLOSE, EXECUTED. */
-  onAnswered(host: number, note: Note): void;
-  /** What was to be said of this will over a link that is over has never left. */
-  onWillUnsent(link: Link, key: string): void;
-  /** Some keepers are others now, or have forgotten what they were told. */
+  /** Handles a message about local connections: GRANTED, CLOSE or WILLS_PUBLISHED. */
+  onControlMessage(host: number, message: DictMessage): void;
+  /** Reports that a link closed before the WILL message for this client id was sent. */
+  onWillUnsent(link: OutboundLink, key: string): void;
+  /** Reports that some ids have a new registrar, or that a registrar has lost its registrations. */
   onMoved(): void;
 }
 
-/** The keepers of all ids, as a host's connections see them: this host may be one, too. */
+/** Routes the messages about a client id to its registrar, which may be this host. */
 export class Registrars {
   private readonly cluster: DictCluster;
-  private readonly holder: OwnerEvents;
-  private readonly mail: Mail;
-  private readonly own = new Registrar((host, note) => this.answer(host, note));
+  private readonly events: OwnerEvents;
+  private readonly links: HostLinks;
+  private readonly local = new Registrar((host, message) => this.reply(host, message));
   readonly willBackup: WillBackup;
-  private readonly selfLink: Link;
-  private readonly selfOrigin: Origin;
-  /** Hosts of the view; empty while there is no other. */
+  private readonly selfLink: OutboundLink;
+  private readonly selfInbound: InboundLink;
+  /** The ids of all hosts in the view. The list is empty while this host is alone. */
   private ids: readonly number[] = [];
   private willBackups: readonly number[] = [];
-  /** What keepers have not heard that are gone. */
-  private orphans: readonly Note[] = [];
-  /** What this host tells itself: dealt with when the matter at hand is done, as if it had come from elsewhere. */
-  private readonly ownNotes: Note[] = [];
+  /** Messages that may not have reached a registrar before it left the view. */
+  private orphans: readonly DictMessage[] = [];
+  /** Messages from this host to itself. They are handled after the current event, like remote ones. */
+  private readonly localMessages: DictMessage[] = [];
 
-  constructor(cluster: DictCluster, holder: OwnerEvents) {
-    const { self, post, clock, log, willBytesMax } = cluster;
+  constructor(cluster: DictCluster, events: OwnerEvents) {
+    const { self, sendBatch, clock, log, willBytesMax } = cluster;
     this.cluster = cluster;
-    this.holder = holder;
-    this.selfLink = new Link(self, NOTE_VERSION, 0);
-    this.selfOrigin = new Origin(self, 0);
+    this.events = events;
+    this.selfLink = new OutboundLink(self, BATCH_VERSION, 0);
+    this.selfInbound = new InboundLink(self, 0);
     this.willBackup = new WillBackup(new WillQuota(willBytesMax, clock, log));
-    const posted: Post = (host, batch, done) =>
-      post(host, batch, answer => {
-        done(answer);
-        this.settle();
+    const sendAndDrain: SendBatch = (host, batch, done) =>
+      sendBatch(host, batch, response => {
+        done(response);
+        this.drainLocal();
         cluster.schedule();
       });
-    this.mail = new Mail(self, posted, {
-      onTold: (origin, note) => this.onTold(origin, note),
-      onAnswered: (host, note) => this.onAnswered(host, note),
-      onOriginOver: origin => {
-        this.own.originOver(origin);
-        this.willBackup.originOver(origin, this.mail.linkTo(origin.host) === undefined);
+    this.links = new HostLinks(self, sendAndDrain, {
+      onOwnerMessage: (inbound, message) => this.onOwnerMessage(inbound, message),
+      onControlMessage: (host, message) => this.onControlMessage(host, message),
+      onInboundClosed: inbound => {
+        this.local.onInboundClosed(inbound);
+        this.willBackup.onInboundClosed(inbound, this.links.linkTo(inbound.host) === undefined);
       },
-      onLinkBegun: link => this.sayExecuted(link),
-      onLinkOver: (link, unsure, unsent) => {
+      onLinkOpened: link => this.reportPublishedWills(link),
+      onLinkClosed: (link, unconfirmed, unsent) => {
         const { host } = link;
-        if (this.mail.linkTo(host) === undefined) this.orphans = this.orphans.concat(unsure, unsent);
-        for (const { kind, key } of unsent) if (kind === NOTE.WILL) holder.onWillUnsent(link, key);
-        this.own.repeat(host);
-        holder.onMoved();
+        if (this.links.linkTo(host) === undefined) this.orphans = this.orphans.concat(unconfirmed, unsent);
+        for (const { kind, key } of unsent) if (kind === MESSAGE.WILL) events.onWillUnsent(link, key);
+        this.local.resendCloses(host);
+        events.onMoved();
       },
     });
   }
@@ -85,135 +85,140 @@ export class Registrars {
   }
 
   counts(): Readonly<Record<string, number>> {
-    return { ...this.own.counts(), notes: this.mail.pending, entrusted: this.willBackup.size };
+    return { ...this.local.counts(), messages: this.links.pending, willCopies: this.willBackup.size };
   }
 
   get isFull(): boolean {
-    return this.mail.isFull;
+    return this.links.isFull;
   }
 
-  /** The other hosts of the view that take notes. */
-  hosts(others: readonly NotedHost[]): void {
+  /** Sets the other hosts of the view that serve session-dict. */
+  hosts(others: readonly DictHost[]): void {
     const ids = others.length === 0 ? [] : [this.cluster.self, ...others.map(({ id }) => id)];
     this.ids = ids;
     this.willBackups = others.filter(({ takesWills }) => takesWills).map(({ id }) => id);
-    this.mail.hosts(others);
-    this.passOn();
-    this.mail.ask();
+    this.links.hosts(others);
+    this.forwardOrphans();
+    this.links.probeAll();
     this.willBackup.hosts(ids, this.nowMs);
-    this.holder.onMoved();
+    this.events.onMoved();
     this.cluster.schedule();
   }
 
-  /** New keepers hear of clients, too, that have come and gone meanwhile: wills from before do not count any more. */
-  private passOn(): void {
+  /**
+   * Reports to the new registrars the clients that connected and disconnected again while their old registrar was
+   * unreachable. Such a connection cancels the client's earlier will.
+   */
+  private forwardOrphans(): void {
     const { orphans } = this;
     this.orphans = [];
-    for (const note of orphans) {
-      const isVisit = note.kind <= NOTE.KEEP && !this.holder.isHere(note.key);
-      const registrar = isVisit ? this.registrarOf(note.key) : null;
+    for (const message of orphans) {
+      const hasDisconnected = message.kind <= MESSAGE.REGISTER && !this.events.isHere(message.key);
+      const registrar = hasDisconnected ? this.registrarOf(message.key) : null;
       if (registrar === null) continue;
-      this.tell(registrar, { ...note, kind: NOTE.KEEP });
-      this.tell(registrar, { ...note, kind: NOTE.LEFT });
+      this.enqueue(registrar, { ...message, kind: MESSAGE.REGISTER });
+      this.enqueue(registrar, { ...message, kind: MESSAGE.RELEASE });
     }
   }
 
-  /** A host has left the cluster: `isDead`, or in good order. */
+  /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */
   gone(host: number, isDead: boolean): void {
-    this.mail.ask();
+    this.links.probeAll();
     this.willBackup.gone(host, isDead, this.nowMs);
   }
 
-  /** Null while this host is alone. */
-  registrarOf(key: string): Link | null {
+  /** Returns the link to the registrar of a client id, or null while this host is alone. */
+  registrarOf(key: string): OutboundLink | null {
     const id = rendezvousPick(key, this.ids);
     if (id === undefined) return null;
-    return id === this.cluster.self ? this.selfLink : this.mail.linkTo(id)!;
+    return id === this.cluster.self ? this.selfLink : this.links.linkTo(id)!;
   }
 
-  /** The host that publishes the will of a client of this one, should this one die; null when there is none. */
-  willBackupOf(key: string): Link | null {
+  /** Returns the link to the host that publishes a client's will if this host dies, or null if there is none. */
+  willBackupOf(key: string): OutboundLink | null {
     const id = rendezvousPick(key, this.willBackups);
-    return id === undefined ? null : this.mail.linkTo(id)!;
+    return id === undefined ? null : this.links.linkTo(id)!;
   }
 
-  isSilent(registrar: Link): boolean {
-    return this.mail.isSilent(registrar, this.nowMs);
+  isSilent(registrar: OutboundLink): boolean {
+    return this.links.isSilent(registrar, this.nowMs);
   }
 
-  /** To a keeper, about a connection here. */
-  tell(registrar: Link, note: Note): void {
-    if (registrar === this.selfLink) this.ownNotes.push(note);
-    else this.mail.tell(registrar, note);
+  /** Queues an ordered message about a local connection for a registrar or a will backup. */
+  enqueue(registrar: OutboundLink, message: DictMessage): void {
+    if (registrar === this.selfLink) this.localMessages.push(message);
+    else this.links.enqueue(registrar, message);
     this.cluster.schedule();
   }
 
-  /** To a host, about its connections, or about what it has asked for. */
-  answer(host: number, note: Note): void {
-    if (host === this.cluster.self) this.ownNotes.push(note);
-    else this.mail.answer(host, note);
+  /** Queues a message that needs no order: GRANTED, CLOSE or CLOSED. */
+  reply(host: number, message: DictMessage): void {
+    if (host === this.cluster.self) this.localMessages.push(message);
+    else this.links.reply(host, message);
     this.cluster.schedule();
   }
 
-  /** A batch of another host, and the answer to it; undefined when that is to try again. */
+  /** Applies a batch from another host and returns the response, or undefined if the sender must retry. */
   receive(batch: Uint8Array): Uint8Array | undefined {
-    return this.mail.receive(batch, this.nowMs);
+    return this.links.receive(batch, this.nowMs);
   }
 
-  private onTold(origin: Origin, note: Note): void {
-    if (note.kind === NOTE.WILL) {
-      this.willBackup.told(origin, note);
+  private onOwnerMessage(inbound: InboundLink, message: DictMessage): void {
+    if (message.kind === MESSAGE.WILL) {
+      this.willBackup.onWill(inbound, message);
       return;
     }
-    this.own.onTold(origin, note);
-    if (note.kind !== NOTE.LEFT) this.willBackup.cameTo(origin.host, note.key, note.more);
+    this.local.onOwnerMessage(inbound, message);
+    if (message.kind !== MESSAGE.RELEASE)
+      this.willBackup.onConnected(inbound.host, message.key, message.value);
   }
 
-  /** The host was held for dead, and lives. */
-  private sayExecuted(link: Link): void {
-    const epoch = this.willBackup.executedEpochOf(link.host);
-    if (epoch !== undefined) this.mail.tell(link, { kind: NOTE.EXECUTED, key: '', claim: epoch, more: 0 });
+  /** Notifies a host that was wrongly declared dead that the wills of its clients were published. */
+  private reportPublishedWills(link: OutboundLink): void {
+    const epoch = this.willBackup.publishedEpochOf(link.host);
+    if (epoch !== undefined)
+      this.links.enqueue(link, { kind: MESSAGE.WILLS_PUBLISHED, key: '', claim: epoch, value: 0 });
   }
 
-  private onAnswered(host: number, note: Note): void {
-    if (note.kind === NOTE.CLOSED) this.own.onClosed(note.claim);
-    else this.holder.onAnswered(host, note);
+  private onControlMessage(host: number, message: DictMessage): void {
+    if (message.kind === MESSAGE.CLOSED) this.local.onClosed(message.claim);
+    else this.events.onControlMessage(host, message);
   }
 
-  /** What this host has told itself, and what follows from it. */
-  settle(): void {
-    const { ownNotes } = this;
-    for (let at = 0; at < ownNotes.length; at++) {
-      const note = ownNotes[at]!;
-      if (note.kind <= NOTE.LEFT) this.own.onTold(this.selfOrigin, note);
-      else this.onAnswered(this.cluster.self, note);
+  /** Handles the messages from this host to itself, including any that they cause. */
+  drainLocal(): void {
+    const { localMessages } = this;
+    for (let at = 0; at < localMessages.length; at++) {
+      const message = localMessages[at]!;
+      if (message.kind <= MESSAGE.RELEASE) this.local.onOwnerMessage(this.selfInbound, message);
+      else this.onControlMessage(this.cluster.self, message);
     }
-    ownNotes.length = 0;
+    localMessages.length = 0;
   }
 
-  /** Looks through so many of the ids that are kept here; true at the end of a round. */
+  /** Checks up to `count` ids of the local registrar. Returns true when a full pass is complete. */
   sweep(count: number): boolean {
-    return this.own.sweep(count);
+    return this.local.sweep(count);
   }
 
-  /** The client is connected here now. */
-  cameHere(key: string): void {
-    this.willBackup.cameTo(this.cluster.self, key, this.nowMs);
+  /** Records that a client has connected to this host, which cancels its will from another host. */
+  onConnectedHere(key: string): void {
+    this.willBackup.onConnected(this.cluster.self, key, this.nowMs);
   }
 
   tick(): void {
     if (!this.willBackup.isDue(this.nowMs)) return;
-    const { heard, silent } = this.mail.answers();
-    this.willBackup.decide(heard, silent);
+    const { responsive, silent } = this.links.countResponsive();
+    this.willBackup.decide(responsive, silent);
   }
 
-  /** There is more to do. */
+  /** Requests another turn, because work remains. */
   wake(): void {
     this.cluster.schedule();
   }
 
-  /** Sends what was told. */
+  /** Sends the queued messages. */
   flush(): void {
-    this.mail.flush(this.nowMs);
+    this.links.flush(this.nowMs);
   }
 }

@@ -1,75 +1,79 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { KICK, readOwnership } from '../contract/session-dict.js';
-import type { Link, NotedHost } from './mail.js';
-import { NOTE, type Note } from './notes.js';
+import type { DictHost, OutboundLink } from './links.js';
+import { type DictMessage, MESSAGE } from './messages.js';
 import { OwnWills } from './own-wills.js';
-import { DEPUTY, PendingWills } from './pending-wills.js';
+import { PendingWills, WILL_PEER } from './pending-wills.js';
 import { type DictCluster, Registrars } from './registrars.js';
 import { WillQuota } from './will-quota.js';
 
 /**
- * Room `session-dict`: who owns a client id now, in the whole cluster.
+ * Component `session-dict` knows which connection owns each client id in the cluster.
  *
- * At most one live connection per (tenant, client id). A connection claims its id before its session opens; whoever has
- * it is told to let go, and the claim is granted when that has: its connection is closed, its will published, its inbox
- * detached. So a persistent session is never attached twice, and what the old connection had finished is known before the
- * new one is sent anything.
+ * Each (tenant, client id) has at most one live connection. A connection claims its id before its session opens. The
+ * current owner is kicked, and the claim is granted once that connection is closed, its will is published and its inbox
+ * is detached. A persistent session is therefore never attached twice, and the old connection's acknowledgements are
+ * known before the new one is sent anything.
  *
- * | file | what |
+ * | file | contents |
  * | --- | --- |
  * | session-dict.ts | the connections of this node, and their claims |
- * | registrars.ts | who keeps which id; the way to them |
- * | registrar.ts | the ids that this host keeps for the cluster |
- * | mail.ts, notes.ts | what hosts tell each other, in order and once |
- * | own-wills.ts, will-backup.ts | wills without a stored session: those of this node, and those that others have told it |
- * | pending-wills.ts, will-quota.ts | wills of the dead on their way out; the memory for wills |
+ * | registrars.ts | picks the registrar of an id, and routes messages to it |
+ * | registrar.ts | the ids for which this host is the registrar |
+ * | links.ts, messages.ts | messages between hosts, delivered once and in order |
+ * | service.ts | the RPC service that carries those messages |
+ * | own-wills.ts, will-backup.ts | wills without a stored session: this node's own, and copies from other nodes |
+ * | pending-wills.ts, will-quota.ts | wills of dead nodes that are being published; the memory limit for wills |
  *
- * Within a node, from threads (contract/session-dict.ts)
+ * Within a node, the mqtt threads send these frames (contract/session-dict.ts):
  *
- * | message | effect |
+ * | event | effect |
  * | --- | --- |
- * | DICT_CLAIM | the id is its; a former owner is kicked, a former claim that waits is answered GONE. Answered OK when nothing of them is left |
- * | DICT_RELEASE | the entry goes if the connection still owns it |
- * | reply to DICT_KICK | that one has let go |
- * | a thread died | its entries go |
+ * | DICT_CLAIM | Kicks the previous owner, or answers its waiting claim GONE. Is answered OK when they are gone. |
+ * | DICT_RELEASE | Removes the entry if the connection still owns it. |
+ * | reply to DICT_KICK | Confirms that the kicked connection has ended. |
+ * | a thread dies | Removes the entries of that thread. |
  *
- * Between nodes: the *keeper* of an id is the host with the highest random weight for it among those of the view. A claim is
- * granted when the keeper has said so, too: it has a connection elsewhere closed first. Nobody waits for the cluster longer
- * than `WAIT_MS`, nor for a keeper that has been silent for so long; no quorum is asked. When the view changes, each node
- * tells new keepers of its connections, `ENTRIES_A_TURN` at a time, with their age, never a clock's time: the youngest
- * stays, the others are closed.
+ * Between nodes, each id has a *registrar*: the host of the membership view that rendezvous hashing picks for it. The
+ * registrar must grant a claim too, and first has any connection on another node closed. A claim waits at most
+ * `TIMINGS.claimWaitMs` for the cluster, and not at all for a registrar that has been silent that long. No quorum is
+ * needed. When the view changes, each node registers its connections with their new registrars, `ENTRIES_PER_TURN` at a
+ * time. It sends their age and never a timestamp. The youngest connection of an id stays, and the others are closed.
  *
- * A will without a stored session is told to another host, its *executor*, within a tick or two. When the teller dies, the
- * executor waits `GRACE_MS`, takes the client id as the oldest of all connections would, and has the will published: who has come
- * back keeps the id, and who comes meanwhile waits. It does so only while at least half of the hosts answer. A host that lived after
- * all hears of it (EXECUTED), and sends those clients away. No quorum, no disk.
+ * A will without a stored session is copied to another host, its *backup*, within a tick or two. When the client's node
+ * dies, the backup waits `TIMINGS.reconnectGraceMs`, claims the client id as if it were the oldest possible connection,
+ * and has the will published. A client that has reconnected therefore keeps its id, and a client that reconnects
+ * meanwhile waits. The backup does this only while at least half of the hosts answer. A host that was wrongly declared
+ * dead receives WILLS_PUBLISHED and disconnects those clients. This needs neither a quorum nor a disk.
  *
  * Invariants
- * - An id has at most one connection on a node that was granted and not kicked.
- * - Two nodes have a connection of one id only while their views differ, or while a keeper has not heard of both.
- * - Whatever a keeper knows of a host is what that host has told it in its present epoch (mail.ts), so nothing of a host that
- *   went, or was cut off, is left behind.
- * - A node that sees no other sends nothing, and asks nobody: a claim costs it a look into one map.
+ * - On one node, an id has at most one connection that was granted and not kicked.
+ * - Two nodes have a connection with the same id only while their views differ, or until the registrar knows of both.
+ * - A registrar knows only what a host has sent in its current epoch (links.ts), so a host that left or was cut off
+ *   leaves no state behind.
+ * - A node that sees no other node sends nothing. A claim then costs one map lookup.
  *
- * Limits: one entry a connection (limits.connectionsMax); notes to a host as mail.ts says.
+ * Limits: there is one entry per connection (limits.connectionsMax), and links.ts bounds the messages queued for a
+ * host.
  *
- * Difference from BifroMQ: there the register is a service over streams, and a kick is sent when the newcomer has its
- * session already. Here the newcomer waits, so two sessions do not overlap.
+ * Difference from BifroMQ: its registry is a service over streams, and it sends the kick when the new connection
+ * already has its session. Here the new connection waits, so two sessions never overlap.
  */
 
 type Send = (peer: number, bytes: Uint8Array, start: number, end: number) => void;
 
 /** A connection that owns its client id. */
-class Holding {
-  /** Mesh peer of its thread. */
+class Owner {
+  /** The mesh peer of the connection's thread. */
   readonly peer: number;
   readonly connection: number;
   readonly claim: number;
   readonly sinceMs: number;
-  /** The keeper that knows of it; null without a cluster. */
-  told: Link | null = null;
-  /** The client was let in. */
+  /** The link to the registrar with which the connection is registered. It is null without a cluster. */
+  registeredAt: OutboundLink | null = null;
+  /** True once the claim has been granted. */
   isOpen = false;
 
   constructor(peer: number, connection: number, claim: number, sinceMs: number) {
@@ -80,22 +84,22 @@ class Holding {
   }
 }
 
-/** A claim without an answer. */
-interface Waiting {
+/** A claim that has not been answered yet. */
+interface PendingClaim {
   readonly key: string;
-  readonly holding: Holding;
+  readonly owner: Owner;
   readonly callId: number;
   readonly dueMs: number;
-  /** Its keeper is to be waited for. */
-  asks: boolean;
+  /** True while the claim waits for the registrar's grant. */
+  awaitsRegistrar: boolean;
 }
 
-/** What must go before anybody else may have the id. */
-interface Leaving {
-  /** Kicks without an answer. */
+/** The kicked connections that must end before the client id can be granted again. */
+interface Eviction {
+  /** The number of kicks that have not been answered. */
   kicks: number;
-  /** Hosts that wait for it, with the numbers of their CLOSEs. */
-  readonly closers: { readonly host: number; readonly number: number }[];
+  /** The registrars that wait for these connections to end, each with the id of its CLOSE message. */
+  readonly closers: { readonly host: number; readonly closeId: number }[];
 }
 
 interface Kick {
@@ -103,17 +107,15 @@ interface Kick {
   readonly peer: number;
 }
 
-/** No claim waits longer for other nodes. */
-export const WAIT_MS = 1_000;
-const ENTRIES_A_TURN = 1_000;
-/** Older than any connection: a deputy gives way to all of them. */
+const ENTRIES_PER_TURN = 1_000;
+/** The age with which a will backup claims a client id, so that it loses to every real connection. */
 const LONG_AGO_MS = 1e12;
 
 export class SessionDict {
-  private readonly entries = new Map<string, Holding>();
-  /** By the numbers of their claims, so the oldest is first. */
-  private readonly waiting = new Map<number, Waiting>();
-  private readonly leaving = new Map<string, Leaving>();
+  private readonly entries = new Map<string, Owner>();
+  /** Unanswered claims by claim number, and therefore oldest first. */
+  private readonly waiting = new Map<number, PendingClaim>();
+  private readonly evictions = new Map<string, Eviction>();
   private readonly kicks = new Map<number, Kick>();
   private readonly send: Send;
   private registrars: Registrars | undefined;
@@ -123,41 +125,46 @@ export class SessionDict {
   private readonly reader = new ByteReader();
   private lastCall = 0;
   private lastClaim = 0;
-  private round: Iterator<[string, Holding]> | undefined;
-  /** Registrars have changed, and not all entries have been looked at since. */
+  private cursor: Iterator<[string, Owner]> | undefined;
+  /** True from a change of registrars until every entry has been checked for a new registrar. */
   private isMoving = false;
 
   constructor(send: Send) {
     this.send = send;
   }
 
-  /** This node may see others from now on; before its first client. */
+  /** Enables cluster operation. It must be called before the first client connects. */
   join(cluster: DictCluster): void {
     const { clock, log, willBytesMax, publishers } = cluster;
     this.registrars = new Registrars(cluster, {
       isHere: key => this.entries.has(key),
-      onAnswered: (host, note) => this.onAnswered(host, note),
+      onControlMessage: (host, message) => this.onControlMessage(host, message),
       onWillUnsent: (link, key) => this.wills?.onUnsent(link, key),
       onMoved: () => {
         this.isMoving = true;
-        this.round = undefined;
-        this.wills?.moved();
+        this.cursor = undefined;
+        this.wills?.recheckAll();
       },
     });
-    const room = new WillQuota(willBytesMax, clock, log);
-    this.wills = new OwnWills(this.registrars, room, key => this.onExecuted(key));
+    const quota = new WillQuota(willBytesMax, clock, log);
+    this.wills = new OwnWills(this.registrars, quota, key => this.onPublishedElsewhere(key));
     this.pendingWills = new PendingWills(publishers, this.send);
   }
 
-  /** Client ids that have a connection here. */
+  /** The number of client ids that have a connection on this node. */
   get size(): number {
     return this.entries.size;
   }
 
-  /** Entries of every list that is kept: none may grow without bound. */
+  /** Returns the size of every collection, so that leaks can be detected. */
   counts(): Readonly<Record<string, number>> {
-    const { entries, waiting, leaving, kicks, registrars, wills, pendingWills } = this;
-    const own = { entries: entries.size, waiting: waiting.size, leaving: leaving.size, kicks: kicks.size };
+    const { entries, waiting, evictions, kicks, registrars, wills, pendingWills } = this;
+    const own = {
+      entries: entries.size,
+      waiting: waiting.size,
+      evictions: evictions.size,
+      kicks: kicks.size,
+    };
     return {
       ...own,
       wills: wills?.size ?? 0,
@@ -168,97 +175,101 @@ export class SessionDict {
 
   // -- threads -----------------------------------------------------------------------------------------------
 
-  /** A frame from a thread: DICT_CLAIM, DICT_RELEASE, or a REPLY to a kick. */
+  /** Handles a frame from an mqtt thread: DICT_CLAIM, DICT_RELEASE, or the REPLY to a kick or a will. */
   onFrame(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const reader = this.reader.over(bytes, start + 1, end);
     const callId = reader.u32();
     const op = bytes[start];
     if (op === OP.REPLY) {
       this.onPublished(callId, reader.u8());
-      this.onLetGo(callId);
+      this.onKickAnswered(callId);
     } else {
       const { tenant, clientId, connection } = readOwnership(reader);
       const key = `${tenant}\0${clientId}`;
       if (op === OP.DICT_CLAIM) this.claim(key, peer, connection, callId, readWill(reader));
       else {
-        const holding = this.entries.get(key);
-        if (holding?.peer === peer && holding.connection === connection) this.ended(key, holding);
+        const owner = this.entries.get(key);
+        if (owner?.peer === peer && owner.connection === connection) this.release(key, owner);
       }
     }
-    this.registrars?.settle();
+    this.registrars?.drainLocal();
   }
 
   private claim(key: string, peer: number, connection: number, callId: number, will: string): void {
     const { registrars } = this;
     const sinceMs = registrars?.nowMs ?? 0;
-    const former = this.entries.get(key);
-    const holding = new Holding(peer, connection, ++this.lastClaim, sinceMs);
-    this.entries.set(key, holding);
-    registrars?.cameHere(key);
-    this.wills?.made(key, will);
-    if (former !== undefined) this.displace(key, former);
+    const previous = this.entries.get(key);
+    const owner = new Owner(peer, connection, ++this.lastClaim, sinceMs);
+    this.entries.set(key, owner);
+    registrars?.onConnectedHere(key);
+    this.wills?.set(key, will);
+    if (previous !== undefined) this.displace(key, previous);
     const registrar = registrars?.registrarOf(key) ?? null;
-    if (former !== undefined && former.told !== registrar) this.tell(key, former, NOTE.LEFT);
-    const asks = registrar !== null && !registrars!.isSilent(registrar);
-    this.await({ key, holding, callId, dueMs: sinceMs + WAIT_MS, asks }, registrar);
+    if (previous !== undefined && previous.registeredAt !== registrar)
+      this.notify(key, previous, MESSAGE.RELEASE);
+    const awaitsRegistrar = registrar !== null && !registrars!.isSilent(registrar);
+    this.grantOrQueue(
+      { key, owner, callId, dueMs: sinceMs + TIMINGS.claimWaitMs, awaitsRegistrar },
+      registrar,
+    );
   }
 
-  /** Until nobody else has the id. */
-  private await(waiting: Waiting, registrar: Link | null): void {
-    const { key, holding, callId, asks } = waiting;
-    if (registrar === null && !this.leaving.has(key)) {
-      this.answer(holding, callId, STATUS.OK);
+  /** Grants the claim at once if possible, and otherwise queues it until no other connection has the id. */
+  private grantOrQueue(waiting: PendingClaim, registrar: OutboundLink | null): void {
+    const { key, owner, callId, awaitsRegistrar } = waiting;
+    if (registrar === null && !this.evictions.has(key)) {
+      this.answer(owner, callId, STATUS.OK);
       return;
     }
-    this.waiting.set(holding.claim, waiting);
-    holding.told = registrar;
-    this.tell(key, holding, NOTE.CLAIM);
-    if (!asks) this.settle(holding);
+    this.waiting.set(owner.claim, waiting);
+    owner.registeredAt = registrar;
+    this.notify(key, owner, MESSAGE.CLAIM);
+    if (!awaitsRegistrar) this.settle(owner);
   }
 
-  private answer(holding: Holding, callId: number, status: number): void {
+  private answer(owner: Owner, callId: number, status: number): void {
     const { writer } = this;
-    holding.isOpen = status === STATUS.OK;
-    if (holding.peer === DEPUTY) {
+    owner.isOpen = status === STATUS.OK;
+    if (owner.peer === WILL_PEER) {
       this.pendingWills!.onClaimed(callId, status);
       return;
     }
     writer.reset().u8(OP.REPLY).u32(callId).u8(status);
-    this.send(holding.peer, writer.bytes, 0, writer.length);
+    this.send(owner.peer, writer.bytes, 0, writer.length);
   }
 
-  /** Answers the claim if nobody is in its way any more. */
-  private settle(holding: Holding): void {
-    const waiting = this.waiting.get(holding.claim);
-    if (waiting === undefined || waiting.asks || this.leaving.has(waiting.key)) return;
-    this.waiting.delete(holding.claim);
-    this.answer(holding, waiting.callId, STATUS.OK);
+  /** Grants a waiting claim if neither the registrar nor a kicked connection holds it up any longer. */
+  private settle(owner: Owner): void {
+    const waiting = this.waiting.get(owner.claim);
+    if (waiting === undefined || waiting.awaitsRegistrar || this.evictions.has(waiting.key)) return;
+    this.waiting.delete(owner.claim);
+    this.answer(owner, waiting.callId, STATUS.OK);
   }
 
-  /** Its connection is over. */
-  private ended(key: string, holding: Holding): void {
-    this.waiting.delete(holding.claim);
+  /** Removes the entry of a connection that has ended. */
+  private release(key: string, owner: Owner): void {
+    this.waiting.delete(owner.claim);
     this.entries.delete(key);
-    this.wills?.over(key);
-    this.tell(key, holding, NOTE.LEFT);
+    this.wills?.remove(key);
+    this.notify(key, owner, MESSAGE.RELEASE);
   }
 
-  /** Another one has the id now. */
-  private displace(key: string, holding: Holding, why: number = KICK.TAKEN_OVER): void {
-    const waiting = this.waiting.get(holding.claim);
-    if (waiting === undefined) this.kick(key, holding, why);
+  /** Kicks an owner that has lost its client id, or answers GONE if its claim was still waiting. */
+  private displace(key: string, owner: Owner, why: number = KICK.TAKEN_OVER): void {
+    const waiting = this.waiting.get(owner.claim);
+    if (waiting === undefined) this.kick(key, owner, why);
     else {
-      this.waiting.delete(holding.claim);
-      this.answer(holding, waiting.callId, STATUS.GONE);
+      this.waiting.delete(owner.claim);
+      this.answer(owner, waiting.callId, STATUS.GONE);
     }
   }
 
-  private kick(key: string, { peer, connection }: Holding, why: number): void {
-    const leaving = this.leaving.get(key);
-    if (leaving === undefined) this.leaving.set(key, { kicks: 1, closers: [] });
-    else leaving.kicks++;
-    if (peer === DEPUTY) {
-      // It is about to go, and the answer to its own call says so.
+  private kick(key: string, { peer, connection }: Owner, why: number): void {
+    const eviction = this.evictions.get(key);
+    if (eviction === undefined) this.evictions.set(key, { kicks: 1, closers: [] });
+    else eviction.kicks++;
+    if (peer === WILL_PEER) {
+      // A will that is being published needs no kick: the reply to its INBOX_WILL call releases the id.
       this.kicks.set(connection, { key, peer });
       return;
     }
@@ -274,160 +285,166 @@ export class SessionDict {
     return this.lastCall;
   }
 
-  private onLetGo(callId: number): void {
+  private onKickAnswered(callId: number): void {
     const kick = this.kicks.get(callId);
     if (kick === undefined) return;
     this.kicks.delete(callId);
-    this.leaving.get(kick.key)!.kicks--;
-    this.goOn(kick.key);
+    this.evictions.get(kick.key)!.kicks--;
+    this.finishEviction(kick.key);
   }
 
-  /** Something has left: when all has, whoever waits may go on. */
-  private goOn(key: string): void {
-    const leaving = this.leaving.get(key)!;
-    if (leaving.kicks > 0) return;
-    this.leaving.delete(key);
-    for (const { host, number } of leaving.closers) this.closed(host, number);
-    const holding = this.entries.get(key);
-    if (holding !== undefined) this.settle(holding);
+  /** Answers the waiting registrars and the waiting claim once every kicked connection of the id has ended. */
+  private finishEviction(key: string): void {
+    const eviction = this.evictions.get(key)!;
+    if (eviction.kicks > 0) return;
+    this.evictions.delete(key);
+    for (const { host, closeId } of eviction.closers) this.sendClosed(host, closeId);
+    const owner = this.entries.get(key);
+    if (owner !== undefined) this.settle(owner);
   }
 
-  /** The thread of a shard died, and its connections with it; its successor is reached already. */
+  /** Drops the connections of an mqtt thread that died. Its replacement must already be reachable. */
   peerLost(peer: number): void {
-    for (const [key, holding] of this.entries) if (holding.peer === peer) this.ended(key, holding);
-    for (const [callId, kick] of [...this.kicks]) if (kick.peer === peer) this.onLetGo(callId);
-    for (const callId of this.pendingWills?.of(peer) ?? []) {
+    for (const [key, owner] of this.entries) if (owner.peer === peer) this.release(key, owner);
+    for (const [callId, kick] of [...this.kicks]) if (kick.peer === peer) this.onKickAnswered(callId);
+    for (const callId of this.pendingWills?.callsTo(peer) ?? []) {
       this.onPublished(callId, STATUS.UNAVAILABLE);
-      this.onLetGo(callId);
+      this.onKickAnswered(callId);
     }
-    this.registrars?.settle();
+    this.registrars?.drainLocal();
   }
 
   // -- other nodes -------------------------------------------------------------------------------------------
 
-  /** The others of the view that know client ids, whenever they change. */
-  hosts(others: readonly NotedHost[]): void {
+  /** Sets the other hosts of the view that serve session-dict. It is called whenever they change. */
+  hosts(others: readonly DictHost[]): void {
     this.registrars?.hosts(others);
   }
 
-  /** A host has left the cluster: in good order, or it `isDead`. */
+  /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */
   gone(host: number, isDead: boolean): void {
     this.registrars?.gone(host, isDead);
   }
 
-  /** This node is in no cluster any more, nor will it be: nobody asks it, and it asks nobody. */
+  /** Leaves the cluster for good. From now on, claims are decided on this node alone. */
   part(): void {
-    for (const holding of this.entries.values()) holding.told = null;
+    for (const owner of this.entries.values()) owner.registeredAt = null;
     this.registrars = this.wills = undefined;
     for (const waiting of this.waiting.values()) {
-      waiting.asks = false;
-      this.settle(waiting.holding);
+      waiting.awaitsRegistrar = false;
+      this.settle(waiting.owner);
     }
   }
 
-  /** A batch of another host, and the answer to it; undefined when that is to try again. */
+  /** Applies a batch from another host and returns the response, or undefined if the sender must retry. */
   receive(batch: Uint8Array): Uint8Array | undefined {
     const { registrars } = this;
     if (registrars === undefined) return undefined;
     const answer = registrars.receive(batch);
-    registrars.settle();
+    registrars.drainLocal();
     registrars.wake();
     return answer;
   }
 
-  private tell(key: string, { told, claim, sinceMs }: Holding, kind: number): void {
-    if (told !== null) this.registrars!.tell(told, { kind, key, claim, more: sinceMs });
+  private notify(key: string, { registeredAt, claim, sinceMs }: Owner, kind: number): void {
+    if (registeredAt !== null) this.registrars!.enqueue(registeredAt, { kind, key, claim, value: sinceMs });
   }
 
-  private onAnswered(host: number, { kind, key, claim, more }: Note): void {
-    if (kind === NOTE.CLOSE) {
-      this.close(key, claim, host, more);
+  private onControlMessage(host: number, { kind, key, claim, value }: DictMessage): void {
+    if (kind === MESSAGE.CLOSE) {
+      this.close(key, claim, host, value);
       return;
     }
-    if (kind === NOTE.EXECUTED) {
-      this.wills!.onEpochExecuted(claim);
+    if (kind === MESSAGE.WILLS_PUBLISHED) {
+      this.wills!.onEpochPublished(claim);
       return;
     }
     const waiting = this.waiting.get(claim);
     if (waiting === undefined) return;
-    waiting.asks = false;
-    this.settle(waiting.holding);
+    waiting.awaitsRegistrar = false;
+    this.settle(waiting.owner);
   }
 
-  /** A keeper knows somebody younger elsewhere: all that is here under this claim and older ones ends. */
-  private close(key: string, claim: number, host: number, number: number): void {
-    const holding = this.entries.get(key);
-    if (holding !== undefined && holding.claim <= claim) {
+  /** Handles CLOSE: the registrar knows a younger connection elsewhere, so this claim and older ones end. */
+  private close(key: string, claim: number, host: number, closeId: number): void {
+    const owner = this.entries.get(key);
+    if (owner !== undefined && owner.claim <= claim) {
       this.entries.delete(key);
-      this.wills!.over(key);
-      this.displace(key, holding);
-      if (holding.told?.host !== host) this.tell(key, holding, NOTE.LEFT);
+      this.wills!.remove(key);
+      this.displace(key, owner);
+      if (owner.registeredAt?.host !== host) this.notify(key, owner, MESSAGE.RELEASE);
     }
-    const leaving = this.leaving.get(key);
-    if (leaving === undefined) this.closed(host, number);
-    else leaving.closers.push({ host, number });
+    const eviction = this.evictions.get(key);
+    if (eviction === undefined) this.sendClosed(host, closeId);
+    else eviction.closers.push({ host, closeId });
   }
 
-  private closed(host: number, number: number): void {
-    this.registrars?.answer(host, { kind: NOTE.CLOSED, key: '', claim: number, more: 0 });
+  private sendClosed(host: number, closeId: number): void {
+    this.registrars?.reply(host, { kind: MESSAGE.CLOSED, key: '', claim: closeId, value: 0 });
   }
 
-  // -- wills of the dead -------------------------------------------------------------------------------------
+  // -- wills of dead nodes -----------------------------------------------------------------------------------
 
-  /** Takes the id, unless somebody has it, until the will is out: who comes back waits for that. */
-  private represent(key: string, message: string, isAgain: boolean): void {
+  /**
+   * Claims the id of a dead node's client until its will is published, so that a reconnecting client waits. Does
+   * nothing if the client is connected to this node.
+   */
+  private claimForWill(key: string, message: string, isRetry: boolean): void {
     const registrars = this.registrars!;
     if (this.entries.has(key)) return;
     const callId = this.nextCall();
-    this.pendingWills!.add(callId, key, message, isAgain);
-    const holding = new Holding(DEPUTY, callId, ++this.lastClaim, registrars.nowMs - LONG_AGO_MS);
-    this.entries.set(key, holding);
+    this.pendingWills!.add(callId, key, message, isRetry);
+    const owner = new Owner(WILL_PEER, callId, ++this.lastClaim, registrars.nowMs - LONG_AGO_MS);
+    this.entries.set(key, owner);
     const registrar = registrars.registrarOf(key);
-    this.await(
-      { key, holding, callId, dueMs: Number.POSITIVE_INFINITY, asks: registrar !== null },
+    this.grantOrQueue(
+      { key, owner, callId, dueMs: Number.POSITIVE_INFINITY, awaitsRegistrar: registrar !== null },
       registrar,
     );
   }
 
-  /** The answer to a deputy's call, if it was one. */
+  /** Handles the reply to an INBOX_WILL call, and ignores the replies to other calls. */
   private onPublished(callId: number, status: number): void {
     const pendingWill = this.pendingWills?.end(callId);
     if (pendingWill === undefined) return;
-    const { key, message, isAgain } = pendingWill;
-    const holding = this.entries.get(key);
-    if (holding?.peer !== DEPUTY || holding.connection !== callId) return;
-    this.ended(key, holding);
-    if (status !== STATUS.OK && !isAgain) this.registrars?.willBackup.tryLater(key, message);
+    const { key, message, isRetry } = pendingWill;
+    const owner = this.entries.get(key);
+    if (owner?.peer !== WILL_PEER || owner.connection !== callId) return;
+    this.release(key, owner);
+    if (status !== STATUS.OK && !isRetry) this.registrars?.willBackup.retryLater(key, message);
     this.registrars?.wake();
   }
 
-  /** The other nodes held this one for dead, and the client's will is out: it has to notice. */
-  private onExecuted(key: string): void {
-    const holding = this.entries.get(key)!;
-    this.tell(key, holding, NOTE.LEFT);
+  /** Disconnects a client whose will was published because the other nodes declared this node dead. */
+  private onPublishedElsewhere(key: string): void {
+    const owner = this.entries.get(key)!;
+    this.notify(key, owner, MESSAGE.RELEASE);
     this.entries.delete(key);
-    this.wills!.over(key);
-    this.displace(key, holding, KICK.HELD_FOR_DEAD);
+    this.wills!.remove(key);
+    this.displace(key, owner, KICK.HELD_FOR_DEAD);
   }
 
   // -- time --------------------------------------------------------------------------------------------------
 
-  /** To be called after `schedule`, and {@link tick} ten times a second: what was told leaves, and keepers are told. */
+  /**
+   * Does a bounded amount of background work and sends the queued messages. The caller runs it after `schedule`, and
+   * runs {@link tick} ten times a second.
+   */
   turn(): void {
     const { registrars } = this;
     if (registrars === undefined) return;
     if (!registrars.isFull) {
-      if (this.isMoving && this.round === undefined) this.askAgain(registrars);
+      if (this.isMoving && this.cursor === undefined) this.moveWaitingClaims(registrars);
       if (this.isMoving && this.sweep(registrars)) this.isMoving = false;
-      const isTold = this.wills!.turn(ENTRIES_A_TURN);
-      if (this.isMoving || !isTold) registrars.wake();
+      const areWillsChecked = this.wills!.turn(ENTRIES_PER_TURN);
+      if (this.isMoving || !areWillsChecked) registrars.wake();
     }
-    const count = Math.min(ENTRIES_A_TURN, this.pendingWills!.room);
-    const isMore = registrars.willBackup.sweep(count, (key, message, isAgain) =>
-      this.represent(key, message, isAgain),
+    const count = Math.min(ENTRIES_PER_TURN, this.pendingWills!.capacity);
+    const isMore = registrars.willBackup.sweep(count, (key, message, isRetry) =>
+      this.claimForWill(key, message, isRetry),
     );
     if (isMore && count > 0) registrars.wake();
-    registrars.settle();
+    registrars.drainLocal();
     registrars.flush();
   }
 
@@ -440,48 +457,51 @@ export class SessionDict {
     for (const waiting of this.waiting.values()) {
       if (waiting.dueMs === Number.POSITIVE_INFINITY) continue;
       if (waiting.dueMs > nowMs) break;
-      waiting.asks = false;
-      this.settle(waiting.holding);
+      waiting.awaitsRegistrar = false;
+      this.settle(waiting.owner);
     }
     if (!this.isMoving) this.sweep(registrars);
     registrars.wake();
   }
 
-  /** Clients that wait come first. */
-  private askAgain(registrars: Registrars): void {
-    for (const { key, holding } of this.waiting.values()) this.place(key, holding, registrars);
+  /** Moves the waiting claims to their new registrars, ahead of the established connections. */
+  private moveWaitingClaims(registrars: Registrars): void {
+    for (const { key, owner } of this.waiting.values()) this.moveRegistration(key, owner, registrars);
   }
 
-  /** Looks at some entries, first those of this node, then those that it keeps; true at the end of a round. */
+  /**
+   * Checks a bounded number of entries: first this node's connections, then the local registrar's ids. Returns true
+   * when a full pass is complete.
+   */
   private sweep(registrars: Registrars): boolean {
-    this.round ??= this.entries.entries();
-    for (let left = ENTRIES_A_TURN; left > 0; left--) {
-      const { done, value } = this.round.next();
+    this.cursor ??= this.entries.entries();
+    for (let left = ENTRIES_PER_TURN; left > 0; left--) {
+      const { done, value } = this.cursor.next();
       if (done === true) {
         if (!registrars.sweep(left)) return false;
-        this.round = undefined;
+        this.cursor = undefined;
         return true;
       }
-      this.place(value[0], value[1], registrars);
+      this.moveRegistration(value[0], value[1], registrars);
     }
     return false;
   }
 
-  /** Tells the keeper of now, if that is another one. */
-  private place(key: string, holding: Holding, registrars: Registrars): void {
+  /** Moves a connection's registration if its client id has a new registrar. */
+  private moveRegistration(key: string, owner: Owner, registrars: Registrars): void {
     const registrar = registrars.registrarOf(key);
-    if (registrar === holding.told) return;
-    this.tell(key, holding, NOTE.LEFT);
-    holding.told = registrar;
-    this.tell(key, holding, holding.isOpen ? NOTE.KEEP : NOTE.CLAIM);
-    const waiting = this.waiting.get(holding.claim);
+    if (registrar === owner.registeredAt) return;
+    this.notify(key, owner, MESSAGE.RELEASE);
+    owner.registeredAt = registrar;
+    this.notify(key, owner, owner.isOpen ? MESSAGE.REGISTER : MESSAGE.CLAIM);
+    const waiting = this.waiting.get(owner.claim);
     if (registrar !== null || waiting === undefined) return;
-    waiting.asks = false;
-    this.settle(holding);
+    waiting.awaitsRegistrar = false;
+    this.settle(owner);
   }
 }
 
-/** Bytes as characters; '' when none follow. */
+/** Reads the rest of the frame, which is the will, as a latin1 string. Returns '' if there is no will. */
 function readWill(reader: ByteReader): string {
   const { bytes, position, remaining } = reader;
   if (remaining === 0) return '';

@@ -1,49 +1,46 @@
-import { Origin } from './mail.js';
-import type { Note } from './notes.js';
+import { TIMINGS } from '../base/timings.js';
+import { InboundLink } from './links.js';
+import type { DictMessage } from './messages.js';
 import type { WillQuota } from './will-quota.js';
 
-/**
- * The view is to stay as it is for so long. Meanwhile clients of a dead host may come back, as those with stored sessions may, new
- * keepers hear of all connections, and the other hosts are seen again after a cut.
- */
-const GRACE_MS = 3_000;
-/** Hosts that may turn out to have lived. */
-const EXECUTED_MAX = 1_024;
+/** Limits how many dead hosts are remembered in case they turn out to be alive. */
+const DEAD_HOSTS_MAX = 1_024;
 
-interface Kept {
-  readonly origin: Origin;
+interface WillCopy {
+  readonly inbound: InboundLink;
   readonly message: string;
-  /** When its client came. */
+  /** The time at which the will's client connected. */
   readonly sinceMs: number;
 }
 
 /**
- * The wills that other hosts have told this one. When such a host dies they are published: after a time in which clients may come
- * back, and only while most hosts answer, for otherwise it is this one that is cut off.
+ * Stores copies of other hosts' wills, and publishes them when such a host dies. It first waits a grace period in which
+ * clients can reconnect. It also requires at least half of the hosts to answer, because otherwise this host may be the
+ * one that is cut off.
  */
 export class WillBackup {
-  private readonly wills = new Map<string, Kept>();
-  private readonly room: WillQuota;
-  /** Hosts that are out of the view, with what they had said last. */
-  private readonly absent = new Map<number, Origin>();
-  /** Those that did not leave by themselves, as long as nothing is decided. */
+  private readonly wills = new Map<string, WillCopy>();
+  private readonly quota: WillQuota;
+  /** The hosts that are out of the view, each with its last inbound link. */
+  private readonly absent = new Map<number, InboundLink>();
+  /** The hosts that failed instead of leaving gracefully, until they are declared dead or return. */
   private readonly lost = new Set<number>();
-  /** Whatever these have told is to be published. */
-  private readonly dead = new Set<Origin>();
-  /** The last epochs of hosts that were held for dead. */
-  private readonly executed = new Map<number, number>();
-  /** Of wills that could not be stored: they are tried again, once, when the view has changed. */
-  private readonly unstored = new Origin(0, 0);
+  /** The links of dead hosts. All wills that arrived over them are due for publication. */
+  private readonly dead = new Set<InboundLink>();
+  /** The last epoch of each host that was declared dead. */
+  private readonly deadEpochs = new Map<number, number>();
+  /** A pseudo link for wills that could not be stored. They are retried once, after the next view change. */
+  private readonly unstored = new InboundLink(0, 0);
   private hasUnstored = false;
-  /** When it may be decided who is dead; undefined: it is. */
+  /** The end of the grace period, or undefined if no decision is pending. */
   private dueMs: number | undefined;
-  private round: Iterator<[string, Kept]> | undefined;
-  /** Some wills may be void, or due. */
-  private isUnsorted = false;
+  private cursor: Iterator<[string, WillCopy]> | undefined;
+  /** True if some wills may be void or due for publication. */
+  private needsSweep = false;
 
-  constructor(room: WillQuota) {
-    this.room = room;
-    this.unstored.isOver = true;
+  constructor(quota: WillQuota) {
+    this.quota = quota;
+    this.unstored.isClosed = true;
     this.absent.set(this.unstored.host, this.unstored);
   }
 
@@ -51,122 +48,125 @@ export class WillBackup {
     return this.wills.size;
   }
 
-  /** A note WILL. */
-  told(origin: Origin, { key, will, more: sinceMs }: Note): void {
-    const kept = this.wills.get(key);
-    if (will !== '') this.keep(key, { origin, message: will!, sinceMs });
-    else if (kept?.origin === origin) this.drop(key, kept);
+  /** Handles a WILL message. */
+  onWill(inbound: InboundLink, { key, will, value: sinceMs }: DictMessage): void {
+    const copy = this.wills.get(key);
+    if (will !== '') this.store(key, { inbound, message: will!, sinceMs });
+    else if (copy?.inbound === inbound) this.drop(key, copy);
   }
 
-  /** Of two hosts the client has gone from the one to the other. */
-  private keep(key: string, will: Kept): void {
+  /** Stores a will. If two hosts sent one for the same client id, the younger connection's will wins. */
+  private store(key: string, will: WillCopy): void {
     const other = this.wills.get(key);
-    if (other !== undefined && other.origin !== will.origin && other.sinceMs > will.sinceMs) return;
+    if (other !== undefined && other.inbound !== will.inbound && other.sinceMs > will.sinceMs) return;
     if (other !== undefined) this.drop(key, other);
-    if (this.room.take(key, will.message)) this.wills.set(key, will);
+    if (this.quota.reserve(key, will.message)) this.wills.set(key, will);
   }
 
-  private drop(key: string, { message }: Kept): void {
+  private drop(key: string, { message }: WillCopy): void {
     this.wills.delete(key);
-    this.room.give(key, message);
+    this.quota.release(key, message);
   }
 
-  /** The client has come to `host`: what it had left elsewhere before is that host's business, or nobody's. */
-  cameTo(host: number, key: string, sinceMs: number): void {
-    const kept = this.wills.get(key);
-    if (kept !== undefined && kept.origin.host !== host && kept.sinceMs < sinceMs) this.drop(key, kept);
+  /** Drops the will that a client left on another host before it connected to `host`. */
+  onConnected(host: number, key: string, sinceMs: number): void {
+    const copy = this.wills.get(key);
+    if (copy !== undefined && copy.inbound.host !== host && copy.sinceMs < sinceMs) this.drop(key, copy);
   }
 
-  // -- who is dead -------------------------------------------------------------------------------------------
+  // -- failure decisions -------------------------------------------------------------------------------------
 
-  /** Those in the view. */
+  /** Sets the hosts of the view, and restarts the grace period. */
   hosts(ids: readonly number[], nowMs: number): void {
     for (const id of ids) {
       this.lost.delete(id);
       this.forget(id);
     }
-    this.dueMs = nowMs + GRACE_MS;
+    this.dueMs = nowMs + TIMINGS.reconnectGraceMs;
   }
 
-  /** All that a host has told is void, unless it `isAbsent`: then that is not known yet. */
-  originOver(origin: Origin, isAbsent: boolean): void {
-    if (isAbsent) this.absent.set(origin.host, origin);
-    else this.sort();
+  /** Voids the wills of a closed link. If the host `isAbsent` from the view, they are kept until its fate is known. */
+  onInboundClosed(inbound: InboundLink, isAbsent: boolean): void {
+    if (isAbsent) this.absent.set(inbound.host, inbound);
+    else this.requestSweep();
   }
 
-  /** A host has left the cluster in good order, or it is held for dead. */
+  /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */
   gone(host: number, isDead: boolean, nowMs: number): void {
     if (isDead) this.lost.add(host);
     else this.forget(host);
-    this.dueMs = nowMs + GRACE_MS;
+    this.dueMs = nowMs + TIMINGS.reconnectGraceMs;
   }
 
   private forget(host: number): void {
-    if (this.absent.delete(host)) this.sort();
+    if (this.absent.delete(host)) this.requestSweep();
   }
 
-  private sort(): void {
-    this.isUnsorted = true;
-    this.round = undefined;
+  private requestSweep(): void {
+    this.needsSweep = true;
+    this.cursor = undefined;
   }
 
-  /** It is time to decide who is dead. */
+  /** Returns whether the grace period has ended and the lost hosts can be declared dead. */
   isDue(nowMs: number): boolean {
     return this.dueMs !== undefined && nowMs >= this.dueMs;
   }
 
-  /** `heard`, `silent`: how many of the others answer, and how many do not. */
-  decide(heard: number, silent: number): void {
-    if (1 + heard < silent + this.lost.size) return;
+  /** Declares the lost hosts dead, provided that this host and the `responsive` ones are at least half of all. */
+  decide(responsive: number, silent: number): void {
+    if (1 + responsive < silent + this.lost.size) return;
     this.dueMs = undefined;
-    for (const host of this.lost) this.bury(host);
+    for (const host of this.lost) this.declareDead(host);
     this.lost.clear();
     if (this.hasUnstored) this.dead.add(this.unstored);
     this.hasUnstored = false;
-    if (this.dead.size > 0) this.sort();
+    if (this.dead.size > 0) this.requestSweep();
   }
 
-  private bury(host: number): void {
-    const origin = this.absent.get(host);
-    if (origin === undefined) return;
+  private declareDead(host: number): void {
+    const inbound = this.absent.get(host);
+    if (inbound === undefined) return;
     this.absent.delete(host);
-    this.dead.add(origin);
-    this.executed.set(host, origin.epoch);
-    if (this.executed.size > EXECUTED_MAX) this.executed.delete(this.executed.keys().next().value!);
+    this.dead.add(inbound);
+    this.deadEpochs.set(host, inbound.epoch);
+    if (this.deadEpochs.size > DEAD_HOSTS_MAX) this.deadEpochs.delete(this.deadEpochs.keys().next().value!);
   }
 
-  /** The epoch whose wills were published while that host lived after all. */
-  executedEpochOf(host: number): number | undefined {
-    return this.executed.get(host);
+  /** Returns the epoch whose wills were published, if the host was declared dead. */
+  publishedEpochOf(host: number): number | undefined {
+    return this.deadEpochs.get(host);
   }
 
-  // -- what is due -------------------------------------------------------------------------------------------
+  // -- publication -------------------------------------------------------------------------------------------
 
-  /** Looks at so many wills, and gives away those that are due; false when it has seen all. `isAgain`: it was tried before. */
-  sweep(count: number, publish: (key: string, message: string, isAgain: boolean) => void): boolean {
-    if (!this.isUnsorted) return false;
-    this.round ??= this.wills.entries();
+  /**
+   * Checks up to `count` wills, drops the void ones and passes the due ones to `publish`. Returns false when no will is
+   * left to check. `isRetry` is true if an earlier publication failed.
+   */
+  sweep(count: number, publish: (key: string, message: string, isRetry: boolean) => void): boolean {
+    if (!this.needsSweep) return false;
+    this.cursor ??= this.wills.entries();
     for (let left = count; left > 0; left--) {
-      const { done, value } = this.round.next();
+      const { done, value } = this.cursor.next();
       if (done === true) {
-        this.round = undefined;
-        this.isUnsorted = false;
+        this.cursor = undefined;
+        this.needsSweep = false;
         this.dead.clear();
         return false;
       }
-      const [key, kept] = value;
-      const { origin, message } = kept;
-      const isDue = this.dead.has(origin);
-      if (!isDue && (!origin.isOver || this.absent.get(origin.host) === origin)) continue;
-      this.drop(key, kept);
-      if (isDue) publish(key, message, origin === this.unstored);
+      const [key, copy] = value;
+      const { inbound, message } = copy;
+      const isDue = this.dead.has(inbound);
+      if (!isDue && (!inbound.isClosed || this.absent.get(inbound.host) === inbound)) continue;
+      this.drop(key, copy);
+      if (isDue) publish(key, message, inbound === this.unstored);
     }
     return true;
   }
 
-  /** It could not be published now. */
-  tryLater(key: string, message: string): void {
-    this.keep(key, { origin: this.unstored, message, sinceMs: Number.NEGATIVE_INFINITY });
+  /** Keeps a will whose publication failed for one more attempt. */
+  retryLater(key: string, message: string): void {
+    this.store(key, { inbound: this.unstored, message, sinceMs: Number.NEGATIVE_INFINITY });
     this.hasUnstored = true;
   }
 }

@@ -1,19 +1,19 @@
 import type { Clock, Log } from '../base/env.js';
 
-/** What a will takes besides its bytes. */
+/** The memory that a will takes in addition to its key and message. */
 const ENTRY_BYTES = 150;
-/** A will may take this part of what is free, so large ones are refused long before the many small ones are. */
-const SHARE = 64;
-const SAY_EACH_MS = 60_000;
+/** One will may take at most 1/64 of the free quota, so large wills are refused long before small ones. */
+const FREE_DIVISOR = 64;
+const WARN_INTERVAL_MS = 60_000;
 
-/** Memory for wills. The log says when it does not take them all. */
+/** Limits the memory for wills, and logs a warning when a will is refused. */
 export class WillQuota {
   private readonly bytesMax: number;
   private readonly clock: Clock;
   private readonly log: Log;
   private bytes = 0;
   private refused = 0;
-  private saidMs = Number.NEGATIVE_INFINITY;
+  private warnedMs = Number.NEGATIVE_INFINITY;
 
   constructor(bytesMax: number, clock: Clock, log: Log) {
     this.bytesMax = bytesMax;
@@ -21,28 +21,28 @@ export class WillQuota {
     this.log = log;
   }
 
-  /** False: there is no room for it. */
-  take(key: string, will: string): boolean {
+  /** Reserves memory for a will. Returns false if the will does not fit. */
+  reserve(key: string, will: string): boolean {
     const bytes = sizeOf(key, will);
-    const isTaken = bytes <= (this.bytesMax - this.bytes) / SHARE;
-    if (isTaken) this.bytes += bytes;
+    const fits = bytes <= (this.bytesMax - this.bytes) / FREE_DIVISOR;
+    if (fits) this.bytes += bytes;
     else this.refuse(bytes);
-    return isTaken;
+    return fits;
   }
 
-  give(key: string, will: string): void {
+  release(key: string, will: string): void {
     this.bytes -= sizeOf(key, will);
   }
 
   private refuse(bytes: number): void {
     this.refused++;
     const nowMs = this.clock.monotonicMs();
-    if (nowMs - this.saidMs < SAY_EACH_MS) return;
-    this.saidMs = nowMs;
+    if (nowMs - this.warnedMs < WARN_INTERVAL_MS) return;
+    this.warnedMs = nowMs;
     const { refused, bytesMax } = this;
     this.log.warn(
       { bytes, bytesMax, refused },
-      'there is no room for the wills of all clients without a persistent session: some will not be published should their node die',
+      'the memory for wills is full: some wills of clients without a persistent session will not be published if their node dies',
     );
   }
 }

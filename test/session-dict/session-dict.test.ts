@@ -12,7 +12,7 @@ interface Kick {
 }
 
 /** The directory with hands for eyes: what it sent is kept until a test answers. */
-class Desk {
+class Fixture {
   readonly granted: { peer: number; callId: number }[] = [];
   /** Claims that another one has overtaken. */
   readonly superseded: number[] = [];
@@ -45,7 +45,7 @@ class Desk {
     this.frame(peer, writer);
   }
 
-  letGo({ peer, callId }: Kick): void {
+  answerKick({ peer, callId }: Kick): void {
     this.frame(peer, new ByteWriter().u8(OP.REPLY).u32(callId).u8(STATUS.OK));
   }
 
@@ -60,93 +60,93 @@ class Desk {
 
 describe('session directory', () => {
   it('grants what is free at once, and forgets what is released', () => {
-    const desk = new Desk();
-    const call = desk.claim(1, 'a', 10);
-    expect(desk.takeGrants()).toEqual([call]);
-    expect(desk.dict.size).toBe(1);
-    desk.release(2, 'a', 10);
-    desk.release(1, 'a', 11);
-    expect(desk.dict.size).toBe(1);
-    desk.release(1, 'a', 10);
-    expect(desk.dict.size).toBe(0);
+    const fixture = new Fixture();
+    const call = fixture.claim(1, 'a', 10);
+    expect(fixture.takeGrants()).toEqual([call]);
+    expect(fixture.dict.size).toBe(1);
+    fixture.release(2, 'a', 10);
+    fixture.release(1, 'a', 11);
+    expect(fixture.dict.size).toBe(1);
+    fixture.release(1, 'a', 10);
+    expect(fixture.dict.size).toBe(0);
   });
 
   it('keeps tenants apart', () => {
-    const desk = new Desk();
-    desk.claim(1, 'a', 1, 't');
-    desk.claim(1, 'a', 2, 'u');
-    expect(desk.granted).toHaveLength(2);
-    expect(desk.kicks).toEqual([]);
+    const fixture = new Fixture();
+    fixture.claim(1, 'a', 1, 't');
+    fixture.claim(1, 'a', 2, 'u');
+    expect(fixture.granted).toHaveLength(2);
+    expect(fixture.kicks).toEqual([]);
   });
 
   it('asks the owner to let go, and grants when it has', () => {
-    const desk = new Desk();
-    desk.claim(1, 'a', 10);
-    desk.takeGrants();
-    const second = desk.claim(2, 'a', 20);
-    expect(desk.takeGrants()).toEqual([]);
-    expect(desk.kicks).toMatchObject([{ peer: 1, connection: 10 }]);
-    desk.release(1, 'a', 10); // it had ended anyway; the answer still comes
-    expect(desk.takeGrants()).toEqual([]);
-    desk.letGo(desk.kicks.shift()!);
-    expect(desk.takeGrants()).toEqual([second]);
+    const fixture = new Fixture();
+    fixture.claim(1, 'a', 10);
+    fixture.takeGrants();
+    const second = fixture.claim(2, 'a', 20);
+    expect(fixture.takeGrants()).toEqual([]);
+    expect(fixture.kicks).toMatchObject([{ peer: 1, connection: 10 }]);
+    fixture.release(1, 'a', 10); // it had ended anyway; the answer still comes
+    expect(fixture.takeGrants()).toEqual([]);
+    fixture.answerKick(fixture.kicks.shift()!);
+    expect(fixture.takeGrants()).toEqual([second]);
   });
 
   it('lets the last of several claims in, and answers the others at once', () => {
-    const desk = new Desk();
-    desk.claim(1, 'a', 10);
-    desk.takeGrants();
-    const calls = [desk.claim(2, 'a', 20), desk.claim(3, 'a', 30), desk.claim(1, 'a', 11)];
-    expect(desk.superseded).toEqual(calls.slice(0, 2));
-    expect(desk.takeGrants()).toEqual([]);
-    expect(desk.kicks).toHaveLength(1);
-    desk.letGo(desk.kicks.shift()!);
-    expect(desk.takeGrants()).toEqual(calls.slice(2));
-    expect(desk.kicks).toEqual([]);
-    desk.release(1, 'a', 11);
-    expect(desk.dict.size).toBe(0);
+    const fixture = new Fixture();
+    fixture.claim(1, 'a', 10);
+    fixture.takeGrants();
+    const calls = [fixture.claim(2, 'a', 20), fixture.claim(3, 'a', 30), fixture.claim(1, 'a', 11)];
+    expect(fixture.superseded).toEqual(calls.slice(0, 2));
+    expect(fixture.takeGrants()).toEqual([]);
+    expect(fixture.kicks).toHaveLength(1);
+    fixture.answerKick(fixture.kicks.shift()!);
+    expect(fixture.takeGrants()).toEqual(calls.slice(2));
+    expect(fixture.kicks).toEqual([]);
+    fixture.release(1, 'a', 11);
+    expect(fixture.dict.size).toBe(0);
   });
 
   it('grants what waited for a shard that died, and drops what it claimed', () => {
-    const desk = new Desk();
-    desk.claim(1, 'a', 10);
-    desk.takeGrants();
-    const second = desk.claim(2, 'a', 20);
-    const [stale] = desk.kicks.splice(0);
-    desk.dict.peerLost(1);
-    expect(desk.takeGrants()).toEqual([second]);
-    desk.letGo(stale!); // an answer from before: of nobody's interest
-    expect(desk.takeGrants()).toEqual([]);
-    expect(desk.dict.size).toBe(1);
-    desk.dict.peerLost(2);
-    expect(desk.dict.size).toBe(0);
+    const fixture = new Fixture();
+    fixture.claim(1, 'a', 10);
+    fixture.takeGrants();
+    const second = fixture.claim(2, 'a', 20);
+    const [stale] = fixture.kicks.splice(0);
+    fixture.dict.peerLost(1);
+    expect(fixture.takeGrants()).toEqual([second]);
+    fixture.answerKick(stale!); // an answer from before: of nobody's interest
+    expect(fixture.takeGrants()).toEqual([]);
+    expect(fixture.dict.size).toBe(1);
+    fixture.dict.peerLost(2);
+    expect(fixture.dict.size).toBe(0);
   });
 
   it('is empty again when the owner let go for one that died meanwhile', () => {
-    const desk = new Desk();
-    desk.claim(1, 'a', 10);
-    desk.claim(2, 'a', 20);
-    desk.dict.peerLost(2);
-    desk.letGo(desk.kicks.shift()!);
-    expect(desk.dict.size).toBe(0);
+    const fixture = new Fixture();
+    fixture.claim(1, 'a', 10);
+    fixture.claim(2, 'a', 20);
+    fixture.dict.peerLost(2);
+    fixture.answerKick(fixture.kicks.shift()!);
+    expect(fixture.dict.size).toBe(0);
   });
 
   it('asks nobody once its node has left the cluster', () => {
-    const desk = new Desk();
+    const fixture = new Fixture();
     const nowMs = 5;
     const clock = { wallMs: () => 0, monotonicMs: () => nowMs };
-    const post = () => {};
-    desk.dict.join({ self: 1, clock, post, schedule: () => {} });
-    desk.dict.hosts([{ id: 2, level: 1 }]);
+    const sendBatch = () => {};
+    fixture.dict.join({ self: 1, clock, sendBatch, schedule: () => {} });
+    fixture.dict.hosts([{ id: 2, version: 1 }]);
     const clientIds = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'];
-    const calls = clientIds.map((clientId, at) => desk.claim(1, clientId, at + 1));
-    const granted = desk.takeGrants();
+    const calls = clientIds.map((clientId, at) => fixture.claim(1, clientId, at + 1));
+    const granted = fixture.takeGrants();
     expect(granted.length).toBeLessThan(calls.length); // the other node keeps some, and says nothing
     const gone = calls.indexOf(granted[0]!);
-    desk.release(1, clientIds[gone]!, gone + 1);
-    desk.dict.part();
-    expect([...granted, ...desk.takeGrants()].sort()).toEqual(calls);
-    expect(desk.dict.size).toBe(calls.length - 1);
+    fixture.release(1, clientIds[gone]!, gone + 1);
+    fixture.dict.part();
+    expect([...granted, ...fixture.takeGrants()].sort()).toEqual(calls);
+    expect(fixture.dict.size).toBe(calls.length - 1);
   });
 
   it('has one owner at most, and grants the last claim of living shards in the end (property)', () => {
@@ -158,13 +158,13 @@ describe('session directory', () => {
     });
     fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), steps => {
-        const desk = new Desk();
+        const fixture = new Fixture();
         let connection = 0;
         /** Claims by call: owner once granted, until it has said that it let go. */
         const claims = new Map<number, { peer: number; client: string; connection: number; owns: boolean }>();
-        const look = () => {
-          for (const callId of desk.superseded.splice(0)) claims.delete(callId);
-          for (const callId of desk.takeGrants()) {
+        const checkGrants = () => {
+          for (const callId of fixture.superseded.splice(0)) claims.delete(callId);
+          for (const callId of fixture.takeGrants()) {
             const claim = claims.get(callId)!;
             claim.owns = true;
             const owners = [...claims.values()].filter(({ client, owns }) => owns && client === claim.client);
@@ -175,39 +175,39 @@ describe('session directory', () => {
           for (const [callId, claim] of claims)
             if (claim.peer === peer && claim.connection === connection) claims.delete(callId);
         };
-        const letGo = (kick: Kick) => {
+        const answerKick = (kick: Kick) => {
           ended(kick); // the shard's word: that connection is gone
-          desk.letGo(kick);
+          fixture.answerKick(kick);
         };
         for (const { act, peer, client, pick } of steps) {
           if (act === 'claim') {
             const id = ++connection;
             const entry = { peer, client, connection: id, owns: false };
-            claims.set(desk.claim(peer, client, id), entry);
-          } else if (act === 'letGo' && desk.kicks.length > 0) {
-            letGo(desk.kicks.splice(pick % desk.kicks.length, 1)[0]!);
+            claims.set(fixture.claim(peer, client, id), entry);
+          } else if (act === 'letGo' && fixture.kicks.length > 0) {
+            answerKick(fixture.kicks.splice(pick % fixture.kicks.length, 1)[0]!);
           } else if (act === 'release') {
             const owners = [...claims.values()].filter(({ owns }) => owns);
             const owner = owners[pick % Math.max(1, owners.length)];
             if (owner !== undefined) {
               ended(owner);
-              desk.release(owner.peer, owner.client, owner.connection);
+              fixture.release(owner.peer, owner.client, owner.connection);
             }
           } else if (act === 'die') {
             for (const [callId, claim] of claims) if (claim.peer === peer) claims.delete(callId);
-            for (let i = desk.kicks.length - 1; i >= 0; i--)
-              if (desk.kicks[i]!.peer === peer) desk.kicks.splice(i, 1);
-            desk.dict.peerLost(peer);
+            for (let i = fixture.kicks.length - 1; i >= 0; i--)
+              if (fixture.kicks[i]!.peer === peer) fixture.kicks.splice(i, 1);
+            fixture.dict.peerLost(peer);
           }
-          look();
+          checkGrants();
         }
-        while (desk.kicks.length > 0) {
-          letGo(desk.kicks.shift()!);
-          look();
+        while (fixture.kicks.length > 0) {
+          answerKick(fixture.kicks.shift()!);
+          checkGrants();
         }
         const left = [...claims.values()];
         expect(left.every(({ owns }) => owns)).toBe(true);
-        expect(desk.dict.size).toBe(left.length);
+        expect(fixture.dict.size).toBe(left.length);
       }),
       { numRuns: 500 },
     );

@@ -3,14 +3,14 @@ import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { KICK, writeOwnership } from '../../src/contract/session-dict.js';
 import {
-  ANSWER,
+  BATCH_VERSION,
+  type DictMessage,
   decodeBatch,
-  encodeAnswer,
   encodeBatch,
-  NOTE,
-  NOTE_VERSION,
-  type Note,
-} from '../../src/session-dict/notes.js';
+  encodeResponse,
+  MESSAGE,
+  RESPONSE,
+} from '../../src/session-dict/messages.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 
 const [SELF, OTHER, THIRD] = [1, 2, 3];
@@ -26,13 +26,13 @@ class Node {
   readonly published = new Map<number, string>();
   readonly kicks: { connection: number; why: number }[] = [];
   readonly answers = new Map<number, number>();
-  readonly told: (Note & { host: number })[] = [];
+  readonly sent: (DictMessage & { host: number })[] = [];
   /** Nodes that do not answer. */
   readonly silent = new Set<number>();
   readonly dict = new SessionDict((_peer, bytes, start, end) =>
     this.onFrame(new ByteReader(Buffer.from(bytes.subarray(start, end)))),
   );
-  private readonly serials = new Map<string, number>();
+  private readonly sequences = new Map<string, number>();
   private isScheduled = false;
 
   constructor(...others: number[]) {
@@ -40,7 +40,7 @@ class Node {
       self: SELF,
       clock: { wallMs: () => Number.NaN, monotonicMs: () => this.nowMs },
       log: { debug() {}, info() {}, error() {}, warn: (_, message) => this.warnings.push(message!) },
-      post: (host, batch, done) => this.onBatch(host, batch, done),
+      sendBatch: (host, batch, done) => this.onBatch(host, batch, done),
       publishers: [THREAD],
       willBytesMax: WILL_BYTES_MAX,
       schedule: () => {
@@ -51,7 +51,7 @@ class Node {
   }
 
   sees(...others: number[]): void {
-    this.dict.hosts(others.map(id => ({ id, level: NOTE_VERSION, takesWills: true })));
+    this.dict.hosts(others.map(id => ({ id, version: BATCH_VERSION, takesWills: true })));
     this.run();
   }
 
@@ -69,12 +69,12 @@ class Node {
 
   private onBatch(host: number, batch: Uint8Array, done: (answer: Uint8Array) => void): void {
     if (this.silent.has(host)) return;
-    const { notes } = decodeBatch(batch)!;
-    this.told.push(...notes.map(note => ({ ...note, host })));
-    const granted = notes
-      .filter(({ kind }) => kind === NOTE.CLAIM)
-      .map(({ claim }) => ({ kind: NOTE.GRANTED, key: '', claim, more: 0 }));
-    done(encodeAnswer(NOTE_VERSION, { status: ANSWER.OK, notes: granted }, 0));
+    const { messages } = decodeBatch(batch)!;
+    this.sent.push(...messages.map(message => ({ ...message, host })));
+    const granted = messages
+      .filter(({ kind }) => kind === MESSAGE.CLAIM)
+      .map(({ claim }) => ({ kind: MESSAGE.GRANTED, key: '', claim, value: 0 }));
+    done(encodeResponse(BATCH_VERSION, { status: RESPONSE.OK, messages: granted }, 0));
   }
 
   run(forMs = 0): void {
@@ -109,17 +109,17 @@ class Node {
   }
 
   /** What another node says of its clients. */
-  hears(from: number, notes: readonly Partial<Note>[], epoch = 1): void {
-    const serial = (this.serials.get(`${from} ${epoch}`) ?? 0) + 1;
-    this.serials.set(`${from} ${epoch}`, serial);
-    const whole = notes.map(note => ({ kind: 0, key: '', claim: 1, more: this.nowMs, ...note }));
-    const batch = { from, epoch, serial, sentMs: this.nowMs, notes: whole };
-    expect(this.dict.receive(encodeBatch(NOTE_VERSION, batch, this.nowMs))).toBeDefined();
+  receive(from: number, messages: readonly Partial<DictMessage>[], epoch = 1): void {
+    const sequence = (this.sequences.get(`${from} ${epoch}`) ?? 0) + 1;
+    this.sequences.set(`${from} ${epoch}`, sequence);
+    const whole = messages.map(message => ({ kind: 0, key: '', claim: 1, value: this.nowMs, ...message }));
+    const batch = { from, epoch, sequence, sentMs: this.nowMs, messages: whole };
+    expect(this.dict.receive(encodeBatch(BATCH_VERSION, batch, this.nowMs))).toBeDefined();
     this.run();
   }
 
-  entrust(from: number, clientId: string, will: string, epoch = 1): void {
-    this.hears(from, [{ kind: NOTE.WILL, key: `t\0${clientId}`, will }], epoch);
+  backUp(from: number, clientId: string, will: string, epoch = 1): void {
+    this.receive(from, [{ kind: MESSAGE.WILL, key: `t\0${clientId}`, will }], epoch);
   }
 
   loses(host: number, others: readonly number[], isDead = true): void {
@@ -137,7 +137,7 @@ class Node {
   }
 
   wills(): string[] {
-    const wills = this.told.filter(({ kind }) => kind === NOTE.WILL);
+    const wills = this.sent.filter(({ kind }) => kind === MESSAGE.WILL);
     return wills.map(({ host, key, will }) => `${host} ${key.slice(2)} ${will}`);
   }
 }
@@ -167,13 +167,13 @@ describe('the will of a client of this node', () => {
     const node = new Node(OTHER, THIRD);
     for (let at = 1; at <= 20; at++) node.claim(`c${at}`, at, 'off');
     node.run(100);
-    expect(new Set(node.told.map(({ host }) => host))).toEqual(new Set([OTHER, THIRD]));
+    expect(new Set(node.sent.map(({ host }) => host))).toEqual(new Set([OTHER, THIRD]));
     const lost = node.wills().filter(will => will.startsWith(`${OTHER} `));
-    node.told.length = 0;
+    node.sent.length = 0;
     node.loses(OTHER, [THIRD]);
     expect(node.wills().sort()).toEqual(lost.map(will => will.replace(/^\d/, `${THIRD}`)).sort());
-    node.told.length = 0;
-    node.dict.hosts([{ id: 4, level: 1, takesWills: false }]);
+    node.sent.length = 0;
+    node.dict.hosts([{ id: 4, version: 1, takesWills: false }]);
     node.run(1_000);
     expect(node.wills()).toEqual([]);
   });
@@ -182,12 +182,12 @@ describe('the will of a client of this node', () => {
     const node = new Node(OTHER);
     node.claim('old', 1, 'off');
     node.run(100);
-    const [will] = node.told.filter(({ kind }) => kind === NOTE.WILL);
+    const [will] = node.sent.filter(({ kind }) => kind === MESSAGE.WILL);
     expect(will).toBeDefined();
-    node.hears(OTHER, [{ kind: NOTE.EXECUTED, claim: 999 }]);
+    node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, claim: 999 }]);
     expect(node.kicks).toEqual([]);
     // The first epoch of the first link.
-    node.hears(OTHER, [{ kind: NOTE.EXECUTED, claim: 1 }]);
+    node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, claim: 1 }]);
     expect(node.kicks).toEqual([{ connection: 1, why: KICK.HELD_FOR_DEAD }]);
   });
 });
@@ -195,9 +195,9 @@ describe('the will of a client of this node', () => {
 describe('wills that other nodes have told', () => {
   it('are published when their node dies, after a time to come back, and not when it leaves or comes back itself', () => {
     const node = new Node(OTHER, THIRD);
-    for (const clientId of ['a', 'b', 'c', 'd']) node.entrust(OTHER, clientId, `${clientId} is off`);
-    node.entrust(OTHER, 'b', '');
-    node.entrust(THIRD, 'e', 'e is off');
+    for (const clientId of ['a', 'b', 'c', 'd']) node.backUp(OTHER, clientId, `${clientId} is off`);
+    node.backUp(OTHER, 'b', '');
+    node.backUp(THIRD, 'e', 'e is off');
     node.loses(OTHER, [THIRD]);
     node.run(GRACE_MS - 200);
     expect(node.published.size).toBe(0);
@@ -207,23 +207,23 @@ describe('wills that other nodes have told', () => {
     node.loses(THIRD, [], false);
     node.run(2 * GRACE_MS);
     expect(node.takePublished()).toEqual([]);
-    expect(node.dict.counts()).toMatchObject({ entrusted: 0, pendingWills: 0, entries: 1 });
+    expect(node.dict.counts()).toMatchObject({ willCopies: 0, pendingWills: 0, entries: 1 });
   });
 
   it('are void when the node is seen again in time, and it tells them anew', () => {
     const node = new Node(OTHER, THIRD);
-    node.entrust(OTHER, 'a', 'off');
+    node.backUp(OTHER, 'a', 'off');
     node.loses(OTHER, [THIRD]);
     node.run(GRACE_MS / 2);
     node.sees(OTHER, THIRD);
     node.run(2 * GRACE_MS);
     expect(node.takePublished()).toEqual([]);
-    expect(node.dict.counts()).toMatchObject({ entrusted: 0 });
+    expect(node.dict.counts()).toMatchObject({ willCopies: 0 });
   });
 
   it('wait while most nodes are gone or silent, for then this one is cut off', () => {
     const node = new Node(OTHER, THIRD);
-    node.entrust(OTHER, 'a', 'off');
+    node.backUp(OTHER, 'a', 'off');
     node.silent.add(THIRD);
     node.loses(OTHER, [THIRD]);
     node.run(3 * GRACE_MS);
@@ -237,17 +237,19 @@ describe('wills that other nodes have told', () => {
 
   it('are said to be out to a node that lived after all', () => {
     const node = new Node(OTHER);
-    node.entrust(OTHER, 'a', 'off', 7);
+    node.backUp(OTHER, 'a', 'off', 7);
     node.loses(OTHER, []);
     node.run(GRACE_MS);
     expect(node.takePublished()).toEqual(['off']);
     node.sees(OTHER);
-    expect(node.told.filter(({ kind }) => kind === NOTE.EXECUTED)).toMatchObject([{ host: OTHER, claim: 7 }]);
+    expect(node.sent.filter(({ kind }) => kind === MESSAGE.WILLS_PUBLISHED)).toMatchObject([
+      { host: OTHER, claim: 7 },
+    ]);
   });
 
   it('hold the client id until they are out', () => {
     const node = new Node(OTHER);
-    node.entrust(OTHER, 'a', 'off');
+    node.backUp(OTHER, 'a', 'off');
     node.loses(OTHER, []);
     node.run(GRACE_MS);
     expect(node.published.size).toBe(1);
@@ -260,7 +262,7 @@ describe('wills that other nodes have told', () => {
 
   it('are tried again, once, when they could not be stored and the view changes', () => {
     const node = new Node(OTHER);
-    node.entrust(OTHER, 'a', 'off');
+    node.backUp(OTHER, 'a', 'off');
     node.loses(OTHER, []);
     node.run(GRACE_MS);
     expect(node.takePublished(STATUS.UNAVAILABLE)).toEqual(['off']);
@@ -275,7 +277,7 @@ describe('wills that other nodes have told', () => {
 
   it('are published by the next thread when one dies on the way', () => {
     const node = new Node(OTHER);
-    node.entrust(OTHER, 'a', 'off');
+    node.backUp(OTHER, 'a', 'off');
     node.loses(OTHER, []);
     node.run(GRACE_MS);
     node.published.clear();
@@ -288,12 +290,12 @@ describe('wills that other nodes have told', () => {
   it('are refused when there is no room, the large ones first, and the log says so once', () => {
     const node = new Node(OTHER);
     const large = 'x'.repeat(WILL_BYTES_MAX / 100);
-    for (let at = 0; at < 100; at++) node.entrust(OTHER, `large ${at}`, large);
-    const { entrusted } = node.dict.counts();
-    expect(entrusted).toBeGreaterThan(10);
-    expect(entrusted).toBeLessThan(100);
-    for (let at = 0; at < 100; at++) node.entrust(OTHER, `small ${at}`, 'off');
-    expect(node.dict.counts().entrusted).toBe(entrusted! + 100);
+    for (let at = 0; at < 100; at++) node.backUp(OTHER, `large ${at}`, large);
+    const { willCopies } = node.dict.counts();
+    expect(willCopies).toBeGreaterThan(10);
+    expect(willCopies).toBeLessThan(100);
+    for (let at = 0; at < 100; at++) node.backUp(OTHER, `small ${at}`, 'off');
+    expect(node.dict.counts().willCopies).toBe(willCopies! + 100);
     expect(node.warnings).toHaveLength(1);
   });
 });

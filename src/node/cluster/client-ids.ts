@@ -5,7 +5,7 @@ import type { AgentOutput } from '../../overlay/agent.js';
 import { rpcFailure } from '../../rpc/failure.js';
 import type { Pipeline } from '../../rpc/pipeline.js';
 import type { Rpc } from '../../rpc/rpc.js';
-import { NOTE_VERSION } from '../../session-dict/notes.js';
+import { BATCH_VERSION } from '../../session-dict/messages.js';
 import { dictService } from '../../session-dict/service.js';
 import type { SessionDict } from '../../session-dict/session-dict.js';
 import type { HostEvent } from '../../underlay/underlay.js';
@@ -13,16 +13,16 @@ import type { ClusterContext, ClusterPart } from './part.js';
 
 const TICK_MS = 100;
 const AGENT = `rpc.${dictService.name}`;
-/** Of the memory that the main thread may have. */
-const WILL_SHARE = 8;
+/** Wills may take 1/8 of the main thread's heap limit. */
+const WILL_HEAP_DIVISOR = 8;
 
-/** Where a node that is in a cluster has its directory of client ids hear of the others, and talk to them. */
+/** Connects the session dictionary to the cluster's membership and to the other hosts' dictionaries. */
 export class ClientIds implements ClusterPart, Closable {
   private readonly dict: SessionDict;
   private readonly env: Env;
-  /** Peers of the mqtt threads. */
+  /** The mesh peers of the mqtt threads. */
   private readonly publishers: readonly number[];
-  /** Has the main thread's turn end soon. */
+  /** Requests a turn of the main thread's loop. */
   private readonly schedule: () => void;
   private readonly pipelines = new Map<number, Pipeline<Uint8Array, Uint8Array>>();
   private rpc: Rpc | undefined;
@@ -41,9 +41,13 @@ export class ClientIds implements ClusterPart, Closable {
     this.rpc = rpc;
     this.self = self;
     dict.join({
-      ...{ self, clock: env.clock, log: env.log, publishers, schedule },
-      post: (host, batch, done) => this.post(host, batch, done),
-      willBytesMax: Math.floor(getHeapStatistics().heap_size_limit / WILL_SHARE),
+      self,
+      clock: env.clock,
+      log: env.log,
+      publishers,
+      schedule,
+      sendBatch: (host, batch, done) => this.sendBatch(host, batch, done),
+      willBytesMax: Math.floor(getHeapStatistics().heap_size_limit / WILL_HEAP_DIVISOR),
     });
     this.timer = setInterval(() => dict.tick(), TICK_MS);
     const notes = () => ({
@@ -53,20 +57,20 @@ export class ClientIds implements ClusterPart, Closable {
         else reply.done(answer);
       },
     });
-    const attributes = { level: String(NOTE_VERSION), ...(publishers.length > 0 && { wills: 'yes' }) };
+    const attributes = { level: String(BATCH_VERSION), ...(publishers.length > 0 && { wills: 'yes' }) };
     own(rpc.serve(dictService, { notes }, { id: String(self), attributes }));
-    this.lookAtServers();
+    this.updateHosts();
   }
 
   onAgentOutput({ agent, kind }: AgentOutput): void {
-    if (agent === AGENT && kind.startsWith('member')) this.lookAtServers();
+    if (agent === AGENT && kind.startsWith('member')) this.updateHosts();
   }
 
   refresh(event: HostEvent): void {
     if (event.kind === 'gone') this.dict.gone(event.host.id, event.reason !== 'left');
   }
 
-  private lookAtServers(): void {
+  private updateHosts(): void {
     if (this.rpc === undefined) return;
     const others = this.rpc
       .view(dictService.name)
@@ -74,7 +78,7 @@ export class ClientIds implements ClusterPart, Closable {
       .filter(({ host, announcement }) => host !== this.self && !announcement.draining)
       .map(({ host, announcement: { attributes } }) => ({
         id: host,
-        level: Number(attributes.level),
+        version: Number(attributes.level),
         takesWills: attributes.wills !== undefined,
       }));
     const ids = new Set(others.map(({ id }) => id));
@@ -86,7 +90,7 @@ export class ClientIds implements ClusterPart, Closable {
     this.dict.hosts(others);
   }
 
-  private post(host: number, batch: Uint8Array, done: (answer: Uint8Array | undefined) => void): void {
+  private sendBatch(host: number, batch: Uint8Array, done: (answer: Uint8Array | undefined) => void): void {
     let pipeline = this.pipelines.get(host);
     if (pipeline === undefined) {
       pipeline = this.rpc!.client(dictService).notes.open({ key: String(host) });
@@ -95,7 +99,7 @@ export class ClientIds implements ClusterPart, Closable {
     pipeline.send(batch, result => done(result.kind === 'ok' ? result.value : undefined));
   }
 
-  /** This node is in no cluster any more, and its clients are its own. */
+  /** Leaves the cluster. From now on, client ids are unique on this node only. */
   leftCluster(): void {
     if (this.rpc === undefined) return;
     this.rpc = undefined;

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { Mail, Origin } from '../../../src/session-dict/mail.js';
+import { HostLinks, InboundLink } from '../../../src/session-dict/links.js';
 import { Registrar } from '../../../src/session-dict/registrar.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
 import { mustHold, mustRepeat } from '../replay.js';
@@ -52,13 +52,13 @@ const MUTANTS: readonly Mutant[] = [
     method: 'claim',
     put: right =>
       function (
-        this: { waiting: Map<number, { asks: boolean; holding: object }>; settle(of: object): void },
+        this: { waiting: Map<number, { awaitsRegistrar: boolean; owner: object }>; settle(of: object): void },
         ...args
       ) {
         right.apply(this, args);
         for (const waiting of [...this.waiting.values()]) {
-          waiting.asks = false;
-          this.settle(waiting.holding);
+          waiting.awaitsRegistrar = false;
+          this.settle(waiting.owner);
         }
       },
     scenario: 'takers',
@@ -66,7 +66,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     about: 'new keepers are not told of old connections',
     of: SessionDict,
-    method: 'place',
+    method: 'moveRegistration',
     put: () => () => undefined,
     scenario: 'ids-split',
   },
@@ -92,27 +92,27 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     about: 'what hosts had told before they were cut off still counts',
-    of: Mail,
+    of: HostLinks,
     method: 'forget',
     put: () =>
-      function (this: { origins: Map<number, unknown> }, origin: { host: number }) {
-        this.origins.delete(origin.host);
+      function (this: { inboundLinks: Map<number, unknown> }, inbound: { host: number }) {
+        this.inboundLinks.delete(inbound.host);
       },
     scenario: 'ids-chaos',
   },
   {
     about: 'a batch without an answer is not sent again',
-    of: Mail,
-    method: 'onAnswer',
+    of: HostLinks,
+    method: 'onResponse',
     put: right =>
       function (this: never, link: never, answer: never) {
-        return right.call(this, link, answer ?? NO_NOTES);
+        return right.call(this, link, answer ?? EMPTY_RESPONSE);
       },
     scenario: 'ids-chaos',
   },
   {
     about: 'a batch that was late makes its connections young',
-    of: Origin,
+    of: InboundLink,
     method: 'lateMs',
     put: () => () => 0,
     scenario: 'ids-late',
@@ -120,7 +120,7 @@ const MUTANTS: readonly Mutant[] = [
 ];
 
 /** Level 1, all is well, no notes. */
-const NO_NOTES = Uint8Array.of(1, 0, 0);
+const EMPTY_RESPONSE = Uint8Array.of(1, 0, 0);
 
 describe('variants that break a rule are caught', () => {
   for (const { about, of, method, put, scenario: name } of MUTANTS) {

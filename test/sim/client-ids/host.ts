@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { KICK, type Ownership, writeOwnership } from '../../../src/contract/session-dict.js';
-import type { NotedHost } from '../../../src/session-dict/mail.js';
+import type { DictHost } from '../../../src/session-dict/links.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
 import type { World } from '../world.js';
 import type { IdsNetwork, Receiver } from './network.js';
@@ -48,7 +48,7 @@ export class IdsHost implements Receiver {
   readonly dict: SessionDict;
   readonly connections = new Map<number, SimConnection>();
   /** Of the release before: it knows nothing of wills. */
-  readonly isFormer: boolean;
+  readonly isPreviousRelease: boolean;
   isDead = false;
   private readonly time: World;
   private readonly events: HostEvents;
@@ -60,9 +60,9 @@ export class IdsHost implements Receiver {
   private lastId = 0;
   private readonly claims = new Map<number, SimConnection>();
 
-  constructor(id: number, isFormer: boolean, time: World, network: IdsNetwork, events: HostEvents) {
+  constructor(id: number, isPreviousRelease: boolean, time: World, network: IdsNetwork, events: HostEvents) {
     this.id = id;
-    this.isFormer = isFormer;
+    this.isPreviousRelease = isPreviousRelease;
     this.time = time;
     this.events = events;
     // No two clocks show the same, and none shows the time.
@@ -74,7 +74,7 @@ export class IdsHost implements Receiver {
     this.dict.join({
       self: id,
       clock: { wallMs: () => Number.NaN, monotonicMs: () => time.nowMs * speed + offsetMs },
-      post: (host, batch, done) => network.post(id, host, batch, done),
+      sendBatch: (host, batch, done) => network.sendBatch(id, host, batch, done),
       schedule: () => this.schedule(),
       log: NO_LOG,
       publishers: Array.from({ length: THREADS }, (_, thread) => thread + 1),
@@ -123,7 +123,7 @@ export class IdsHost implements Receiver {
     );
   }
 
-  hosts(others: readonly NotedHost[]): void {
+  hosts(others: readonly DictHost[]): void {
     this.when(() => this.dict.hosts(others));
   }
 
@@ -145,7 +145,7 @@ export class IdsHost implements Receiver {
       peer: 1 + this.time.random.below(THREADS),
       id,
       clientId,
-      will: this.isFormer ? '' : will,
+      will: this.isPreviousRelease ? '' : will,
       claimedMs: this.time.nowMs,
       frozenMs: this.frozenMs,
       phase: 'claiming',
@@ -172,11 +172,11 @@ export class IdsHost implements Receiver {
     this.time.after(this.time.random.between(0, LEAVE_MS_MAX), () => {
       if (this.isDead) return;
       if (leavesWill && connection.will !== '') this.events.onWill(connection.will, this);
-      this.letGo(connection);
+      this.release(connection);
     });
   }
 
-  private letGo(connection: SimConnection): void {
+  private release(connection: SimConnection): void {
     connection.phase = 'gone';
     this.connections.delete(connection.id);
     this.toMain(connection.peer, writer =>

@@ -1,13 +1,13 @@
 import type { World } from '../world.js';
 
 /** What can go wrong between two hosts. Probabilities of a batch or an answer; milliseconds. */
-export interface Weather {
+export interface NetworkFaults {
   readonly lost: number;
   readonly late: number;
   readonly lateMsMax: number;
 }
 
-export const FAIR: Weather = { lost: 0, late: 0, lateMsMax: 0 };
+export const NO_FAULTS: NetworkFaults = { lost: 0, late: 0, lateMsMax: 0 };
 
 /** As the caller's deadline: then it hears that there was no answer. */
 const DEADLINE_MS = 1_000;
@@ -21,7 +21,7 @@ export interface Receiver {
 
 /** Calls between hosts: each brought at most once, answered once, and not always the one where it was the other. */
 export class IdsNetwork {
-  weather = FAIR;
+  faults = NO_FAULTS;
   /** What a host sends takes so much longer. */
   readonly slowMs = new Map<number, number>();
   private readonly time: World;
@@ -50,25 +50,30 @@ export class IdsNetwork {
     this.cuts.clear();
   }
 
-  post(from: number, to: number, batch: Uint8Array, done: (answer: Uint8Array | undefined) => void): void {
-    let isOver = false;
+  sendBatch(
+    from: number,
+    to: number,
+    batch: Uint8Array,
+    done: (answer: Uint8Array | undefined) => void,
+  ): void {
+    let isClosed = false;
     const finish = (answer: Uint8Array | undefined) => {
-      if (isOver) return;
-      isOver = true;
+      if (isClosed) return;
+      isClosed = true;
       this.hosts.get(from)?.when(() => done(answer));
     };
     this.time.after(DEADLINE_MS, () => finish(undefined));
-    this.bring(from, to, () => {
+    this.deliver(from, to, () => {
       this.hosts.get(to)?.when(() => {
         const answer = this.hosts.get(to)?.receive(batch);
-        this.bring(to, from, () => finish(answer));
+        this.deliver(to, from, () => finish(answer));
       });
     });
   }
 
-  private bring(from: number, to: number, arrive: () => void): void {
+  private deliver(from: number, to: number, arrive: () => void): void {
     const { random } = this.time;
-    const { lost, late, lateMsMax } = this.weather;
+    const { lost, late, lateMsMax } = this.faults;
     const isLate = random.chance(late);
     if (random.chance(lost)) return;
     const delayMs =

@@ -1,6 +1,6 @@
 import { type Outcome, played } from '../played.js';
 import type { IdsHost } from './host.js';
-import { FAIR } from './network.js';
+import { NO_FAULTS } from './network.js';
 import { check, type IdsSettings, IdsWorld } from './world.js';
 
 export interface IdsScenario {
@@ -11,12 +11,12 @@ export interface IdsScenario {
   /** Client ids that are fought over. */
   readonly ids: number;
   /** How many of the first hosts are of the release before. */
-  readonly former?: number;
+  readonly previousRelease?: number;
   readonly live: (world: IdsWorld) => void;
 }
 
 /** Clients come and go everywhere for a while. */
-function crowd(world: IdsWorld, forMs: number, meanMs: number): void {
+function churnClients(world: IdsWorld, forMs: number, meanMs: number): void {
   const { time, clientIds } = world;
   const { random } = time;
   const endMs = time.nowMs + forMs;
@@ -52,11 +52,11 @@ function chaos(world: IdsWorld): void {
   const { random } = time;
   world.fight = random.pick([0, 0.5, 0.95]);
   const endMs = time.nowMs + random.between(5_000, 50_000);
-  crowd(world, endMs - time.nowMs, random.pick([3, 20, 100]));
+  churnClients(world, endMs - time.nowMs, random.pick([3, 20, 100]));
   for (let at = random.below(8) + 2; at > 0; at--) {
     time.run(random.between(100, 5_000));
     const [one, other] = random.sample(world.living, 2);
-    const storm = random.pick([
+    const fault = random.pick([
       'freeze',
       'weather',
       'short cut',
@@ -66,26 +66,26 @@ function chaos(world: IdsWorld): void {
       'kill',
       'doubt',
     ]);
-    time.trace.note('event', 'storm', storm);
-    if (storm === 'freeze') one!.freeze(random.between(50, 4_000));
-    else if (storm === 'weather')
-      network.weather = random.chance(0.3)
-        ? FAIR
+    time.trace.note('event', 'storm', fault);
+    if (fault === 'freeze') one!.freeze(random.between(50, 4_000));
+    else if (fault === 'weather')
+      network.faults = random.chance(0.3)
+        ? NO_FAULTS
         : {
             lost: random.between(0, 0.3),
             late: random.between(0, 0.3),
             lateMsMax: random.pick([20, 800, 9_000]),
           };
-    else if (storm === 'join') world.join();
-    else if (storm === 'kill' && world.living.length > 2) world.kill(one!);
-    else if (storm === 'doubt') {
+    else if (fault === 'join') world.join();
+    else if (fault === 'kill' && world.living.length > 2) world.kill(one!);
+    else if (fault === 'doubt') {
       // Seen as gone for a moment, by one side alone.
       world.see(one!, other!, false);
       time.after(random.between(0, 2_000), () => world.see(one!, other!, true));
-    } else if (storm === 'halves') halves(world, random.between(3_000, 9_000));
+    } else if (fault === 'halves') halves(world, random.between(3_000, 9_000));
     else {
       network.cut(one!.id, other!.id, true);
-      if (storm === 'short cut') network.cut(other!.id, one!.id, true);
+      if (fault === 'short cut') network.cut(other!.id, one!.id, true);
       time.after(random.between(10, 3_000), () => {
         network.cut(one!.id, other!.id, false);
         network.cut(other!.id, one!.id, false);
@@ -94,7 +94,7 @@ function chaos(world: IdsWorld): void {
   }
   time.run(Math.max(0, endMs - time.nowMs) + 1_000);
   network.heal();
-  network.weather = FAIR;
+  network.faults = NO_FAULTS;
   world.mustRest();
   lastOnes(world);
 }
@@ -131,7 +131,7 @@ function death(world: IdsWorld, host: IdsHost): void {
   const { random } = time;
   const clients = [...host.connections.values()].filter(({ phase }) => phase === 'open');
   // A keeper of the release before tells nobody of those.
-  const mayBeBrief = !world.hosts.some(({ isFormer }) => isFormer);
+  const mayBeBrief = !world.hosts.some(({ isPreviousRelease }) => isPreviousRelease);
   world.kill(host);
   const back = clients.filter(() => random.chance(0.4));
   for (const { clientId } of back) {
@@ -167,7 +167,7 @@ function deaths(world: IdsWorld): void {
 }
 
 /** The others hold `lone` for dead, and it lives: its clients have to notice, and nobody else's. */
-function heldForDead(world: IdsWorld, lone: IdsHost, live: (others: readonly IdsHost[]) => void): void {
+function declaredDead(world: IdsWorld, lone: IdsHost, live: (others: readonly IdsHost[]) => void): void {
   const { time, clientIds } = world;
   const others = world.living.filter(host => host !== lone);
   for (const clientId of clientIds) world.connect(clientId, time.random.pick(world.living));
@@ -199,7 +199,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
     ids: 30,
     live(world) {
       world.isCalm = true;
-      crowd(world, 20_000, 5);
+      churnClients(world, 20_000, 5);
       world.time.run(21_000);
       world.mustRest();
       lastOnes(world);
@@ -214,7 +214,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
     live(world) {
       world.fight = 0.99;
       world.isCalm = true;
-      crowd(world, 5_000, 0.5);
+      churnClients(world, 5_000, 0.5);
       world.time.run(8_000);
       world.mustRest();
       lastOnes(world);
@@ -230,7 +230,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
       for (const clientId of world.clientIds) world.connect(clientId, world.time.random.pick(world.living));
       world.time.run(2_000);
       halves(world, 8_000);
-      crowd(world, 12_000, 2);
+      churnClients(world, 12_000, 2);
       world.time.run(15_000);
       world.mustRest();
       lastOnes(world);
@@ -271,7 +271,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
     hosts: 5,
     hostsMin: 4,
     ids: 300,
-    former: 1,
+    previousRelease: 1,
     live: deaths,
   },
   {
@@ -284,7 +284,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
     live(world) {
       const { time, network } = world;
       const lone = time.random.pick(world.living);
-      heldForDead(world, lone, others => {
+      declaredDead(world, lone, others => {
         const cut = (isCut: boolean) => {
           for (const { id } of others) {
             network.cut(lone.id, id, isCut);
@@ -309,7 +309,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
     live(world) {
       const { time } = world;
       const lone = time.random.pick(world.living);
-      heldForDead(world, lone, others => {
+      declaredDead(world, lone, others => {
         lone.freeze(15_000);
         for (const other of others)
           time.after(time.random.between(3_000, 6_000), () => world.see(other, lone, false));
@@ -336,14 +336,18 @@ export function playIds(
   settings: IdsSettings,
   follow?: (line: string) => void,
 ): Outcome {
-  const world = new IdsWorld({ ...settings, former: scenario.former }, scenario.ids, follow);
+  const world = new IdsWorld(
+    { ...settings, previousRelease: scenario.previousRelease },
+    scenario.ids,
+    follow,
+  );
   return played(world.time, () => {
     scenario.live(world);
-    const { claims, takeovers, executed, slowestMs } = world;
+    const { claims, takeovers, backupWills, slowestMs } = world;
     return [
       { what: 'claims', text: String(claims) },
       { what: 'thrown out', text: String(takeovers) },
-      { what: 'wills of the dead', text: String(executed) },
+      { what: 'wills of the dead', text: String(backupWills) },
       { what: 'slowest answer', text: `${slowestMs.toFixed(0)} ms` },
     ];
   });

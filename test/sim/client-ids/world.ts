@@ -1,5 +1,5 @@
-import { NOTE_VERSION } from '../../../src/session-dict/notes.js';
-import { WAIT_MS } from '../../../src/session-dict/session-dict.js';
+import { TIMINGS } from '../../../src/base/timings.js';
+import { BATCH_VERSION } from '../../../src/session-dict/messages.js';
 import { World } from '../world.js';
 import { IdsHost, type SimConnection } from './host.js';
 import { IdsNetwork } from './network.js';
@@ -21,7 +21,7 @@ export interface IdsSettings {
   readonly seed: number;
   readonly hosts: number;
   /** How many of the first hosts are of the release before. */
-  readonly former?: number | undefined;
+  readonly previousRelease?: number | undefined;
 }
 
 /** Nodes, the views that they have of each other, and clients that fight over their ids. */
@@ -36,7 +36,7 @@ export class IdsWorld {
   isCalm = false;
   claims = 0;
   takeovers = 0;
-  executed = 0;
+  backupWills = 0;
   slowestMs = 0;
   private lastHost = 0;
   private readonly views = new Map<number, Set<number>>();
@@ -47,14 +47,18 @@ export class IdsWorld {
   /** Who was last let in under an id. */
   private readonly last = new Map<string, SimConnection>();
 
-  constructor({ seed, hosts, former = 0 }: IdsSettings, ids: number, follow?: (line: string) => void) {
+  constructor(
+    { seed, hosts, previousRelease = 0 }: IdsSettings,
+    ids: number,
+    follow?: (line: string) => void,
+  ) {
     this.time = new World(seed);
     this.time.trace.follow = follow;
     this.network = new IdsNetwork(this.time);
     this.clientIds = Array.from({ length: ids }, (_, at) => `device-${at}`);
-    for (let at = 0; at < hosts; at++) this.add(at < former);
+    for (let at = 0; at < hosts; at++) this.add(at < previousRelease);
     for (const host of this.hosts) this.views.set(host.id, new Set(this.hosts.map(({ id }) => id)));
-    for (const host of this.hosts) this.tellView(host);
+    for (const host of this.hosts) this.updateView(host);
     this.time.run(500);
   }
 
@@ -68,8 +72,8 @@ export class IdsWorld {
 
   // -- nodes -------------------------------------------------------------------------------------------------
 
-  private add(isFormer = false): IdsHost {
-    const host = new IdsHost(++this.lastHost * 1_000_003, isFormer, this.time, this.network, {
+  private add(isPreviousRelease = false): IdsHost {
+    const host = new IdsHost(++this.lastHost * 1_000_003, isPreviousRelease, this.time, this.network, {
       onOpen: connection => this.onOpen(connection),
       onThrownOut: connection => this.onThrownOut(connection),
       onWill: (will, by) => this.onWill(this.byWill.get(will)!, by),
@@ -79,13 +83,13 @@ export class IdsWorld {
     return host;
   }
 
-  private tellView(host: IdsHost): void {
+  private updateView(host: IdsHost): void {
     const others = this.hosts.filter(({ id }) => id !== host.id && this.views.get(host.id)!.has(id));
     host.hosts(
-      others.map(({ id, isFormer }) => ({
+      others.map(({ id, isPreviousRelease }) => ({
         id,
-        level: isFormer ? 1 : NOTE_VERSION,
-        takesWills: !isFormer && !host.isFormer,
+        version: isPreviousRelease ? 1 : BATCH_VERSION,
+        takesWills: !isPreviousRelease && !host.isPreviousRelease,
       })),
     );
   }
@@ -97,7 +101,7 @@ export class IdsWorld {
     if (isSeen) view.add(other.id);
     else view.delete(other.id);
     this.note(host, `${isSeen ? 'sees' : 'loses'} ${other.id}`);
-    this.tellView(host);
+    this.updateView(host);
     if (!isSeen) host.gone(other.id, true);
   }
 
@@ -136,7 +140,7 @@ export class IdsWorld {
   private onWill(connection: SimConnection, by: IdsHost): void {
     const { clientId, will, host } = connection;
     this.note(by, `publishes the will of ${clientId} at ${host.id}`);
-    if (by !== host) this.executed++;
+    if (by !== host) this.backupWills++;
     this.wills.set(will, (this.wills.get(will) ?? 0) + 1);
     const last = this.last.get(clientId);
     if (!this.isCalm) return;
@@ -160,7 +164,7 @@ export class IdsWorld {
     const waitedMs = this.time.nowMs - claimedMs - (host.frozenMs - frozenMs);
     this.slowestMs = Math.max(this.slowestMs, waitedMs);
     check(
-      waitedMs <= WAIT_MS + WITHIN_MS,
+      waitedMs <= TIMINGS.claimWaitMs + WITHIN_MS,
       `the limit: ${clientId} waited ${waitedMs.toFixed(0)} ms at ${host.id}`,
     );
     if (!this.isCalm) return;
@@ -196,8 +200,8 @@ export class IdsWorld {
       const where = there.map(({ host, phase }) => `${phase} at ${host.id}`).join(', ');
       check(there.length <= 1, `one connection: ${clientId} has ${there.length}: ${where}`);
       check(there[0]?.phase !== 'claiming', `everybody is answered: ${clientId} is ${where}`);
-      const isSaid = there[0] !== undefined && this.wills.has(there[0].will);
-      check(!isSaid, `none of the living: the will of ${clientId} is out, and it is ${where}`);
+      const isPublished = there[0] !== undefined && this.wills.has(there[0].will);
+      check(!isPublished, `none of the living: the will of ${clientId} is out, and it is ${where}`);
     }
     this.mustNotLeak();
   }
@@ -206,7 +210,7 @@ export class IdsWorld {
     const counts: Record<string, number> = {};
     for (const { dict } of this.living)
       for (const [name, count] of Object.entries(dict.counts())) counts[name] = (counts[name] ?? 0) + count;
-    const { entries, kept, wills, entrusted, ...underWay } = counts;
+    const { entries, kept, wills, willCopies, ...underWay } = counts;
     const pending = Object.entries(underWay).filter(([, count]) => count > 0);
     check(
       pending.length === 0,
@@ -225,8 +229,11 @@ export class IdsWorld {
       .filter(({ will }) => will);
     check(wills === left.length, `nothing leaks: ${wills} wills of ${left.length} connections`);
     // After a cut of two connections the older one may stay, when the younger one has taken its will away.
-    if (this.isCalm && this.living.filter(({ isFormer }) => !isFormer).length > 1)
-      check(entrusted === wills, `nothing leaks: ${entrusted} wills are with others, and there are ${wills}`);
+    if (this.isCalm && this.living.filter(({ isPreviousRelease }) => !isPreviousRelease).length > 1)
+      check(
+        willCopies === wills,
+        `nothing leaks: ${willCopies} wills are with others, and there are ${wills}`,
+      );
     if (this.living.length > 1)
       check(kept === ids.size, `nothing leaks: ${kept} ids are kept, ${ids.size} are used`);
   }

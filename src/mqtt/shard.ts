@@ -24,7 +24,7 @@ import { BrokerPublisher } from './publish/broker-publisher.js';
 import { Publication } from './publish/publication.js';
 import { Router } from './routing/router.js';
 import { ClosingSessions } from './session/closing.js';
-import type { Farewell } from './session/disconnect.js';
+import type { WillPolicy } from './session/disconnect.js';
 import { DropLog } from './session/drop-log.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
@@ -43,7 +43,7 @@ export class Shard {
   readonly features: Features;
   readonly serverReference: string | undefined;
   /** The reason code with which newcomers are sent to another node; 0 while they are welcome. */
-  elsewhere = 0;
+  redirectReason = 0;
   readonly links: Links;
   readonly counters: CounterBlock;
   readonly authenticator: Authenticator;
@@ -167,7 +167,7 @@ export class Shard {
   beginTurn(): number {
     this.sender.nowMs = this.env.clock.wallMs();
     if (this.egress !== null) this.egress.isPressed = false;
-    return this.router.cacheLease.look(this.env.clock.monotonicMs());
+    return this.router.cacheLease.check(this.env.clock.monotonicMs());
   }
 
   /** Keep-alive and connect time-outs: a part of the connections each time. Gauges. */
@@ -275,7 +275,7 @@ export class Shard {
   }
 
   /** Some tenants are kept elsewhere now. */
-  place(places: StorePeers): void {
+  onTenantsMoved(places: StorePeers): void {
     this.router.place(places);
     this.inboxConsumers.lose(({ store, session }) => store !== session.tenant.store);
     this.endTurn();
@@ -299,7 +299,7 @@ export class Shard {
   // -- the end -----------------------------------------------------------------------------------------------
 
   /** Ends all connections: MQTT 5 clients are told 0x8B, or where to go; wills are published as the setting says. */
-  drain(farewell: Farewell): void {
+  drain(farewell: WillPolicy): void {
     if (this.draining) return;
     this.draining = true;
     const isPointed = this.serverReference !== undefined;
@@ -311,7 +311,7 @@ export class Shard {
    * Has clients go, those first who have been here longest: who has just come back is not sent off again. `countMax`: of
    * those that have a session; all connections if it is left out.
    */
-  sendAway(reasonCode: number, why: string, farewell: Farewell, countMax?: number): void {
+  sendAway(reasonCode: number, why: string, farewell: WillPolicy, countMax?: number): void {
     this.connections.disconnectOldest(reasonCode, why, farewell, countMax);
     this.endTurn();
   }

@@ -61,7 +61,7 @@ import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { LISTENER_KINDS, type ListenerKind } from '../config/security.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
-import { admissionMemory, vacate } from '../mqtt/connection/admission.js';
+import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
 import { openSharedPort, type SharedPort } from '../mqtt/io/shared-port.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
@@ -378,7 +378,7 @@ class Node {
     this.control.groups.ofPeer(thread.peer)?.peerLost(thread.peer);
     if (thread.role === 'apply' && this.stored !== undefined) forgetStoredClients(this.stored);
     if (thread.linkedAs !== undefined) this.control.remote.listens(thread.linkedAs, 0);
-    if (thread.role === 'mqtt') vacate(this.admission.memory, thread.index);
+    if (thread.role === 'mqtt') releaseThreadSlots(this.admission.memory, thread.index);
     const nowMs = performance.now();
     const recent = (this.deaths.get(thread) ?? []).filter(atMs => nowMs - atMs < RESTART_WINDOW_MS);
     this.deaths.set(thread, [...recent, nowMs]);

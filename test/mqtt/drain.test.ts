@@ -71,7 +71,7 @@ describe('clients that are to use another node', () => {
   it('are refused as newcomers while the node takes none', () => {
     broker = new Broker({ serverReference: 'mqtt.example:1883' });
     const [shard] = broker.shards;
-    shard!.elsewhere = 0x9c;
+    shard!.redirectReason = 0x9c;
     const [young, old] = [broker.socket(), broker.socket()];
     young.sendConnect({});
     old.sendConnect({ version: 4 });
@@ -79,7 +79,7 @@ describe('clients that are to use another node', () => {
     young.take('connack', { reasonCode: 0x9c, properties: { serverReference: 'mqtt.example:1883' } });
     old.take('connack', { returnCode: 3 });
     expect([young.closed, old.closed]).toEqual([true, true]);
-    shard!.elsewhere = 0;
+    shard!.redirectReason = 0;
     broker.connect();
   });
 

@@ -37,12 +37,12 @@ export function admissionMemory(threads: number): SharedArrayBuffer {
 }
 
 /** Gives back the places of a thread that has ended. */
-export function vacate(memory: SharedArrayBuffer, thread: number): void {
+export function releaseThreadSlots(memory: SharedArrayBuffer, thread: number): void {
   Atomics.store(new Int32Array(memory), (1 + thread) * LINE_WORDS, 0);
 }
 
 /** One thread's view of the shared memory. */
-export class Admission implements Places {
+export class Admission implements ConnectionSlots {
   /** Connections of this thread that got no place. */
   refused = 0;
   private readonly limits: AdmissionLimits;

@@ -1,6 +1,6 @@
 import type { Log } from '../../base/env.js';
 import type { Connection } from './connection.js';
-import type { TurnedAway } from './transport.js';
+import type { OnRejected } from './transport.js';
 
 /** Lines at level info that a thread writes a second; what comes beyond is counted in the next one. */
 const LINES_A_SECOND_MAX = 50;
@@ -33,7 +33,7 @@ export class ClientLog {
   }
 
   /** Before anything of MQTT was said. */
-  readonly notAdmitted: TurnedAway = (remoteAddress, remotePort, why) =>
+  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) =>
     this.info({ remoteAddress, remotePort }, why);
 
   private info(fields: object, why: string): void {

@@ -1,7 +1,7 @@
 import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
 import { recheck } from '../auth/recheck.js';
 import { REASON } from '../codec/packet.js';
-import type { Farewell } from '../session/disconnect.js';
+import type { WillPolicy } from '../session/disconnect.js';
 import type { Shard } from '../shard.js';
 import { Connection } from './connection.js';
 import type { Peer } from './transport.js';
@@ -86,7 +86,7 @@ export class ConnectionTable {
    * Disconnects up to `countMax` clients that have a session, or every connection if `countMax` is left out. The oldest
    * go first, so that a client that has just reconnected is not sent away again.
    */
-  disconnectOldest(reasonCode: number, why: string, farewell: Farewell, countMax?: number): void {
+  disconnectOldest(reasonCode: number, why: string, farewell: WillPolicy, countMax?: number): void {
     let left = countMax ?? Number.POSITIVE_INFINITY;
     for (const connection of this.byId.values()) {
       if (countMax !== undefined && connection.session === null) continue;

@@ -34,7 +34,7 @@ import {
 import type { PublishView } from '../codec/publish-view.js';
 import type { Publication } from '../publish/publication.js';
 import { Connect } from '../session/connect.js';
-import { endSession, type Farewell, onDisconnect } from '../session/disconnect.js';
+import { endSession, type WillPolicy, onDisconnect } from '../session/disconnect.js';
 import { decidePublish, receivePublish, receivePubrel } from '../session/publish-in.js';
 import { receiveAck, resumeSending } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
@@ -350,7 +350,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   // -- the end -----------------------------------------------------------------------------------------------
 
   /** The client broke a rule, or we cannot go on with it: it is told why where its version can be, and closed. */
-  fail(reasonCode: number, clause: string, why: string, farewell: Farewell = 'keep-will'): void {
+  fail(reasonCode: number, clause: string, why: string, farewell: WillPolicy = 'keep-will'): void {
     if (this.peer === null) return;
     this.shard.counters.values[VIOLATIONS + violationOf(reasonCode)]! += 1;
     if (this.session === null && this.connect !== null) return this.connect.refuse(reasonCode, why, clause);
@@ -359,7 +359,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   }
 
   /** DISCONNECT from us where the version has it, then the end. */
-  disconnect(reasonCode: number, why: string, farewell: Farewell, by: number = ENDED_BY.SERVER): void {
+  disconnect(reasonCode: number, why: string, farewell: WillPolicy, by: number = ENDED_BY.SERVER): void {
     if (this.peer === null) return;
     if (this.version === 5 && this.session !== null) {
       const reasonString = this.wantsProblems ? why : undefined;

@@ -145,7 +145,7 @@ export interface ListenerCounters {
   acceptErrors: number;
 }
 
-/** What a newcomer gets; see {@link Places}. */
+/** What a newcomer gets; see {@link ConnectionSlots}. */
 export const PLACE = {
   /** None: it is closed at once. */
   NONE: 0,
@@ -157,7 +157,7 @@ export const PLACE = {
 export type Place = (typeof PLACE)[keyof typeof PLACE];
 
 /** Room for connections. Asked when a socket is accepted, on every transport, before anything is made for it. */
-export interface Places {
+export interface ConnectionSlots {
   take(): Place;
   /** The socket is closed; called once for each `take` but NONE. */
   giveBack(place: Place): void;
@@ -168,16 +168,16 @@ export interface ListenerOptions {
   readonly host: string;
   /** 0 asks the kernel for a free one. */
   readonly port: number;
-  readonly places: Places;
+  readonly slots: ConnectionSlots;
   /** Longest queue of connections waiting in the kernel for accept(); the kernel caps it at somaxconn. */
   readonly backlog: number;
   /** How long `end` may take to flush. */
   readonly endTimeoutMs: number;
   /** Hears of who is turned away before it is a peer, and why. */
-  readonly turnedAway?: TurnedAway | undefined;
+  readonly onRejected?: OnRejected | undefined;
 }
 
-export type TurnedAway = (
+export type OnRejected = (
   remoteAddress: string | undefined,
   remotePort: number | undefined,
   why: string,

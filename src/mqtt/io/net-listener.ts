@@ -104,7 +104,7 @@ export class NetListener implements Listener, NetPeerOwner {
   }
 
   #connection(socket: Socket, take: TakeSocket): void {
-    const { places } = this.#options;
+    const { slots } = this.#options;
     const place = this.#closed === undefined ? places.take() : PLACE.NONE;
     if (place === PLACE.NONE) {
       this.counters.refusedAtLimit++;
@@ -136,7 +136,7 @@ export class NetListener implements Listener, NetPeerOwner {
     remotePort = socket.remotePort,
   ): void {
     this.counters.handshakeFailed++;
-    this.#options.turnedAway?.(remoteAddress, remotePort, why);
+    this.#options.onRejected?.(remoteAddress, remotePort, why);
     socket.destroy();
   }
 

@@ -104,7 +104,7 @@ export class HandleListener implements Listener {
     if (peer.handler === undefined) {
       this.counters.handshakeFailed++;
       const why = 'the connection does not begin with a PROXY header';
-      this.#options.turnedAway?.(peer.remoteAddress, peer.remotePort, why);
+      this.#options.onRejected?.(peer.remoteAddress, peer.remotePort, why);
     }
     if (peer.previous === undefined) this.#first = peer.next;
     else peer.previous.next = peer.next;

@@ -24,7 +24,7 @@ export async function probeTcpHandle(): Promise<boolean> {
         host: '127.0.0.1',
         port: 0,
         backlog: 1,
-        places: ONE_PLACE,
+        slots: ONE_PLACE,
         endTimeoutMs: PROBE_TIMEOUT_MS,
         handshakeTimeoutMs: PROBE_TIMEOUT_MS,
         proxyProtocol: false,

@@ -13,7 +13,7 @@ import type { Call } from './caller.js';
 
 /** Other threads are waited for only where the publisher can be told that a queue there was full. */
 export function asksForRoom({ qos, isRemote, passIsV5 }: Publication, publisher: Source): boolean {
-  return qos > 0 && (isRemote ? passIsV5 : publisher.hearsReasons);
+  return qos > 0 && (isRemote ? passIsV5 : publisher.supportsReasonCodes);
 }
 
 /** Called once for each thread. */

@@ -50,7 +50,7 @@ class IncomingLink {
 class SourceQueue extends Publisher {
   readonly sourceKey = 0;
   readonly clientId = '';
-  readonly hearsReasons = true;
+  readonly supportsReasonCodes = true;
   private readonly ingress: Ingress;
   private readonly link: IncomingLink;
   private counted = 0;
@@ -86,7 +86,7 @@ class SourceQueue extends Publisher {
     this.countedBytes = pendingBytes;
   }
 
-  protected onRoom(): void {
+  protected onPendingDecreased(): void {
     this.count();
     this.ingress.relieve(this.link);
   }

@@ -16,7 +16,7 @@ import { statusOf } from './store-calls.js';
 export class BrokerPublisher extends Publisher {
   readonly sourceKey = 0;
   readonly clientId = '';
-  readonly hearsReasons = true;
+  readonly supportsReasonCodes = true;
 
   publish(tenant: Tenant, publication: Publication): void {
     const bytes = publication.topicBytes;
@@ -38,7 +38,7 @@ export class BrokerPublisher extends Publisher {
     this.router.caller.reply(replyPeer, replyIncarnation, replyCall, statusOf(publication));
   }
 
-  protected onRoom(): void {}
+  protected onPendingDecreased(): void {}
 
   /** The message counts as failed; whoever asked for it asks again. */
   onStoreLost(): void {}

@@ -12,7 +12,7 @@ export interface Source {
   /** Of the connection that has, or had, a stored session; 0: none. */
   readonly attachment: number;
   /** It can be told why a message is not kept; if not, it waits until it is. */
-  readonly hearsReasons: boolean;
+  readonly supportsReasonCodes: boolean;
   /** An answer that `publication` waited for has come; its `failure` says if it was not OK. */
   settle(publication: Publication): void;
   /** A store died with a message of ours: whether it has it is unknown. */
@@ -54,7 +54,7 @@ export abstract class Publisher implements Source {
   private stepsUnderWay = 0;
   abstract readonly sourceKey: number;
   abstract readonly clientId: string;
-  abstract readonly hearsReasons: boolean;
+  abstract readonly supportsReasonCodes: boolean;
 
   get attachment(): number {
     return 0;
@@ -236,7 +236,7 @@ export abstract class Publisher implements Source {
       this.next -= this.head;
       this.head = 0;
     }
-    this.onRoom();
+    this.onPendingDecreased();
   }
 
   /** The message is with all that must have it, or its `failure` says why not. */
@@ -246,7 +246,7 @@ export abstract class Publisher implements Source {
   protected onKept(_publication: Publication): void {}
 
   /** Fewer messages are pending than before. */
-  protected abstract onRoom(): void;
+  protected abstract onPendingDecreased(): void;
 
   abstract onStoreLost(): void;
 }

@@ -60,7 +60,7 @@ export abstract class AckCall implements Call {
   onReply(status: number, body: ByteReader): void {
     if (this.endsConnection(status)) return this.onLost();
     // Whoever cannot be told that it is not kept waits until it is.
-    if (status === STATUS.NO_QUORUM && !this.publisher.hearsReasons) return this.send();
+    if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.send();
     if (status !== STATUS.OK) this.refuse(this.publication.will === 0 ? status : failureOfWill(status, body));
     this.publisher.settle(this.publication);
   }

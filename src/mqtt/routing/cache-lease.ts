@@ -44,7 +44,7 @@ export class CacheLease {
   }
 
   /** To be called with the time (monotonic milliseconds) when work from outside begins, and in each tick; gives it back. */
-  look(nowMs: number): number {
+  check(nowMs: number): number {
     if (this.nowMs === null) return nowMs;
     if (!this.hasBegun) this.begin();
     const stoodStill = nowMs - this.lookedMs > STANDSTILL_MS;
@@ -85,7 +85,7 @@ export class CacheLease {
       () => {
         this.asked--;
         const nowMs = this.nowMs!();
-        this.look(nowMs);
+        this.check(nowMs);
         if (askedMs < this.resumedMs) return;
         this.trustedUntilMs = nowMs + TRUST_MS;
         this.isCurrent = true;

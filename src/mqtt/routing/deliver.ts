@@ -30,7 +30,7 @@ export function deliver(
 
 /** A session's queue had no room for the message. */
 export function tellFull(publication: Publication, publisher: Source | null): void {
-  if (publisher?.hearsReasons !== false && publication.failure === 0)
+  if (publisher?.supportsReasonCodes !== false && publication.failure === 0)
     publication.refuse(REASON.quotaExceeded);
 }
 

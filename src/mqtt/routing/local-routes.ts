@@ -66,7 +66,7 @@ export class RouteChange implements Call {
   }
 
   /** This shard has one more live subscription to the filter; `wants`: see {@link wantsOf}. */
-  addShard(filter: string, group: string, ordered: boolean, wants: number): void {
+  addSubscription(filter: string, group: string, ordered: boolean, wants: number): void {
     const { tenant } = this;
     const key = group === '' ? filter : groupKey(group, ordered, filter);
     let route = tenant.routes.get(key);
@@ -165,7 +165,7 @@ export class LocalRoutes {
   }
 
   /** This shard has one live subscription less. Nobody waits for it to be in effect. */
-  removeShard(tenant: Tenant, filter: string, group: string, ordered: boolean): void {
+  removeSubscription(tenant: Tenant, filter: string, group: string, ordered: boolean): void {
     const route = tenant.routes.get(group === '' ? filter : groupKey(group, ordered, filter));
     if (route === undefined) return;
     route.count--;

@@ -124,7 +124,7 @@ export class SharedRouter {
   /** Whoever cannot be told waits for the store here. */
   private withoutMajority(publication: Publication, group: TopicGroup, publisher: Source): void {
     if (publication.isRemote) publication.refuse(STATUS.NO_QUORUM);
-    else if (publisher.hearsReasons) publication.refuse(failureOf(STATUS.NO_QUORUM));
+    else if (publisher.supportsReasonCodes) publication.refuse(failureOf(STATUS.NO_QUORUM));
     else this.deliverOffline(publication, group, publisher);
   }
 
@@ -223,7 +223,7 @@ const NOBODY: Source = {
   sourceKey: 0,
   clientId: '',
   attachment: 0,
-  hearsReasons: true,
+  supportsReasonCodes: true,
   settle: publication => {
     publication.waits--;
   },
@@ -362,7 +362,7 @@ class HostOffer implements FrameCall {
 class OfferAnswer implements Source {
   readonly clientId = '';
   readonly attachment = 0;
-  readonly hearsReasons = true;
+  readonly supportsReasonCodes = true;
   readonly sourceKey: number;
   private readonly shared: SharedRouter;
   private readonly publication: Publication;

@@ -68,7 +68,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     // 3.2.2.2 has a code for a limit that the server was given, and MQTT 3 one for a server that is unavailable.
     if (!connection.remote.admitted)
       return this.refuse(REASON.quotaExceeded, 'the broker has as many connections as it may have');
-    if (shard.elsewhere > 0) return this.refuse(shard.elsewhere, 'this node takes no new clients now');
+    if (shard.redirectReason > 0) return this.refuse(shard.redirectReason, 'this node takes no new clients now');
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
     const refusal = checkConnect(packet, shard);

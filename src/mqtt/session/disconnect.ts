@@ -11,7 +11,7 @@ import { detach } from './subscribe.js';
 import { willOf } from './will.js';
 
 /** What becomes of the will when a connection ends. */
-export type Farewell =
+export type WillPolicy =
   | 'keep-will'
   | 'drop-will'
   /** The server stops: who does not come back after it has died. */
@@ -42,7 +42,7 @@ export function clampExpiry(seconds: number, secondsMax: number): number {
 }
 
 /** Removes the session of a closed connection from its shard, and releases the client id when that is complete. */
-export function endSession(session: Session, farewell: Farewell): void {
+export function endSession(session: Session, farewell: WillPolicy): void {
   const { shard, inboxConsumer, tenant, clientId, connection } = session;
   if (inboxConsumer !== null) shard.inboxConsumers.remove(inboxConsumer);
   if (session.opened) shard.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;

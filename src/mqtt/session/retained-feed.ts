@@ -41,7 +41,7 @@ export class RetainedFeed implements Source {
   readonly sourceKey = 0;
   readonly clientId = '';
   readonly attachment = 0;
-  readonly hearsReasons = true;
+  readonly supportsReasonCodes = true;
   private readonly session: Session;
   private readonly messagesMax: number;
   /** Not looked up yet, by filter, in order. */

@@ -29,7 +29,7 @@ export class Session extends Publisher {
   readonly connection: Connection;
   readonly clientId: string;
   readonly sourceKey: number;
-  readonly hearsReasons: boolean;
+  readonly supportsReasonCodes: boolean;
   identity: Identity;
   /** The authentication method of CONNECT; null when there was none. */
   authMethod: string | null = null;
@@ -72,7 +72,7 @@ export class Session extends Publisher {
     this.identity = identity;
     this.rights = shard.rights;
     this.clientId = identity.clientId;
-    this.hearsReasons = connection.version === 5;
+    this.supportsReasonCodes = connection.version === 5;
     this.sourceKey = shard.sourceKeyOf(identity.clientId);
     this.windowMax = Math.min(receiveMax, shard.limits.inflightOutboundMax);
   }
@@ -152,7 +152,7 @@ export class Session extends Publisher {
     if (publication.qos === 2 && !publication.isWill) this.inbound!.wait(publication.packetId);
   }
 
-  protected onRoom(): void {
+  protected onPendingDecreased(): void {
     const { limits } = this.shard;
     if (
       this.pendingCount * 2 <= limits.pendingPublishMax &&

@@ -225,7 +225,7 @@ export function detach(session: Session, text: string): boolean {
   shard.counters.values[SUBSCRIPTIONS]! -= 1;
   const filter = parseFilter(text, shard.topicLimits) as Filter;
   unlink(session, old, filter.filter);
-  session.router.routes.removeShard(tenant, filter.filter, groupOf(filter), isOrdered(filter));
+  session.router.routes.removeSubscription(tenant, filter.filter, groupOf(filter), isOrdered(filter));
   return true;
 }
 
@@ -304,7 +304,7 @@ function forget(
 
 /** This shard's route for a subscription; one that is not new waits until it is in effect. */
 export function addShardRoute(change: RouteChange, filter: Filter, isNew: boolean, wants: number): void {
-  if (isNew) change.addShard(filter.filter, groupOf(filter), isOrdered(filter), wants);
+  if (isNew) change.addSubscription(filter.filter, groupOf(filter), isOrdered(filter), wants);
   else change.await(filter.filter, groupOf(filter), isOrdered(filter), wants);
 }
 

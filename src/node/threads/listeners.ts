@@ -7,8 +7,8 @@ import type {
   Accept,
   Listener,
   ListenerOptions,
-  Places,
-  TurnedAway,
+  ConnectionSlots,
+  OnRejected,
 } from '../../mqtt/connection/transport.js';
 import { listenTcp } from '../../mqtt/io/tcp.js';
 import { listenTls } from '../../mqtt/io/tls.js';
@@ -34,16 +34,16 @@ const WS_HELD_TOTAL_BYTES = 256 * 1024 * 1024;
 export async function openListeners(
   config: Config,
   accept: Accept,
-  places: Places,
+  places: ConnectionSlots,
   opened: readonly Opened[],
-  turnedAway: TurnedAway,
+  turnedAway: OnRejected,
 ): Promise<Listener[]> {
   const listeners: Listener[] = [];
   try {
     for (const kind of LISTENER_KINDS) {
       if (!config.listeners[kind].enabled) continue;
       const shared = opened.find(other => other.kind === kind);
-      listeners.push(await open(config, kind, accept, { places, turnedAway }, shared));
+      listeners.push(await open(config, kind, accept, { slots, onRejected }, shared));
     }
   } catch (error) {
     await Promise.all(listeners.map(listener => listener.destroy()));

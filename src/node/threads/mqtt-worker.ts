@@ -14,7 +14,7 @@ import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
 import type { Listener } from '../../mqtt/connection/transport.js';
 import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
-import type { Farewell } from '../../mqtt/session/disconnect.js';
+import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
 import { type Auth, openAuth } from '../../plugin/io/auth.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
@@ -276,7 +276,7 @@ class MqttWorker {
         this.mesh.remove(control.peer);
         return;
       case 'places':
-        this.shard.place(control.places);
+        this.shard.onTenantsMoved(control.places);
         return;
       case 'evicted':
         this.shard.sendAway(REASON.serverShuttingDown, 'this node was evicted from its cluster', 'keep-will');
@@ -323,7 +323,7 @@ class MqttWorker {
     const { serverReference } = this.config.shutdown;
     const hasMoved = isForGood && serverReference !== undefined;
     const reason = hasMoved ? REASON.serverMoved : REASON.useAnotherServer;
-    this.shard.elsewhere = isClosed ? reason : 0;
+    this.shard.redirectReason = isClosed ? reason : 0;
     if (count > 0) this.shard.sendAway(reason, 'another node is to serve this client', this.farewell, count);
   }
 

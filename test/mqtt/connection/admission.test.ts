@@ -1,7 +1,7 @@
 import { Worker } from 'node:worker_threads';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { Admission, admissionMemory, vacate } from '../../../src/mqtt/connection/admission.js';
+import { Admission, admissionMemory, releaseThreadSlots } from '../../../src/mqtt/connection/admission.js';
 import { PLACE, type Place } from '../../../src/mqtt/connection/transport.js';
 
 const BUILT = new URL('../../../dist/src/mqtt/connection/admission.js', import.meta.url).href;
@@ -41,7 +41,7 @@ describe('places', () => {
     each[1]!.take();
     each[1]!.take();
     expect(each[0]!.take()).toBe(PLACE.REFUSAL);
-    vacate(memory, 1);
+    releaseThreadSlots(memory, 1);
     expect([each[0]!.take(), each[0]!.take(), each[0]!.take()]).toEqual([1, 1, 2]);
   });
 

@@ -24,7 +24,7 @@ describe.each([
   const open = async (connectionsMax: number) => {
     recorders = [];
     places = placesFor(connectionsMax);
-    listener = await listenWs({ ...wsOptions(), places, tls }, peer => {
+    listener = await listenWs({ ...wsOptions(), slots, tls }, peer => {
       const recorder = new Recorder(peer);
       recorders.push(recorder);
       return recorder;

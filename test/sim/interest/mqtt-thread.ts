@@ -35,7 +35,7 @@ export interface Published {
 class SimPublisher extends Publisher {
   readonly sourceKey = 0;
   readonly clientId = '';
-  readonly hearsReasons = true;
+  readonly supportsReasonCodes = true;
   readonly published: Published;
 
   constructor(router: Router, published: Published) {
@@ -44,7 +44,7 @@ class SimPublisher extends Publisher {
   }
 
   protected acknowledge(): void {}
-  protected onRoom(): void {}
+  protected onPendingDecreased(): void {}
   onStoreLost(): void {}
 }
 
@@ -92,7 +92,7 @@ export class SimMqtt {
     this.tenant = this.router.tenant('acme');
     const { cacheLease } = this.router;
     cacheLease.watch(thread.nowMs);
-    thread.every(TICK_MS, () => cacheLease.look(thread.nowMs()));
+    thread.every(TICK_MS, () => cacheLease.check(thread.nowMs()));
   }
 
   take(from: SimMatch, frame: Buffer): void {
@@ -122,18 +122,18 @@ export class SimMqtt {
 
   subscribe(filter: string, done: () => void): void {
     const change = this.router.routes.change(this.tenant, done);
-    change.addShard(filter, '', false, WANTS.LIVE | WANTS.QUEUED);
+    change.addSubscription(filter, '', false, WANTS.LIVE | WANTS.QUEUED);
     change.commit();
   }
 
   unsubscribe(filter: string): void {
-    this.router.routes.removeShard(this.tenant, filter, '', false);
+    this.router.routes.removeSubscription(this.tenant, filter, '', false);
   }
 
   /** A client's message is read from its socket. */
   publish(published: Published): void {
     const { router, tenant, node } = this;
-    router.cacheLease.look(this.thread.nowMs());
+    router.cacheLease.check(this.thread.nowMs());
     published.readMs = node.world.time.nowMs;
     const bytes = Buffer.from(published.topic);
     const publication = new Publication();

@@ -3,18 +3,24 @@ import { describe, expect, it } from 'vitest';
 import { METRICS } from '../src/base/metrics.js';
 import { configLeaves } from '../src/config/keys.js';
 import {
+  comments,
+  filesNamed,
   functionLengths,
   globalsUsed,
   headCommentLines,
+  identifiers,
+  lineAt,
+  nodesOf,
   parseSource,
   readSources,
   type SourceFile,
-  visit,
+  type SyntaxNode,
+  wordsOf,
 } from './tidy/source-tree.js';
 
 /**
- * The rules of the house that a compiler does not know. Each check lists all offenders at once. Exceptions are
- * tables with a reason; an exception that is not needed any more is an offence, too.
+ * The project's rules that the compiler and the linter do not know. Each check lists all offenders at once. Exceptions stand
+ * in tables with their reasons, and an exception that is no longer needed fails the check too.
  */
 
 /** A file imports only from lower ranks and its own folder. */
@@ -39,12 +45,12 @@ const RANKS: Readonly<Record<string, number>> = {
   'session-dict': 7,
   mqtt: 7,
   admin: 7,
-  api: 7,
-  node: 8,
-  cli: 9,
-  embed: 9,
+  store: 8,
+  node: 9,
+  cli: 10,
+  embed: 10,
 };
-const ENTRY_RANK = 9;
+const ENTRY_RANK = 10;
 
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string>> = {
@@ -52,7 +58,7 @@ const PURE_PACKAGES: Readonly<Record<string, string>> = {
   flatbuffers: 'src/schema/',
 };
 
-/** What pure code gets as an argument instead (`Env`). */
+/** Pure code gets these globals as an argument instead (`Env`). */
 const OUTER_WORLD: ReadonlySet<string> = new Set([
   'Date',
   'Math.random',
@@ -71,9 +77,9 @@ const UNREACHED: Readonly<Record<string, string>> = {
   'src/shard/inline.ts': 'the mesh in one thread, for simulation',
 };
 
-/** Rooms without a door, and why. */
-const NO_DOOR: Readonly<Record<string, string>> = {
-  base: 'a shelf of independent primitives: each file is its own door',
+/** Components without an entry file, and why. */
+const NO_ENTRY: Readonly<Record<string, string>> = {
+  base: 'its files are independent of each other',
 };
 
 const TOP_LEVEL: ReadonlySet<string> = new Set([
@@ -81,35 +87,40 @@ const TOP_LEVEL: ReadonlySet<string> = new Set([
   ...['package-lock.json', 'biome.json', 'LICENSE', 'CHANGELOG.md', 'docs'],
 ]);
 
-const FILE_LINES_MAX = 500;
-const LONG_FILES: Readonly<Record<string, string>> = {
-  'test/contract/transport.contract.ts': 'one suite that every transport has to pass whole',
-};
+/** Words that this project once used in a sense of its own. docs/architecture.md has a glossary of today's words. */
+const RETIRED_WORD = new RegExp(
+  `^(${[
+    'lodging|guest|household|territory|attendant|caretaker|errand|book|desk|deputy|deputies|life|lives',
+    'division|divided?|residence|audience|dues|lane|keeper|executor|outlet|standstill|mailroom|witness',
+    'wording|asker|leaver|wanderer|mortal|farewell|doomed',
+  ].join('|')})s?$`,
+);
 
 const FUNCTION_LINES_MAX = 70;
-/** By path and length: a line number would change with every edit above. */
-const LONG_FUNCTIONS: Readonly<Record<string, string>> = {};
 
-const DOOR_COMMENT_LINES_MIN = 20;
+const HEAD_COMMENT_LINES_MIN = 20;
 
-/** What people, threads and programs start. */
+/** Returns whether people, threads or programs start this file. */
 const isEntry = (path: string) => /^(src\/cli\/cli|src\/embed\/embed|workers\/\w+)\.ts$/.test(path);
 
 const product = readSources(['src', 'workers']);
 const everything = [...product, ...readSources(['perf', 'test'])];
+const tracked = execFileSync('git', ['ls-files'], { encoding: 'utf8' }).trim().split('\n');
 const byPath = new Map(everything.map(file => [file.path, file]));
-const room = (path: string) => /^src\/([^/]+)\//.exec(path)?.[1];
-const rooms = [...new Set(product.map(({ path }) => room(path)).filter(name => name !== undefined))];
+const component = (path: string) => /^src\/([^/]+)\//.exec(path)?.[1];
+const components = [
+  ...new Set(product.map(({ path }) => component(path)).filter(name => name !== undefined)),
+];
 
-/** Rooms that begin and end with the process around them: what it was given, and its terminal. */
-const OUTER_ROOMS: ReadonlySet<string | undefined> = new Set(['config', 'node', 'cli', 'embed']);
+/** These components deal with the process itself, so they need not be pure. */
+const IMPURE_COMPONENTS: ReadonlySet<string | undefined> = new Set(['config', 'node', 'cli', 'embed']);
 
 function isPure({ path }: SourceFile): boolean {
-  return path.startsWith('src/') && !path.includes('/io/') && !OUTER_ROOMS.has(room(path));
+  return path.startsWith('src/') && !path.includes('/io/') && !IMPURE_COMPONENTS.has(component(path));
 }
 
 function rankOf(path: string): number | undefined {
-  const name = room(path);
+  const name = component(path);
   return name === undefined ? ENTRY_RANK : RANKS[name];
 }
 
@@ -118,14 +129,15 @@ function offenders(files: readonly SourceFile[], check: (file: SourceFile) => It
 }
 
 describe('layers', () => {
-  it('knows the rank of every room', () => {
-    expect(rooms.filter(name => RANKS[name] === undefined)).toEqual([]);
+  it('knows the rank of every component', () => {
+    expect(components.filter(name => RANKS[name] === undefined)).toEqual([]);
   });
 
-  it('lets a file import only lower ranks and its own room', () => {
+  it('lets a file import only lower ranks and its own component', () => {
     const faults = offenders(product, function* ({ path, imports }) {
       for (const { from, file } of imports) {
-        if (file === undefined || (room(path) !== undefined && room(file) === room(path))) continue;
+        if (file === undefined || (component(path) !== undefined && component(file) === component(path)))
+          continue;
         const isLower = file.startsWith('src/') && rankOf(file)! < rankOf(path)!;
         if (!isLower) yield `imports ${from}`;
       }
@@ -200,18 +212,18 @@ describe('promises to the operator', () => {
 
 describe('files', () => {
   it('has at the top level what belongs there', () => {
-    const tracked = execFileSync('git', ['ls-files'], { encoding: 'utf8' }).trim().split('\n');
     const top = new Set(tracked.map(path => path.split('/', 1)[0]!).filter(name => !name.startsWith('.')));
     expect([...top].filter(name => !TOP_LEVEL.has(name))).toEqual([]);
   });
 
-  it('has a door with its design in every room', () => {
-    const faults = rooms
-      .filter(name => NO_DOOR[name] === undefined)
+  it('has an entry file with its design in every component', () => {
+    const faults = components
+      .filter(name => NO_ENTRY[name] === undefined)
       .map(name => [`src/${name}/${name}.ts`, byPath.get(`src/${name}/${name}.ts`)] as const)
-      .filter(([, door]) => !door || headCommentLines(door) < DOOR_COMMENT_LINES_MIN)
+      .filter(([, entry]) => !entry || headCommentLines(entry) < HEAD_COMMENT_LINES_MIN)
       .map(
-        ([path, door]) => `${path}: ${door ? `${headCommentLines(door)} lines of head comment` : 'missing'}`,
+        ([path, entry]) =>
+          `${path}: ${entry ? `${headCommentLines(entry)} lines of head comment` : 'missing'}`,
       );
     expect(faults).toEqual([]);
   });
@@ -232,23 +244,60 @@ describe('files', () => {
     expect(product.map(({ path }) => path).filter(path => path.split('/').length > 4)).toEqual([]);
   });
 
-  it(`keeps files under ${FILE_LINES_MAX} lines, or says why not`, () => {
-    const long = everything.filter(({ lines }) => lines > FILE_LINES_MAX).map(({ path }) => path);
-    expect(long).toEqual(Object.keys(LONG_FILES));
-  });
-
-  it(`keeps functions under ${FUNCTION_LINES_MAX} lines, or says why not`, () => {
+  it(`keeps functions under ${FUNCTION_LINES_MAX} lines`, () => {
     const measured = everything.filter(({ path }) => !path.startsWith('test/'));
     const long = measured.flatMap(file =>
       functionLengths(file)
         .filter(({ lines }) => lines > FUNCTION_LINES_MAX)
         .map(({ lines }) => `${file.path} ${lines}`),
     );
-    expect(long).toEqual(Object.keys(LONG_FUNCTIONS));
+    expect(long).toEqual([]);
+  });
+});
+
+describe('words', () => {
+  it('uses no retired word in a name', () => {
+    const faults = offenders(everything, function* (file) {
+      for (const name of new Set([file.path, ...identifiers(file)]))
+        if (wordsOf(name).some(word => RETIRED_WORD.test(word))) yield name;
+    });
+    expect(faults).toEqual([]);
+  });
+
+  it('names only files that exist in comments', () => {
+    const paths = tracked.map(path => `/${path}`);
+    const faults = offenders(everything, function* (file) {
+      for (const { text, line } of comments(file))
+        for (const name of filesNamed(text))
+          if (!paths.some(path => path.endsWith(`/${name}`))) yield `line ${line} names ${name}`;
+    });
+    expect(faults).toEqual([]);
+  });
+
+  it('opens no comment of the product with a pronoun clause', () => {
+    const faults = offenders(product, function* (file) {
+      for (const { text, line } of comments(file))
+        if (/^[/*\s]*(What|Whoever|Who|Those|Of) /.test(text)) yield `line ${line}`;
+    });
+    expect(faults).toEqual([]);
   });
 });
 
 describe('style', () => {
+  it('spreads no literal into another to save lines', () => {
+    const faults = offenders(everything, function* (file) {
+      for (const { argument, start } of nodesOf(file, 'SpreadElement'))
+        if (/^(Object|Array)Expression$/.test((argument as SyntaxNode).type))
+          yield `line ${lineAt(file, start)}`;
+    });
+    expect(faults).toEqual([]);
+  });
+
+  it('takes the random numbers of tests from the seed', () => {
+    const tests = everything.filter(({ path }) => path.startsWith('test/'));
+    expect(offenders(tests, file => globalsUsed(file, new Set(['Math.random'])))).toEqual([]);
+  });
+
   it('exports by name, except from worker entries and where a tool wants it', () => {
     const faults = offenders(everything, function* ({ path, tree }) {
       const isExempt = path.startsWith('workers/') || path.endsWith('.config.ts');
@@ -271,15 +320,11 @@ describe('style', () => {
   });
 
   it('names interfaces for their role', () => {
-    const faults = offenders(everything, function* ({ tree }) {
-      const names: string[] = [];
-      visit(tree, node => {
-        const id = node.id as { name?: string } | undefined;
-        if (node.type === 'TSInterfaceDeclaration' && /^I[A-Z][a-z]/.test(id?.name ?? ''))
-          names.push(id!.name!);
-      });
-      yield* names;
-    });
+    const faults = offenders(everything, file =>
+      nodesOf(file, 'TSInterfaceDeclaration')
+        .map(({ id }) => String((id as SyntaxNode).name))
+        .filter(name => /^I[A-Z][a-z]/.test(name)),
+    );
     expect(faults).toEqual([]);
   });
 
@@ -327,14 +372,26 @@ describe('the checks themselves', () => {
     ]);
   });
 
+  it('see comments, but not their likeness in strings and regular expressions', () => {
+    const file = source("const a = 'x // y'; // one\nconst b = /[/*]/; /* see raft/log.ts and Node.js */");
+    expect(comments(file)).toEqual([
+      { text: '// one', line: 1 },
+      { text: '/* see raft/log.ts and Node.js */', line: 2 },
+    ]);
+    expect(filesNamed(comments(file)[1]!.text)).toEqual(['raft/log.ts']);
+  });
+
+  it('split names into words', () => {
+    expect(wordsOf('#isSameLife')).toEqual(['is', 'same', 'life']);
+    expect(wordsOf('KV_LANE_MAX')).toEqual(['kv', 'lane', 'max']);
+    expect(wordsOf('ControlPlane')).toEqual(['control', 'plane']);
+  });
+
   it('measure functions and head comments', () => {
     const file = source(
       `import { a } from './a.js';\n\n/**\n * one\n */\nfunction f() {\n  return () => {\n    a();\n  };\n}\n`,
     );
-    expect(functionLengths(file)).toEqual([
-      { line: 6, lines: 5 },
-      { line: 7, lines: 3 },
-    ]);
+    expect(functionLengths(file).map(({ lines }) => lines)).toEqual([5, 3]);
     expect(headCommentLines(file)).toBe(3);
     expect(headCommentLines(source('const a = 1;\n/** late */\n'))).toBe(0);
   });

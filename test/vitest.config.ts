@@ -41,7 +41,7 @@ export default defineConfig({
       }),
       project('pure', 1, { include: [PURE], isolate: false, restoreMocks: true }),
       project('sim', 1, { include: inFolder('sim') }),
-      project('e2e', 2, { include: inFolder('e2e'), ...FAST }),
+      project('e2e', 2, { include: inFolder('e2e'), maxConcurrency: 40, ...FAST }),
       project('cluster', 3, { include: inFolder('cluster'), ...ONE_AT_A_TIME, ...FAST }),
       project('long', 4, { include: inFolder('long'), ...ONE_AT_A_TIME }),
     ],

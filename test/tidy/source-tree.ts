@@ -23,8 +23,9 @@ export interface SourceFile {
   /** From the root of the project, with forward slashes. */
   readonly path: string;
   readonly text: string;
-  readonly lines: number;
   readonly tree: SyntaxNode;
+  /** All nodes of the tree, by their type. */
+  readonly nodes: ReadonlyMap<string, readonly SyntaxNode[]>;
   readonly imports: readonly Import[];
 }
 
@@ -48,7 +49,10 @@ export function readSources(folders: readonly string[]): SourceFile[] {
 export function parseSource(path: string, text: string): SourceFile {
   const tree = parseAst(text, { lang: 'ts' }, path) as unknown as SyntaxNode;
   const imports: Import[] = [];
+  const nodes = new Map<string, SyntaxNode[]>();
   visit(tree, node => {
+    if (!nodes.has(node.type)) nodes.set(node.type, []);
+    nodes.get(node.type)!.push(node);
     const source = node.source as SyntaxNode | null | undefined;
     const isImport = /^(Import|ExportNamed|ExportAll)(Declaration|Expression)$/.test(node.type);
     if (!isImport || typeof source?.value !== 'string') return;
@@ -58,7 +62,7 @@ export function parseSource(path: string, text: string): SourceFile {
       : undefined;
     imports.push({ from, file, isType: node.importKind === 'type' || node.exportKind === 'type' });
   });
-  return { path, text, lines: text.split('\n').length - 1, tree, imports };
+  return { path, text, tree, nodes, imports };
 }
 
 /** Calls `enter` for every node, with the node around it. */
@@ -77,12 +81,53 @@ export function visit(
   walk(node, undefined);
 }
 
+/** Returns all nodes of one type, such as 'Identifier'. */
+export function nodesOf(file: SourceFile, type: string): readonly SyntaxNode[] {
+  return file.nodes.get(type) ?? [];
+}
+
+export function identifiers(file: SourceFile): string[] {
+  return [...nodesOf(file, 'Identifier'), ...nodesOf(file, 'PrivateIdentifier')].map(({ name }) =>
+    String(name),
+  );
+}
+
+/** Splits a name in camel case, snake case or kebab case into lower-case words. */
+export function wordsOf(name: string): string[] {
+  return name.match(/[A-Z]?[a-z]+|[A-Z]+(?![a-z])/g)?.map(word => word.toLowerCase()) ?? [];
+}
+
+/** Returns the comments of a file. Consecutive line comments count as one. */
+export function comments(file: SourceFile): { text: string; line: number }[] {
+  const literals = [...nodesOf(file, 'Literal'), ...nodesOf(file, 'TemplateElement')];
+  let code = '';
+  for (const { start, end } of literals.sort((a, b) => a.start - b.start))
+    if (start >= code.length)
+      code += file.text.slice(code.length, start) + file.text.slice(start, end).replace(/./g, ' ');
+  code += file.text.slice(code.length);
+  let line = 1;
+  return [...code.matchAll(/\/\*[\s\S]*?\*\/|\/\/.*(?:\n *\/\/.*)*|\n/g)].flatMap(([text]) => {
+    const found = text === '\n' ? [] : [{ text, line }];
+    line += text.split('\n').length - 1;
+    return found;
+  });
+}
+
+/** Returns the source files and pages that a text names. Patterns with wildcards are left out. */
+export function filesNamed(text: string): string[] {
+  return [...text.matchAll(/(?<![\w/.*>}-])(?:\.\.?\/)*(\w[\w./-]*\.(?:ts|md|fbs))\b/g)].map(
+    ([, name]) => name!,
+  );
+}
+
 export function lineAt(file: SourceFile, position: number): number {
   return file.text.slice(0, position).split('\n').length;
 }
 
 /** Names of the outer world that a file uses: globals, and members of them like `Math.random`. */
 export function globalsUsed(file: SourceFile, names: ReadonlySet<string>): string[] {
+  const roots = new Set([...names].map(name => name.split('.').at(-1)));
+  if (!nodesOf(file, 'Identifier').some(({ name }) => roots.has(String(name)))) return [];
   const used: string[] = [];
   const declared = new Set<string>();
   visit(file.tree, (node, parent) => {
@@ -121,19 +166,12 @@ export function headCommentLines(file: SourceFile): number {
   return head ? head[0].slice(head[0].indexOf('/**')).split('\n').length : 0;
 }
 
-const FUNCTIONS: ReadonlySet<string> = new Set([
-  'FunctionDeclaration',
-  'FunctionExpression',
-  'ArrowFunctionExpression',
-]);
+const FUNCTIONS = ['FunctionDeclaration', 'FunctionExpression', 'ArrowFunctionExpression'];
 
 /** Functions, methods and arrows with their length in lines. */
-export function functionLengths(file: SourceFile): { line: number; lines: number }[] {
-  const found: { line: number; lines: number }[] = [];
-  visit(file.tree, node => {
-    if (!FUNCTIONS.has(node.type)) return;
-    const line = lineAt(file, node.start);
-    found.push({ line, lines: lineAt(file, node.end) - line + 1 });
-  });
-  return found;
+export function functionLengths(file: SourceFile): { start: number; lines: number }[] {
+  return FUNCTIONS.flatMap(type => nodesOf(file, type)).map(({ start, end }) => ({
+    start,
+    lines: file.text.slice(start, end).split('\n').length,
+  }));
 }

@@ -22,7 +22,10 @@ export class ClusterNode {
     this.args = [path.join(ROOT, 'dist', 'cli.js'), 'start', ...set.flatMap(one => ['--set', one])];
   }
 
-  /** Nodes `n0`, `n1`, … of one cluster, or one in none; not started. `more`: settings of each. */
+  /**
+   * Creates the nodes `n0`, `n1`, … of one cluster, or a lone node, without starting them. `more` gives each node's
+   * settings.
+   */
   static async make(
     directory: string,
     count: number,
@@ -32,10 +35,15 @@ export class ClusterNode {
     return Array.from({ length: count }, (_, at) => {
       const [port, metricsPort, clusterPort] = ports.slice(3 * at) as [number, number, number];
       return new ClusterNode(port, metricsPort, [
-        ...[`node.name=n${at}`, `node.dataDir=${path.join(directory, String(at))}`],
-        ...[`listeners.tcp.port=${port}`, 'listeners.ws.enabled=false', `metrics.port=${metricsPort}`],
+        `node.name=n${at}`,
+        `node.dataDir=${path.join(directory, String(at))}`,
+        `listeners.tcp.port=${port}`,
+        'listeners.ws.enabled=false',
+        `metrics.port=${metricsPort}`,
         ...(count === 1 ? [] : [`cluster.port=${clusterPort}`, `cluster.seeds=127.0.0.1:${ports[2]}`]),
-        ...['admin.port=0', 'rpc.port=0', ...more(at)],
+        'admin.port=0',
+        'rpc.port=0',
+        ...more(at),
       ]);
     });
   }
@@ -44,7 +52,7 @@ export class ClusterNode {
     return this.child!.pid!;
   }
 
-  /** Milliseconds until its listeners are open. */
+  /** Starts the node, and returns the milliseconds until its listeners were open. */
   async start(): Promise<number> {
     const startMs = performance.now();
     this.child = spawn(process.execPath, this.args, { stdio: 'ignore' });

@@ -1,8 +1,8 @@
 /**
- * `npm run perf -- cluster`: the same load on one node, and with publishers and subscribers on different nodes of a
- * cluster. All processes share this machine, so rates tell little; what a message costs in processor time, all nodes
- * together, tells what the way between nodes adds. Both alternate within a round; machine, rounds and medians as in run.ts.
- * A table of its own tells what a node needs to know the subscriptions of another (filters.ts).
+ * `npm run perf -- cluster` puts the same load on one node, and on a cluster with publishers and subscribers on
+ * different nodes. All processes share this machine, so rates say little. The CPU time of a message, summed over all
+ * nodes, shows the cost of the hop between nodes. The two setups alternate within a round, as in run.ts. A second table
+ * shows the cost of knowing another node's subscriptions (filters.ts).
  */
 import { execFile } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -25,24 +25,30 @@ const LOAD_MS = 180_000;
 interface ClusterRow {
   readonly name: string;
   readonly title: string;
-  /** Of the load generator, on one node and over several. */
+  /** The load generator's arguments, for one node and for the cluster. */
   readonly one: readonly string[];
   readonly across: readonly string[];
   readonly nodes: 2 | 3;
   /** The first node has subscribers, too. */
   readonly isOnAll?: boolean;
-  /** At least so many times the deliveries of one node, for each second of processor time or of the clock. */
+  /** The target as a multiple of one node's deliveries, per second of CPU time or of elapsed time. */
   readonly goal?: { readonly per: 'cpu' | 'second'; readonly factor: number };
-  /** Or so many deliveries a second. */
+  /** An absolute target, in deliveries a second. */
   readonly rateMin?: number;
-  /** Seconds of warm-up at least: several processes on few cores take long to compile what runs once a turn. */
+  /** The minimum warm-up in seconds. Several processes on few cores take long to compile code that runs once a turn. */
   readonly warmupMin?: number;
 }
 
 const pairs = (qos: number) => ['pairs', '-P', '200', '--qos', String(qos), '--window', '64'];
-/** At QoS 1 all that is under way fits into the queue of one member, which would lose the rest. */
+/** At QoS 1, all messages in flight must fit into one member's queue, or the rest would be dropped. */
 const shared = (qos: number, members: number) => [
-  ...['shared', '-P', '50', '-S', String(members), '--qos', String(qos)],
+  'shared',
+  '-P',
+  '50',
+  '-S',
+  String(members),
+  '--qos',
+  String(qos),
   ...(qos > 0 ? ['--window', '16', '--window-by', 'both'] : ['--window', '64']),
 ];
 
@@ -120,21 +126,23 @@ async function load(row: ClusterRow, isAcross: boolean, options: Options): Promi
   const nodes = await ClusterNode.make(directory, isAcross ? row.nodes : 1);
   try {
     await Promise.all(nodes.map(node => node.start()));
-    // A node that was alone for a moment has met the others by then.
+    // A node that started alone has found the others after this wait.
     if (isAcross) await sleep(MEET_MS);
     const ports = nodes.map(({ port }) => port);
     const [first, ...others] = ports;
     const readers = !isAcross ? [] : row.isOnAll === true ? ports : others;
     const args = [
       ...(isAcross ? row.across : row.one),
-      ...['--port', String(first), '--pid', nodes.map(({ pid }) => pid).join()],
+      '--port',
+      String(first),
+      '--pid',
+      nodes.map(({ pid }) => pid).join(),
       ...(readers.length > 0 ? ['--subscriber-port', readers.join()] : []),
-      ...[
-        '--warmup',
-        String(Math.max(options.warmup, row.warmupMin ?? 0)),
-        '--seconds',
-        String(options.seconds),
-      ],
+
+      '--warmup',
+      String(Math.max(options.warmup, row.warmupMin ?? 0)),
+      '--seconds',
+      String(options.seconds),
     ];
     const { stdout } = await promisify(execFile)(LOAD, args, { timeout: LOAD_MS });
     return JSON.parse(stdout);
@@ -168,7 +176,10 @@ function cells(row: ClusterRow, one: readonly unknown[], across: readonly unknow
   const isMet = lost === 0 && rates[1] >= rateMin && (goal === undefined || reached >= goal.factor);
   return [
     row.title,
-    ...[formatNumber(rates[0]), formatNumber(costs[0]), formatNumber(rates[1]), formatNumber(costs[1])],
+    formatNumber(rates[0]),
+    formatNumber(costs[0]),
+    formatNumber(rates[1]),
+    formatNumber(costs[1]),
     formatNumber(costs[0] / costs[1]),
     formatNumber(of(across, 'accounts.fewestOfAMember') / of(across, 'accounts.mostOfAMember')),
     String(lost),
@@ -197,7 +208,7 @@ function parse(args: readonly string[]): Options {
 
 interface Table {
   readonly head: readonly string[];
-  /** Columns of words. */
+  /** The indexes of the columns that hold text. */
   readonly left: readonly number[];
   readonly lines: readonly (readonly string[])[];
 }

@@ -1,7 +1,7 @@
 /**
- * `npm run perf -- deployments`: the same load on three nodes that do everything, and on two that serve clients with three
- * that keep what is stored. Publishers are at one node, subscribers at another, and what is stored has three voters each time.
- * All processes share this machine, so five of them have less of it each than three: processor time tells what a message costs.
+ * `npm run perf -- deployments` puts the same load on three nodes that run every module, and on two nodes for clients
+ * with three for storage. Publishers and subscribers are on different nodes, and the storage has three voters in both
+ * setups. All processes share this machine, so compare the CPU time of a message rather than the rates.
  */
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -60,9 +60,16 @@ async function run(
     await sleep(MEET_MS);
     const args = [
       ...load,
-      ...['--port', String(nodes[0]!.port), '--subscriber-port', String(nodes[1]!.port)],
-      ...['--pid', nodes.map(({ pid }) => pid).join()],
-      ...['--warmup', String(warmup), '--seconds', String(seconds)],
+      '--port',
+      String(nodes[0]!.port),
+      '--subscriber-port',
+      String(nodes[1]!.port),
+      '--pid',
+      nodes.map(({ pid }) => pid).join(),
+      '--warmup',
+      String(warmup),
+      '--seconds',
+      String(seconds),
     ];
     const { stdout } = await promisify(execFile)(LOAD, args, { timeout: LOAD_MS });
     return JSON.parse(stdout);

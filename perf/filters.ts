@@ -1,7 +1,7 @@
 /**
- * What it costs a node to know the subscriptions of another. Clients of node A subscribe to filters of their own, and each
- * SUBACK says that B has them; then B starts again and takes them in before it opens its listeners. Measured is the whole
- * process of B, beside the same node of a cluster without subscriptions.
+ * Measures the cost of knowing another node's subscriptions. Clients of node A subscribe to distinct filters, and each
+ * SUBACK confirms that node B has them. Then B restarts, and receives all filters before it opens its listeners. The
+ * memory of B's whole process is compared with that of the same node without subscriptions.
  */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
@@ -12,17 +12,17 @@ import { generate, type IPacket, parser } from 'mqtt-packet';
 import { ClusterNode } from './cluster-node.js';
 import { formatNumber } from './report.js';
 
-/** Until a garbage collection has had its occasion. */
+/** A garbage collection has had time to run after this wait. */
 const SETTLE_MS = 8_000;
 const FILTERS_OF_CLIENT = 10_000;
 const FILTERS_OF_PACKET = 1_000;
 /** Clients that subscribe at a time. */
 const CLIENTS_AT_ONCE = 8;
-/** Wanted for each million filters. */
+/** The targets for each million filters. */
 const SECONDS_MAX = 10;
 const MEGABYTES_MAX = 100;
 
-/** MB that a process has in memory, once it is at rest. */
+/** Returns the resident memory of a process at rest, in MB. */
 async function megabytes({ pid }: ClusterNode): Promise<number> {
   await sleep(SETTLE_MS);
   const [, kib] = /VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))!;

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import os from 'node:os';
 
-/** What every table must name: figures of different machines do not compare. */
+/** The machine that every table names, because figures of different machines cannot be compared. */
 export interface Machine {
   readonly cpu: string;
   readonly cores: number;

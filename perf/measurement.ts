@@ -26,7 +26,7 @@ function runLoad(args: readonly string[]): Promise<unknown> {
   });
 }
 
-/** Starts the target afresh, so that no row finds what another left behind, and stops it again. */
+/** Starts a new server for the measurement, so that no row sees the state of another, and stops it afterwards. */
 export async function measure(row: Row, target: TargetName, duration: Duration): Promise<Measurement> {
   try {
     const server = await startTarget(target);
@@ -35,13 +35,15 @@ export async function measure(row: Row, target: TargetName, duration: Duration):
       const result = await runLoad([
         ...row.load,
         ...(row.transport === 'ws' ? ['--ws'] : []),
-        ...['--port', String(port), '--pid', String(server.pid)],
-        ...[
-          '--warmup',
-          String(Math.max(duration.warmupSeconds, row.warmupMin ?? 0)),
-          '--seconds',
-          String(duration.seconds),
-        ],
+        '--port',
+        String(port),
+        '--pid',
+        String(server.pid),
+
+        '--warmup',
+        String(Math.max(duration.warmupSeconds, row.warmupMin ?? 0)),
+        '--seconds',
+        String(duration.seconds),
       ]);
       return { kind: 'measured', row: row.name, target, result };
     } finally {
@@ -52,7 +54,7 @@ export async function measure(row: Row, target: TargetName, duration: Duration):
   }
 }
 
-/** Messages that are not accounted for, or came wrongly; 0 is right. */
+/** Returns the number of messages that were lost, duplicated, reordered or refused. A correct run has none. */
 export function faults(result: unknown): number {
   const names = ['lost', 'duplicates', 'disordered', 'stray', 'unacknowledged', 'refused', 'disconnects'];
   let sum = (metric(result, 'refused') ?? 0) + (metric(result, 'disconnects') ?? 0);

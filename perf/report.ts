@@ -13,7 +13,7 @@ export interface Line {
   readonly spread: number;
   readonly toMosquitto: number;
   readonly toFloor: number;
-  /** What the goal compares: a ratio, or our median itself. */
+  /** The value that is compared with the goal: a ratio, or ShoalMQ's median itself. */
   readonly reached: number;
   readonly wanted: string;
   readonly verdict: 'met' | 'missed' | 'open';

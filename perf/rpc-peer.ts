@@ -20,7 +20,7 @@ import { bench, handlers, makeRpc, SERVER_ID } from './rpc-service.js';
 
 const PLAIN_PATH = '/bench.Bench/Echo';
 
-/** What a load counts: calls or messages. */
+/** The number of calls or messages that a load has completed. */
 interface Counter {
   count: number;
 }
@@ -110,7 +110,8 @@ function loadOurs(load: RpcLoad, port: number, counter: Counter): void {
       return;
     }
     case 'in-process': {
-      // In turns, as calls of a program come: answers that ask again would keep the process from all else.
+      // Calls are made in separate turns, as in a real program. Calling again from each answer would starve the event
+      // loop.
       const options = {};
       let open = 0;
       const turn = (): void => {

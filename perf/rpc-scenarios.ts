@@ -1,7 +1,10 @@
-/** `ours` goes the whole way: typed client, balancing, gRPC or the own process. `plain` is @grpc/grpc-js as it comes. */
+/**
+ * `ours` uses the whole stack: typed client, balancing, and gRPC or the in-process transport. `plain` is @grpc/grpc-js
+ * alone.
+ */
 export type RpcTarget = 'ours' | 'plain';
 
-/** What one process does with the other. */
+/** The kind of load that the client process puts on the server process. */
 export type RpcLoad = 'unary' | 'pipelined' | 'in-process' | 'chunks-up' | 'chunks-down';
 
 export interface RpcRow {

@@ -8,7 +8,7 @@ import type { RpcTransport } from '../src/rpc/transport.js';
 import { MuteAgent } from '../test/rpc/mute-agent.js';
 import { CHUNK_BYTES } from './rpc-scenarios.js';
 
-/** What is measured: bytes in, the same bytes out; and streams of chunks that somebody throws away. */
+/** The measured service echoes bytes, and has streams whose chunks the receiver discards. */
 export const bench = defineService('bench', {
   echo: unary({ request: opaque, response: opaque, balance: 'weighted-round-robin' }),
   batched: pipeline({ request: opaque, response: opaque, balance: 'consistent-hash' }),
@@ -40,7 +40,7 @@ export const handlers: Handlers<Bench> = {
   },
 };
 
-/** An agent of one member, who is known from the start, or registers here. */
+/** An agent with one member, which is either known from the start or registers locally. */
 class SmallAgent extends MuteAgent {
   private known: readonly AgentMember[];
   private readonly tell: (output: AgentOutput) => void;

@@ -45,7 +45,7 @@ export type RpcMeasurement =
       readonly reason: string;
     };
 
-/** What the processes tell. */
+/** A message from a measured process. */
 interface Told {
   readonly port?: number;
   readonly cpu?: NodeJS.CpuUsage;
@@ -56,7 +56,7 @@ interface Told {
   readonly cpuUs?: number;
 }
 
-/** The next message that has this; rejects when the process fails, ends or says nothing. */
+/** Resolves with the next message that has the given field. Rejects when the process fails, ends or stays silent. */
 function hear<K extends keyof Told>(child: ChildProcess, key: K, withinMs: number): Promise<Told> {
   return new Promise((resolve, reject) => {
     const finish = (settle: () => void): void => {

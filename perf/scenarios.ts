@@ -1,4 +1,4 @@
-/** What a goal compares with: a target's median of the same row, our own median of another row, or a number. */
+/** The reference of a goal: another server's median in the same row, ShoalMQ's median in another row, or a number. */
 export type Yardstick =
   | { readonly kind: 'target'; readonly target: TargetName }
   | { readonly kind: 'row'; readonly row: string }
@@ -21,7 +21,7 @@ export interface Row {
   readonly title: string;
   /** Arguments of the load generator; port, process and seconds are added. */
   readonly load: readonly string[];
-  /** Seconds of warm-up at least. */
+  /** The minimum warm-up, in seconds. */
   readonly warmupMin?: number;
   readonly transport: 'tcp' | 'ws';
   readonly targets: readonly TargetName[];
@@ -77,7 +77,7 @@ function fanIn(count: number): Row {
   };
 }
 
-/** So many that what a process takes once, and garbage that it has not collected yet, count for little. */
+/** With this many connections, fixed memory and uncollected garbage barely affect the figure. */
 function idle(transport: 'tcp' | 'ws', bytes: number): Row {
   return {
     name: `idle-${transport}`,
@@ -119,7 +119,7 @@ export const ROWS: readonly Row[] = [
   {
     name: 'pairs-200-rate',
     title: '200 pairs at 100 messages/s each, QoS 0, after 12 s',
-    // At this pace it takes so long until all is compiled, and the start's garbage is gone.
+    // At this rate, the JIT compiler and the first garbage collections need this long.
     load: ['pairs', '-P', '200', '--rate', '100'],
     warmupMin: 12,
     transport: 'tcp',

@@ -1,7 +1,7 @@
 /**
- * `npm run perf -- stored`: what stored things take of a node's memory and disk. Clients subscribe with a persistent session and go,
- * messages wait for them, and others are retained. Memory is that of the process after a start, without files that are mapped.
- * At the end all of it is moved to another group of stores.
+ * `npm run perf -- stored` measures the memory and disk of stored data. Clients subscribe with a persistent session and
+ * disconnect, messages are queued for them, and other messages are retained. Memory is that of the process after a
+ * start, without mapped files. At the end, all data is moved to another group of stores.
  */
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
@@ -20,7 +20,7 @@ const CLIENTS_AT_ONCE = 64;
 const PAYLOAD = Buffer.alloc(100, 'x');
 const WIDE_ROUNDS = 6;
 const IN_FLIGHT_MAX = 500;
-/** Until a garbage collection has had its occasion. */
+/** A garbage collection has had time to run after this wait. */
 const SETTLE_MS = 5_000;
 
 /** Sends packets one after the other; resolves when the last has had its answer. */
@@ -47,7 +47,7 @@ class Client {
     this.socket.write(generate(packet));
   }
 
-  /** Until at most so many answers are missing. */
+  /** Waits until at most the given number of answers is outstanding. */
   async atMost(owed: number): Promise<void> {
     while (this.owed > owed)
       await new Promise<void>((done, fail) => {
@@ -100,7 +100,7 @@ async function publish(
   client.end();
 }
 
-/** Of a node that has just started with all that is stored. */
+/** The footprint of a node that has just started with all the stored data. */
 async function memoryBytes(node: ClusterNode): Promise<number> {
   await sleep(SETTLE_MS);
   const status = readFileSync(`/proc/${node.pid}/status`, 'utf8');

@@ -96,8 +96,11 @@ function metrics(): string {
 
 function routes(): string {
   const all = [
-    ...[clusterRoutes(undefined, NOBODY), serviceRoutes(undefined), maintenanceRoutes(NOBODY)],
-    ...[kvRoutes(NOBODY, NOBODY, NOBODY), placeRoutes(NOBODY)],
+    clusterRoutes(undefined, NOBODY),
+    serviceRoutes(undefined),
+    maintenanceRoutes(NOBODY),
+    kvRoutes(NOBODY, NOBODY, NOBODY),
+    placeRoutes(NOBODY),
   ];
   return ['GET /metrics', 'GET /healthz', 'GET /readyz', ...all.flatMap(one => [...one.keys()])].join('\n');
 }

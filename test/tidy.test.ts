@@ -83,8 +83,19 @@ const NO_ENTRY: Readonly<Record<string, string>> = {
 };
 
 const TOP_LEVEL: ReadonlySet<string> = new Set([
-  ...['package.json', 'tsconfig.json', 'src', 'workers', 'native-bench', 'test', 'perf', 'README.md'],
-  ...['package-lock.json', 'biome.json', 'LICENSE', 'CHANGELOG.md', 'docs'],
+  'package.json',
+  'tsconfig.json',
+  'src',
+  'workers',
+  'native-bench',
+  'test',
+  'perf',
+  'README.md',
+  'package-lock.json',
+  'biome.json',
+  'LICENSE',
+  'CHANGELOG.md',
+  'docs',
 ]);
 
 /** Words that this project once used in a sense of its own. docs/architecture.md has a glossary of today's words. */

@@ -9,7 +9,7 @@ import type { PublishView } from '../../src/mqtt/codec/publish-view.js';
 const CHUNK_BYTES = 65_536;
 const TOPIC = 'site/17/m/temp';
 
-/** Reads of each PUBLISH what a session reads at the least. */
+/** Reads the fields of each PUBLISH that every session has to read. */
 class CountingSink implements PacketSink {
   readonly stopped: boolean = false;
   count = 0;

@@ -21,7 +21,7 @@ export function suite(): Benchmark.Suite {
       benchmarks.add(`commit of ${batch} puts of 100 bytes, ${durability}`, () => {
         engine.write(writer => {
           for (let i = 0; i < batch; i++) {
-            // Keys come round, so that the file stays small.
+            // Keys repeat, so that the file stays small.
             key.writeUInt32BE(next++ % 100_000, 4);
             writer.put(key, VALUE);
           }

@@ -35,12 +35,12 @@ function receive(job: Job): void {
     mesh.close();
     finish();
   });
-  // Holds the thread, which an armed bell does not.
+  // This timer keeps the thread alive, which waiting for the bell does not.
   parentPort!.on('message', () => {});
   parentPort!.postMessage('ready');
 }
 
-/** As the broker's threads do: until the port is congested, then again when it is drained. */
+/** Sends until the port is congested and resumes when it has drained, as the broker's threads do. */
 function send(job: Job, bytes: Buffer, part: MeshPart): () => void {
   const mesh = new Mesh(part, new AsyncBell(part), () => {});
   let sent = 0;

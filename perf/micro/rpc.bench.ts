@@ -26,7 +26,7 @@ let state = 1;
 const random = { u32: () => (state = mix32(state + 0x9e3779b9)) >>> 0 };
 const silent = () => {};
 
-/** A node by itself: what it registers it hears of. */
+/** A lone node, which sees only the services that it registers itself. */
 class LonelyAgent implements Agent {
   readonly name = 'rpc.echo';
   rpc: Rpc | undefined = undefined;

@@ -10,7 +10,7 @@ const SUBSCRIPTIONS = 200_000;
 const RETAINED = 100_000;
 const LISTENERS = 20_000;
 
-/** What requests cost in the store without a disk: sessions and retained messages. */
+/** Measures requests for sessions and retained messages on a store without a disk. */
 export function suite(): Benchmark.Suite {
   const store = new StoreHarness({ inbox: { queueMessagesMax: 1_000_000, queueBytesMax: 2 ** 40 } });
   const benchmarks = new Benchmark.Suite('store');

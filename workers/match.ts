@@ -1,5 +1,5 @@
 import { runMatchWorker } from '../src/node/threads/match-worker.js';
 import { asTask } from '../src/node/threads/task.js';
 
-/** The thread that knows who receives what, as a Piscina task: ends when it is told to stop. Input: `StoreWorkerInput`. */
+/** The Piscina task of the match thread, which finds the subscribers of topics. Its input is `StoreWorkerInput`. */
 export default asTask(runMatchWorker);

@@ -1,5 +1,5 @@
 import { runMqttWorker } from '../src/node/threads/mqtt-worker.js';
 import { asTask } from '../src/node/threads/task.js';
 
-/** A thread that owns connections, as a Piscina task: ends when it is told to stop. Input: `MqttWorkerInput`. */
+/** The Piscina task of an mqtt thread, which owns client connections. Its input is `MqttWorkerInput`. */
 export default asTask(runMqttWorker);

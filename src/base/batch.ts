@@ -1,58 +1,58 @@
 import { assert } from './assert.js';
 
-/** What a limit is made for. */
+/** The settings of a {@link BatchLimit}. */
 export interface BatchSettings {
-  /** Most items that leave together, whatever the latency allows. */
+  /** The largest batch, whatever the latency allows. */
   readonly itemsMax: number;
-  /** Batches under way at a time. */
+  /** The number of batches in flight at a time. */
   readonly inFlightMax: number;
-  /** How much longer a batch may take for being a batch, in milliseconds. */
+  /** The extra latency that batching may add, in milliseconds. */
   readonly latencyTargetMs: number;
 }
 
-/** Where a limit begins, and below what it never falls: smaller batches help nobody, their overhead remains. */
+/** The initial and the smallest limit. Smaller batches would cost the same overhead and gain nothing. */
 const ITEMS_MIN = 16;
 const DECREASE = 0.75;
-/** What a full batch within the target adds: a share of the largest limit, and no more than a share of this one. */
+/** A full batch within the target raises the limit by this fraction of `itemsMax`, capped by INCREASE_OF_LIMIT. */
 const INCREASE = 1 / 32;
 const INCREASE_OF_LIMIT = 1 / 4;
-/** The pace is measured for so long, milliseconds, and for so many latencies: one pause is not a pace. */
+/** The pace is measured for at least this long and this many latencies, so that one pause does not distort it. */
 const PACE_MS = 1_000;
 const PACE_LATENCIES = 8;
-/** A limit that has become so much larger meanwhile was still growing. */
+/** A measurement is discarded if the limit grew by this factor during it. */
 const GROWING = 1.5;
-/** Lengths of its measuring after which a pace is forgotten. */
+/** A measured pace expires after this multiple of the time that it took to measure. */
 const PACE_KEPT = 10;
-/** How long the shortest latency is believed, milliseconds; then a few small batches measure it anew. */
+/** The shortest latency is measured again at this interval, with a few small batches. */
 const PROBE_MS = 10_000;
 
 /**
- * Adaptive batching: what comes while batches are under way waits, and leaves with all that came meanwhile: alone when
- * there is little to do, together when there is much, with no timer in either case. Whoever has such a queue asks here
- * how much may leave together, and how long what waits will have to.
+ * Adaptive batching without timers. Items that arrive while batches are in flight wait and then leave together, so
+ * batches are small under light load and large under heavy load. The owner of the queue asks this class for the batch
+ * size and for the expected waiting time.
  *
- * The limit adapts by additive increase and multiplicative decrease (Chiu and Jain 1989): a batch that was cut off by
- * the limit and came back in time raises it, a batch that was late lowers it. In time is what exceeds the shortest
- * latency by no more than the target: a long way, or a handler that takes its time for each item, is no reason for
- * small batches; a batch that takes longer the larger it is, is one, for what waits, waits for it. The shortest latency
- * is measured anew now and then with small batches, as BBR (Cardwell and others 2016) does.
+ * The limit adapts by additive increase and multiplicative decrease (Chiu and Jain 1989). A full batch that returns in
+ * time raises it, and a late batch lowers it. A batch is in time if it exceeds the shortest latency by no more than the
+ * target. So a long network path or a slow handler does not shrink batches, but latency that grows with the batch size
+ * does, because queued items wait for it. The shortest latency is measured again periodically with small batches, as in
+ * BBR (Cardwell and others 2016).
  */
 export class BatchLimit {
   private readonly settings: BatchSettings;
   private readonly itemsMin: number;
   private limit: number;
   private shortestMs = Number.POSITIVE_INFINITY;
-  /** Of the probe that runs. */
+  /** The shortest latency of the running probe. */
   private probedMs = Number.POSITIVE_INFINITY;
   private probesLeft = 0;
   private nextProbeMs = Number.NaN;
   private settledAtMs = Number.NEGATIVE_INFINITY;
-  /** What full batches have taken since the measuring began, and their items. */
+  /** The time and the items of full batches since the measurement began. */
   private busyMs = 0;
   private busyItems = 0;
-  /** What the limit was then. */
+  /** The limit when the measurement began. */
   private busyLimit = 0;
-  /** The last that was measured, milliseconds an item, and until when it counts. */
+  /** The last measured pace in milliseconds per item, and the time at which it expires. */
   private paceMs = 0;
   private paceUntilMs = Number.NEGATIVE_INFINITY;
 
@@ -64,12 +64,12 @@ export class BatchLimit {
     this.limit = this.itemsMin;
   }
 
-  /** Items that may leave together now. */
+  /** The number of items that the next batch may hold. */
   get items(): number {
     return this.probesLeft > 0 ? this.itemsMin : Math.floor(this.limit);
   }
 
-  /** A batch has come back, in the order of sending. `wasFull`: more was waiting than could leave with it. */
+  /** Records a completed batch. Call it in the order of sending. `wasFull` means that more items were waiting. */
   settled(items: number, sentMs: number, nowMs: number, wasFull: boolean): void {
     const { itemsMax, latencyTargetMs } = this.settings;
     const latencyMs = nowMs - sentMs;
@@ -83,12 +83,15 @@ export class BatchLimit {
     else if (wasFull) this.limit = Math.min(itemsMax, this.limit + this.increase);
   }
 
-  /** How long so many items take at the pace of the last full batches, in milliseconds; 0 while nothing is known. */
+  /** Returns how many milliseconds `items` take at the pace of recent full batches, or 0 if the pace is unknown. */
   expectedMs(items: number, nowMs: number): number {
     return nowMs < this.paceUntilMs ? items * this.paceMs : 0;
   }
 
-  /** While the limit still grows it is the limit that holds batches back, and nothing is learnt of the server. */
+  /**
+   * Measures the pace. While the limit is still growing, the pace reflects the limit and not the server, and is
+   * ignored.
+   */
   private measure(items: number, sinceMs: number, nowMs: number): void {
     if (this.busyItems === 0) this.busyLimit = this.limit;
     this.busyMs += sinceMs;
@@ -106,7 +109,7 @@ export class BatchLimit {
     return Math.max(1, Math.min(this.settings.itemsMax * INCREASE, this.limit * INCREASE_OF_LIMIT));
   }
 
-  /** A probe lasts until batches have come back that were sent behind small ones only. */
+  /** Runs the latency probe. It lasts until batches return that had only small batches ahead of them. */
   private isProbing(latencyMs: number, nowMs: number): boolean {
     if (this.probesLeft > 0) {
       this.probedMs = Math.min(this.probedMs, latencyMs);

@@ -2,7 +2,7 @@ import { assert } from './assert.js';
 import { readUtf8, writeUtf8 } from './short-text.js';
 import { viewOf, WordCopy } from './word-copy.js';
 
-/** Stands for nothing, wherever bytes are wanted. */
+/** The shared empty buffer. */
 export const NO_BYTES: Buffer = Buffer.alloc(0);
 
 /**
@@ -13,7 +13,9 @@ export class ByteWriter {
   bytes: Buffer;
   length = 0;
   private words: DataView;
-  /** The last view: keys and records of one length follow each other, and a view costs more than writing them. */
+  /**
+   * The last view is cached, because keys and records often have equal lengths and a new view costs more than a write.
+   */
   private viewed = NO_BYTES;
   private readonly copier = new WordCopy();
 
@@ -27,7 +29,7 @@ export class ByteWriter {
     return this;
   }
 
-  /** Makes room for `count` more bytes; doubles, so appending stays linear. */
+  /** Reserves space for `count` more bytes. The buffer doubles, so appending stays linear. */
   reserve(count: number): void {
     if (this.length + count > this.bytes.length) this.grow(this.length + count);
   }
@@ -106,7 +108,7 @@ export class ByteWriter {
     return this.viewed;
   }
 
-  /** A copy to keep. */
+  /** Returns a copy that stays valid. */
   copy(): Buffer {
     return Buffer.from(this.bytes.subarray(0, this.length));
   }
@@ -136,7 +138,7 @@ export class ByteReader {
     return this.end - this.position;
   }
 
-  /** Passes over `count` bytes; returns where they begin. */
+  /** Skips `count` bytes and returns their start position. */
   skip(count: number): number {
     const at = this.position;
     assert(at + count <= this.end, 'frame or record is truncated');

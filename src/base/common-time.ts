@@ -1,29 +1,38 @@
-/** A time as one node tells it to another; milliseconds since 1970, by that time itself. */
-export interface ToldTime {
-  /** When a process began to count it. Whoever takes it over keeps this, so it names the time, and tells its age. */
+/** A sample of cluster time that one node sends to another. Both fields are milliseconds since 1970 in that time. */
+export interface TimeSample {
+  /**
+   * When some process started this timeline. Nodes that adopt it keep the value, so it identifies the timeline and
+   * gives its age.
+   */
   readonly sinceMs: number;
   readonly nowMs: number;
 }
 
-/** Beyond the year 10,000; stored times are added to and have to stay exact. */
+/**
+ * The largest accepted time, after the year 10,000. Intervals are added to stored times, and the sums must stay exact.
+ */
 export const TIME_MAX_MS = 2 ** 48;
 
 /**
- * The time by which sessions, wills and messages expire. One node notes when something was and another finds it due, so it has
- * to be the same on all nodes and to pass as time does, whatever their clocks say. Each process begins to count by its own
- * clock, and takes over a time that has been counted for longer. So a node that joins or starts again follows those that run,
- * and the time of a cluster lasts while any of its nodes does.
+ * Cluster time, by which sessions, wills and messages expire. One node records a time and another finds it due, so it
+ * must be the same on all nodes and advance steadily, whatever their wall clocks show. Each process starts a timeline
+ * from its own clock and adopts any timeline that has run for longer. So a node that joins or restarts follows the
+ * running nodes, and a cluster keeps its time as long as any node is up.
  *
- * - What is heard is as old as its way was long. If the older time always won, two that began together would each seem the
- *   older one at home, for ever. So age decides only where one is twice as old, which ends by itself; else the lesser `sinceMs`.
- * - Among those who have the same time the one who is furthest is followed: no delay can push it on, and it never goes back.
+ * - A received sample is stale by the network delay. If the older timeline always won, two nodes that started together
+ *   would each consider their own older, forever. So age decides only when one timeline is twice as old, which cannot
+ *   last; otherwise the smaller `sinceMs` wins.
+ * - Nodes on the same timeline follow the one that is furthest ahead. A delay cannot push the time forward, and it
+ *   never goes back.
  */
 export class CommonTime {
   private readonly elapsedMs: () => number;
   private readonly zeroMs: Float64Array;
   private sinceMs: number;
 
-  /** `zeroMs[0]`: the time when `elapsedMs` was 0. It is changed here, and other threads may read it. */
+  /**
+   * `zeroMs[0]` is the cluster time at which `elapsedMs` was 0. This class writes it, and other threads may read it.
+   */
   constructor(elapsedMs: () => number, zeroMs: Float64Array) {
     this.elapsedMs = elapsedMs;
     this.zeroMs = zeroMs;
@@ -34,21 +43,23 @@ export class CommonTime {
     return Math.floor(this.zeroMs[0]! + this.elapsedMs());
   }
 
-  tell(): ToldTime {
+  tell(): TimeSample {
     return { sinceMs: this.sinceMs, nowMs: this.nowMs() };
   }
 
-  /** Gives the milliseconds by which the time here has moved on, or back. */
-  hear(told: ToldTime): number {
+  /**
+   * Adopts a received sample if it prevails. Returns the step of the local time in milliseconds, which may be negative.
+   */
+  hear(sample: TimeSample): number {
     const own = this.tell();
-    if (!prevails(told, own)) return 0;
-    this.sinceMs = told.sinceMs;
-    this.zeroMs[0] = told.nowMs - this.elapsedMs();
-    return told.nowMs - own.nowMs;
+    if (!prevails(sample, own)) return 0;
+    this.sinceMs = sample.sinceMs;
+    this.zeroMs[0] = sample.nowMs - this.elapsedMs();
+    return sample.nowMs - own.nowMs;
   }
 }
 
-function prevails(one: ToldTime, other: ToldTime): boolean {
+function prevails(one: TimeSample, other: TimeSample): boolean {
   if (one.sinceMs === other.sinceMs) return one.nowMs > other.nowMs;
   const ageMs = one.nowMs - one.sinceMs;
   const otherAgeMs = other.nowMs - other.sinceMs;

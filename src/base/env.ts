@@ -1,4 +1,6 @@
-/** What a machine may know of the world. Simulated in tests; the real one is made in `node/`. */
+/**
+ * A state machine's only access to time, randomness and logging. Tests simulate it, and `node/` creates the real one.
+ */
 export interface Env {
   readonly clock: Clock;
   readonly random: Random;
@@ -7,8 +9,8 @@ export interface Env {
 
 export interface Clock {
   /**
-   * Milliseconds since 1970. Where sessions and messages are served it is the cluster's, and passes as time does whatever
-   * the machine's clock is set to (common-time.ts); elsewhere it may jump.
+   * Returns milliseconds since 1970. Code that serves sessions and messages gets cluster time (common-time.ts), which
+   * ignores changes of the system clock. Elsewhere the value may jump.
    */
   wallMs(): number;
   /** Monotonic milliseconds with a fraction. For keep-alive, latency, rates. */

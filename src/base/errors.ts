@@ -1,7 +1,6 @@
 /**
- * The one table of error codes. A code is stable: users search for it, tests compare it, logs carry it.
- * Beside it stands what the reader can do, which is printed after the message; an error that wants something else done
- * than others of its code brings a remedy of its own.
+ * The table of all error codes. Codes are stable, because users search for them, tests compare them and logs carry
+ * them. Each code has a default remedy, which is printed after the message. An error may bring its own remedy instead.
  */
 export const ERRORS = {
   SHOAL_CONFIG_INVALID: 'Correct the named key; "shoalmq check-config" prints what is in effect.',
@@ -16,11 +15,11 @@ export const ERRORS = {
   SHOAL_TLS_CERTIFICATE:
     'Check that the certificate and key files exist, are PEM, and belong together, and that passphraseFile opens the key.',
   SHOAL_INSECURE_CLUSTER:
-    'Give all hosts the same cluster.keyFile (openssl rand -base64 32 > FILE), bind cluster.host to 127.0.0.1, or do without with cluster.insecure: true.',
+    'Give all hosts the same cluster.keyFile (openssl rand -base64 32 > FILE), bind cluster.host to 127.0.0.1, or accept the risk with cluster.insecure: true.',
   SHOAL_INSECURE_RPC:
-    'Give all hosts certificates of one authority (rpc.tls.certFile, keyFile and caFile), bind rpc.host to 127.0.0.1, or do without with cluster.insecure: true.',
+    'Give all hosts certificates of one authority (rpc.tls.certFile, keyFile and caFile), bind rpc.host to 127.0.0.1, or accept the risk with cluster.insecure: true.',
   SHOAL_CLUSTER_KEY:
-    'Make cluster.keyFile by "openssl rand -base64 32 > FILE", the same on all hosts; a pass phrase of 16 characters or more works, too.',
+    'Create cluster.keyFile with "openssl rand -base64 32 > FILE", the same on all hosts; a pass phrase of 16 characters or more works, too.',
   SHOAL_CLUSTER_ADDRESS:
     'Set cluster.advertise to the address, or address:port, at which the other hosts reach this one.',
   SHOAL_ADMIN_TOKEN: 'Delete the file: the node makes a new one at its next start.',
@@ -53,7 +52,7 @@ export class ShoalError extends Error {
   }
 }
 
-/** Whether an engine has found no room: nothing of the transaction is in force, and the next one may fit. */
+/** Returns whether an engine ran out of disk space. The transaction then had no effect, and the next one may fit. */
 export function isStorageFull(error: unknown): boolean {
   return error instanceof ShoalError && error.code === 'SHOAL_STORAGE_FULL';
 }

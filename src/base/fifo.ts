@@ -39,7 +39,7 @@ export class Fifo<T> {
     this.head = 0;
   }
 
-  /** Empties it and gives what was in it. */
+  /** Empties the queue and returns its items. */
   takeAll(): T[] {
     const all = this.items.slice(this.head) as T[];
     this.clear();
@@ -47,7 +47,7 @@ export class Fifo<T> {
   }
 
   private clear(): void {
-    // A burst does not keep its memory.
+    // The memory of a large burst is released.
     if (this.items.length > COMPACT_AT) this.items = [];
     else this.items.length = 0;
     this.head = 0;

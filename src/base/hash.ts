@@ -1,7 +1,7 @@
 /**
- * Hashes of 32 bits for placing and comparing, not for secrets and not against an attacker who chooses the input
- * (rooms whose input comes from clients key theirs, see topic/hash.ts). They are part of what nodes must agree
- * about (who removes a record, whose digests are equal), so a change here is a change of protocol.
+ * 32-bit hashes for placement and comparison. They protect no secrets and do not resist chosen input: components that
+ * hash client input use keyed hashes (topic/hash.ts). Nodes must agree on these values, for example to pick the host
+ * that removes a record or to compare digests, so changing a function changes the protocol.
  */
 
 /** Bijective on 32 bits: a difference in any bit of `value` reaches every bit of the result. Returns an int32. */

@@ -11,7 +11,7 @@ import { assert } from './assert.js';
  * More than 4,096 stamps in one millisecond carry over into the next millisecond, which keeps the order and lets
  * the clock run ahead of the wall only while 4 million stamps a second are drawn.
  *
- * A remote stamp may push this clock at most `aheadMaxMs` ahead of its own wall clock. What is further ahead is
+ * A remote stamp may push this clock at most `aheadMaxMs` ahead of its own wall clock. A stamp further ahead is
  * refused, and then only the order between us and that host is lost; without the bound one broken clock would
  * drag every host of the cluster along, for good. An hour is the default: more than any clock that something
  * disciplines is ever wrong by, and the commonest blunder (a time zone, at least an hour) falls outside.
@@ -25,12 +25,12 @@ export const HLC_AHEAD_MAX_MS = 3_600_000;
 const COUNTS_PER_MS = 4096;
 const TIME_MAX_MS = 2 ** 41 - 2 ** 31;
 
-/** The wall clock of a stamp, milliseconds since 1970. */
+/** Returns the wall-clock part of a stamp, in milliseconds since 1970. */
 export function hlcWallMs(stamp: number): number {
   return Math.floor(stamp / COUNTS_PER_MS) + HLC_EPOCH_MS;
 }
 
-/** One per process. Clocks are arguments, milliseconds since 1970, and may jump in both directions. */
+/** Each process has one hybrid clock. Its methods take the wall clock as an argument, which may jump either way. */
 export class HybridClock {
   /** The greatest stamp drawn or accepted. */
   last = 0;
@@ -51,12 +51,12 @@ export class HybridClock {
   }
 
   /**
-   * Takes in a stamp that came with a message, so that later stamps of ours exceed it. False: refused, because it
-   * is no stamp or leads the wall clock by more than the bound; nothing changed then, except the count.
+   * Observes a received stamp, so that later local stamps exceed it. Returns false and only counts the refusal if the
+   * stamp is invalid or leads the wall clock by more than the bound.
    */
   observe(remote: number, wallMs: number): boolean {
     const limit = (timeOf(wallMs) + this.aheadMaxMs + 1) * COUNTS_PER_MS;
-    // What we hold already was accepted once; a wall clock that jumped back does not make it wrong.
+    // A stamp up to `last` is always accepted, even if the wall clock has jumped back since.
     if (!Number.isSafeInteger(remote) || remote < 0 || (remote >= limit && remote > this.last)) {
       this.refused++;
       return false;

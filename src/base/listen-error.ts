@@ -1,6 +1,6 @@
 import { ShoalError } from './errors.js';
 
-/** A failed bind or listen as a coded error that names what was asked for. `code` is the system's (EADDRINUSE …). */
+/** Returns the coded error for a failed bind or listen. `code` is the system's error code, such as EADDRINUSE. */
 export function listenError(
   what: string,
   host: string,

@@ -132,12 +132,12 @@ const reasons = (table: Readonly<Record<string, number>>): MetricLabel => ({
 export const CONNECTIONS = gauge('connections', 'Open MQTT connections.', transport);
 export const CONNECTIONS_MAX = gauge(
   'connections_max',
-  'Connections that the node takes: limits.connectionsMax, or fewer where open files are.',
+  'Connections that the node accepts: limits.connectionsMax, or fewer if the limit of open files requires it.',
 );
-/** + 4 × transport + event. */
+/** The index is the base + 4 × transport + event. */
 export const LISTENER_EVENTS = counter(
   'listener_events_total',
-  'What became of sockets before MQTT; refused_at_limit were closed unheard.',
+  'Socket events before the MQTT handshake; refused_at_limit sockets were closed without being read.',
   transport,
   { name: 'event', values: ['accepted', 'refused_at_limit', 'handshake_failed', 'accept_error'] },
 );
@@ -145,7 +145,7 @@ export const SESSIONS = gauge('sessions', 'Sessions held by this thread.', {
   name: 'kind',
   values: ['transient', 'persistent_online', 'persistent_stored'],
 });
-/** + 4 × version (0: 3.1, 1: 3.1.1, 2: 5) + transport. */
+/** The index is the base + 4 × version (0: 3.1, 1: 3.1.1, 2: 5) + transport. */
 export const CONNECTS = counter('connects_total', 'Accepted CONNECT packets.', version, transport);
 export const CONNECT_REFUSALS = counter(
   'connect_refusals_total',
@@ -170,7 +170,7 @@ export const ACL_DENIALS = counter('acl_denials_total', 'Publishes and subscript
 });
 export const VIOLATIONS = counter(
   'violations_total',
-  'Connections closed for what the client did.',
+  'Connections closed because of a violation by the client.',
   reasons(VIOLATION),
 );
 export const WILLS = counter('wills_published_total', 'Will messages published.');
@@ -180,9 +180,9 @@ export const PACKETS_RECEIVED = counter('packets_received_total', 'MQTT packets 
 export const PACKETS_SENT = counter('packets_sent_total', 'MQTT packets sent.', packet);
 export const BYTES_RECEIVED = counter('bytes_received_total', 'Bytes of MQTT packets received.', packet);
 export const BYTES_SENT = counter('bytes_sent_total', 'Bytes of MQTT packets sent.', packet);
-export const PUBLISHES = counter('publishes_total', 'Messages taken from publishers.', qos);
+export const PUBLISHES = counter('publishes_total', 'Messages received from publishers.', qos);
 export const DELIVERIES = counter('deliveries_total', 'Messages sent to subscribers.', qos);
-export const PUBLISH_BYTES = counter('publish_bytes_total', 'Payload bytes taken from publishers.');
+export const PUBLISH_BYTES = counter('publish_bytes_total', 'Payload bytes received from publishers.');
 export const DELIVERY_BYTES = counter('delivery_bytes_total', 'Payload bytes sent to subscribers.');
 export const REDELIVERIES = counter('redeliveries_total', 'Messages sent again with DUP.');
 export const DROPS = counter('drops_total', 'Messages that did not reach a receiver.', reasons(DROP));
@@ -198,12 +198,15 @@ export const PENDING_BYTES = gauge('pending_bytes', 'Bytes waiting for slow sock
 // -- Subscriptions, matching, retained messages ------------------------------------------------------------
 export const SUBSCRIPTIONS = gauge('subscriptions', 'Subscriptions of the sessions of this thread.');
 export const ROUTES = gauge('routes', 'Routes in the subscription index.');
-export const MATCH_CACHE_HITS = counter('match_cache_hits_total', 'Topics whose receivers were remembered.');
+export const MATCH_CACHE_HITS = counter(
+  'match_cache_hits_total',
+  'Topics whose receivers were found in the cache.',
+);
 export const MATCH_CACHE_MISSES = counter('match_cache_misses_total', 'Topics that had to be matched.');
-export const MATCH_CACHE_ENTRIES = gauge('match_cache_entries', 'Topics whose receivers are remembered.');
+export const MATCH_CACHE_ENTRIES = gauge('match_cache_entries', 'Topics whose receivers are cached.');
 export const MATCH_INVALIDATIONS = counter(
   'match_invalidations_total',
-  'Remembered topics dropped on a change.',
+  'Cached topics dropped because subscriptions changed.',
 );
 export const MATCH_SECONDS = histogram('match_seconds', 'Time to match one topic at the index.', 1e-7, 20);
 export const SUBSCRIBE_SECONDS = histogram(
@@ -223,7 +226,7 @@ export const COMMITS = counter('commits_total', 'Write transactions.');
 export const COMMIT_OPERATIONS = histogram('commit_operations', 'Operations per write transaction.', 1, 16);
 export const COMMIT_SECONDS = histogram(
   'commit_seconds',
-  'Time of a write transaction, flush left out.',
+  'Time of a write transaction, excluding the flush.',
   1e-5,
   20,
 );
@@ -231,7 +234,7 @@ export const FLUSH_SECONDS = histogram('flush_seconds', 'Time until a commit was
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
 export const STORE_FULL = gauge(
   'store_full',
-  'Whether nothing more is stored, for want of room on the disk: 1 or 0.',
+  '1 while the disk is full and nothing more is stored, otherwise 0.',
 );
 export const KV_REPLICAS = gauge('kv_replicas', 'Replicas of ranges that are shared with other stores.');
 export const KV_LEADERS = gauge('kv_leaders', 'Shared ranges that are led here.');
@@ -260,21 +263,25 @@ export const LINK_FRAMES = counter('link_frames_total', 'Frames between this thr
   name: 'direction',
   values: ['sent', 'received'],
 });
-export const LINK_BYTES = counter('link_bytes_total', 'Bytes of those frames.', {
-  name: 'direction',
-  values: ['sent', 'received'],
-});
+export const LINK_BYTES = counter(
+  'link_bytes_total',
+  'Bytes of the frames between this thread and other nodes.',
+  {
+    name: 'direction',
+    values: ['sent', 'received'],
+  },
+);
 export const LINK_CONNECTS = counter(
   'link_connects_total',
-  'Connections that links of this thread went on with.',
+  'Connections that this thread established for its links.',
 );
 export const LINK_RESETS = counter(
   'link_resets_total',
-  'Links that began anew, since the thread at the other end did not know them any more.',
+  'Links that were reset because their streams could not be resumed.',
 );
 export const LINK_REFUSALS = counter(
   'link_refusals_total',
-  'Connections from outside that did not become links.',
+  'Incoming connections that failed the link handshake.',
 );
 export const LINK_PENDING_BYTES = gauge(
   'link_pending_bytes',
@@ -282,7 +289,7 @@ export const LINK_PENDING_BYTES = gauge(
 );
 export const LINK_DROPS = counter(
   'link_drops_total',
-  'QoS 0 messages that were not sent to another node, which did not take them in time.',
+  'QoS 0 messages dropped because the link to another node was congested.',
 );
 
 export const LOOP_DELAY_SECONDS = histogram('event_loop_delay_seconds', 'Event-loop delay.', 1e-4, 16);
@@ -301,7 +308,7 @@ export const THREAD_RESTARTS = counter('thread_restarts_total', 'Threads that di
 /** Every family, in the order of declaration. */
 export const METRICS: readonly MetricFamily[] = families;
 
-/** Values of one block. */
+/** The number of values in one block. */
 export const METRIC_SLOTS = slots;
 
 /** The counters of one thread: one writer, any number of readers. */
@@ -309,7 +316,7 @@ export class CounterBlock {
   readonly memory: SharedArrayBuffer;
   readonly values: Float64Array;
 
-  /** Over `memory` from another thread's block, or over fresh memory, all zero. */
+  /** Wraps the memory of another thread's block, or allocates zeroed memory. */
   constructor(memory = new SharedArrayBuffer(METRIC_SLOTS * 8)) {
     assert(memory.byteLength === METRIC_SLOTS * 8, 'a counter block has one float64 per metric slot');
     this.memory = memory;
@@ -338,7 +345,7 @@ function histogramAt(base: number): MetricFamily {
   return found;
 }
 
-/** The sum over several threads of `count` consecutive values, as $SYS and tests want it. */
+/** Returns the sum of `count` consecutive values over several threads' blocks. */
 export function total(blocks: Iterable<CounterBlock>, base: number, count = 1): number {
   let sum = 0;
   for (const { values } of blocks)

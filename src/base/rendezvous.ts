@@ -61,7 +61,7 @@ export function rendezvousTop<Id extends RendezvousId>(
 function draw<Id extends RendezvousId>(seed: number, id: Id, weightOf?: (id: Id) => number): number {
   const weight = weightOf === undefined ? 1 : weightOf(id);
   if (!(weight > 0)) return Number.NEGATIVE_INFINITY;
-  // Half a step keeps 0 and 1 out, where the logarithm says nothing.
+  // Adding half a step excludes 0 and 1, whose logarithms would ignore the weight.
   const uniform = ((hashId(id, seed) >>> 0) + 0.5) / 0x1_0000_0000;
   return weightOf === undefined ? Math.log(uniform) : Math.log(uniform) / weight;
 }

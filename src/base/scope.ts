@@ -1,4 +1,4 @@
-/** Whatever opens returns something to close. */
+/** A resource that must be closed. */
 export interface Closable {
   close(): void | Promise<void>;
 }
@@ -14,7 +14,7 @@ export class Scope implements Closable {
     return closable;
   }
 
-  /** Closes all that is owned; a failure does not keep the rest open, the first one is thrown at the end. */
+  /** Closes everything that the scope owns, even if some of it fails. The first failure is thrown at the end. */
   close(): Promise<void> {
     this.closing ??= this.closeAll();
     return this.closing;

@@ -5,7 +5,7 @@
 const SHORT_MAX = 48;
 const RECENT = new Array<string>(512).fill('');
 
-/** As `bytes.write(text, at)`; there has to be room for three bytes a code unit. Returns where it ends. */
+/** Writes like `bytes.write(text, at)` and returns the end position. `bytes` needs three bytes per code unit. */
 export function writeUtf8(text: string, bytes: Buffer, at: number): number {
   const { length } = text;
   if (length <= SHORT_MAX) {
@@ -16,7 +16,7 @@ export function writeUtf8(text: string, bytes: Buffer, at: number): number {
   return at + bytes.write(text, at, 'utf8');
 }
 
-/** A name that was read lately is the same string again, which a Map need not hash anew. */
+/** Decodes UTF-8. A recently read name returns the same string object, which a Map need not hash again. */
 export function readUtf8(bytes: Uint8Array, start: number, end = bytes.length): string {
   if (end - start > SHORT_MAX) return decode(bytes, start, end);
   let hash = 0;

@@ -33,7 +33,7 @@ export class VarintWriter {
     this.reserve(VARINT_BYTES_MAX);
     const { bytes } = this;
     let rest = value;
-    // Beyond 31 bits the operators on bits would cut it.
+    // Bit operators would truncate values above 31 bits.
     while (rest > 0x7fff_ffff) {
       bytes[this.length++] = (rest % 128) | 128;
       rest = Math.floor(rest / 128);
@@ -65,8 +65,8 @@ export class VarintWriter {
 }
 
 /**
- * Reads what may come from anybody: past the end or past 2^53 - 1 it gives 0 and is `broken` from then on, so the
- * caller checks once, at the end.
+ * Reads untrusted bytes. A read past the end or above 2^53 - 1 returns 0 and sets `broken`, so the caller needs to
+ * check only once, at the end.
  */
 export class VarintReader {
   private bytes: Uint8Array;
@@ -120,7 +120,7 @@ export class VarintReader {
     return 0;
   }
 
-  /** A count of things of at least `bytesMin` each: what cannot be there is not believed. */
+  /** Reads a count of items of at least `bytesMin` bytes each. A count that cannot fit the rest sets `broken`. */
   count(bytesMin: number): number {
     const count = this.number();
     if (count * bytesMin <= this.remaining) return count;
@@ -128,7 +128,7 @@ export class VarintReader {
     return 0;
   }
 
-  /** A view of the bytes that are read. */
+  /** Reads a length and returns a view of that many bytes. */
   blob(): Uint8Array {
     const count = this.count(1);
     const at = this.position;

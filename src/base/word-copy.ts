@@ -1,12 +1,12 @@
-/** Fewer bytes are copied one by one, more by the engine. */
+/** The range of lengths that is copied by words. Shorter extents are copied by bytes, and longer ones by `set`. */
 const WORDS_MIN = 24;
 const WORDS_MAX = 512;
 
 /**
- * Copies short extents from one buffer to others, a word at a time. The engine's own copy wants a view of the extent first,
- * which costs more than the copy (a message to another node: 0.3 µs of 2, three such views).
+ * Copies short extents between buffers, a word at a time. `TypedArray.set` needs a view of the extent first, which
+ * costs more than the copy: three such views were 0.3 µs of the 2 µs that a message to another node takes.
  *
- * It remembers the buffer that it read last, so have one for each place that copies.
+ * An instance caches a view of its last source, so give each call site its own instance.
  */
 export class WordCopy {
   private source: Uint8Array = NOTHING;
@@ -45,7 +45,7 @@ export class WordCopy {
 const NOTHING = new Uint8Array(0);
 const NO_WORDS = viewOf(NOTHING);
 
-/** All of a buffer, for reading and writing words at any place. */
+/** Returns a DataView of the whole buffer, for unaligned reads and writes of words. */
 export function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }

@@ -1,16 +1,16 @@
 /**
- * Text that a person wrote, in whatever way their editor saved it: UTF-8 or UTF-16, with or without a byte-order
- * mark, lines ended by LF, CRLF or CR. Bytes that are not text in that encoding become U+FFFD ({@link UNREADABLE}),
- * so that one in a comment does no harm; who takes a meaning from a text refuses those that have it.
+ * Decodes text that a person wrote, however their editor saved it: UTF-8 or UTF-16, with or without a byte-order mark,
+ * with LF, CRLF or CR. Invalid bytes become U+FFFD ({@link UNREADABLE}), so they do no harm in a comment. Parsers
+ * reject values that contain that character.
  */
 
 /** Stands for bytes that are no text: most often a letter from an old code page such as Windows-1252. */
 export const UNREADABLE = '\ufffd';
 
-/** What to do about a file that cannot be read. */
+/** The remedy for a file that cannot be read. */
 export const UNREAD_REMEDY = 'Check that the file exists and that this user may read it.';
 
-/** What to say of a text with {@link UNREADABLE} in it. */
+/** The error message for a text that contains {@link UNREADABLE}. */
 export const UNREADABLE_FAULT = 'has a letter that is not UTF-8: save the file as UTF-8';
 
 /** The text, with every line ended by LF and without the mark. */
@@ -37,8 +37,8 @@ function decode(bytes: Buffer): string {
 const PEM_BLOCK = /-----BEGIN ([^-\n]+)-----.*?-----END \1-----/gs;
 
 /**
- * A PEM file as OpenSSL wants it, which takes no UTF-16, and no blanks or quotes around its lines. What is no PEM stays as
- * it is.
+ * Normalizes a PEM file for OpenSSL, which accepts neither UTF-16 nor blanks or quotes around lines. Other content is
+ * returned unchanged.
  */
 export function writtenPem(bytes: Buffer): Buffer {
   const blocks = writtenText(bytes).match(PEM_BLOCK);
@@ -64,7 +64,7 @@ const QUOTES: ReadonlyMap<string, string> = new Map([
   ['\u2018', '\u2019'],
 ]);
 
-/** What stands between quotes that enclose all of `text`, straight or as word processors make them; else `text`. */
+/** Removes straight or typographic quotes that enclose all of `text`. */
 export function unquoted(text: string): string {
   const end = QUOTES.get(text[0] ?? '');
   return end !== undefined && text.length > 2 && text.indexOf(end, 1) === text.length - 1

@@ -3,17 +3,17 @@ import type { Hello, Welcome } from './frames.js';
 import { Acceptor, type AcceptorOwner, type ConnectionHandler, type Prover } from './greeting.js';
 import type { Connection, Link } from './link.js';
 
-/** A connection that is open for so long and has not greeted is closed; also for how long an unknown host is waited for. */
+/** The time-out for an incoming connection's greeting, and for its host to appear in the host list. */
 const GREETING_TICKS = 50;
-const STRANGERS_MAX = 256;
-/** Threads that one host may have. */
+const PENDING_MAX = 256;
+/** The number of mqtt threads that one host may have. */
 const SHARDS_MAX = 1024;
 
-/** What the links that others open need of the deliverer. */
+/** The part of the deliverer that incoming links need. */
 export interface CallersOwner {
   readonly prover: Prover;
   readonly selfId: number;
-  /** As in HELLO. */
+  /** This thread's number, as in HELLO. */
   readonly shard: number;
   /** The number of the host with this id; 0 while it is not in the list. */
   numberOf(id: number): number;
@@ -25,10 +25,10 @@ export interface CallersOwner {
 
 /** A thread of another host that has opened a link to this one. */
 interface Caller {
-  /** The life of this end. */
+  /** The incarnation of this end of the link. */
   incarnation: number;
   link: Link | null;
-  /** Of the greeting that its connection came from. */
+  /** The sequence number of the greeting that opened the current connection. */
   order: number;
 }
 
@@ -37,7 +37,7 @@ export class Callers implements AcceptorOwner {
   readonly prover: Prover;
   private readonly owner: CallersOwner;
   private readonly byHost = new Map<number, Map<number, Caller>>();
-  private readonly strangers = new Set<Acceptor>();
+  private readonly pending = new Set<Acceptor>();
   private greetings = 0;
 
   constructor(owner: CallersOwner) {
@@ -46,23 +46,23 @@ export class Callers implements AcceptorOwner {
   }
 
   accept(connection: Connection): ConnectionHandler {
-    if (this.strangers.size >= STRANGERS_MAX) {
-      const [oldest] = this.strangers;
-      oldest!.fail('too many have not greeted');
+    if (this.pending.size >= PENDING_MAX) {
+      const [oldest] = this.pending;
+      oldest!.fail('too many connections are waiting for their greeting');
     }
     const acceptor = new Acceptor(this, connection);
-    this.strangers.add(acceptor);
+    this.pending.add(acceptor);
     return acceptor;
   }
 
-  /** The list of hosts has changed: who waited for it may be in it. */
+  /** Retries the pending greetings after the host list has changed, because their hosts may be listed now. */
   retry(): void {
-    for (const stranger of [...this.strangers]) stranger.answerHello();
+    for (const acceptor of [...this.pending]) acceptor.answerHello();
   }
 
   greeted(acceptor: Acceptor, hello: Hello): Welcome | null | false {
     const { owner } = this;
-    // Threads speak with their own kind.
+    // A thread accepts links only from threads of its own role.
     const isOurs = owner.shard < 0 ? hello.shard === owner.shard : hello.shard >= 0;
     if (hello.to !== owner.selfId || hello.shard >= SHARDS_MAX || !isOurs) return false;
     const number = owner.numberOf(hello.from);
@@ -78,7 +78,7 @@ export class Callers implements AcceptorOwner {
   }
 
   proved(acceptor: Acceptor, hello: Hello): Link | null {
-    this.strangers.delete(acceptor);
+    this.pending.delete(acceptor);
     const { owner } = this;
     const number = owner.numberOf(hello.from);
     const caller = this.byHost.get(number)?.get(hello.shard);
@@ -90,13 +90,13 @@ export class Callers implements AcceptorOwner {
     const isSame = before?.incarnation === hello.incarnation;
     if (isSame ? !before.outgoing.has(hello.received) : hello.received > 0) {
       acceptor.drop();
-      owner.onRefused('it has what was never sent', hello.from);
+      owner.onRefused('the peer acknowledges data that was never sent', hello.from);
       return null;
     }
     caller.order = acceptor.order;
     if (isSame) return before;
     const peer = owner.shard < 0 ? HOST_PEER + number : callerPeer(number, hello.shard);
-    // It bears the opener's life: that is what the next greeting asks for.
+    // The link takes the opener's incarnation, against which the next greeting is compared.
     caller.link = owner.newLink(peer, hello.incarnation, Math.min(FRAME_VERSION, hello.level));
     if (before !== null) {
       before.close();
@@ -106,10 +106,10 @@ export class Callers implements AcceptorOwner {
   }
 
   acceptorClosed(acceptor: Acceptor, why: string): void {
-    if (this.strangers.delete(acceptor)) this.owner.onRefused(why, acceptor.hello?.from);
+    if (this.pending.delete(acceptor)) this.owner.onRefused(why, acceptor.hello?.from);
   }
 
-  /** The links of a host that is gone. */
+  /** Closes and returns the links of a host that is gone. */
   lose(number: number): Link[] {
     const links: Link[] = [];
     for (const { link } of this.byHost.get(number)?.values() ?? []) if (link !== null) links.push(link);
@@ -119,17 +119,17 @@ export class Callers implements AcceptorOwner {
   }
 
   tick(silentTicksMax: number): void {
-    for (const stranger of [...this.strangers])
-      if (++stranger.ticks > GREETING_TICKS)
-        stranger.fail(
-          stranger.hello === null ? 'no greeting came in time' : 'no such host became known in time',
+    for (const acceptor of [...this.pending])
+      if (++acceptor.ticks > GREETING_TICKS)
+        acceptor.fail(
+          acceptor.hello === null ? 'no greeting came in time' : 'no such host became known in time',
         );
     for (const callers of this.byHost.values()) {
       for (const caller of callers.values()) {
         const { link } = caller;
         if (link === null) continue;
         link.tick();
-        if (link.silentTicks > silentTicksMax) link.cut();
+        if (link.silentTicks > silentTicksMax) link.disconnect();
         if (!link.isOverfull) continue;
         link.close();
         caller.link = null;
@@ -140,8 +140,8 @@ export class Callers implements AcceptorOwner {
   }
 
   close(): void {
-    for (const stranger of this.strangers) stranger.drop();
-    this.strangers.clear();
+    for (const acceptor of this.pending) acceptor.drop();
+    this.pending.clear();
     for (const number of [...this.byHost.keys()]) this.lose(number);
   }
 }

@@ -24,80 +24,82 @@ import { type Connection, Link, type LinkOwner } from './link.js';
 import { SlabPool } from './outgoing.js';
 
 /**
- * Room `deliverer`: frames between worker threads of different nodes, straight and not by way of the main threads.
+ * Component `deliverer` carries frames directly between worker threads of different nodes, bypassing the main threads.
  *
- *   deliverer.ts  `Deliverer`: all links of one thread, by peer; who connects to whom.
- *   link.ts       `Link`: one end of two numbered, acknowledged streams of frames.
- *   outgoing.ts, incoming.ts  the streams at their sender and at their receiver.
- *   greeting.ts, frames.ts    how a connection becomes that of a link; all that is written on the wire.
- *   io/           TCP and TLS, and the port that a thread listens on. All else is pure: a simulator runs many in one thread.
+ * | file | purpose |
+ * | --- | --- |
+ * | deliverer.ts | `Deliverer`: all links of one thread, and the connections that it opens |
+ * | callers.ts | the links that other nodes open to this thread |
+ * | link.ts | `Link`: one end of two numbered, acknowledged streams of frames |
+ * | outgoing.ts, incoming.ts | a stream at its sender and at its receiver |
+ * | greeting.ts, frames.ts | the handshake that attaches a connection to a link, and the wire format |
+ * | io/ | TCP, TLS and the thread's port. The other files are pure, so a simulator can run many nodes in one thread |
  *
- * Each worker thread has one `Deliverer`, and opens one link to each other node: a match thread to the match thread
- * there, a store thread to the store thread, an mqtt thread to one of the mqtt threads there. Both ends may send. To whom is said by a number (`peer`,
- * contract/hosts.ts), as with the threads of one's own node:
+ * Each worker thread has one `Deliverer` and opens one link to each other node: from match thread to match thread, from
+ * store thread to store thread, and from an mqtt thread to one of the remote mqtt threads. Both ends may send. A number
+ * (`peer`, contract/hosts.ts) addresses the receiver, as it does for local threads:
  *
- * - HOST_PEER + n is node n, by the link that this thread opened to it.
- * - What a match or store thread sends comes in as from HOST_PEER + n, so that between two such threads there is one peer
- *   and one order each way, whoever opened which link.
- * - What an mqtt thread sends comes in as from `callerPeer(n, shard)`, and an answer to that peer goes back to it.
+ * - HOST_PEER + n is node n, over the link that this thread opened to it.
+ * - Frames from a match or store thread arrive from HOST_PEER + n. So two such threads see one peer and one order in
+ *   each direction, whichever of them opened a link.
+ * - Frames from an mqtt thread arrive from `callerPeer(n, shard)`, and an answer to that peer returns to that thread.
  *
- * Promises
- * - Frames to one peer arrive in the order of `send`, whole, and once, while the threads at both ends live. A
- *   connection that breaks loses nothing: what was not acknowledged is sent again on the next one.
- * - `onReset(peer)`: the thread at the other end was replaced, or had given this one up. What was sent before and not
- *   answered may be lost, and may have been taken. What is sent from now on arrives, in order.
- * - `onLost(peer)`: the host left the list for good. Nothing more comes, and `send` refuses.
- * - Nothing is dropped silently. A link above its limit is `congested`, and `onDrained` follows; whoever goes on sending
- *   is stopped at 256 MiB: the link is given up, and both ends hear `onReset`.
- * - The handler's methods are called when bytes come, from `tick` and from `hosts`, never from within `send` or `flush`.
+ * Guarantees
+ * - Frames to one peer arrive whole, once and in the order of `send`, as long as both threads live. A broken connection
+ *   loses nothing, because unacknowledged frames are sent again on the next one.
+ * - `onReset(peer)` means that the remote thread was replaced or had given up the link. Unanswered frames may or may
+ *   not have been handled. Frames sent from now on arrive in order.
+ * - `onLost(peer)` means that the host has left the list for good. No more frames arrive, and `send` refuses.
+ * - Nothing is dropped silently. A link above its limit is `congested`, and `onDrained` follows. If the user keeps
+ *   sending up to 256 MiB, the link is given up and both ends get `onReset`.
+ * - The handler is called when bytes arrive, from `tick` and from `hosts`, but never from within `send` or `flush`.
  *
- * Frames wait for the end of the turn: `schedule` is called when there is something, `flush` writes it, once for each
- * link.
+ * Frames wait for the end of the turn: the deliverer calls `schedule`, and `flush` then writes once for each link.
  *
- * **A broken connection.** Each end of a link has a random number, its life, and remembers that of the other. The greeting
- * says how far each has taken the other's stream; if the acceptor knows the opener's life, all goes on from there. An
- * opener that finds another life than before, or one that has forgotten it, begins a new link and tells its user. An
- * acceptor changes nothing before the opener has shown that it hears it (PROOF), and takes greetings in their order, so
- * what an old connection still brings replaces no newer one. Bytes that came twice are known by their positions.
+ * **Reconnecting.** Each end of a link has a random incarnation and remembers the other's. The greeting says how much
+ * of the other's stream each end has received. If the acceptor knows the opener's incarnation, both streams resume from
+ * there. An opener that meets a new incarnation, or an acceptor that has forgotten it, starts a new link and tells its
+ * user. An acceptor changes nothing until the opener has answered with PROOF, and it orders greetings, so that an old
+ * connection cannot replace a newer one. Duplicate bytes are recognized by their stream positions.
  *
- * **Time** is counted in ticks, a tenth of a second each, which a thread that stands still does not have: it does not take
- * others for dead when it wakes. A connection that brings nothing for {@link SILENT_TICKS} is closed and opened anew, since
- * TCP would repeat what a cut swallowed only after its own, doubled, pauses.
+ * **Time** is counted in ticks of 100 ms. A stalled thread misses its ticks, so it does not declare others dead when it
+ * resumes. A connection that is silent for {@link SILENT_TICKS} is closed and reopened, because after a partition TCP
+ * would retransmit only after its exponential back-off.
  *
- * **Limits.** All links of a thread share `bytesMax`: each may hold an equal part of it, {@link LINK_BYTES_MAX} at most and
- * {@link LINK_BYTES_MIN} at least. So no slow node takes from another what that needs. Connections that have not
- * greeted yet: 256, for five seconds each, with 514 bytes at most (callers.ts).
+ * **Limits.** The links of a thread share `bytesMax` in equal parts, between {@link LINK_BYTES_MIN} and
+ * {@link LINK_BYTES_MAX} each, so a slow node cannot starve the others. At most 256 connections may be waiting for
+ * their greeting, each for five seconds and with at most 514 bytes (callers.ts).
  *
- * **Who may speak.** Whoever connects names its host, which has to be in the list that main has from the underlay, or to
- * come into it in time. That it is that host is shown by TLS with a certificate of the cluster's authority, and by the
- * cluster's key, where there are such; on loopback, and where `cluster.insecure` says so, by nothing.
+ * **Authentication.** A connecting thread names its host, which must be in the list from the underlay or appear there
+ * in time. It proves its identity by a TLS certificate of the cluster's authority and by the cluster key, where these
+ * are configured. On loopback and with `cluster.insecure` no proof is needed.
  */
 
-/** Unacknowledged bytes from which on a link takes no more messages: 4 MiB, or less where there are many hosts. */
+/** A link is congested above this many unacknowledged bytes. The limit is lower when there are many hosts. */
 const LINK_BYTES_MAX = 4 * 1024 * 1024;
 const LINK_BYTES_MIN = 64 * 1024;
 const SILENT_TICKS = 30;
-/** A connection that is being opened: TCP tries again after one second, so that more than two are waste. */
+/** The time-out for opening a connection. TCP repeats its SYN after one second, so a longer wait gains little. */
 const OPENING_TICKS = 20;
 const RETRY_TICKS_MAX = 10;
-/** Refusals are counted each, and logged once in so many ticks. */
+/** Every refusal is counted, but at most one is logged in this many ticks. */
 const REFUSAL_LOG_TICKS = 100;
 
-/** What a thread does with what comes from other nodes. */
+/** Receives a thread's frames and link events from other nodes. */
 export interface DelivererHandler {
   /** One frame; `bytes` from `start` to `end` are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void;
-  /** That process left the view for good. */
+  /** The peer's process has left the view for good. */
   onLost(peer: number): void;
-  /** The thread at the other end is another one. */
+  /** The peer's thread was replaced or has given up the link. Unanswered frames may be lost. */
   onReset(peer: number): void;
   /** The link is below its limit again. */
   onDrained(peer: number): void;
 }
 
-/** How connections are opened: by `io/`, or by a simulator. */
+/** Opens connections. `io/` and the simulator implement it. */
 export interface Dialer {
-  /** Connects; `handler.onOpen` when the connection stands, `onClose` when it does not come about. Never at once. */
+  /** Connects, and later calls `handler.onOpen` on success or `onClose` on failure, never synchronously. */
   dial(address: string, port: number, handler: Opener): Connection;
 }
 
@@ -112,25 +114,25 @@ export interface DelivererOptions {
   readonly counters: CounterBlock;
   /** Asks for `flush` at the end of the turn; called when there is something new to write. */
   readonly schedule: () => void;
-  /** What all links of this thread together may hold unacknowledged, in bytes. */
+  /** The number of unacknowledged bytes that all links of this thread may hold together. */
   readonly bytesMax: number;
 }
 
-/** How this thread reaches one other node; for the doctor. */
+/** The state of this thread's link to one other node, for `cluster doctor`. */
 export interface LinkState {
   readonly host: string;
   readonly isUp: boolean;
-  /** For how long it has been so, milliseconds. */
+  /** How long the link has been in this state, in milliseconds. */
   readonly forMs: number;
-  /** Why it is down, in the words of the system; '' while it is up or was never tried. */
+  /** Why the link is down, such as a system error code. Empty while it is up or has never been tried. */
   readonly why: string;
   readonly pendingBytes: number;
 }
 
-/** One life of another node's process, with all links to and from it. */
+/** One process of another node, and the link that this thread opens to it. */
 class Host {
   readonly number: number;
-  /** Null: its number was heard before the list that names it. */
+  /** Null if the host's number was used before the list that contains it arrived. */
   remote: RemoteHost | null = null;
   /** The link that this thread opens. */
   own: Link;
@@ -147,7 +149,9 @@ class Host {
   }
 }
 
-/** The frames of one worker thread from and to other nodes: see the head of this file. */
+/**
+ * Sends and receives one worker thread's frames to and from other nodes. The head of this file lists the guarantees.
+ */
 export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
   readonly pool = new SlabPool();
   readonly prover: Prover;
@@ -173,9 +177,9 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     this.hosts(options.hosts);
   }
 
-  // -- who there is ------------------------------------------------------------------------------------------
+  // -- hosts -------------------------------------------------------------------------------------------------
 
-  /** The list has changed. */
+  /** Applies a new host list: drops the hosts that are gone and connects to new ones. */
   hosts(list: HostList): void {
     this.list = list;
     const listed = new Set(list.hosts.map(({ number }) => number));
@@ -221,7 +225,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     return this.options.env.random.u32() || 1;
   }
 
-  /** Somebody else's, to this thread. A match thread answers on its own link. */
+  /** Creates a link that another node has opened. Match and store threads answer on their own link instead. */
   newLink(peer: number, incarnation: number, level: number): Link {
     const link = new Link(this, peer, incarnation, level, this.linkBytesMax);
     if (this.shard >= 0) this.byPeer.set(peer, link);
@@ -240,7 +244,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
 
   // -- the user's frames -------------------------------------------------------------------------------------
 
-  /** Copies the frame. False: nobody has that number any more. */
+  /** Copies a frame to the link of `peer`. Returns false if that peer no longer exists. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     let link = this.byPeer.get(peer);
     if (link === undefined) {
@@ -255,61 +259,63 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     return true;
   }
 
-  /** Names the frame that was sent last to this peer, for `extend`. */
+  /** Returns an id of the last frame sent to this peer, for `extend`. */
   lastFrame(peer: number): number {
     return this.byPeer.get(peer)?.lastFrame ?? 0;
   }
 
-  /** Adds to the end of that frame. False: another one follows it, or it is under way already. */
+  /** Appends to a frame. Returns false if another frame follows it or it has already been written. */
   extend(peer: number, frame: number, bytes: Uint8Array, start: number, end: number): boolean {
     if (this.byPeer.get(peer)?.extend(frame, bytes, start, end) !== true) return false;
     this.options.counters.values[LINK_BYTES]! += end - start;
     return true;
   }
 
-  /** Whether somebody has that number, or may have: one that the list does not say yet. */
+  /** Returns whether the peer exists, or may exist because it is newer than the current host list. */
   has(peer: number): boolean {
     return this.byPeer.has(peer) || (peer < callerPeer(0, 0) && peer - HOST_PEER > this.list.newest);
   }
 
-  /** The version of frames that both ends know; the lowest while the other's is not known. */
-  levelOf(peer: number): number {
+  /** Returns the highest frame version that both ends know, or the lowest version while the peer's is unknown. */
+  frameVersionOf(peer: number): number {
     return this.byPeer.get(peer)?.level ?? 1;
   }
 
-  /** Whether the connection of the link that this thread opened to it stands. */
+  /** Returns whether the link to this peer is connected. */
   isUp(peer: number): boolean {
     const link = this.byPeer.get(peer);
     return link !== undefined && link.connection !== null;
   }
 
-  /** More waits for this peer than its link may hold: `onDrained` will be called. */
+  /** Returns whether the link to this peer is over its limit. If so, `onDrained` will be called. */
   congested(peer: number): boolean {
     return this.byPeer.get(peer)?.congested ?? false;
   }
 
-  /** Twice as much waits for it: nothing should be added that can be left out. */
+  /** Returns whether the link holds twice its limit, so that optional frames should be dropped. */
   overfull(peer: number): boolean {
     const link = this.byPeer.get(peer);
     return link !== undefined && link.outgoing.pendingBytes > 2 * link.bytesMax;
   }
 
-  /** For how long its link has been congested without any progress, in ticks of a tenth of a second. */
+  /** Returns for how many ticks of 100 ms the link has been congested without progress. */
   stuckTicks(peer: number): number {
     return this.byPeer.get(peer)?.stuckTicks ?? 0;
   }
 
-  /** Where the stream to this peer ends; compare with `acknowledged`. Begins anew after `onReset`. */
+  /**
+   * Returns the end position of the stream to this peer, to compare with `acknowledged`. It restarts after `onReset`.
+   */
   sent(peer: number): number {
     return this.byPeer.get(peer)?.outgoing.end ?? 0;
   }
 
-  /** Up to where the thread at the other end has handled it; told within a tick. */
+  /** Returns the stream position up to which the peer has handled frames. It lags by at most one tick. */
   acknowledged(peer: number): number {
     return this.byPeer.get(peer)?.outgoing.acknowledged ?? 0;
   }
 
-  /** Frames from this peer are left where they are until `release`; some that were read already still come. */
+  /** Stops reading from this peer until `release`. Frames that have already been read are still delivered. */
   hold(peer: number): void {
     this.byPeer.get(peer)?.hold();
   }
@@ -318,7 +324,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     this.byPeer.get(peer)?.release();
   }
 
-  /** The turn's end: one write for each link that has something. */
+  /** Writes each link that has pending frames. Call it at the end of the turn. */
   flush(): void {
     const { dirty } = this;
     if (dirty.length === 0) return;
@@ -329,7 +335,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     }
   }
 
-  // -- what links say ----------------------------------------------------------------------------------------
+  // -- link events -------------------------------------------------------------------------------------------
 
   onFrame(link: Link, bytes: Buffer, start: number, end: number): void {
     const { values } = this.options.counters;
@@ -384,7 +390,8 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
       return null;
     }
     own.otherIncarnation = welcome.incarnation;
-    if (host.why !== '') this.options.env.log.info({ host: host.remote?.name }, 'the link stands again');
+    if (host.why !== '')
+      this.options.env.log.info({ host: host.remote?.name }, 'the link to another node is up again');
     host.sinceMs = this.options.env.clock.monotonicMs();
     host.why = '';
     host.failures = 0;
@@ -392,7 +399,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     return own;
   }
 
-  /** The thread at the other end knows nothing of the link: another one begins. */
+  /** Replaces the link to a host with a new one, because the old streams cannot be resumed. */
   private renew(host: Host): void {
     const { own } = host;
     host.opener?.drop();
@@ -412,7 +419,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     const host = this.hostBy(opener);
     if (host === undefined) return;
     host.opener = null;
-    // At once after a connection that stood, then ever later.
+    // The first retry is immediate, and later retries back off.
     host.retryTicks = Math.min(RETRY_TICKS_MAX, host.failures * 2);
     host.failures++;
     if (host.why !== '') return;
@@ -423,7 +430,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
 
   // -- connections that others open --------------------------------------------------------------------------
 
-  /** Somebody has connected; TLS, where there is any, stands. */
+  /** Accepts an incoming connection, after its TLS handshake if there is one. */
   accept(connection: Connection): ConnectionHandler {
     return this.callers.accept(connection);
   }
@@ -437,7 +444,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
 
   // -- time --------------------------------------------------------------------------------------------------
 
-  /** Ten times a second: beats, time limits, connections that are to be tried again, gauges. */
+  /** Sends heartbeats, checks time-outs, retries connections and updates gauges. Call it ten times a second. */
   tick(): void {
     if (this.refusalTicks > 0) this.refusalTicks--;
     for (const host of [...this.byNumber.values()]) this.tickHost(host);
@@ -472,7 +479,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     values[LINK_PENDING_BYTES] = pendingBytes;
   }
 
-  /** How this thread reaches each host of the list that has such threads. */
+  /** Returns the state of the link to each listed host that has a thread of this role. */
   states(): LinkState[] {
     const states: LinkState[] = [];
     const nowMs = this.options.env.clock.monotonicMs();

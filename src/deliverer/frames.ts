@@ -2,19 +2,19 @@ import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { FRAME_BYTES_MAX as RING_FRAME_BYTES_MAX } from '../shard/shard.js';
 
 /**
- * What goes over a connection between two threads, written and read side by side. Little-endian throughout.
+ * The wire format of a connection between two threads. All numbers are little-endian.
  *
- * First a greeting, each message with a u16 length before it; who knows more fields than these appends them, and who
- * knows fewer passes over them.
+ * A greeting comes first. Each of its messages has a u16 length prefix. A later release may append fields, which an
+ * earlier one skips.
  *
- * | opener | acceptor | |
+ * | opener | acceptor | content |
  * | --- | --- | --- |
- * | HELLO | | who I am, whom I want, what I have of our link |
- * | | WELCOME | what I have of it, and proof that I have the cluster's key |
- * | PROOF | | the same of me; only now anything changes at the acceptor |
+ * | HELLO | | the opener's identity, the intended host, and how much of the link's stream it has received |
+ * | | WELCOME | how much the acceptor has received, and its proof of the cluster key |
+ * | PROOF | | the opener's proof of the cluster key; only now does the acceptor change any state |
  *
- * Then frames both ways: u32 length of the body, u8 kind, u8 level, u16 number (of the frame in its stream, modulo
- * 65,536), body. The bytes of all frames of one direction make a stream whose positions outlive connections.
+ * Frames follow in both directions: u32 length of the body, u8 kind, u8 frame version, u16 sequence number (modulo
+ * 65,536), body. The frames of one direction form a byte stream whose positions continue across connections.
  */
 
 /** `SLNK`. */
@@ -25,22 +25,22 @@ export const PROOF_BYTES = 32;
 export const GREETING_BYTES_MAX = 512;
 
 export interface Hello {
-  /** The highest level of frames that the sender knows. */
+  /** The highest frame version that the sender knows. */
   readonly level: number;
   readonly from: number;
   readonly to: number;
   /** One of SOLE_THREAD (contract/hosts.ts), or the number of the mqtt thread. */
   readonly shard: number;
-  /** Which life of this end of the link; random. */
+  /** The random incarnation of this end of the link. */
   readonly incarnation: number;
-  /** How far the opener has taken what came by this link. */
+  /** The stream position up to which the opener has received on this link. */
   readonly received: number;
   readonly nonce: Uint8Array;
 }
 
 export interface Welcome {
   readonly level: number;
-  /** Other than before: this end knows nothing of the link's past. */
+  /** A changed incarnation means that the acceptor has no state of this link. */
   readonly incarnation: number;
   readonly received: number;
   readonly nonce: Uint8Array;
@@ -49,7 +49,7 @@ export interface Welcome {
 const HELLO_BYTES = 4 + 1 + 8 + 8 + 2 + 4 + 8 + NONCE_BYTES;
 const WELCOME_BYTES = 4 + 1 + 4 + 8 + NONCE_BYTES;
 
-/** Without the length. */
+/** Encodes a HELLO, without its length prefix. */
 export function writeHello(hello: Hello): Buffer {
   const writer = new ByteWriter(HELLO_BYTES).u32(MAGIC).u8(hello.level).f64(hello.from).f64(hello.to);
   writer
@@ -59,7 +59,7 @@ export function writeHello(hello: Hello): Buffer {
   return writer.raw(hello.nonce).view();
 }
 
-/** Undefined: it is none. */
+/** Decodes a HELLO. Returns undefined if it is malformed. */
 export function readHello(bytes: Buffer): Hello | undefined {
   if (bytes.length < HELLO_BYTES) return undefined;
   const reader = new ByteReader(bytes);
@@ -74,7 +74,7 @@ export function readHello(bytes: Buffer): Hello | undefined {
   return { level, from, to, shard, incarnation, received, nonce: reader.raw(NONCE_BYTES) };
 }
 
-/** Without the length, and without the proof that follows. */
+/** Encodes a WELCOME, without its length prefix and without the proof that follows it. */
 export function writeWelcome(welcome: Welcome): Buffer {
   const writer = new ByteWriter(WELCOME_BYTES).u32(MAGIC).u8(welcome.level).u32(welcome.incarnation);
   return writer.u53(welcome.received).raw(welcome.nonce).view();
@@ -91,7 +91,7 @@ export function readWelcome(bytes: Buffer): Welcome | undefined {
   return { level, incarnation, received, nonce: reader.raw(NONCE_BYTES) };
 }
 
-/** The length, then the parts. */
+/** Joins the parts behind a u16 length prefix. */
 export function framed(...parts: readonly Uint8Array[]): Buffer {
   const length = parts.reduce((sum, part) => sum + part.length, 0);
   const writer = new ByteWriter(2 + length).u16(length);
@@ -104,9 +104,9 @@ export const HEADER_BYTES = 8;
 export const FRAME_BYTES_MAX = RING_FRAME_BYTES_MAX;
 
 export const KIND = {
-  /** A frame of the thread's own. */
+  /** A frame of the deliverer's user. */
   DATA: 0,
-  /** u53: the position up to which this end has taken the other's stream. Also says that the sender lives. */
+  /** A u53 position up to which the sender has received the other stream. It also serves as a heartbeat. */
   ACK: 1,
 } as const;
 export const ACK_BYTES = HEADER_BYTES + 8;

@@ -13,32 +13,34 @@ import {
 } from './frames.js';
 import type { Connection, Link } from './link.js';
 
-/** Who spoke: a proof of one side is none of the other. */
+/**
+ * The side that makes a proof. It is part of the signed data, so one side's proof cannot be replayed as the other's.
+ */
 export const SIDE = { OPENER: 1, ACCEPTOR: 2 } as const;
 
-/** Knowledge of the cluster's key, where there is one. */
+/** Proves and verifies knowledge of the cluster key, if there is one. */
 export interface Prover {
   /** Fresh random bytes, {@link NONCE_BYTES}. */
   nonce(): Uint8Array;
-  /** {@link PROOF_BYTES} over what both have said. */
+  /** Returns a proof of {@link PROOF_BYTES} bytes over both messages. */
   prove(side: number, hello: Uint8Array, welcome: Uint8Array): Uint8Array;
   verifies(side: number, hello: Uint8Array, welcome: Uint8Array, proof: Uint8Array): boolean;
 }
 
-/** What `io/` calls for each connection. Never from within a method of its `Connection`. */
+/** The events of one connection. `io/` never calls them from within a method of the `Connection`. */
 export interface ConnectionHandler {
   /** `bytes` are valid during the call only. */
   onData(bytes: Buffer, start: number, end: number): void;
   onDrain(): void;
-  /** Once, unless `destroy` was called. `why` is for the log. */
+  /** Called once, unless `destroy` was called first. `why` is for the log. */
   onClose(why: string): void;
 }
 
-/** The two ends of a connection on their way to a link: messages of the greeting, then frames. */
+/** One end of a connection. It first exchanges the greeting, and then passes frames to its link. */
 abstract class Channel implements ConnectionHandler {
   connection: Connection | null = null;
   link: Link | null = null;
-  /** Since it began, or since it last had a good reason to wait. */
+  /** The number of ticks that the greeting has taken so far. */
   ticks = 0;
   private readonly partial = Buffer.alloc(2 + GREETING_BYTES_MAX);
   private partialBytes = 0;
@@ -49,10 +51,10 @@ abstract class Channel implements ConnectionHandler {
       from = this.collect(bytes, from, end);
     const { link } = this;
     if (link === null || from === end || link.receive(bytes, from, end)) return;
-    if (link.connection === this.connection) this.fail('frames came that are none of this link');
+    if (link.connection === this.connection) this.fail('received frames that do not belong to this link');
   }
 
-  /** Takes what belongs to the message at hand; where the rest begins. */
+  /** Buffers the bytes of the current greeting message. Returns the position of the first unused byte. */
   private collect(bytes: Buffer, start: number, end: number): number {
     const { partial } = this;
     const wanted = this.partialBytes < 2 ? 2 : 2 + partial.readUInt16LE(0);
@@ -62,7 +64,7 @@ abstract class Channel implements ConnectionHandler {
     if (this.partialBytes < wanted) return start + more;
     if (wanted === 2) {
       if (partial.readUInt16LE(0) > GREETING_BYTES_MAX || partial.readUInt16LE(0) === 0)
-        this.fail('what came is no greeting of a link');
+        this.fail('received something other than a link greeting');
       return start + more;
     }
     this.partialBytes = 0;
@@ -74,7 +76,7 @@ abstract class Channel implements ConnectionHandler {
     this.link?.onDrain();
   }
 
-  /** Ends the connection, and says so to whoever has it. */
+  /** Closes the connection and notifies the owner. */
   fail(why: string): void {
     const { connection } = this;
     if (connection === null) return;
@@ -82,7 +84,7 @@ abstract class Channel implements ConnectionHandler {
     this.onClose(why);
   }
 
-  /** Ends it without a word. */
+  /** Closes the connection without notifying the owner. */
   drop(): void {
     this.connection?.destroy();
     this.connection = null;
@@ -101,16 +103,16 @@ abstract class Channel implements ConnectionHandler {
   protected abstract onMessage(message: Buffer): void;
 }
 
-/** The deliverer, to those that open a connection. */
+/** The part of the deliverer that an {@link Opener} needs. */
 export interface OpenerOwner {
   readonly prover: Prover;
-  /** The other end has said who it is: the link that goes on with this connection, or null. */
+  /** Called with a verified WELCOME. Returns the link that continues on this connection, or null. */
   welcomed(opener: Opener, welcome: Welcome): Link | null;
   openerClosed(opener: Opener, why: string): void;
 }
 
 export class Opener extends Channel {
-  /** The number of the host that it goes to. */
+  /** The number of the host to which the connection leads. */
   readonly host: number;
   private readonly owner: OpenerOwner;
   private readonly hello: Buffer;
@@ -124,21 +126,21 @@ export class Opener extends Channel {
     this.hello = writeHello({ ...hello, nonce: owner.prover.nonce() });
   }
 
-  /** The connection stands. */
+  /** Sends HELLO once the connection is established. */
   onOpen(): void {
     this.connection?.write(framed(this.hello));
   }
 
   protected onMessage(message: Buffer): void {
     const { owner, hello } = this;
-    const said = message.subarray(0, Math.max(0, message.length - PROOF_BYTES));
-    const welcome = readWelcome(said);
-    if (welcome === undefined) return this.fail('what came is no greeting of a link');
-    if (!owner.prover.verifies(SIDE.ACCEPTOR, hello, said, message.subarray(said.length)))
+    const signed = message.subarray(0, Math.max(0, message.length - PROOF_BYTES));
+    const welcome = readWelcome(signed);
+    if (welcome === undefined) return this.fail('received something other than a link greeting');
+    if (!owner.prover.verifies(SIDE.ACCEPTOR, hello, signed, message.subarray(signed.length)))
       return this.fail('it does not have the key of the cluster');
     const link = owner.welcomed(this, welcome);
     if (link === null || this.connection === null) return;
-    this.connection.write(framed(owner.prover.prove(SIDE.OPENER, hello, said)));
+    this.connection.write(framed(owner.prover.prove(SIDE.OPENER, hello, signed)));
     this.link = link;
     link.attach(this.connection, welcome.received, this.received);
   }
@@ -150,21 +152,21 @@ export class Opener extends Channel {
 
 export interface AcceptorOwner {
   readonly prover: Prover;
-  /** Who this is; null while the list of hosts does not have it. `false`: it is not for us. */
+  /** Returns the WELCOME for a HELLO: null while its host is not listed, or false if it is meant for another thread. */
   greeted(acceptor: Acceptor, hello: Hello): Welcome | null | false;
-  /** It has proved it. */
+  /** Called when the opener's proof is valid. Returns the link that continues on this connection, or null. */
   proved(acceptor: Acceptor, hello: Hello): Link | null;
   acceptorClosed(acceptor: Acceptor, why: string): void;
 }
 
 export class Acceptor extends Channel {
-  /** In which order greetings came. */
+  /** The sequence number of this greeting among all that the thread has received. */
   order = 0;
-  /** How far it said that it had taken the other's stream. */
+  /** The received position that this end announced in its WELCOME. */
   announced = 0;
   hello: Hello | null = null;
   private readonly owner: AcceptorOwner;
-  private said: Buffer = NO_BYTES;
+  private signed: Buffer = NO_BYTES;
   private answer: Buffer = NO_BYTES;
 
   constructor(owner: AcceptorOwner, connection: Connection) {
@@ -176,14 +178,14 @@ export class Acceptor extends Channel {
   protected onMessage(message: Buffer): void {
     if (this.hello === null) {
       const hello = readHello(message);
-      if (hello === undefined) return this.fail('what came is no greeting of a link');
+      if (hello === undefined) return this.fail('received something other than a link greeting');
       this.hello = hello;
-      this.said = message;
+      this.signed = message;
       return this.answerHello();
     }
-    if (this.answer.length === 0) return this.fail('what came is no greeting of a link');
+    if (this.answer.length === 0) return this.fail('received something other than a link greeting');
     const { owner, connection, hello } = this;
-    if (!owner.prover.verifies(SIDE.OPENER, this.said, this.answer, message))
+    if (!owner.prover.verifies(SIDE.OPENER, this.signed, this.answer, message))
       return this.fail('it does not have the key of the cluster');
     const link = owner.proved(this, hello);
     if (link === null || connection === null) return;
@@ -191,16 +193,16 @@ export class Acceptor extends Channel {
     link.attach(connection, hello.received, this.announced);
   }
 
-  /** Again when the list of hosts has changed. */
+  /** Answers the HELLO if its host is known. It is called again whenever the host list changes. */
   answerHello(): void {
     const { owner, hello } = this;
     if (hello === null || this.answer.length > 0) return;
     const welcome = owner.greeted(this, hello);
-    if (welcome === false) return this.fail('it wants another host or another kind of thread');
+    if (welcome === false) return this.fail('the greeting is meant for another host or kind of thread');
     if (welcome === null) return;
     this.announced = welcome.received;
     this.answer = writeWelcome(welcome);
-    const proof = owner.prover.prove(SIDE.ACCEPTOR, this.said, this.answer);
+    const proof = owner.prover.prove(SIDE.ACCEPTOR, this.signed, this.answer);
     this.connection?.write(framed(this.answer, proof));
   }
 
@@ -209,7 +211,7 @@ export class Acceptor extends Channel {
   }
 }
 
-/** Where there is no key: whoever is in the list of hosts is believed, or TLS has shown it. */
+/** Returns a prover for a cluster without a key. Any listed host is trusted, unless TLS authenticates it. */
 export function withoutKey(u32: () => number): Prover {
   const proof = new Uint8Array(PROOF_BYTES);
   return {

@@ -1,21 +1,21 @@
 import { NO_BYTES } from '../base/bytes.js';
 import { FRAME_BYTES_MAX, HEADER_BYTES, lengthAt, numberAt } from './frames.js';
 
-/** Takes one frame, header and all, of a stream; false ends the reading: the link is no more. */
+/** Receives one frame including its header. It returns false to stop reading because the link is gone. */
 export interface FrameSink {
   onFrame(bytes: Buffer, start: number, end: number): boolean;
 }
 
 const PARTIAL_BYTES = 4096;
-/** Under load nearly each read ends within a frame: so much memory stays for the next. */
+/** A buffer up to this size is kept for the next partial frame, because under load most reads end inside a frame. */
 const PARTIAL_KEPT_MAX = 64 * 1024;
 
 /**
- * One direction of a link at its receiver: bytes in whatever pieces they come, whole frames out, each once. A frame that
- * an earlier connection brought is passed over by its position.
+ * The receiving side of one stream. It reassembles frames from arbitrary pieces and delivers each once. A frame that an
+ * earlier connection delivered is recognized by its position and skipped.
  */
 export class Incoming {
-  /** All frames before were taken. */
+  /** All frames before this position have been delivered. */
   received = 0;
   /** Position of the next frame that this connection brings. */
   private at = 0;
@@ -23,14 +23,14 @@ export class Incoming {
   private partial = NO_BYTES;
   private partialBytes = 0;
 
-  /** A new connection, which brings the stream from `position` on. */
+  /** Starts a new connection, which carries the stream from `position` on. */
   begin(position: number): void {
     this.at = position;
     this.partial = NO_BYTES;
     this.partialBytes = 0;
   }
 
-  /** False: these are not the frames that should come; nothing more can be read from this connection. */
+  /** Delivers the complete frames. Returns false if the stream is invalid and the connection must be closed. */
   receive(bytes: Buffer, start: number, end: number, sink: FrameSink): boolean {
     let from = start;
     if (this.partialBytes > 0) {
@@ -49,7 +49,7 @@ export class Incoming {
     return true;
   }
 
-  /** Completes the frame that the last piece began. Where the next one begins; -1 as `receive`'s false. */
+  /** Completes a partial frame. Returns the start of the next frame, or -1 if the stream is invalid. */
   private complete(bytes: Buffer, start: number, end: number, sink: FrameSink): number {
     let from = start;
     if (this.partialBytes < HEADER_BYTES) {
@@ -71,7 +71,7 @@ export class Incoming {
     return this.take(whole, 0, size, sink) ? from : -1;
   }
 
-  /** Memory grows with what has come, not with what a header says. */
+  /** Buffers part of a frame. Memory grows with the received bytes, not with the length that a header claims. */
   private hold(bytes: Buffer, start: number, end: number): void {
     const length = this.partialBytes + end - start;
     if (length > this.partial.length) {

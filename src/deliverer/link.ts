@@ -2,18 +2,18 @@ import { ACK_BYTES, HEADER_BYTES, KIND, kindAt } from './frames.js';
 import { type FrameSink, Incoming } from './incoming.js';
 import { Outgoing, type SlabPool } from './outgoing.js';
 
-/** Bytes that came and were not acknowledged, after which it is done without waiting for something to send. */
+/** After this many unacknowledged bytes have arrived, an ACK is sent without waiting for outgoing data. */
 const OWED_BYTES_MAX = 128 * 1024;
-/** Nobody goes on so far against `congested`; one frame may go over it. Bytes. */
+/** A link is given up above this many pending bytes. Only a user that ignores `congested` gets there. */
 const BACKLOG_BYTES_MAX = 256 * 1024 * 1024;
-/** Ticks without a write, after which the other end is told that this one lives. */
-const BEAT_TICKS = 5;
+/** A heartbeat is sent after this many ticks without a write. */
+const HEARTBEAT_TICKS = 5;
 
-/** Bytes to one other thread and from it; made by `io/`, or by a simulator. */
+/** A byte stream to and from one remote thread. `io/` and the simulator implement it. */
 export interface Connection {
   /**
-   * Takes all bytes, in order; they do not change until the other end has them. False: the kernel has not taken them
-   * yet, and `onDrain` will be called.
+   * Writes all bytes in order. They stay unchanged until the other end has them. Returns false if the kernel has not
+   * accepted them yet, and `onDrain` then follows.
    */
   write(bytes: Buffer): boolean;
   /** Nothing is read until `resume`. */
@@ -23,36 +23,36 @@ export interface Connection {
   destroy(): void;
 }
 
-/** Whose link it is. */
+/** The events that a link reports to its owner. */
 export interface LinkOwner {
   readonly pool: SlabPool;
   onFrame(link: Link, bytes: Buffer, start: number, end: number): void;
-  /** It is below its limit again. */
+  /** The link is below its limit again. */
   onDrained(link: Link): void;
-  /** It has something to write. */
+  /** The link has something to write. */
   onDirty(link: Link): void;
 }
 
 /**
- * One end of a link: two numbered streams of frames, which go on from connection to connection.
+ * One end of a link: two numbered streams of frames that continue across connections.
  *
- * Acknowledgements are frames of the stream themselves: they are cumulative, so sent again they say nothing wrong, and a
- * turn's frames and acknowledgement are one write. They go with the next write, or after {@link OWED_BYTES_MAX}, or at the
- * next tick. The same frame is the beat of a link that has nothing to say.
+ * Acknowledgements are frames of the stream. They are cumulative, so resending them is harmless, and a turn's frames
+ * and its acknowledgement make one write. An acknowledgement goes out with the next write, after
+ * {@link OWED_BYTES_MAX}, or at the next tick. The same frame is the heartbeat of an idle link.
  */
 export class Link implements FrameSink {
-  /** The user's name for the other end. */
+  /** The number by which the user addresses the other end. */
   readonly peer: number;
-  /** Which life of this end; random, so that the other end knows a successor. */
+  /** The random incarnation of this end, by which the other end recognizes a restart. */
   readonly incarnation: number;
-  /** The life of the other end that this link is with; 0 before there was a connection. */
+  /** The incarnation of the other end, or 0 before the first connection. */
   otherIncarnation = 0;
   level: number;
-  /** Unacknowledged bytes from which on it is `congested`. */
+  /** The link is `congested` above this many unacknowledged bytes. */
   bytesMax: number;
   congested = false;
   isDirty = false;
-  /** Its user went on and on: the owner gives it up. */
+  /** The backlog exceeded BACKLOG_BYTES_MAX, so the owner must give up the link. */
   isOverfull = false;
   readonly outgoing: Outgoing;
   readonly incoming = new Incoming();
@@ -63,7 +63,7 @@ export class Link implements FrameSink {
   stuckTicks = 0;
   framesIn = 0;
   framesOut = 0;
-  /** Names the last frame among those of all links, for whoever wants to lengthen it; 0 when it is none of the user's. */
+  /** The id of the last frame among all links of the thread, for `extend`. It is 0 if the last frame is an ACK. */
   lastFrame = 0;
   private readonly owner: LinkOwner;
   private isBlocked = false;
@@ -91,18 +91,18 @@ export class Link implements FrameSink {
     if (this.isOverfull) return;
     outgoing.append(KIND.DATA, this.level, bytes, start, end);
     this.framesOut++;
-    this.press();
+    this.checkCongested();
     if (!this.isDirty) this.owner.onDirty(this);
   }
 
-  /** Lengthens the last frame, if it is still `frame` and nothing of it is under way. */
+  /** Appends to the last frame, if that is still `frame` and none of it has been written. */
   extend(frame: number, bytes: Uint8Array, start: number, end: number): boolean {
     if (frame !== this.lastFrame || !this.outgoing.extend(bytes, start, end)) return false;
-    this.press();
+    this.checkCongested();
     return true;
   }
 
-  private press(): void {
+  private checkCongested(): void {
     const { outgoing } = this;
     if (this.congested || outgoing.pendingBytes <= this.bytesMax) return;
     this.congested = true;
@@ -110,7 +110,7 @@ export class Link implements FrameSink {
     this.stuckAt = outgoing.acknowledged;
   }
 
-  /** The turn's end. */
+  /** Writes the pending frames and acknowledgement. Called at the end of the turn. */
   flush(): void {
     const { connection, outgoing } = this;
     if (connection === null || this.isBlocked) return;
@@ -136,8 +136,8 @@ export class Link implements FrameSink {
   // -- connections -------------------------------------------------------------------------------------------
 
   /**
-   * Goes on with a connection whose greeting is done. `taken` is how far the other end has taken this one's stream; the
-   * other's comes from `announced` on, which is what this end said in the greeting.
+   * Continues on a connection whose greeting is complete. The other end has received this end's stream up to `taken`.
+   * Its own stream resumes at `announced`, the position that this end gave in the greeting.
    */
   attach(connection: Connection, taken: number, announced: number): void {
     this.connection?.destroy();
@@ -147,16 +147,16 @@ export class Link implements FrameSink {
     this.outgoing.rewind(taken);
     this.incoming.begin(announced);
     if (this.isHeld) connection.pause();
-    this.relieve();
+    this.checkDrained();
     if (!this.isDirty) this.owner.onDirty(this);
   }
 
-  /** Its connection is closed. */
+  /** Forgets a connection that has closed. */
   detach(): void {
     this.connection = null;
   }
 
-  /** False: the bytes cannot be those of the other end, so the connection is of no use. */
+  /** Handles received bytes. Returns false if they are invalid and the connection must be closed. */
   receive(bytes: Buffer, start: number, end: number): boolean {
     this.silentTicks = 0;
     return this.incoming.receive(bytes, start, end, this);
@@ -169,7 +169,7 @@ export class Link implements FrameSink {
       const at = start + HEADER_BYTES;
       const position = bytes.readUInt32LE(at) + bytes.readUInt32LE(at + 4) * 0x1_0000_0000;
       if (!this.outgoing.acknowledge(position)) return false;
-      this.relieve();
+      this.checkDrained();
     } else {
       this.framesIn++;
       this.owesData = true;
@@ -179,7 +179,7 @@ export class Link implements FrameSink {
     return this.connection !== null;
   }
 
-  private relieve(): void {
+  private checkDrained(): void {
     if (!this.congested || this.outgoing.pendingBytes * 2 > this.bytesMax) return;
     this.congested = false;
     this.stuckTicks = 0;
@@ -192,7 +192,7 @@ export class Link implements FrameSink {
     if (!this.isDirty) this.owner.onDirty(this);
   }
 
-  /** Reads nothing more for now; what has been read already still comes. */
+  /** Stops reading. Frames that have already been read are still delivered. */
   hold(): void {
     this.isHeld = true;
     this.connection?.pause();
@@ -206,7 +206,7 @@ export class Link implements FrameSink {
 
   // -- time --------------------------------------------------------------------------------------------------
 
-  /** Ticks are counted, not measured: those that this thread missed while it stood still count for nobody. */
+  /** Advances the timers by one tick. Ticks are counted, not measured, so a stall of this thread causes no time-out. */
   tick(): void {
     if (this.congested) {
       const { acknowledged } = this.outgoing;
@@ -216,21 +216,21 @@ export class Link implements FrameSink {
     }
     if (this.connection === null) return;
     if (!this.isHeld) this.silentTicks++;
-    if (this.owesData || ++this.quietTicks >= BEAT_TICKS) {
+    if (this.owesData || ++this.quietTicks >= HEARTBEAT_TICKS) {
       this.quietTicks = 0;
       this.appendAck();
       if (!this.isDirty) this.owner.onDirty(this);
-    } else if (this.outgoing.pendingBytes === 0) this.outgoing.rest();
+    } else if (this.outgoing.pendingBytes === 0) this.outgoing.releaseIfIdle();
   }
 
-  /** Gives up its connection; the opener makes another. */
-  cut(): void {
+  /** Closes the connection. The opener will make a new one. */
+  disconnect(): void {
     this.connection?.destroy();
     this.connection = null;
   }
 
   close(): void {
-    this.cut();
+    this.disconnect();
     this.outgoing.close();
   }
 }

@@ -36,13 +36,13 @@ export class SlabPool {
  * Positions count the bytes of the stream since the link began.
  */
 export class Outgoing {
-  /** The other end has taken all before. */
+  /** The other end has received everything before this position. */
   acknowledged = 0;
-  /** All before was given to the present connection. */
+  /** Everything before this position was written to the current connection. */
   written = 0;
-  /** All before was sent by the user. */
+  /** The position at which the next frame is appended. */
   end = 0;
-  /** All before was given to some connection. */
+  /** Everything before this position was written to some connection. */
   private reached = 0;
   private readonly pool: SlabPool;
   private readonly slabs: Slab[] = [];
@@ -56,7 +56,7 @@ export class Outgoing {
     this.pool = pool;
   }
 
-  /** Bytes that are kept. */
+  /** The number of unacknowledged bytes. */
   get pendingBytes(): number {
     return this.end - this.acknowledged;
   }
@@ -77,8 +77,8 @@ export class Outgoing {
   }
 
   /**
-   * Lengthens the last frame. False when nothing may be added to it: no room, or some connection was given a part of it, so
-   * that the other end may have it already.
+   * Appends to the last frame. Returns false if the slab is full, or if part of the frame has been written and the
+   * other end may have it already.
    */
   extend(bytes: Uint8Array, start: number, end: number): boolean {
     const slab = this.slabs[this.slabs.length - 1];
@@ -100,7 +100,7 @@ export class Outgoing {
     return slab;
   }
 
-  /** What the connection is to be given next: one piece, unless frames went over the end of a slab. */
+  /** Returns the next bytes to write. The pending frames form one piece unless they span several slabs. */
   nextWrite(): Buffer | undefined {
     while (this.written < this.end) {
       const slab = this.slabs[this.writing]!;
@@ -117,8 +117,8 @@ export class Outgoing {
   }
 
   /**
-   * The other end has taken all up to `taken`. False: it cannot have. What an earlier connection brought, and this one
-   * still has to write again, is kept until then.
+   * Releases the bytes before `taken`. Returns false if that position was never written. Bytes that the current
+   * connection still has to resend are kept until it has done so.
    */
   acknowledge(taken: number): boolean {
     if (taken > this.reached) return false;
@@ -134,7 +134,7 @@ export class Outgoing {
       this.writing = Math.max(0, this.writing - done);
     }
     if (position === this.end) {
-      // The kernel has read it: the other end could not have it otherwise.
+      // The slab can be reused: the other end has its bytes, so the kernel has finished reading them.
       const last = slabs[0]!;
       last.begin = position;
       last.used = 0;
@@ -142,7 +142,7 @@ export class Outgoing {
     return true;
   }
 
-  /** Whether another connection can go on from there. */
+  /** Returns whether a new connection can resume the stream at `position`. */
   has(position: number): boolean {
     return position >= this.acknowledged && position <= this.reached;
   }
@@ -156,15 +156,15 @@ export class Outgoing {
     this.writing = 0;
   }
 
-  /** Nothing waits, nor will soon: its memory serves others. */
-  rest(): void {
+  /** Returns the slab of an idle stream to the pool. */
+  releaseIfIdle(): void {
     const [only] = this.slabs;
     if (only === undefined || this.acknowledged !== this.end) return;
     this.pool.give(only.bytes);
     this.slabs.length = this.writing = 0;
   }
 
-  /** Gives up all that is kept. */
+  /** Discards all pending frames. */
   close(): void {
     for (const { bytes } of this.slabs) this.pool.give(bytes);
     this.slabs.length = this.writing = 0;

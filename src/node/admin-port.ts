@@ -15,35 +15,39 @@ import { isLoopback } from '../config/security.js';
 import { formatAddress } from '../underlay/io/address.js';
 import type { ControlPlane } from './control-plane.js';
 
-/** The doctor waits no longer to hear where tenants are: stores that are silent are a finding of their own. */
+/** How long `cluster doctor` waits for the placement of tenants. Stores that do not answer are a separate finding. */
 const PLACES_MS = 4_000;
 
 import { reachable } from './process/hint.js';
 
-/** Opens the port for administration, and says in the data directory where it is. What it opens is `scope`'s. */
+/** Opens the admin port and writes its URL to the data directory. `scope` owns everything that is opened. */
 export async function openAdmin(
   { admin: { host, port }, node: { dataDir } }: Config,
   { clock, log }: Env,
   scope: Scope,
-  { groups, cluster, maintenance, tenantMover: { places, hindrance } }: ControlPlane,
+  { groups, cluster, maintenance, tenantMover: { places, obstacleFor } }: ControlPlane,
 ): Promise<void> {
   const token = renewToken(dataDir);
   const all = [...groups.byName];
   const kv = all.flatMap(([group, relay]) => [...within(group, kvRoutes(relay, clock, PATIENCE))]);
   const examine = async () => {
-    const ofStores = all.map(async ([group, relay]) =>
+    const storeFindings = all.map(async ([group, relay]) =>
       (await examineKv(relay, clock)).map(finding => findingOfGroup(group, finding)),
     );
-    const ofPlaces = PATIENCE.inTime(places.report(), PLACES_MS).then(report =>
-      report === undefined ? [] : placeFindings(report, hindrance),
+    const placementFindings = PATIENCE.inTime(places.report(), PLACES_MS).then(report =>
+      report === undefined ? [] : placeFindings(report, obstacleFor),
     );
-    return (await Promise.all([...ofStores, ofPlaces])).flat();
+    return (await Promise.all([...storeFindings, placementFindings])).flat();
   };
   const routes = new Map([
-    ...[...clusterRoutes(cluster, examine), ...serviceRoutes(cluster)],
-    ...[...maintenanceRoutes(maintenance), ...placeRoutes(places), ...kv],
+    ...clusterRoutes(cluster, examine),
+    ...serviceRoutes(cluster),
+    ...maintenanceRoutes(maintenance),
+    ...placeRoutes(places),
+    ...kv,
   ]);
   const server = scope.own(await openAdminServer({ host, port, token, routes }));
-  if (!isLoopback(host)) log.warn({ host }, 'the token of the administration port travels in the clear');
+  if (!isLoopback(host))
+    log.warn({ host }, 'the admin port is not on loopback, so its token crosses the network unencrypted');
   scope.own(announceUrl(dataDir, `http://${formatAddress(reachable(host), server.port)}`));
 }

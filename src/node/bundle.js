@@ -1,9 +1,11 @@
 /**
- * What `npm run build` does last: the files of the command, of `import 'shoalmq'` and of the worker threads become a few, in
- * dist/bundle. Node.js takes a third of a start for finding and opening them one by one, in each thread anew.
+ * The last step of `npm run build`: bundles the command, `import 'shoalmq'` and the worker threads into a few files in
+ * dist/bundle. Unbundled, Node.js spends a third of the start-up time resolving and opening files, again in each
+ * thread.
  *
- * Packages stay where npm has put them, but for zod, which has a file for each human language. The folders are those of dist,
- * since pool.ts finds the worker threads by them. Each is a bundle of its own: what they shared would be cut into small files again.
+ * Packages stay external, except zod, which has a file for each human language. The bundle keeps the folders of dist,
+ * because pool.ts finds the workers by relative path. Each folder is bundled separately, because shared code would be
+ * split into small files again.
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { rolldown } from 'rolldown';

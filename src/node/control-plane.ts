@@ -20,37 +20,40 @@ import { StoreGroups } from './cluster/store-groups.js';
 import { TenantMover } from './cluster/tenant-mover.js';
 import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
-import { type KvRelay, LONE_STANDING } from './relay/relay.js';
+import { type KvRelay, STANDALONE_STATUS } from './relay/relay.js';
 import type { LinksControl } from './threads/links.js';
 import type { Thread } from './threads/threads.js';
 
 export interface ControlPlaneOptions {
   readonly config: Config;
   readonly env: Env;
-  /** Main's part of the mesh; peers up to `mqttThreads` are mqtt threads, the others stores. */
+  /**
+   * The main thread's part of the mesh. Peers up to `mqttThreads` are mqtt threads, and the rest are match and store
+   * threads.
+   */
   readonly part: MeshPart;
   readonly mqttThreads: number;
-  /** The mesh peer of the first store thread; those of the other groups follow. */
+  /** The mesh index of the first store thread. The threads of the other groups follow it. */
   readonly storePeer: number;
-  /** What the store thread of each group is told (modules.ts). */
+  /** The configuration of each group's store thread (modules.ts). */
   readonly stores: readonly Config[];
   readonly mqtt: () => readonly Thread[];
-  /** To the worker threads that speak with those of other nodes. */
-  readonly tellLinked: (control: LinksControl) => void;
-  /** An operator has evicted this node from its cluster. */
+  /** Sends a control message to every worker thread that has links to other nodes. */
+  readonly sendToLinkedThreads: (control: LinksControl) => void;
+  /** Called when an operator has evicted this node from its cluster. */
   readonly evicted: () => void;
 }
 
 /**
- * What the main thread does for the others: who owns a client id, what stores say to those of other nodes, who the other
- * nodes are. It handles control alone, never a PUBLISH.
+ * The services of the main thread: it registers the owners of client ids, relays between local and remote stores, and
+ * tracks the other nodes. It handles only control traffic, never a PUBLISH.
  */
 export class ControlPlane implements Closable {
   readonly mesh: Mesh;
   readonly groups: StoreGroups;
   readonly tenantMover: TenantMover;
   readonly remote: RemoteHosts;
-  /** Undefined in a node that is in none. */
+  /** Undefined on a standalone node. */
   cluster: Cluster | undefined;
   private readonly config: Config;
   private readonly stores: readonly Config[];
@@ -63,7 +66,7 @@ export class ControlPlane implements Closable {
   private readonly evicted: () => void;
 
   constructor(options: ControlPlaneOptions) {
-    const { config, env, part, mqttThreads, stores, mqtt, tellLinked, evicted } = options;
+    const { config, env, part, mqttThreads, stores, mqtt, sendToLinkedThreads, evicted } = options;
     const { scope } = this;
     this.config = config;
     this.stores = stores;
@@ -71,7 +74,7 @@ export class ControlPlane implements Closable {
     this.evicted = evicted;
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);
-      else this.groups.ofPeer(peer)?.onFrame(peer, bytes, start, end);
+      else this.groups.relayOfPeer(peer)?.onFrame(peer, bytes, start, end);
     });
     this.dict = new SessionDict((to, bytes, start, end) => void this.mesh.send(to, bytes, start, end));
     this.loop = new TurnLoop(this.mesh, () => this.dict.turn());
@@ -83,15 +86,17 @@ export class ControlPlane implements Closable {
     this.maintenance = scope.own(new NodeMaintenance(env, this.groups.all, mqtt));
     const self = { id: newHostId(), name: config.node.name };
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
-    this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, tellLinked);
-    this.tenantMover = scope.own(this.makePlacement(mqtt));
+    this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads);
+    this.tenantMover = scope.own(this.makeTenantMover(mqtt));
   }
 
-  private makePlacement(mqtt: () => readonly Thread[]): TenantMover {
+  private makeTenantMover(mqtt: () => readonly Thread[]): TenantMover {
     const { env, groups, remote } = this;
     return new TenantMover({
-      ...{ env, groups, hosts: () => remote.list },
-      tell: places => {
+      env,
+      groups,
+      hosts: () => remote.list,
+      announce: places => {
         for (const thread of mqtt()) thread.send({ kind: 'places', places });
       },
     });
@@ -104,21 +109,21 @@ export class ControlPlane implements Closable {
       congested: (peer: number) => mesh.port(peer)?.congested ?? false,
       depthBytes: (peer: number) => mesh.port(peer)?.depthBytes ?? 0,
     };
-    mesh.onDrained = peer => this.groups.ofPeer(peer)?.drained(peer);
-    const standing = isClustered(config) ? undefined : LONE_STANDING;
-    return new StoreGroups(this.env, wire, standing, groupsOf(config), storePeer);
+    mesh.onDrained = peer => this.groups.relayOfPeer(peer)?.drained(peer);
+    const status = isClustered(config) ? undefined : STANDALONE_STATUS;
+    return new StoreGroups(this.env, wire, status, groupsOf(config), storePeer);
   }
 
-  /** A frame to a worker thread. */
+  /** Sends a frame to a worker thread. */
   readonly send = (peer: number, bytes: Uint8Array, start: number, end: number): void => {
     this.mesh.send(peer, bytes, start, end);
     this.loop.schedule();
   };
 
-  /** Takes up what the data directory remembers, and gets ready for a cluster; no port is open yet. */
+  /** Loads the markers and rules from the data directory and prepares the cluster membership. No port is opened yet. */
   async open(time: PersistentClock, load: () => NodeLoad): Promise<void> {
     const { config, env, scope, groups, remote, clientIds, maintenance, tenantMover } = this;
-    for (const [at, relay] of groups.all.entries()) this.remember(relay, this.stores[at]!);
+    for (const [at, relay] of groups.all.entries()) this.attachFiles(relay, this.stores[at]!);
     if (!isClustered(config)) return;
     const { makeCluster } = await import('./cluster/cluster.js');
     const { id } = remote.list.self;
@@ -136,19 +141,19 @@ export class ControlPlane implements Closable {
     );
   }
 
-  /** What the folder of a group's store tells of it, and is told. */
-  private remember(relay: KvRelay, { node: { dataDir }, storage }: Config): void {
+  /** Connects a group's relay to the bootstrap marker and the rules file in the group's folder. */
+  private attachFiles(relay: KvRelay, { node: { dataDir }, storage }: Config): void {
     const isLone = !isClustered(this.config);
     const { log } = this.env;
-    // A node of a cluster that keeps nothing may have no directory.
+    // A cluster node that stores nothing may have no data directory.
     if (!isLone && storage.kind !== 'disk') return;
     if (storage.kind === 'disk') mkdirSync(dataDir, { recursive: true });
-    if (!isLone) relay.remember(new BootstrapMarker(dataDir, log));
-    const isTold = () => isLone || relay.access !== undefined;
-    this.scope.own(new RulesFile(dataDir, relay, log, isTold));
+    if (!isLone) relay.useMarker(new BootstrapMarker(dataDir, log));
+    const isMapReady = () => isLone || relay.access !== undefined;
+    this.scope.own(new RulesFile(dataDir, relay, log, isMapReady));
   }
 
-  /** A worker thread died; `link` leads to its successor. */
+  /** Replaces the rings to a dead worker thread. `link` leads to its successor. */
   replace(peer: number, link: LinkMemory): void {
     this.mesh.replace(peer, link);
     this.dict.peerLost(peer);
@@ -160,7 +165,7 @@ export class ControlPlane implements Closable {
   }
 }
 
-/** Uniform in [1, 2^53). */
+/** Returns a random host id, uniform in [1, 2^53). */
 function newHostId(): HostId {
   const id = Number(randomBytes(8).readBigUInt64BE() >> 11n);
   return id === 0 ? 1 : id;

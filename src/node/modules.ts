@@ -5,7 +5,7 @@ import { DEFAULT_GROUP } from '../config/services.js';
 import { MODULE } from '../contract/hosts.js';
 import { SERVICE } from '../kv/keys.js';
 
-/** Bits of MODULE: what `services.*` says that this node has. */
+/** Returns the MODULE bits that the configuration enables on this node. */
 export function modulesOf({ services, admin }: Config): number {
   return (
     (services.mqtt.enabled ? MODULE.MQTT : 0) |
@@ -16,12 +16,12 @@ export function modulesOf({ services, admin }: Config): number {
   );
 }
 
-/** Groups of tenants with stores of their own, that of all others first: ''. */
+/** Returns the names of the store groups, starting with the default group ''. */
 export function groupsOf({ storage }: Config): readonly string[] {
   return ['', ...storage.groups];
 }
 
-/** What the store thread for a group is told: a folder of its own, and the modules that this node has for it. */
+/** Returns the configuration of a group's store thread, with the group's own folder and modules. */
 export function configOf(config: Config, group: string): Config {
   const { node, services, storage } = config;
   const isKept = storage.keeps.length === 0 || storage.keeps.includes(group === '' ? DEFAULT_GROUP : group);
@@ -34,10 +34,10 @@ export function configOf(config: Config, group: string): Config {
   });
 }
 
-/** Of the data directory. */
+/** The sub-folder of the data directory that holds one folder for each named group. */
 export const GROUPS = 'groups';
 
-/** Of which the store of a node with these modules takes ranges, besides the map's. */
+/** Returns the services, besides the map, whose ranges a store with these modules accepts. */
 export function servicesOf(modules: number): ReadonlySet<number> {
   const services = new Set<number>();
   if ((modules & MODULE.INBOX) !== 0) services.add(SERVICE.SESSIONS);
@@ -46,19 +46,19 @@ export function servicesOf(modules: number): ReadonlySet<number> {
 }
 
 /**
- * A node that keeps nothing for its cluster needs no disk. One that did so before has to hand over what is in its directory
- * first: then it is a store like others, that takes nothing new.
+ * Switches a node that stores nothing to memory storage. A node whose directory still holds data keeps its disk: it
+ * must hand that data over first, and acts as a store that accepts no new ranges.
  */
 function withDiskIfNeeded(config: Config): Config {
   if (servicesOf(modulesOf(config)).size > 0) return config;
-  const isLeft = STORES.some(name => existsSync(join(config.node.dataDir, name)));
-  return isLeft ? config : { ...config, storage: { ...config.storage, kind: 'memory' } };
+  const hasOldData = STORES.some(name => existsSync(join(config.node.dataDir, name)));
+  return hasOldData ? config : { ...config, storage: { ...config.storage, kind: 'memory' } };
 }
 
-/** Folders of the data directory: what this release keeps, and what the ones before did. */
+/** The store folders in the data directory, of this release and of earlier ones. */
 const STORES = ['ranges', 'apply-0'];
 
-/** As `services.*` calls them. */
+/** Returns the names of the modules whose bits are set, as the configuration spells them. */
 export function namesOf(modules: number): string[] {
   const all = { mqtt: MODULE.MQTT, inbox: MODULE.INBOX, retain: MODULE.RETAIN, api: MODULE.API };
   return Object.entries(all)

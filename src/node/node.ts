@@ -1,46 +1,40 @@
 /**
- * Room `node`: puts the modules together. This file is a whole broker on one machine.
+ * Component `node` assembles the other components into a running broker. This file starts, supervises and stops one.
  *
- *   threads/plan.ts, threads/threads.ts, pool.ts   how many threads, on which CPUs; one through all its lives; threads/watchdog.ts: one that hangs
- *   threads/inputs.ts           what each is told when it starts
- *   modules.ts                 what this node does for its cluster (`services.*`), and what it needs for that
- *   threads/mqtt-worker.ts             a thread that owns connections; threads/listeners.ts opens its sockets
- *   threads/listener-watch.ts, process/file-limit.ts  how many clients may come, and who is told when they may not
- *   control-plane.ts           what the main thread does for the others: client ids, stores, who the other nodes are
- *   cluster/maintenance.ts             this node emptied on an operator's order, before it is stopped
- *   cluster/cluster.ts, cluster/rpc-host.ts    this node as a host of its cluster, and its services for others; cluster/client-ids.ts: one of them
- *   threads/own-clients.ts             the client ids of a node that has one mqtt thread and no others beside it
- *   cluster/remote-hosts.ts, threads/links.ts   the other nodes as threads know them, and the threads' own links to them
- *   stores/                    the thread that knows who receives what (match), and the one that has what is stored (apply)
- *     relay/relay.ts, relay/main-side.ts, relay/store-side.ts   what stores of this node and of others say to each other, through main
- *     store/io/driver.ts            what makes a thread's ranges a store of the cluster
- *     store/proxy/proxy.ts, store/proxy/client.ts, store/proxy/server.ts   a node without sessions or retained messages has another's store serve its threads
- *     cluster/store-groups.ts, cluster/tenant-mover.ts  stores for groups of tenants, and which of them serves a tenant
- *     cluster/bootstrap-gate.ts, cluster/bootstrap-marker.ts    when this node's stores may change anything, and begin something
- *     relay/access.ts, cluster/rules-file.ts   calls to stores from here; what operators have changed of the rules
- *   admin-port.ts              what operators ask and tell this node; process/systemd.ts: what systemd is told
- *   metrics/                   what can be watched: Prometheus, `$SYS`, the threads' own figures
+ * | path | purpose |
+ * | --- | --- |
+ * | control-plane.ts | the main thread's services: client ids, the relay of stores, the list of other nodes |
+ * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
+ * | admin-port.ts | the HTTP port for operators |
+ * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
+ * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
+ * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, draining, the tenant mover |
+ * | relay/ | traffic between local store threads and remote stores, which passes through the main thread |
+ * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
+ * | metrics/ | Prometheus, `/healthz` and `/readyz`, `$SYS`, the vitals of each thread |
+ * | process/ | logging, systemd, the limit of open files, the disk watch, the persistent clock |
+ * | bundle.js, prepare.js | scripts that build and pack the npm package |
  *
- * Main thread: the data directory's lock, worker threads, session directory, cluster, metrics, `$SYS`.
- * Worker threads, in the mesh by index: main 0, then mqtt, match and apply threads. It starts from the bottom (stores,
- * then the cluster, then mqtt threads, then their listeners), and stops from the top: other nodes lead what this one led,
- * clients are sent away, then the other hosts hear a goodbye.
+ * The main thread holds the data directory's lock and runs the session directory, the cluster membership, the metrics
+ * and `$SYS`. It has mesh index 0, followed by the mqtt, match and apply threads. A node starts from the bottom:
+ * stores, cluster, mqtt threads, listeners. It stops from the top: it transfers its leaderships, disconnects its
+ * clients and then leaves the cluster.
  *
- * A node that an operator evicts from the cluster closes its clients' connections (0x8B), since they do not hear those of
- * the other nodes any more, and goes on serving whoever comes back, alone. It does not end: it would be started again by its
- * supervisor, which is how an evicted node comes back.
+ * An evicted node disconnects its clients (0x8B), because they no longer receive messages from other nodes, and then
+ * serves returning clients alone. It does not exit, because its supervisor would restart it and a restarted node
+ * rejoins the cluster.
  *
  * Invariants
- * - Main handles control messages and the session directory's frames, never a PUBLISH.
- * - A listener is opened only when every thread below it serves, and every listener is closed before any store is.
- * - The ports of TCP and TLS belong to main (shared-port.ts), so a shard's death closes no port; clients wait in the
- *   kernel's queue for the successor.
- * - Whatever `start` opened is owned by one Scope, and closed in reverse also when `start` fails half-way.
+ * - The main thread handles control messages and the session directory's frames, never a PUBLISH.
+ * - A listener opens only when every thread below it is serving, and every listener closes before any store does.
+ * - The main thread owns the TCP and TLS ports (mqtt/io/shared-port.ts), so the death of an mqtt thread closes no port.
+ *   Clients wait in the kernel's queue for its successor.
+ * - One Scope owns everything that `start` opens, and closes it in reverse order even if `start` fails half-way.
  *
- * A thread that dies is started again with fresh rings. All others are told by `peer-replaced`: what they waited for
- * from it is lost, asked again, or ends in closed connections, so that nothing is acknowledged that is not kept.
- * A thread that dies more than RESTARTS_MAX times in a minute makes the node unhealthy; it is tried again each second.
- * One that neither lives nor ends ends the process (threads/watchdog.ts), since a death is mended and a standstill is not.
+ * A thread that dies is restarted with fresh rings, and all other threads receive `peer-replaced`. They drop or repeat
+ * their pending requests to it, or close the affected connections, so that nothing is acknowledged without being
+ * stored. A thread that dies more than RESTARTS_MAX times in a minute makes the node unhealthy, and is retried every
+ * second. A thread that hangs cannot be replaced, so the watchdog (threads/watchdog.ts) kills the process.
  */
 import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
@@ -66,7 +60,7 @@ import { openSharedPort, type SharedPort } from '../mqtt/io/shared-port.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
 import type { NodeLoad } from './cluster/cluster.js';
-import { Majority } from './cluster/quorum-watch.js';
+import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
 import { sampleRings } from './metrics/rings.js';
 import type { NodeStatus } from './metrics/server.js';
@@ -81,7 +75,7 @@ import { PersistentClock } from './process/persistent-clock.js';
 import { cpuShare } from './threads/cpus.js';
 import { ThreadInputs } from './threads/inputs.js';
 import { webSocketsOf } from './threads/listeners.js';
-import type { AdmissionInput, Opened } from './threads/mqtt-worker.js';
+import type { AdmissionInput, OpenListener } from './threads/mqtt-worker.js';
 import { planThreads, type ThreadPlan } from './threads/plan.js';
 import {
   errorOf,
@@ -91,7 +85,7 @@ import {
   type TaskPool,
   Thread,
 } from './threads/threads.js';
-import { ThreadWatch } from './threads/watchdog.js';
+import { Watchdog } from './threads/watchdog.js';
 
 /** A broker that accepts clients. */
 export interface RunningNode {
@@ -99,16 +93,16 @@ export interface RunningNode {
     readonly kind: ListenerKind;
     readonly host: string;
     readonly port: number;
-    /** How to try it. */
+    /** A command or URL with which a user can try the listener. */
     readonly hint: string;
   }[];
   /** Port of the metrics server; 0 when it is off. */
   readonly metricsPort: number;
-  /** Where other hosts of the cluster reach this one; undefined when it is in none. */
+  /** The address at which other hosts reach this one, or undefined on a standalone node. */
   readonly clusterAddress: string | undefined;
-  /** False when it has to be restarted, as `/healthz` says. */
+  /** Returns false when the node must be restarted, as `/healthz` does. */
   isHealthy(): boolean;
-  /** Sends clients away, flushes storage, ends all threads. */
+  /** Disconnects the clients, flushes the storage and ends all threads. */
   stop(): Promise<void>;
 }
 
@@ -122,9 +116,9 @@ const RESTART_WINDOW_MS = 60_000;
 const RESTART_DELAY_MS = 1000;
 
 /**
- * Starts a node; throws a ShoalError, with everything closed again, when it cannot serve.
+ * Starts a node. If it cannot serve, it closes everything again and throws a ShoalError.
  *
- * @param openPool what runs its threads' tasks; worker threads unless told otherwise.
+ * @param openPool creates the pool that runs the threads' tasks. The default uses worker threads.
  */
 export async function startNode(config: Config, log: Log, openPool?: OpenPool): Promise<RunningNode> {
   const node = new Node(config, log, openPool ?? (await import('./pool.js')).openPool);
@@ -144,7 +138,7 @@ class Node {
   private readonly inputs: ThreadInputs;
   private readonly memory: MeshMemory;
   private admission: AdmissionInput;
-  /** Undefined in a cluster: what is stored there is to be asked of it. */
+  /** The filter of client ids that have stored sessions. Undefined in a cluster, where the store must be asked. */
   private readonly stored: SharedArrayBuffer | undefined;
   private readonly control: ControlPlane;
   private readonly threads: Thread[] = [];
@@ -153,16 +147,16 @@ class Node {
   private readonly block = new CounterBlock();
   private readonly deaths = new Map<Thread, number[]>();
   private readonly down = new Set<string>();
-  private readonly watch = new ThreadWatch(
+  private readonly watchdog = new Watchdog(
     () => this.threads,
     thread => this.die(thread),
   );
-  private opened: readonly Opened[] = [];
+  private opened: readonly OpenListener[] = [];
   private readonly shared = new Map<ListenerKind, SharedPort>();
   private ready = false;
   private disk: DiskWatch | undefined;
-  /** Of each store thread that has work. */
-  private readonly majorities: readonly Majority[];
+  /** One watch for each store group. */
+  private readonly quorumWatches: readonly QuorumWatch[];
   private stopping: Promise<void> | undefined;
   private cause: unknown;
   private readonly env: Env;
@@ -178,25 +172,34 @@ class Node {
     this.plan = planThreads(config.threads, cpuShare(), modules, stores.length);
     const { mqtt, match, apply } = this.plan;
     const { connectionsMax } = config.limits;
-    this.admission = { memory: admissionMemory(mqtt), connectionsMax, descriptorsAreFewer: false };
-    // Several stores cannot say together of whom nothing is stored.
+    this.admission = { memory: admissionMemory(mqtt), connectionsMax, isLimitedByOpenFiles: false };
+    // The filter of stored clients has a single writer, so it cannot serve several stores.
     const stored = isClustered(config) || stores.length > 1 ? undefined : storedClientsMemory();
     this.stored = stored;
     this.memory = createMesh(1 + mqtt + match + apply);
     this.inputs = new ThreadInputs({
-      ...{ config: this.config, stores, plan: this.plan, memory: this.memory, stored, threads: this.threads },
+      config: this.config,
+      stores,
+      plan: this.plan,
+      memory: this.memory,
+      stored,
+      threads: this.threads,
       hashSeed: randomBytes(4).readInt32LE(0),
     });
     this.env = { clock: CLOCK, log, random: RANDOM };
-    this.majorities = stores.map(() => this.scope.own(new Majority(log)));
+    this.quorumWatches = stores.map(() => this.scope.own(new QuorumWatch(log)));
     this.control = this.scope.own(
       new ControlPlane({
-        ...{ config: this.config, env: this.env, part: this.memory.part(MAIN), mqttThreads: mqtt, stores },
+        config: this.config,
+        env: this.env,
+        part: this.memory.part(MAIN),
+        mqttThreads: mqtt,
+        stores,
         storePeer: 1 + mqtt + match,
-        mqtt: () => this.with('mqtt'),
-        tellLinked: control => this.inputs.tell(control),
+        mqtt: () => this.threadsOf('mqtt'),
+        sendToLinkedThreads: control => this.inputs.broadcast(control),
         evicted: () => {
-          for (const thread of this.with('mqtt')) thread.send({ kind: 'evicted' });
+          for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
         },
       }),
     );
@@ -204,7 +207,7 @@ class Node {
 
   async start(): Promise<RunningNode> {
     const { config, scope, log, env, control } = this;
-    this.watch.start();
+    this.watchdog.start();
     this.time = scope.own(new PersistentClock(await this.openData(), log));
     // Read once here, so that a bad file is one error and not one per thread.
     if (this.plan.mqtt > 0) await (await openAuth(config, env)).close();
@@ -218,23 +221,23 @@ class Node {
     this.open('mqtt', this.plan.mqtt, 1);
     this.open('match', this.plan.match, 1 + this.plan.mqtt);
     this.open('apply', this.plan.apply, 1 + this.plan.mqtt + this.plan.match);
-    const working = this.with('apply').filter(({ hasWork }) => hasWork);
-    const stored = Promise.all(working.map((store, at) => this.majorities[at]!.untilStored(store)));
-    await Promise.all(this.with('match', 'apply').map(thread => this.launch(thread)));
+    const working = this.threadsOf('apply').filter(({ hasWork }) => hasWork);
+    const stored = Promise.all(working.map((store, at) => this.quorumWatches[at]!.untilStored(store)));
+    await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread)));
     await cluster?.start();
     if (config.admin.enabled === true) {
       const { openAdmin } = await import('./admin-port.js');
       await openAdmin(config, env, scope, control);
     }
     this.limitConnections();
-    // Clients may come when the match thread knows what those of other nodes want.
-    const known = cluster && this.with('match')[0]?.next('open');
-    await Promise.all(this.with('mqtt').map(thread => this.launch(thread)));
+    // Listeners open only after the match thread has learned the subscriptions of other nodes.
+    const known = cluster && this.threadsOf('match')[0]?.next('open');
+    await Promise.all(this.threadsOf('mqtt').map(thread => this.launch(thread)));
     if (known !== undefined) await this.unlessDead(known);
     await this.unlessDead(stored);
     await this.unlessDead(control.tenantMover.start());
     await this.openShared();
-    for (const thread of this.with('mqtt')) this.opened = await this.listen(thread);
+    for (const thread of this.threadsOf('mqtt')) this.opened = await this.listen(thread);
     if (this.plan.mqtt > 0) scope.own(this.startSys());
     this.ready = true;
     return {
@@ -252,8 +255,8 @@ class Node {
   }
 
   /**
-   * Gives the directory if data is kept in it. Where none is, there is no directory either, unless it is to tell operators how
-   * they reach the node.
+   * Locks the data directory, and returns it if data is stored there. With memory storage the directory is created only
+   * if the admin port is on, to hold the port's URL and token.
    */
   private async openData(): Promise<string | undefined> {
     const { config, scope, log } = this;
@@ -263,19 +266,22 @@ class Node {
     const { DataDir } = await import('../kv/io/data-dir.js');
     scope.own(new DataDir(dataDir));
     if (!isKept) return undefined;
-    const blocks = () => this.with('apply').map(({ block }) => block);
+    const blocks = () => this.threadsOf('apply').map(({ block }) => block);
     this.disk = scope.own(new DiskWatch(dataDir, log, () => total(blocks(), STORE_FULL) > 0));
     return dataDir;
   }
 
-  /** Connections must run out before descriptors do; see `ListenerCounters.acceptErrors`. */
+  /**
+   * Lowers the connection limit so that it is reached before file descriptors run out
+   * (`ListenerCounters.acceptErrors`).
+   */
   private limitConnections(): void {
     const { connectionsMax } = this.config.limits;
     const fitting = connectionsThatFit(this.plan.mqtt);
     this.admission = {
       ...this.admission,
       connectionsMax: Math.min(connectionsMax, fitting),
-      descriptorsAreFewer: fitting < connectionsMax,
+      isLimitedByOpenFiles: fitting < connectionsMax,
     };
     this.block.values[CONNECTIONS_MAX] = this.admission.connectionsMax;
   }
@@ -293,14 +299,14 @@ class Node {
       const { linkedAs } = thread;
       if (linkedAs === undefined) continue;
       thread.onReport = report => {
-        if (report.kind === 'linked') this.control.remote.listens(linkedAs, report.port);
-        else if (report.kind === 'link-states') this.control.remote.reaches(linkedAs, report.states);
-        else if (report.kind === 'laggards') this.control.remote.lags(report.laggards);
+        if (report.kind === 'linked') this.control.remote.setPort(linkedAs, report.port);
+        else if (report.kind === 'link-states') this.control.remote.setLinkStates(linkedAs, report.states);
+        else if (report.kind === 'laggards') this.control.remote.setLaggards(report.laggards);
       };
     }
   }
 
-  private with(...roles: Role[]): Thread[] {
+  private threadsOf(...roles: Role[]): Thread[] {
     return this.threads.filter(({ role }) => roles.includes(role));
   }
 
@@ -317,7 +323,7 @@ class Node {
     );
   }
 
-  /** Waits for something that never comes when a thread dies. */
+  /** Waits for `settled`, but throws if a thread dies first, because `settled` would then never resolve. */
   private async unlessDead(settled: Promise<unknown>): Promise<void> {
     const deaths = this.threads.map(async ({ name, ended }) => {
       throw errorOf(await ended, name);
@@ -325,7 +331,7 @@ class Node {
     await Promise.race([settled, ...deaths]);
   }
 
-  /** Binds ports here, so that they outlive any shard; uWebSockets.js has its own way to share one. */
+  /** Binds ports on the main thread, so that they outlive any mqtt thread. uWebSockets.js shares its port by itself. */
   private async openShared(): Promise<void> {
     const { listeners } = this.config;
     for (const kind of LISTENER_KINDS) {
@@ -338,9 +344,9 @@ class Node {
     }
   }
 
-  /** A descriptor of its own for one shard, for each shared port. */
-  private async descriptors(): Promise<Opened[]> {
-    const opened: Opened[] = [];
+  /** Returns a new file descriptor of each shared port, for one mqtt thread. */
+  private async descriptors(): Promise<OpenListener[]> {
+    const opened: OpenListener[] = [];
     for (const [kind, shared] of this.shared) {
       const { host } = this.config.listeners[kind];
       opened.push({ kind, host, port: shared.port, fd: await shared.descriptor() });
@@ -348,7 +354,7 @@ class Node {
     return opened;
   }
 
-  private async listen(thread: Thread): Promise<readonly Opened[]> {
+  private async listen(thread: Thread): Promise<readonly OpenListener[]> {
     const answer = thread.next('listening', 'listen-failed');
     const others = this.opened.filter(({ kind }) => !this.shared.has(kind));
     thread.send({ kind: 'listen', opened: [...(await this.descriptors()), ...others] });
@@ -371,13 +377,13 @@ class Node {
     });
   }
 
-  /** The successor gets fresh rings; everybody else is told before it starts. */
+  /** Restarts a dead thread with fresh rings. All other threads are told before the successor starts. */
   private async restart(thread: Thread): Promise<void> {
-    this.watch.buried(thread);
-    thread.bury();
-    this.control.groups.ofPeer(thread.peer)?.peerLost(thread.peer);
+    this.watchdog.threadDied(thread);
+    thread.closePort();
+    this.control.groups.relayOfPeer(thread.peer)?.peerLost(thread.peer);
     if (thread.role === 'apply' && this.stored !== undefined) forgetStoredClients(this.stored);
-    if (thread.linkedAs !== undefined) this.control.remote.listens(thread.linkedAs, 0);
+    if (thread.linkedAs !== undefined) this.control.remote.setPort(thread.linkedAs, 0);
     if (thread.role === 'mqtt') releaseThreadSlots(this.admission.memory, thread.index);
     const nowMs = performance.now();
     const recent = (this.deaths.get(thread) ?? []).filter(atMs => nowMs - atMs < RESTART_WINDOW_MS);
@@ -394,7 +400,7 @@ class Node {
       });
     }
     await this.launch(thread);
-    this.control.remote.tellAgain();
+    this.control.remote.resendList();
     if (thread.role === 'mqtt') await this.listen(thread);
     this.down.delete(thread.name);
     this.log.info({ thread: thread.name }, 'the thread runs again');
@@ -432,17 +438,17 @@ class Node {
     for (const fault of [this.disk?.fault(), this.control.maintenance.reason])
       if (fault !== undefined) reasons.push(fault);
     const ready = reasons.length === 0;
-    if (this.withoutMajority !== undefined) reasons.push(this.withoutMajority);
+    if (this.noQuorumReason !== undefined) reasons.push(this.noQuorumReason);
     return { healthy, ready, reasons };
   }
 
-  private get withoutMajority(): string | undefined {
-    return this.majorities.find(({ reason }) => reason !== undefined)?.reason;
+  private get noQuorumReason(): string | undefined {
+    return this.quorumWatches.find(({ reason }) => reason !== undefined)?.reason;
   }
 
   private startSys(): Closable {
     const blocks = [this.block, ...this.threads.map(({ block }) => block)];
-    const [shard] = this.with('mqtt');
+    const [shard] = this.threadsOf('mqtt');
     return announceSys(this.config.sys.intervalSeconds, blocks, (bytes, end) =>
       this.control.send(shard!.peer, bytes, 0, end),
     );
@@ -454,35 +460,38 @@ class Node {
     this.control.maintenance.close();
     this.control.tenantMover.close();
     const endMs = performance.now() + this.config.shutdown.timeoutMs;
-    /** Whoever answers us may stop as well: each step has a share of what is left, and the next ones have the rest. */
-    const share = (part: number) => Math.max(0, endMs - performance.now()) * part;
-    // Clients that go to other nodes find leaders there, and those that are still here do not notice.
-    await this.control.cluster?.handOver(share(1 / 4));
-    // What waits for a majority that is gone may wait for ever.
-    const isLed = this.withoutMajority === undefined;
-    await sendClientsAway(this.with('mqtt'), share(isLed ? 1 / 2 : 1 / 4));
-    await this.control.cluster?.leave(share(2 / 3));
+    /** Each step gets a fraction of the remaining time, because the nodes that it waits for may be stopping too. */
+    const timeLeft = (part: number) => Math.max(0, endMs - performance.now()) * part;
+    // Leaderships move first, so that reconnecting clients find leaders elsewhere and local clients notice nothing.
+    await this.control.cluster?.handOver(timeLeft(1 / 4));
+    // Without a quorum, pending requests may never finish, so they get less time.
+    const hasQuorum = this.noQuorumReason === undefined;
+    await sendClientsAway(this.threadsOf('mqtt'), timeLeft(hasQuorum ? 1 / 2 : 1 / 4));
+    await this.control.cluster?.leave(timeLeft(2 / 3));
     await this.abort();
   }
 
-  /** Ends all threads, top first, and closes everything. `cause`: why it does not start. */
+  /** Ends all threads, mqtt threads first, and closes everything. `cause` is the error that prevented the start. */
   async abort(cause?: unknown): Promise<void> {
     this.cause = cause;
     this.stopping ??= Promise.resolve();
     const { timeoutMs } = this.config.shutdown;
-    await Promise.all(this.with('mqtt').map(thread => thread.stop(timeoutMs)));
+    await Promise.all(this.threadsOf('mqtt').map(thread => thread.stop(timeoutMs)));
     this.control.groups.close();
-    await Promise.all(this.with('match', 'apply').map(thread => thread.stop(timeoutMs)));
+    await Promise.all(this.threadsOf('match', 'apply').map(thread => thread.stop(timeoutMs)));
     await Promise.all(this.pools.map(pool => pool.destroy()));
     await this.scope.close();
-    this.watch.close();
+    this.watchdog.close();
   }
 
-  /** A thread cannot be ended, nor replaced: its successor would wait for what it holds. Its supervisor starts the node again. */
+  /**
+   * Kills the process so that its supervisor restarts it. A hung thread cannot be ended or replaced, because its
+   * successor would wait for the locks that it holds.
+   */
   private die(thread: string): void {
     this.log.error(
       { thread, err: this.cause },
-      'a thread neither lives nor ends: the process kills itself, to be started again; what was acknowledged is stored',
+      'a thread hangs: the process kills itself so that its supervisor restarts it; all acknowledged data is stored',
     );
     dieBy('SIGKILL');
   }

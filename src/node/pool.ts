@@ -2,12 +2,12 @@ import { Piscina } from 'piscina';
 import type { Role, TaskPool } from './threads/threads.js';
 
 /**
- * Young generations, three semi-spaces each, in MiB. They grow to this under load and are not given back, so they are
- * memory that every idle connection of a small broker pays for.
+ * The size of V8's young generation (three semi-spaces) for each role, in MiB. It grows to this size under load and
+ * never shrinks, so it adds to the memory per connection of a small broker.
  */
 const YOUNG_GENERATION_MB: Record<Role, number> = { mqtt: 24, match: 6, apply: 12 };
 
-/** The pool of one role: exactly `count` threads, each running one task for as long as the node lives. */
+/** Creates the pool of one role: exactly `count` threads, each of which runs one task until the node stops. */
 export function openPool(role: Role, count: number): TaskPool {
   return new Piscina({
     filename: new URL(`../../workers/${role}.js`, import.meta.url).href,

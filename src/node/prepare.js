@@ -1,12 +1,12 @@
 /**
- * What npm runs after an install in a checkout, and before it packs one (`npm help scripts`: prepare).
+ * npm runs this script after an install in a checkout and before it packs one (`npm help scripts`: prepare).
  *
- * uWebSockets.js comes with a binary for each system and each version of Node.js: 257 MB, of which a process loads 7.
- * All but those of Linux servers and of this machine are removed. The package takes what is left along
- * (`bundleDependencies`), so its users install no more than that, and no script has to run at their place; systems
- * without a binary have the package `ws` instead.
+ * uWebSockets.js ships a binary for each platform and Node.js version: 257 MB, of which a process loads 7. This script
+ * removes all binaries except those for Linux servers and for this machine. The package bundles the rest
+ * (`bundleDependencies`), so users install no more than that and run no install script. Platforms without a binary use
+ * the package `ws`.
  *
- * An install from a git URL comes here without `dist`: it is built.
+ * An install from a git URL has no `dist`, so the script builds it.
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync, readdirSync, rmSync } from 'node:fs';

@@ -7,7 +7,7 @@ export interface Task {
   run(): void;
 }
 
-/** Something that happens at a time; stands in an agenda at most once. */
+/** An event at a given time. An agenda holds each alarm at most once. */
 export interface Alarm extends Timed {
   due(nowMs: number): void;
 }
@@ -15,18 +15,20 @@ export interface Alarm extends Timed {
 export interface AgendaHooks {
   /** Calls `run` once, soon, with an empty stack: `queueMicrotask`, or the simulator's own queue. */
   soon(run: () => void): void;
-  /** The same after timers and I/O had their turn: `setImmediate`. Without it they wait as long as tasks are added. */
+  /** Like `soon`, but after timers and I/O: `setImmediate`. Without it, a stream of tasks can starve timers and I/O. */
   later?(run: () => void): void;
   /** The next deadline is now earlier than it was: arm a timer for it. */
   wake(dueMs: number): void;
 }
 
-/** Tasks after which timers and I/O get their turn: callers that ask again with each answer would never let them. */
+/**
+ * Timers and I/O get a turn after this many tasks. Callers that ask again on each answer would otherwise starve them.
+ */
 const TASKS_MAX = 10_000;
 
 /**
- * What is to be done later: at the end of the turn, or at a time of the monotonic clock. It owns no timer; whoever
- * drives it calls `tick` at or after `nextDeadlineMs`.
+ * Schedules work for the end of the turn or for a time of the monotonic clock. It owns no timer: its driver calls
+ * `tick` at or after `nextDeadlineMs`.
  */
 export class Agenda {
   private readonly clock: Clock;
@@ -37,7 +39,8 @@ export class Agenda {
   /** Tasks that were run since timers and I/O had their turn for certain. */
   private taken = 0;
   private readonly flush = (): void => {
-    // What tasks add is done in the same turn: each call crosses a queue twice, and a turn in between would cost more.
+    // Tasks added by tasks run in the same turn: each call crosses the queue twice, and a turn in between would cost
+    // more.
     for (let task = this.tasks.shift(); task !== undefined; task = this.tasks.shift()) {
       task.run();
       if (++this.taken >= TASKS_MAX && this.tasks.length > 0) {
@@ -99,7 +102,7 @@ export class Agenda {
     }
   }
 
-  /** Rings all alarms, at the end of time. */
+  /** Fires all alarms as if the time were infinity. */
   expire(): void {
     for (const alarm of [...this.alarms.all()]) {
       this.alarms.delete(alarm);
@@ -107,7 +110,7 @@ export class Agenda {
     }
   }
 
-  /** Alarms and tasks that stand now. */
+  /** The number of pending alarms and tasks. */
   get size(): number {
     return this.alarms.size + this.tasks.length;
   }

@@ -3,21 +3,21 @@ import { ServiceAnnouncement } from '../schema/gen/service-announcement.js';
 import { ServiceAttribute } from '../schema/gen/service-attribute.js';
 import { table } from './table.js';
 
-/** What a server says of itself, as the metadata of its membership. */
+/** A server's description of itself, stored as the metadata of its membership in the service's agent. */
 export interface Announcement {
   /** Unique in its service and for this run of the process; also its member name. */
   readonly id: string;
-  /** Where its transport answers, `host:port`. */
+  /** The address of the server's transport, as `host:port`. */
   readonly address: string;
-  /** Empty: it is in the untagged group. */
+  /** The server's groups. Empty for the untagged group. */
   readonly groups: readonly string[];
   readonly attributes: Readonly<Record<string, string>>;
   readonly version: string;
-  /** It takes no new work and will be gone soon. */
+  /** The server accepts no new work and will stop soon. */
   readonly draining: boolean;
 }
 
-/** Below what an agent takes as metadata. */
+/** The size limit of an announcement, which is below an agent's limit for metadata. */
 export const ANNOUNCEMENT_BYTES_MAX = 2_048;
 export const SERVER_ID_LENGTH_MAX = 64;
 export const GROUPS_MAX = 16;
@@ -64,7 +64,7 @@ const codec = table<Announcement>({
   },
 });
 
-/** Fresh bytes; `src/schema/rpc.fbs` has the layout. What breaks a limit asserts. */
+/** Encodes into a new buffer, in the layout of `src/schema/rpc.fbs`. Asserts that all limits are kept. */
 export function encodeAnnouncement(announcement: Announcement): Uint8Array {
   assert(isAnnouncement(announcement), 'an announcement of our own is well-formed');
   const bytes = codec.encode(announcement);
@@ -75,7 +75,7 @@ export function encodeAnnouncement(announcement: Announcement): Uint8Array {
   return bytes;
 }
 
-/** Undefined for what is none. Never throws. */
+/** Decodes an announcement. Returns undefined for malformed bytes and never throws. */
 export function decodeAnnouncement(bytes: Uint8Array): Announcement | undefined {
   return bytes.length > ANNOUNCEMENT_BYTES_MAX ? undefined : codec.decode(bytes);
 }

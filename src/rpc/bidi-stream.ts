@@ -8,15 +8,15 @@ import { MALFORMED, TOO_LARGE } from './wire.js';
 
 export interface BidiSink<Response> {
   message(message: Response): void;
-  /** The server takes more again, after `send` has returned false. */
+  /** Called when the server accepts messages again, after `send` has returned false. */
   room?(): void;
-  /** The server has said everything. Exactly one of this and `failed`, unless it is cancelled before. */
+  /** The server has ended the stream. Exactly one of `ended` and `failed` is called, unless the stream is cancelled. */
   ended(): void;
   /** `unknown-outcome`: what was sent may have arrived or not. */
   failed(failure: RpcFailure): void;
 }
 
-/** Messages both ways with one server; when that goes, so does the stream. */
+/** A bidirectional stream to one server. It fails when that server is gone. */
 export class BidiStream<Request, Response> implements Dependent, Task {
   private readonly path: string;
   private readonly method: BidiStreamMethod<Request, Response, Balance>;
@@ -24,7 +24,7 @@ export class BidiStream<Request, Response> implements Dependent, Task {
   private readonly server: Server | undefined;
   private readonly stream: StreamCall<unknown> | undefined;
   private isOver = false;
-  /** A failure that is yet to be told. */
+  /** A failure that has not been reported to the sink yet. */
   private failure: RpcFailure | undefined;
   private readonly context: Context;
 
@@ -58,12 +58,12 @@ export class BidiStream<Request, Response> implements Dependent, Task {
     });
   }
 
-  /** Id of the server that has it. */
+  /** The id of the stream's server. */
   get target(): string | undefined {
     return this.server?.id;
   }
 
-  /** Taken in any case; false: wait for `room`. */
+  /** Always accepts the message. Returns false if the sender should wait for `room`. */
   send(message: Request): boolean {
     if (this.isOver || this.stream === undefined) return true;
     const { method } = this;
@@ -90,7 +90,7 @@ export class BidiStream<Request, Response> implements Dependent, Task {
     this.stream?.end();
   }
 
-  /** Nothing is told any more. */
+  /** Cancels the stream. The sink is not called again. */
   cancel(): void {
     if (this.finish()) this.stream?.cancel();
   }

@@ -16,13 +16,13 @@ import {
 import type { Call } from './transport.js';
 import { UnaryCall, type UnaryScope } from './unary-call.js';
 
-/** Unary calls of one method under way; beyond, `throttled` at once. */
+/** The limit on concurrent unary calls of one method. Further calls fail at once with `throttled`. */
 export const CALLS_MAX = 65_536;
-/** And the bytes of their requests. */
+/** The limit on the request bytes of one method's concurrent unary calls. */
 export const CALL_BYTES_MAX = 64 * 1_024 * 1_024;
 
 export interface CallOptions {
-  /** Whose traffic it is; '' (the default) has no directive but that for all. */
+  /** The tenant whose directive routes the call. The default '' matches only the directive for all tenants. */
   readonly tenant?: string;
   /** Milliseconds from now (default: the method's). */
   readonly deadlineMs?: number;
@@ -33,7 +33,7 @@ export type OpenOptions<B extends Balance> = { readonly tenant?: string } & (B e
   ? { readonly key: string }
   : { readonly key?: never });
 
-/** What a client has for each method. */
+/** The type of a client's caller for one method. */
 export type Caller<M> =
   M extends UnaryMethod<infer Request, infer Response>
     ? UnaryCaller<Request, Response>
@@ -82,7 +82,7 @@ export class UnaryCaller<Request, Response> {
     return call;
   }
 
-  /** The same with a promise, which is never rejected. */
+  /** Like `call`, but returns a promise, which never rejects. */
   ask(request: Request, options: CallOptions = {}): Promise<RpcResult<Response>> {
     return new Promise(resolve => this.call(request, options, resolve));
   }
@@ -99,7 +99,7 @@ export class PipelineCaller<Request, Response, B extends Balance> {
     this.context = context;
   }
 
-  /** A pipeline of its own; whoever opens it closes it. */
+  /** Opens a new pipeline, which the caller must close. */
   open(options: OpenOptions<B> & PipelineOptions): Pipeline<Request, Response> {
     const placement = { tenant: options.tenant ?? '', key: options.key ?? '' };
     return new Pipeline(this.path, this.method, this.context, placement, options);
@@ -117,7 +117,7 @@ export class BidiStreamCaller<Request, Response, B extends Balance> {
     this.context = context;
   }
 
-  /** To one server; it ends with that server, and the caller opens another. */
+  /** Opens a stream to one server. If that server goes away, the stream fails and the caller must open another. */
   open(options: OpenOptions<B>, sink: BidiSink<Response>): BidiStream<Request, Response> {
     const placement = { tenant: options.tenant ?? '', key: options.key ?? '' };
     return new BidiStream(this.path, this.method, this.context, placement, sink);

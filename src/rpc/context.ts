@@ -3,25 +3,25 @@ import type { Agenda } from './agenda.js';
 import type { RpcFailure } from './failure.js';
 import type { Routing } from './routing.js';
 
-/** Told when servers, their state or directives have changed, at the end of the turn. */
-export interface Mover {
+/** A pipeline or stream that reconsiders its server at the end of a turn in which servers or directives changed. */
+export interface Reroutable {
   reconsider(): void;
-  /** This node stops: what is under way fails. */
+  /** Fails all pending work because this node is stopping. */
   stop(failure: RpcFailure): void;
 }
 
-/** What everything on the client's side of one service stands on. */
+/** The state that all clients of one service share. */
 export interface Context {
   readonly agenda: Agenda;
   readonly random: Random;
   readonly routing: Routing;
   /** Pipelines and streams that are open. */
-  readonly movers: Set<Mover>;
-  /** This node stops: nothing is tried again. */
+  readonly reroutables: Set<Reroutable>;
+  /** This node is stopping, so nothing is retried. */
   isClosed: boolean;
 }
 
-/** What decides where a stream goes. */
+/** The values that select a stream's server. */
 export interface Placement {
   readonly tenant: string;
   readonly key: string;

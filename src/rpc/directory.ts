@@ -6,7 +6,7 @@ import type { Link, Links, LinkWatcher } from './link.js';
 import type { RpcEndpoint } from './transport.js';
 import { BYTES, VALUES, type Wire } from './wire.js';
 
-/** Something under way at a server, to be told when that is gone. */
+/** A call or stream that must be told when its server is gone. */
 export interface Dependent {
   serverGone(server: Server): void;
 }
@@ -22,7 +22,7 @@ export class Server {
   readonly wire: Wire;
   readonly isLocal: boolean;
   readonly dependents = new Set<Dependent>();
-  /** Calls and streams that are open; begun since it is known; ended by a failure. */
+  /** Counts of calls and streams: open now, started since the server became known, and failed. */
   underWay = 0;
   begun = 0;
   failed = 0;
@@ -42,7 +42,7 @@ export class Server {
     return this.announcement.id;
   }
 
-  /** Something has begun here that ends with the server. */
+  /** Registers a call or stream that ends when the server is gone. */
   join(dependent: Dependent): void {
     this.begun++;
     this.underWay++;
@@ -59,11 +59,11 @@ export class Server {
   }
 }
 
-/** How long a server that said goodbye may still have answers on their way. */
-const FAREWELL_MS = 5_000;
+/** How long answers from a drained server may still arrive after it has deregistered. */
+const LINGER_MS = 5_000;
 
 export interface DirectoryHooks {
-  /** The own process's endpoint, if that server is here. */
+  /** Returns the in-process endpoint if the server runs in this process. */
   localEndpoint(member: AgentMember): RpcEndpoint<unknown> | undefined;
   /** The list of servers, or whether one of them can be used, has changed. */
   changed(): void;
@@ -77,7 +77,7 @@ export class Directory implements LinkWatcher {
   private readonly hooks: DirectoryHooks;
   private readonly byMember = new Map<string, Server>();
   private readonly byId = new Map<string, Server>();
-  private readonly farewells = new Set<Alarm & { due(): void }>();
+  private readonly lingering = new Set<Alarm & { due(): void }>();
 
   constructor(links: Links, agenda: Agenda, hooks: DirectoryHooks) {
     this.links = links;
@@ -85,7 +85,7 @@ export class Directory implements LinkWatcher {
     this.hooks = hooks;
   }
 
-  /** Those who were there before this node looked. */
+  /** Adds the servers that were members before this node joined the agent. */
   addAll(members: readonly AgentMember[]): void {
     for (const member of members) this.put(member);
   }
@@ -114,7 +114,7 @@ export class Directory implements LinkWatcher {
 
   close(): void {
     for (const key of [...this.byMember.keys()]) this.drop(key);
-    for (const farewell of [...this.farewells]) farewell.due();
+    for (const alarm of [...this.lingering]) alarm.due();
   }
 
   private put(member: AgentMember): void {
@@ -145,25 +145,27 @@ export class Directory implements LinkWatcher {
     if (server === undefined) return;
     this.byMember.delete(key);
     this.elect(server.id);
-    // Before those who depend on it look for another one.
+    // Routing is invalidated first, before the server's dependents pick another server.
     this.hooks.changed();
-    if (server.announcement.draining && server.dependents.size > 0) this.bidFarewell(server);
+    if (server.announcement.draining && server.dependents.size > 0) this.linger(server);
     else this.finish(server);
   }
 
-  /** It has finished what it had: its last answers may be slower than the news of its end. */
-  private bidFarewell(server: Server): void {
-    const farewell = {
+  /**
+   * Keeps a drained server's calls open for a while, because its last answers may arrive after the news that it left.
+   */
+  private linger(server: Server): void {
+    const alarm = {
       dueMs: 0,
       heapIndex: -1,
       due: () => {
-        this.agenda.cancel(farewell);
-        this.farewells.delete(farewell);
+        this.agenda.cancel(alarm);
+        this.lingering.delete(alarm);
         this.finish(server);
       },
     };
-    this.farewells.add(farewell);
-    this.agenda.at(farewell, this.agenda.nowMs + FAREWELL_MS);
+    this.lingering.add(alarm);
+    this.agenda.at(alarm, this.agenda.nowMs + LINGER_MS);
   }
 
   private finish(server: Server): void {
@@ -171,7 +173,7 @@ export class Directory implements LinkWatcher {
     if (server.link !== undefined) this.links.release(server.link, this);
   }
 
-  /** A server that was started again elsewhere under its id stands twice for a while: the later one counts. */
+  /** Picks the latest server with this id. A server that restarted elsewhere is listed twice for a while. */
   private elect(id: string): void {
     let latest: Server | undefined;
     for (const server of this.byMember.values()) {

@@ -3,13 +3,13 @@ import type { ServedService } from './served.js';
 import type { ServiceView } from './service-view.js';
 
 export interface DrainOptions {
-  /** How long new work is still taken, while callers hear that the server goes. */
+  /** How long the server still accepts new work while callers learn of the drain. */
   readonly graceMs: number;
-  /** How long all of it may take, the grace included. */
+  /** The time-out for the whole drain, including the grace period. */
   readonly timeoutMs: number;
 }
 
-/** How a server goes: it announces that, refuses new work, finishes what it has, and is gone. */
+/** Drains a server: announces the drain, refuses new work, finishes pending work and deregisters. */
 export class Drain implements Alarm {
   dueMs = 0;
   heapIndex = -1;
@@ -19,8 +19,8 @@ export class Drain implements Alarm {
   private endMs = 0;
   private isOver = false;
   private wasFinished = false;
-  private isBegun = false;
-  /** Who is to be told. */
+  private isStarted = false;
+  /** The callbacks that wait for the end of the drain. */
   private done: ((isFinished: boolean) => void)[] = [];
 
   constructor(served: ServedService, agenda: Agenda, view: ServiceView) {
@@ -29,15 +29,15 @@ export class Drain implements Alarm {
     this.view = view;
   }
 
-  /** Only the first one's options count; all are told. */
+  /** Starts the drain. Only the first call's options apply, but every call's `done` is called. */
   begin({ graceMs, timeoutMs }: DrainOptions, done: (isFinished: boolean) => void): void {
     if (this.isOver) {
       done(this.wasFinished);
       return;
     }
     this.done.push(done);
-    if (this.isBegun) return;
-    this.isBegun = true;
+    if (this.isStarted) return;
+    this.isStarted = true;
     const { nowMs } = this.agenda;
     this.endMs = nowMs + timeoutMs;
     this.served.announcement = { ...this.served.announcement, draining: true };
@@ -49,18 +49,18 @@ export class Drain implements Alarm {
   due(nowMs: number): void {
     if (!this.served.isClosing) {
       this.served.isClosing = true;
-      this.served.onProgress = () => this.look();
+      this.served.onProgress = () => this.finishIfIdle();
       this.agenda.at(this, this.endMs);
-      this.look();
+      this.finishIfIdle();
     } else if (nowMs >= this.endMs) this.finish(false);
   }
 
-  /** At once, whatever is under way. */
+  /** Ends the drain at once, without waiting for pending work. */
   close(): void {
     this.finish(this.served.isIdle);
   }
 
-  private look(): void {
+  private finishIfIdle(): void {
     if (this.served.isIdle) this.finish(true);
   }
 

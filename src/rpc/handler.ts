@@ -1,33 +1,33 @@
 import type { RpcFailure, RpcResult } from './failure.js';
 import type { BidiStreamMethod, Methods, PipelineMethod, UnaryMethod } from './service.js';
 
-/** Who asks, and until when an answer is of use. */
+/** The tenant and the deadline of a call. */
 export interface Caller {
   readonly tenant: string;
   /** Milliseconds that were left when the request came; Infinity for streams. */
   readonly deadlineMs: number;
 }
 
-/** Where a handler leaves its answer, now or later, once; the first one counts. */
+/** Takes a handler's answer, now or later. Only the first answer counts. */
 export interface Reply<Response> {
   readonly caller: Caller;
-  /** Nobody waits any more: the call was cancelled, or is late. */
+  /** No answer is wanted any more: the call was answered, cancelled or is past its deadline. */
   readonly isOver: boolean;
   done(value: Response): void;
   failed(failure: RpcFailure): void;
 }
 
-/** What serves one caller's pipeline: requests come in order, their answers leave in that order. */
+/** Serves one caller's pipeline. Requests arrive in order, and their answers leave in the same order. */
 export interface PipelineHandler<Request, Response> {
   request(request: Request, reply: Reply<Response>): void;
-  /** The caller is gone or goes elsewhere; what has not been answered will reach nobody. */
+  /** The caller is gone or has moved to another server. Outstanding answers are discarded. */
   closed?(): void;
 }
 
 /** The server's end of a stream both ways. */
 export interface BidiWriter<Response> {
   readonly caller: Caller;
-  /** Taken in any case; false: wait for `room`. */
+  /** Always accepts the message. Returns false if the sender should wait for `room`. */
   send(message: Response): boolean;
   /** Stops and starts the delivery of messages. */
   pause(): void;
@@ -40,13 +40,13 @@ export interface BidiHandler<Request> {
   /** The caller has no more to send. */
   ended?(): void;
   room?(): void;
-  /** The server will go, and waits for this stream to end, for a time. */
+  /** The server is draining, and waits a limited time for this stream to end. */
   draining?(): void;
   /** The stream is over, whoever ended it. */
   closed?(): void;
 }
 
-/** What has to be written to serve a method. A handler that throws is a bug: it stops the thread like any other. */
+/** The handler type for a method. A handler that throws is a bug, and stops the thread like any other bug. */
 export type Handler<M> =
   M extends UnaryMethod<infer Request, infer Response>
     ? (request: Request, reply: Reply<Response>) => void

@@ -11,14 +11,14 @@ import type {
   UnarySink,
 } from './transport.js';
 
-/** Messages of a stream that wait for a reader that has paused, or comes too late, before the writer is told to. */
+/** The number of unread messages at which a stream's writer is told to wait. */
 const WINDOW = 64;
 
 /**
- * The way to an endpoint in the same process. Bodies go by reference: with values as bodies no codec runs at all.
+ * A channel to an endpoint in the same process. Bodies are passed by reference, so no codec runs for values.
  *
- * A call crosses the agenda twice, on its way there and back, so that neither side ever runs within the other's
- * stack: what a caller may assume of a callee far away holds here too, and a loop of calls cannot overflow the stack.
+ * A call crosses the agenda in both directions, so neither side ever runs on the other's stack. A caller may therefore
+ * assume the same as for a remote server, and a loop of calls cannot overflow the stack.
  */
 export class InProcessChannel<Body> implements RpcChannel<Body> {
   readonly address: string;
@@ -58,7 +58,7 @@ export class InProcessChannel<Body> implements RpcChannel<Body> {
 
 const CLOSED = rpcFailure('unavailable', 'the channel was closed');
 
-/** What an endpoint gives back for a stream that it refused. */
+/** The handle that an endpoint returns for a stream that it refused. */
 export const NO_STREAM: StreamCall<unknown> = {
   cancel() {},
   write: () => true,
@@ -125,7 +125,7 @@ class InProcessUnary<Body> implements Call, UnarySink<Body>, Task {
     this.agenda.soon(this);
   }
 
-  /** The task of sending delivers the failure in its place. */
+  /** Fails the call. The queued task then delivers the failure instead of sending the request. */
   broken(failure: RpcFailure): void {
     this.state = UNARY_ANSWERED;
     this.failure = failure;
@@ -141,7 +141,7 @@ class InProcessUnary<Body> implements Call, UnarySink<Body>, Task {
 interface PipeReader<Body> {
   message(body: Body): void;
   ended(): void;
-  /** There is room again, after `push` has returned false. */
+  /** The pipe has space again, after `push` has returned false. */
   room(): void;
 }
 
@@ -200,7 +200,7 @@ class Pipe<Body> implements Task {
       this.isFull = false;
       this.reader.room();
     }
-    // Told of room, the writer may have written and ended.
+    // The writer may have written more, or ended, inside the `room` callback.
     if (this.isEnded && this.waiting.length === 0 && !this.isPaused && !this.isClosed) {
       this.isClosed = true;
       this.reader.ended();
@@ -225,7 +225,7 @@ class InProcessStream<Body> implements StreamCall<Body>, Task {
   private readonly up: Pipe<Body>;
   private readonly down: Pipe<Body>;
   private remote: StreamCall<Body> = NO_STREAM as StreamCall<Body>;
-  private isBegun = false;
+  private isStarted = false;
   private isEnded = false;
   private failure: RpcFailure | undefined;
 
@@ -265,7 +265,7 @@ class InProcessStream<Body> implements StreamCall<Body>, Task {
     );
   }
 
-  /** Opens the stream; later, tells that it has failed. */
+  /** Opens the stream on the first run, and reports a failure on a later one. */
   run(): void {
     if (this.isEnded) return;
     const { failure } = this;
@@ -273,8 +273,8 @@ class InProcessStream<Body> implements StreamCall<Body>, Task {
       this.finish(() => this.sink.failed(failure));
       return;
     }
-    if (this.isBegun) return;
-    this.isBegun = true;
+    if (this.isStarted) return;
+    this.isStarted = true;
     this.remote = this.endpoint.stream(this.method, this.context, {
       message: body => {
         if (!this.down.push(body)) this.remote.pause();
@@ -307,7 +307,7 @@ class InProcessStream<Body> implements StreamCall<Body>, Task {
 
   broken(failure: RpcFailure): void {
     this.remote.cancel();
-    this.fail(this.isBegun ? rpcFailure('unknown-outcome', failure.detail) : failure);
+    this.fail(this.isStarted ? rpcFailure('unknown-outcome', failure.detail) : failure);
   }
 
   private fail(failure: RpcFailure): void {
@@ -315,12 +315,12 @@ class InProcessStream<Body> implements StreamCall<Body>, Task {
     this.agenda.soon(this);
   }
 
-  private finish(tell: () => void): void {
+  private finish(notify: () => void): void {
     if (this.isEnded) return;
     this.isEnded = true;
     this.up.close();
     this.down.close();
     this.open.delete(this);
-    tell();
+    notify();
   }
 }

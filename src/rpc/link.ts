@@ -5,7 +5,7 @@ import type { RpcChannel, RpcTransport } from './transport.js';
 
 const RETRY_MS = 100;
 const RETRY_MS_MAX = 10_000;
-/** From one attempt to the next where calls wait for it. */
+/** The shortest interval between connection attempts while calls are waiting. */
 const WANTED_MS = 1_000;
 
 /** Told when an address goes out of rotation, or comes back into it. */
@@ -14,9 +14,9 @@ export interface LinkWatcher {
 }
 
 /**
- * The channel to one address, shared by all services that have servers there. Until something fails it counts as good:
- * the overlay says that the server lives. When it breaks, it is connected again with growing pauses, and no call is
- * risked on it until it stands.
+ * The channel to one address, shared by all services that have servers there. It counts as healthy until something
+ * fails, because the overlay reports the server as alive. A broken link reconnects with exponential back-off and gets
+ * no calls until it is connected.
  */
 export class Link implements Alarm {
   readonly address: string;
@@ -26,7 +26,7 @@ export class Link implements Alarm {
   heapIndex = -1;
   /** No connection: calls are not to go here. */
   isBroken = false;
-  /** Of the monotonic clock. */
+  /** When the link broke, by the monotonic clock. */
   brokenSinceMs = 0;
   private triedMs = Number.NEGATIVE_INFINITY;
   private retryMs = RETRY_MS;
@@ -44,19 +44,19 @@ export class Link implements Alarm {
   due(nowMs: number): void {
     this.triedMs = nowMs;
     this.channel.connect();
-    // Also while nothing is heard of the attempt: a channel may hang.
+    // The next attempt is scheduled regardless of this one's outcome, because a channel may hang.
     this.retryMs = Math.min(this.retryMs * 2, RETRY_MS_MAX);
     this.agenda.at(this, nowMs + jittered(this.random, this.retryMs));
   }
 
-  /** There is news of a server at this address: no reason to wait. */
+  /** Reconnects at once, because a server at this address has just announced itself. */
   retrySoon(): void {
     if (!this.isBroken) return;
     this.retryMs = RETRY_MS;
     this.agenda.at(this, this.agenda.nowMs);
   }
 
-  /** A call fails for want of this connection: what the last attempt found may be out of date. */
+  /** Reconnects early because a call needs this link, and the result of the last attempt may be outdated. */
   wanted(): void {
     const { nowMs } = this.agenda;
     if (this.isBroken && nowMs - this.triedMs >= WANTED_MS) this.agenda.at(this, nowMs);
@@ -111,7 +111,7 @@ export class Links {
     return link;
   }
 
-  /** The last one closes it. */
+  /** Releases one use of a link. The last release closes it. */
   release(link: Link, watcher: LinkWatcher): void {
     const uses = link.watchers.get(watcher)! - 1;
     if (uses > 0) {

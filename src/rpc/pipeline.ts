@@ -2,25 +2,25 @@ import { BatchLimit, type BatchSettings } from '../base/batch.js';
 import { Fifo } from '../base/fifo.js';
 import { jittered } from '../underlay/chance.js';
 import type { Alarm } from './agenda.js';
-import type { Context, Mover, Placement } from './context.js';
+import type { Context, Placement, Reroutable } from './context.js';
 import { type Dependent, Server } from './directory.js';
 import { type RpcFailure, type RpcResult, rpcFailure } from './failure.js';
 import type { Balance, PipelineMethod } from './service.js';
 import type { StreamCall, StreamSink } from './transport.js';
 import { ANSWERED, type Answer, failureOf, MALFORMED, MOVED, TOO_LARGE, type Wire } from './wire.js';
 
-/** Requests sent and waiting, of one pipeline. */
+/** The upper limit on one pipeline's sent and waiting requests. */
 export const DEPTH_MAX = 16_384;
 const DEPTH_DEFAULT = 1_024;
-/** Frames under way: one is at the server while the next one is filled. */
+/** The number of frames in flight: the server works on one while the next is being filled. */
 const FRAMES_MAX = 2;
 const FRAME_LIMITS: BatchSettings = { itemsMax: 1_024, inFlightMax: FRAMES_MAX, latencyTargetMs: 20 };
 const FRAME_BYTES_MAX = 256 * 1_024;
-/** Of the requests that are sent or wait, as far as they are encoded. */
+/** The limit on the encoded bytes of sent and waiting requests. */
 const BYTES_MAX = 32 * 1_024 * 1_024;
-/** Share of its deadline that a request may be expected to take, for the pace may change. */
+/** The fraction of its deadline that a request may be expected to take. The rest is a margin for changes of pace. */
 const WAIT_SHARE_MAX = 0.5;
-/** How long what is under way may hold up a move, and how long a server may say nothing beyond a deadline. */
+/** How long requests in flight may delay a move, and how long a server may stay silent beyond a deadline. */
 export const MOVE_MS_MAX = 5_000;
 const STALL_MS = 5_000;
 const RETRY_MS = 50;
@@ -28,9 +28,11 @@ const RETRY_MS_MAX = 2_000;
 export const SENDS_MAX = 64;
 
 export interface PipelineOptions {
-  /** Requests that are sent or wait; beyond, `throttled` at once (default 1,024, at most 16,384). */
+  /**
+   * The limit on sent and waiting requests (default 1,024, at most 16,384). Further requests are `throttled` at once.
+   */
   readonly depthMax?: number;
-  /** Of each request, from when it is given (default: the method's). */
+  /** The deadline of each request, counted from `send`. The default is the method's. */
   readonly deadlineMs?: number;
 }
 
@@ -46,7 +48,7 @@ interface Item<Request, Response> {
 }
 
 interface Frame {
-  /** Requests of it that are not answered. */
+  /** The number of its requests that are unanswered. */
   left: number;
   readonly requests: number;
   readonly sentMs: number;
@@ -54,23 +56,23 @@ interface Frame {
 }
 
 /**
- * Requests in order to the server that has the key, many under way, each answered once and by its deadline.
+ * Sends ordered requests to the server that owns a key, many at a time. Each is answered once and by its deadline.
  *
- * Answers of the server come in the order of the requests. Requests that are given while two frames are under way leave
- * together (`base/batch`). Past the depth, and where the requests before it take half its deadline at the pace of late,
- * a request is `throttled` at once. Where the requests go can change at any time:
+ * Answers arrive in the order of the requests. Requests that are submitted while two frames are in flight leave
+ * together (`base/batch.ts`). A request is `throttled` at once if the pipeline is full, or if the requests ahead of it
+ * would take half its deadline at the recent pace. The target server can change at any time:
  *
- * - **The rules or the servers change, or the target drains:** nothing new is sent there, what is under way is waited
- *   for (five seconds at most), then the rest goes to the new target.
- * - **The target says that it goes:** it has not begun that request nor any behind it; they go to the new one.
- * - **The stream breaks or the target is gone:** what was under way has an `unknown-outcome`. Idempotent requests are
- *   sent again, before all that wait. Others are answered so, and what waits behind them is `aborted`: a request is
- *   never carried out behind one of which nobody knows whether it was. New requests begin afresh.
+ * - **The rules or the servers change, or the target drains.** Nothing new is sent there. The pipeline waits up to five
+ *   seconds for the requests in flight, and sends the rest to the new target.
+ * - **The target answers MOVED.** It has not started that request or any later one, and they go to the new target.
+ * - **The stream breaks or the target is gone.** The requests in flight have an unknown outcome. Idempotent requests
+ *   are sent again, ahead of the waiting ones. Others fail with `unknown-outcome`, and the requests waiting behind them
+ *   are `aborted`, so that no request runs after one whose outcome is unknown. New requests start afresh.
  *
- * Deadlines are those of one pipeline, so they come in the order of the requests: those that are over are always at
- * the head. A request under way that is over keeps its place until the server answers it.
+ * All requests of a pipeline have the same time-out, so the expired ones are always at the head. An expired request in
+ * flight keeps its place until the server answers it.
  */
-export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
+export class Pipeline<Request, Response> implements Alarm, Reroutable, Dependent {
   dueMs = 0;
   heapIndex = -1;
   private readonly path: string;
@@ -83,12 +85,12 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
   private readonly sent = new Fifo<Item<Request, Response>>();
   private readonly waiting = new Fifo<Item<Request, Response>>();
   private readonly frames = new Fifo<Frame>();
-  /** Items at the head of `sent` that were answered by their deadline. */
+  /** The number of items at the head of `sent` that have already failed with `deadline`. */
   private expired = 0;
-  /** Of encoded requests that were not answered. */
+  /** The bytes of the encoded requests that are unanswered. */
   private bytes = 0;
   private server: Server | undefined;
-  /** The target before; while there was none, that there are no servers is an answer. */
+  /** The previous target. Until there has been one, `server-not-found` fails the requests instead of being retried. */
   private lastServer: Server | undefined;
   private stream: StreamCall<unknown> | undefined;
   private sink: StreamSink<unknown> | undefined;
@@ -115,7 +117,7 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
     this.placement = placement;
     this.depthMax = Math.min(options.depthMax ?? DEPTH_DEFAULT, DEPTH_MAX);
     this.deadlineMs = options.deadlineMs ?? method.deadlineMs;
-    context.movers.add(this);
+    context.reroutables.add(this);
   }
 
   /** Requests that are sent or wait. */
@@ -123,14 +125,14 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
     return this.sent.length + this.waiting.length;
   }
 
-  /** Id of the server that has it now. */
+  /** The id of the current target server. */
   get target(): string | undefined {
     return this.server?.id;
   }
 
   /**
-   * `done` is called exactly once, not before this has returned, unless the request is not taken: `throttled` and
-   * `aborted` for one that is too large or comes after `close` are told at once.
+   * Submits a request. `done` is called exactly once. It is called synchronously only if the request is refused:
+   * `throttled`, or `aborted` because it is too large or follows `close`.
    */
   send(request: Request, done: (result: RpcResult<Response>) => void): void {
     if (this.isClosing) {
@@ -151,22 +153,25 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
     const item = { request, deadlineAtMs, done, body: undefined, wire: undefined, sends: 0 };
     if (this.server !== undefined && !this.encode(item, this.server.wire)) return;
     this.waiting.push(item);
-    // What one turn asks for leaves together; where there is no target, the same turn looks for one.
+    // Requests of one turn leave together. If there is no target, the same turn picks one.
     if (this.waiting.length === 1) this.context.agenda.soon(this);
   }
 
-  /** One frame may always wait: the pace is measured by full ones. */
+  /**
+   * Returns whether a new request would wait too long. One frame may always wait, because only full frames measure the
+   * pace.
+   */
   private isTooSlow(nowMs: number): boolean {
     const { limit, waiting, depth } = this;
     return waiting.length >= limit.items && limit.expectedMs(depth, nowMs) > this.deadlineMs * WAIT_SHARE_MAX;
   }
 
-  /** The same with a promise, which is never rejected. */
+  /** Like `send`, but returns a promise, which never rejects. */
   ask(request: Request): Promise<RpcResult<Response>> {
     return new Promise(resolve => this.send(request, resolve));
   }
 
-  /** Takes no more; what is under way is finished. */
+  /** Refuses new requests and finishes the pending ones. */
   close(): void {
     this.isClosing = true;
     this.context.agenda.soon(this);
@@ -193,17 +198,19 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
     return !Number.isNaN(this.movingSinceMs);
   }
 
-  /** False when there is no target now; those that wait were told, or wait for the next look. */
+  /**
+   * Opens a stream to a target. Returns false if there is none; the waiting requests have then failed or await a retry.
+   */
   private attach(): boolean {
     const { agenda, routing } = this.context;
     if (agenda.nowMs < this.retryAtMs) return false;
     const { tenant, key } = this.placement;
-    // One that has just failed or gone may not have told so to everybody yet.
+    // A server that has just failed may still be listed as usable, so it is avoided.
     const exclude = this.failures > 0 ? this.lastServer : undefined;
     const picked = routing.pick(this.method.balance, tenant, key, exclude);
     if (!(picked instanceof Server)) {
       if (picked.kind === 'server-not-found' && this.lastServer === undefined) this.failAll(picked);
-      else this.pauseThen();
+      else this.backOff();
       return false;
     }
     this.server = picked;
@@ -218,17 +225,17 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
     return true;
   }
 
-  /** Of one stream: what an earlier one still has to say is of no interest. */
+  /** Creates the sink of one stream. It ignores events after the pipeline has moved to another stream. */
   private makeSink(): StreamSink<unknown> {
-    const unlessPast = (tell: () => void) => {
-      if (this.sink === sink) tell();
+    const ifCurrent = (handle: () => void) => {
+      if (this.sink === sink) handle();
     };
     const sink: StreamSink<unknown> = {
-      message: body => unlessPast(() => this.onFrame(body)),
-      room: () => unlessPast(() => this.onRoom()),
+      message: body => ifCurrent(() => this.onFrame(body)),
+      room: () => ifCurrent(() => this.onRoom()),
       ended: () =>
-        unlessPast(() => this.onBroken(rpcFailure('unknown-outcome', 'the server ended the pipeline'))),
-      failed: failure => unlessPast(() => this.onBroken(failure)),
+        ifCurrent(() => this.onBroken(rpcFailure('unknown-outcome', 'the server ended the pipeline'))),
+      failed: failure => ifCurrent(() => this.onBroken(failure)),
     };
     return sink;
   }
@@ -261,7 +268,7 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
     if (!this.stream!.write(wire.packRequests(bodies))) this.isBlocked = true;
   }
 
-  /** False when the request is too large, which it was told. */
+  /** Encodes a request. If it is too large, this fails the request and returns false. */
   private encode(item: Item<Request, Response>, wire: Wire): boolean {
     if (item.wire === wire) return true;
     const { method } = this;
@@ -327,7 +334,7 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
   // -- Moves and failures ----------------------------------------------------------------------------------
 
   reconsider(): void {
-    // News of servers: no reason to wait for the end of a pause.
+    // The servers have changed, so the back-off ends early.
     if (this.server === undefined) {
       this.retryAtMs = 0;
       this.pump();
@@ -359,31 +366,32 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
     this.pump();
   }
 
-  /** The first that was not begun, and all behind it, go elsewhere in their order. */
+  /** Moves the first request that the server did not start, and all later ones, to another server in order. */
   private onMoved(): void {
     this.detach('cancel');
-    this.takeBack();
-    this.pauseThen();
+    this.requeueSent();
+    this.backOff();
     this.context.agenda.soon(this);
   }
 
   private onBroken(failure: RpcFailure): void {
     if (this.server !== undefined) this.server.failed++;
-    // Unavailable: what was not answered was not begun. Any other refusal is one of the stream, if it comes first.
+    // `unavailable` means that no unanswered request was started. Other refusals mean the same only before the first
+    // answer.
     const isUnread = failure.kind === 'unavailable' || (failure.kind !== 'unknown-outcome' && !this.isProven);
     const where = `${this.path} at ${this.server?.id}`;
     this.detach('forget');
     if (isUnread && failure.kind !== 'unavailable') {
-      this.takeBack();
+      this.requeueSent();
       this.failAll(rpcFailure(failure.kind, `${where}: ${failure.detail}`));
-    } else if (isUnread || this.method.idempotent) this.takeBack();
+    } else if (isUnread || this.method.idempotent) this.requeueSent();
     else this.failSent(`${where}: ${failure.detail}`);
-    this.pauseThen();
+    this.backOff();
     this.pump();
   }
 
-  /** Puts what was sent before what waits; it is sent again, as often as it may be. */
-  private takeBack(): void {
+  /** Puts the sent requests back ahead of the waiting ones, except for those that were sent SENDS_MAX times. */
+  private requeueSent(): void {
     const again: Item<Request, Response>[] = [];
     for (const item of this.takeSent()) {
       if (item.done === undefined) continue;
@@ -395,11 +403,14 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
 
   private failSent(detail: string): void {
     const sent = this.takeSent();
-    // Also if all of them have met their deadlines: what waits stands behind them.
+    // The waiting requests are aborted even if all sent ones have expired, because their outcome is still unknown.
     if (sent.length === 0) return;
     const waiting = this.waiting.takeAll();
     for (const item of sent) this.answer(item, rpcFailure('unknown-outcome', detail));
-    const behind = rpcFailure('aborted', `${detail}; not sent, for what is before it is in doubt`);
+    const behind = rpcFailure(
+      'aborted',
+      `${detail}; not sent, because an earlier request has an unknown outcome`,
+    );
     for (const item of waiting) this.answer(item, behind);
   }
 
@@ -413,8 +424,8 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
     return this.sent.takeAll();
   }
 
-  /** The next target is looked for at once after the first failure, then after growing pauses. */
-  private pauseThen(): void {
+  /** Schedules the next pick of a target: at once after the first failure, then with exponential back-off. */
+  private backOff(): void {
     const { agenda, random } = this.context;
     const pauseMs =
       this.failures === 0 ? 0 : Math.min(RETRY_MS * 2 ** Math.min(this.failures, 10), RETRY_MS_MAX);
@@ -436,7 +447,7 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
   private finish(): void {
     this.detach('end');
     this.isClosed = true;
-    this.context.movers.delete(this);
+    this.context.reroutables.delete(this);
     this.context.agenda.cancel(this);
   }
 
@@ -448,7 +459,7 @@ export class Pipeline<Request, Response> implements Alarm, Mover, Dependent {
       const isStuck = nowMs >= this.movingSinceMs + MOVE_MS_MAX || nowMs >= this.stallAtMs;
       if (isStuck) {
         this.stream.cancel();
-        this.onBroken(rpcFailure('unknown-outcome', 'the server says nothing'));
+        this.onBroken(rpcFailure('unknown-outcome', 'the server has stopped answering'));
         return;
       }
     }

@@ -13,9 +13,9 @@ export const TENANTS_CACHED_MAX = 16_384;
 /** The servers that one directive leaves to its tenants, weighted; made anew when anything changes. */
 class Pool {
   readonly servers: readonly Server[];
-  /** Why there is nobody to pick, for every tenant of the directive. */
+  /** The failure for every call of this directive if the pool is empty. */
   readonly failure: RpcFailure | undefined;
-  /** Servers that would be among them if they could be used. */
+  /** The servers that match the directive but are not usable now. */
   private readonly absent: readonly Server[];
   private readonly weights: readonly number[];
   private readonly random: Random;
@@ -60,7 +60,7 @@ class Pool {
     }
   }
 
-  /** There is nobody to pick, and somebody who would. */
+  /** Returns the failure for an empty pool, and asks the unusable servers' links to reconnect. */
   refuse(): RpcFailure {
     for (const { link } of this.absent) link?.wanted();
     return this.failure!;
@@ -106,7 +106,7 @@ export class Routing {
     this.byDirective.clear();
   }
 
-  /** `exclude`: not this one if there is another. A keyed `direct` knows no other. */
+  /** Picks a server. `exclude` is avoided if there is an alternative, which `direct` never has. */
   pick(balance: Balance, tenant: string, key: string, exclude: Server | undefined): Server | RpcFailure {
     if (balance === 'direct') return this.pickDirect(key);
     const pool = this.poolOf(tenant);
@@ -117,7 +117,9 @@ export class Routing {
     );
   }
 
-  /** Whether work of the tenant under the key is well placed there still; the random modes stay where they are. */
+  /**
+   * Returns whether the tenant's work for this key still belongs on `server`. The unkeyed modes accept any pool member.
+   */
   isPlaced(server: Server, balance: Balance, tenant: string, key: string): boolean {
     if (balance === 'direct') return this.pickDirect(key) === server;
     if (balance === 'consistent-hash') return this.pick(balance, tenant, key, undefined) === server;
@@ -155,7 +157,7 @@ export class Routing {
     const absent: Server[] = [];
     for (const server of this.directory.servers()) {
       const weight = weightOf(server, directive);
-      // An id that was started again elsewhere is one server.
+      // A server that restarted elsewhere under the same id counts only once.
       if (weight === 0 || this.directory.find(server.id) !== server) continue;
       if (server.isUsable) {
         servers.push(server);

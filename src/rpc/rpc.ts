@@ -17,64 +17,67 @@ import type { RpcEndpoint, RpcTransport } from './transport.js';
 import { BYTES, VALUES } from './wire.js';
 
 /**
- * Room `rpc`: services that find each other.
+ * Component `rpc`: typed calls between services that discover each other through the overlay.
  *
- * | file | abstraction |
+ * | file | purpose |
  * | --- | --- |
- * | service.ts, table.ts | `defineService`: one descriptor, from which all types come; FlatBuffers tables for it |
+ * | service.ts, table.ts | `defineService`: one descriptor from which all types derive; FlatBuffers codecs for it |
  * | client.ts | `Client`: a caller for each method |
- * | unary-call.ts, pipeline.ts, bidi-stream.ts | the client's side of the three kinds of methods |
- * | handler.ts | `Handlers`: what has to be written to serve a service |
- * | server.ts, registry.ts, served.ts, served-*.ts | the server's side of the three kinds |
- * | drain.ts | how a server goes |
- * | transport.ts | `RpcTransport`, `RpcEndpoint`: how calls travel; implementations in-process.ts and io/ |
- * | wire.ts | values to bodies and back: bytes to other processes, the values themselves within this one |
- * | announcement.ts, directory.ts, link.ts | who serves, and whether it can be reached |
- * | traffic.ts, routing.ts, balance/ | who of them gets a call |
- * | service-view.ts | all that together for one service |
- * | agenda.ts | time |
+ * | unary-call.ts, pipeline.ts, bidi-stream.ts | the client side of the three kinds of methods |
+ * | handler.ts | `Handlers`: the interface that a server implements |
+ * | server.ts, registry.ts, served.ts, served-*.ts | the server side of the three kinds |
+ * | drain.ts | the graceful shutdown of a server |
+ * | transport.ts | `RpcTransport`, `RpcEndpoint`: the transport interface, implemented by in-process.ts and io/ |
+ * | wire.ts | encoding of values: bytes for other processes, the values themselves within this one |
+ * | announcement.ts, directory.ts, link.ts | the known servers, and whether they are reachable |
+ * | traffic.ts, routing.ts, balance/ | the choice of a server for a call |
+ * | service-view.ts | all of the above for one service |
+ * | agenda.ts | deferred tasks and timers |
  *
  * ## How a call finds its server
  *
- * The servers of service S are the members of the agent `rpc.S`; their metadata say id, address and groups. The
- * longest directive (a tenant-id prefix, kept in the agent's map `traffic`) weighs the groups; no directive means the
- * untagged servers. What it leaves is a pool, made once for each directive and change; the method's balance mode picks
- * from it. A server in this process is reached by reference, without a codec; all else is the same.
+ * The servers of service S are the members of the agent `rpc.S`, and their metadata holds id, address and groups. The
+ * directive with the longest matching tenant prefix (in the agent's map `traffic`) weights the groups. Without a
+ * directive, calls go to the untagged servers. The matching servers form a pool, which is built once per directive and
+ * change, and the method's balance mode picks from it. A server in this process is called by reference without a codec,
+ * and behaves the same otherwise.
  *
- * A server is out of rotation when its connection breaks or cannot be made, until it stands again, which is tried with
- * growing pauses, and once a second while calls have nobody else; when it says that it drains; and for good when the
- * overlay says that it is gone, which also ends what is under way there.
+ * A server is out of rotation while its connection is down. Reconnecting backs off, but is tried once a second while
+ * calls have no other server. A server also leaves the rotation when it announces a drain, and for good when the
+ * overlay reports it gone, which also fails its pending calls.
  *
  * ## Invariants
  *
- * - Every call is answered once, by its deadline, and not before the call that made it has returned (but for
- *   requests that a pipeline does not take, which are told at once). Failures are values.
- * - A request is sent again only if its method is idempotent, or if it is certain that it was not begun.
- * - A pipeline never sends what waited behind a request that a break has left in doubt, unless that one is sent again
- *   before it. One in doubt may still be on its way when its caller is told so: only the server could tell.
- * - Caller and callee never run in one stack, also within a process.
+ * - Every call is answered once, by its deadline, and never synchronously, except for requests that a pipeline refuses.
+ *   Failures are values.
+ * - A request is sent again only if its method is idempotent or it has certainly not been started.
+ * - A pipeline never sends a request that waited behind one with an unknown outcome, unless that one is sent again
+ *   first. A request with an unknown outcome may still be in transit when its caller is told.
+ * - Caller and callee never run on the same stack, even within one process.
  *
  * ## Limits
  *
- * Calls of one method `CALLS_MAX`; of one server `ServerLimits`; a pipeline's depth `DEPTH_MAX`, and what its server does
- * in half a deadline (`base/batch`); at its server `SERVED_DEPTH_MAX`; a message `messageBytesMax`; attempts
- * `ATTEMPTS_MAX` and always the deadline; directives `DIRECTIVES_MAX`. Past a limit the answer is `throttled`, or `write`
- * says false. Connections to a port, in all and of one address, the bytes held on their account, and attempts to connect:
- * `GrpcServerOptions`, `GrpcTransportOptions`.
+ * `CALLS_MAX` limits the calls of one method, and `ServerLimits` those of one server. A pipeline is limited by
+ * `DEPTH_MAX`, by what its server handles in half a deadline (`base/batch.ts`), and at the server by
+ * `SERVED_DEPTH_MAX`. `messageBytesMax` limits a message, `ATTEMPTS_MAX` and the deadline limit retries, and
+ * `DIRECTIVES_MAX` limits directives. Past a limit the answer is `throttled`, or `write` returns false.
+ * `GrpcServerOptions` and `GrpcTransportOptions` limit connections (in total and per address), buffered bytes and
+ * connection attempts.
  *
- * ## Where it differs from BifroMQ, and why
+ * ## Differences from BifroMQ
  *
- * - A pipeline that breaks tells of each request whether it was done, not done, or unknown, and sends idempotent ones
- *   again; there all fail alike.
- * - Consistent hashing is rendezvous hashing over weights: fewer keys move, and nothing is built for each tenant.
- * - A tenant whose groups are empty gets `server-not-found` with the directive in its words (there it is documented).
- * - A server's own process is known by its endpoint, not by a process id in the announcement.
+ * - A broken pipeline reports for each request whether it was done, not done or unknown, and resends idempotent ones.
+ *   In BifroMQ they all fail alike.
+ * - Consistent hashing is weighted rendezvous hashing: fewer keys move, and nothing is built per tenant.
+ * - A tenant whose groups are empty gets `server-not-found` with the directive in the message. BifroMQ only documents
+ *   the case.
+ * - A local server is recognized by its endpoint, not by a process id in the announcement.
  *
- * Time and turns come from outside: whoever drives this room calls `tick` at or after `nextDeadlineMs` and hands it what
- * the agents tell.
+ * This component has no timers of its own. Its driver calls `tick` at or after `nextDeadlineMs` and passes on the
+ * agents' output.
  */
 
-/** A node's part in all services: what it stands on, and how it is driven. */
+/** The dependencies of {@link Rpc}, and the hooks by which it is driven. */
 export interface RpcOptions {
   readonly self: HostId;
   /** Where this node's transport answers, `host:port`. */
@@ -85,7 +88,7 @@ export interface RpcOptions {
   readonly overlay: AgentHost;
   /** Calls `run` once, soon, with an empty stack: `queueMicrotask`, or a simulator's own queue. */
   soon(run: () => void): void;
-  /** The same after timers and I/O had their turn: `setImmediate`. */
+  /** Like `soon`, but after timers and I/O: `setImmediate`. */
   later?(run: () => void): void;
   /** The next deadline is earlier than it was. */
   wake?(dueMs: number): void;
@@ -93,14 +96,14 @@ export interface RpcOptions {
   overlayUsed?(): void;
 }
 
-/** What is needed of the overlay. */
+/** The part of the overlay that RPC needs. */
 export interface AgentHost {
   host(name: string): Agent;
   unhost(name: string): void;
 }
 
 export interface ServeOptions {
-  /** Unique in its service; it comes with each start of the process anew, unless callers address it (`direct`). */
+  /** The server's id, unique within its service. It is new at each start, unless callers address it (`direct`). */
   readonly id: string;
   readonly groups?: readonly string[];
   readonly attributes?: Readonly<Record<string, string>>;
@@ -111,8 +114,8 @@ export interface ServeOptions {
 export interface RunningServer {
   readonly id: string;
   /**
-   * Announces that it goes, refuses new work after `graceMs` (in which callers hear of it), waits until what it has is
-   * finished, `timeoutMs` in all at the most, and deregisters. `done` is told whether everything was finished.
+   * Announces the drain, refuses new work after `graceMs`, waits for pending work and deregisters, all within
+   * `timeoutMs`. `done` is told whether all work was finished.
    */
   drain(options: DrainOptions, done: (isFinished: boolean) => void): void;
   /** Deregisters at once; what is under way gets `unknown-outcome`. */
@@ -144,12 +147,12 @@ export class Rpc {
     this.local = new InProcessChannel<unknown>(options.address, values, this.agenda);
   }
 
-  /** A typed client; as many as one likes, they share what they know of the servers. */
+  /** Returns a typed client. All clients of a service share their knowledge of its servers. */
   client<M extends Methods>(service: Service<M>): Client<M> {
     return makeClient(service, this.view(service.name).context);
   }
 
-  /** Serves it from now on, and tells the cluster. Throws AssertionError for an id that this node serves already. */
+  /** Starts a server and announces it to the cluster. Throws AssertionError for an id that this node already serves. */
   serve<M extends Methods>(service: Service<M>, handlers: Handlers<M>, options: ServeOptions): RunningServer {
     const announcement: Announcement = {
       id: options.id,
@@ -186,7 +189,7 @@ export class Rpc {
     this.servers.delete(server);
   }
 
-  /** What is known of a service: its servers, their state, its directives. */
+  /** Returns this node's view of a service: its servers, their state and its directives. */
   view(service: string): ServiceView {
     let view = this.views.get(service);
     if (view === undefined) {
@@ -211,7 +214,7 @@ export class Rpc {
     return [...this.views.keys()].sort();
   }
 
-  /** What the overlay's agents tell; those of others are passed over. */
+  /** Handles the output of the overlay's agents, and ignores agents that are not RPC services. */
   onAgentOutputs(outputs: readonly AgentOutput[]): void {
     for (const output of outputs) {
       if (output.agent.startsWith(AGENT_PREFIX))
@@ -223,12 +226,12 @@ export class Rpc {
     this.agenda.tick();
   }
 
-  /** Of the monotonic clock; Infinity when nothing is due. */
+  /** Returns the next deadline by the monotonic clock, or Infinity if nothing is due. */
   nextDeadlineMs(): number {
     return this.agenda.nextDeadlineMs;
   }
 
-  /** Entries of every list that is kept: none may grow without bound. */
+  /** Returns the size of every internal collection, so that tests can check that none grows without bound. */
   entries(): Readonly<Record<string, number>> {
     return {
       agenda: this.agenda.size,
@@ -247,7 +250,7 @@ export class Rpc {
     }
     this.views.clear();
     this.links.closeAll();
-    // What waits to be tried again.
+    // This fails the calls that are waiting for a retry.
     this.agenda.expire();
     this.options.overlayUsed?.();
   }

@@ -6,10 +6,10 @@ import type { ServedStream, StreamParts } from './served.js';
 import type { StreamCall } from './transport.js';
 import { ANSWERED, type Answer, MALFORMED, MOVED, statusOf, TOO_LARGE } from './wire.js';
 
-/** Requests of one pipeline, and their bytes, that a handler has at a time; beyond, its stream is not read. */
+/** The limits on one pipeline's requests and bytes at its handler. Above them, its stream is not read. */
 export const SERVED_DEPTH_MAX = 4_096;
 const REQUEST_BYTES_MAX = 8 * 1_024 * 1_024;
-/** Answers leave together up to this. */
+/** The size limit of one frame of answers. */
 const FRAME_BYTES_MAX = 256 * 1_024;
 const FRAME_ANSWERS_MAX = 4_096;
 /** More in one frame is taken for an attack. */
@@ -18,7 +18,7 @@ const FRAME_REQUESTS_MAX = 4_096;
 /** One request at its handler. */
 class Slot implements Reply<unknown> {
   readonly caller: Caller;
-  /** Of the request. */
+  /** The size of the request. */
   readonly bytes: number;
   private readonly pipeline: ServedPipeline;
   /** Undefined until answered. */
@@ -51,18 +51,18 @@ class Slot implements Reply<unknown> {
 }
 
 /**
- * A pipeline at its server: requests go to the handler as they come, answers leave in the order of the requests, all
- * that one turn has brought in one frame.
+ * The server side of a pipeline. Requests go to the handler as they arrive. Answers leave in the order of the requests,
+ * in one frame per turn.
  *
- * When the server goes, every request is refused from a certain one on, so the caller knows that none behind it was
- * begun, and may take them elsewhere in their order.
+ * A closing server refuses every request from a certain one on. So the caller knows that no later request was started,
+ * and can send them elsewhere in order.
  */
 export class ServedPipeline implements StreamCall<unknown>, ServedStream, Task {
   isClosed = false;
   private readonly parts: StreamParts;
   private readonly handler: PipelineHandler<unknown, unknown>;
   private readonly slots = new Fifo<Slot>();
-  /** Of the requests in `slots`. */
+  /** The bytes of the requests in `slots`. */
   private bytes = 0;
   private isMoved = false;
   private isPaused = false;
@@ -80,7 +80,7 @@ export class ServedPipeline implements StreamCall<unknown>, ServedStream, Task {
     return this.slots.length;
   }
 
-  /** Its caller moves when it hears of that. */
+  /** Does nothing, because the caller moves by itself when it learns of the drain. */
   draining(): void {}
 
   write(frame: unknown): boolean {
@@ -121,7 +121,10 @@ export class ServedPipeline implements StreamCall<unknown>, ServedStream, Task {
     if (this.close()) this.parts.sink.failed(failure);
   }
 
-  /** Without requests that were begun it can say so, and the caller takes those on their way elsewhere. */
+  /**
+   * Stops the pipeline. An idle one reports `unavailable`, so that the caller resends its requests in transit
+   * elsewhere.
+   */
   stop(failure: RpcFailure): void {
     const isIdle = this.slots.length === 0;
     this.failed(isIdle ? { kind: 'unavailable', detail: 'the server has stopped' } : failure);

@@ -4,7 +4,7 @@ import type { ServedStream, StreamParts } from './served.js';
 import type { StreamCall } from './transport.js';
 import { MALFORMED, TOO_LARGE } from './wire.js';
 
-/** A stream both ways at its server. */
+/** The server side of a bidirectional stream. */
 export class ServedBidiStream implements StreamCall<unknown>, ServedStream {
   readonly caller: Caller;
   private readonly parts: StreamParts;
@@ -14,7 +14,7 @@ export class ServedBidiStream implements StreamCall<unknown>, ServedStream {
   private isBlocked = false;
   /** The handler takes no more for now. */
   private isHeld = false;
-  private isTold = false;
+  private needsDrain = false;
 
   constructor(parts: StreamParts, open: (writer: BidiWriter<unknown>) => BidiHandler<unknown>) {
     this.parts = parts;
@@ -29,7 +29,7 @@ export class ServedBidiStream implements StreamCall<unknown>, ServedStream {
     });
   }
 
-  /** It cannot move, so it is waited for. */
+  /** Always 1: a stream cannot move to another server, so a drain waits for it. */
   get pending(): number {
     return 1;
   }
@@ -53,8 +53,8 @@ export class ServedBidiStream implements StreamCall<unknown>, ServedStream {
 
   resume(): void {
     this.isBlocked = false;
-    if (!this.isTold || this.isClosed) return;
-    this.isTold = false;
+    if (!this.needsDrain || this.isClosed) return;
+    this.needsDrain = false;
     this.handler.room?.();
   }
 
@@ -88,7 +88,7 @@ export class ServedBidiStream implements StreamCall<unknown>, ServedStream {
       const detail = `a message is larger than ${method.messageBytesMax} bytes`;
       this.failed({ kind: 'unknown-outcome', detail });
     } else sink.message(body);
-    this.isTold ||= this.isBlocked;
+    this.needsDrain ||= this.isBlocked;
     return !this.isBlocked;
   }
 

@@ -16,11 +16,11 @@ export const SERVER_LIMITS: ServerLimits = { callsMax: 10_000, streamsMax: 10_00
 
 /** A stream of any kind, as its server sees it. */
 export interface ServedStream {
-  /** What is to be finished before the server goes. */
+  /** The amount of work that a drain must wait for. */
   readonly pending: number;
-  /** The server will go. */
+  /** Called when the server starts to drain. */
   draining(): void;
-  /** The server stops; what it has not answered fails so. */
+  /** Fails all unanswered requests with `failure`, because the server stops. */
   stop(failure: RpcFailure): void;
 }
 
@@ -29,7 +29,7 @@ export interface ServedCall {
   failed(failure: RpcFailure): void;
 }
 
-/** What a stream at its server is made of. */
+/** The dependencies of a stream's server side. */
 export interface StreamParts {
   readonly served: ServedService;
   readonly method: AnyMethod;
@@ -49,7 +49,7 @@ export class ServedService {
   readonly calls = new Set<ServedCall>();
   /** New work is refused from now on. */
   isClosing = false;
-  /** Told when something has ended. */
+  /** Called when a call or stream has made progress or ended. */
   onProgress: (() => void) | undefined;
 
   constructor(
@@ -72,7 +72,7 @@ export class ServedService {
     return true;
   }
 
-  /** Ends all that is left: whether it was done is not known to its caller. */
+  /** Fails all remaining calls and streams with `unknown-outcome`. */
   stop(): void {
     this.isClosing = true;
     for (const call of [...this.calls]) call.failed(STOPPED);

@@ -9,7 +9,7 @@ import type { BidiStreamMethod, PipelineMethod, UnaryMethod } from './service.js
 import type { Call, CallContext, RpcEndpoint, StreamCall, StreamSink, UnarySink } from './transport.js';
 import { MALFORMED, type Wire } from './wire.js';
 
-/** Answers what comes in for any server of this process; one for bytes, one for values. */
+/** Dispatches incoming calls to this process's servers. There is one endpoint for bytes and one for values. */
 export class Endpoint implements RpcEndpoint<unknown> {
   private readonly wire: Wire;
   private readonly registry: Registry;
@@ -64,7 +64,7 @@ export class Endpoint implements RpcEndpoint<unknown> {
     return new ServedBidiStream(parts, handler as Handler<BidiStreamMethod<unknown, unknown, 'direct'>>);
   }
 
-  /** Why nothing was begun. */
+  /** Returns the failure for a call that no handler will see. */
   private refusal(path: string, route: Route | undefined, { server }: CallContext): RpcFailure {
     const served = route?.servers.get(server);
     if (served?.isClosing === true)

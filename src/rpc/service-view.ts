@@ -2,7 +2,7 @@ import type { Env } from '../base/env.js';
 import type { Agent, AgentMember, AgentOutput, SharedMap } from '../overlay/agent.js';
 import type { Agenda, Task } from './agenda.js';
 import { type Announcement, encodeAnnouncement } from './announcement.js';
-import type { Context, Mover } from './context.js';
+import type { Context, Reroutable } from './context.js';
 import { Directory, type Server } from './directory.js';
 import { rpcFailure } from './failure.js';
 import type { Links } from './link.js';
@@ -27,14 +27,14 @@ export interface ServiceViewParts {
   localEndpoint(member: AgentMember): RpcEndpoint<unknown> | undefined;
 }
 
-/** One server, for those who look. */
+/** A snapshot of one server, for reports and metrics. */
 export interface ServerRow {
   readonly announcement: Announcement;
   readonly host: number;
   readonly isLocal: boolean;
-  /** How long it has been out of rotation since its connection broke or could not be made, milliseconds; -1: it is in. */
+  /** How many milliseconds the server has been out of rotation for lack of a connection, or -1 if it is in rotation. */
   readonly brokenForMs: number;
-  /** Calls and streams of this node that are under way there; begun and failed since it is known. */
+  /** Counts of this node's calls and streams to the server: open now, started since it became known, and failed. */
   readonly underWay: number;
   readonly begun: number;
   readonly failed: number;
@@ -50,9 +50,9 @@ export class ServiceView implements Task {
   private readonly directory: Directory;
   private readonly directives = new Directives();
   private readonly routing: Routing;
-  private readonly movers = new Set<Mover>();
+  private readonly reroutables = new Set<Reroutable>();
   private isChanged = false;
-  /** The map has more directives than may be, for several nodes have added some at the same time. */
+  /** The map holds more than DIRECTIVES_MAX directives, because several nodes added some concurrently. */
   private isOverfull = false;
 
   constructor(service: string, agent: Agent, parts: ServiceViewParts) {
@@ -63,7 +63,10 @@ export class ServiceView implements Task {
     this.readDirectives(this.map.keys());
     const { env, agenda, links } = parts;
     const onMalformed = (member: AgentMember) =>
-      env.log.warn({ service, host: member.host, member: member.name }, 'not an announcement of a server');
+      env.log.warn(
+        { service, host: member.host, member: member.name },
+        'ignoring a malformed server announcement',
+      );
     this.directory = new Directory(links, agenda, {
       localEndpoint: member => parts.localEndpoint(member),
       changed: () => this.changed(),
@@ -74,7 +77,7 @@ export class ServiceView implements Task {
       agenda,
       random: env.random,
       routing: this.routing,
-      movers: this.movers,
+      reroutables: this.reroutables,
       isClosed: false,
     };
     this.directory.addAll(agent.members());
@@ -87,10 +90,7 @@ export class ServiceView implements Task {
       .sort((a, b) => compare(a.announcement.id, b.announcement.id));
   }
 
-  /**
-   * Connects to all servers, which otherwise waits for the first call: `servers()` then tells which of those that the
-   * gossip knows do not answer.
-   */
+  /** Connects to all servers without waiting for a first call, so that `servers()` shows which ones are unreachable. */
   connect(): void {
     for (const { link } of this.directory.servers()) link?.channel.connect();
   }
@@ -104,8 +104,8 @@ export class ServiceView implements Task {
   }
 
   /**
-   * Takes effect here at once, and elsewhere as soon as the map has travelled. False: there are too many, nothing
-   * has changed. The caller has checked `weights` (`isWeights`) and the prefix (`isTenantPrefix`).
+   * Sets a directive, at once on this node and on others when the map has replicated. Returns false and changes nothing
+   * if there are too many. The caller must have checked `weights` (`isWeights`) and the prefix (`isTenantPrefix`).
    */
   setTraffic(prefix: string, weights: Directive['weights']): boolean {
     if (this.directives.isFull && this.directives.get(prefix) === undefined) return false;
@@ -150,16 +150,16 @@ export class ServiceView implements Task {
     }
   }
 
-  /** Tells those who are open, once a turn. */
+  /** Lets the open pipelines reconsider their servers, once per turn. */
   run(): void {
     this.isChanged = false;
-    for (const mover of [...this.movers]) mover.reconsider();
+    for (const pipeline of [...this.reroutables]) pipeline.reconsider();
   }
 
   close(): void {
     this.context.isClosed = true;
     const failure = rpcFailure('unavailable', `${this.service}: this node is shutting down`);
-    for (const mover of [...this.movers]) mover.stop(failure);
+    for (const pipeline of [...this.reroutables]) pipeline.stop(failure);
     this.directory.close();
   }
 
@@ -181,7 +181,8 @@ export class ServiceView implements Task {
       if (weights === undefined) {
         isFreed ||= this.directives.get(prefix) !== undefined;
         this.directives.delete(prefix);
-        if (bytes !== undefined) log.warn({ service: this.service, prefix }, 'not a traffic directive');
+        if (bytes !== undefined)
+          log.warn({ service: this.service, prefix }, 'ignoring a malformed traffic directive');
       } else if (!this.directives.set({ prefix, weights })) {
         this.isOverfull = true;
         log.warn({ service: this.service, prefix }, 'too many traffic directives');
@@ -190,7 +191,7 @@ export class ServiceView implements Task {
     if (isFreed) this.takeOverfull();
   }
 
-  /** There is room again: for those that found none, so that all nodes know the same. */
+  /** Loads the directives that did not fit earlier, so that all nodes end up with the same ones. */
   private takeOverfull(): void {
     if (!this.isOverfull) return;
     this.isOverfull = false;

@@ -12,22 +12,24 @@ import { NO_BYTES } from '../base/bytes.js';
  */
 
 /**
- * Values to bytes and back: FlatBuffers tables (table.ts), or bytes that are nobody's business here. Values are not
- * changed once they were given away.
+ * Converts values to bytes and back, as FlatBuffers tables (table.ts) or opaque bytes. A value must not be changed
+ * after it has been passed to RPC.
  */
 export interface Codec<T> {
   encode(value: T): Uint8Array;
-  /** Undefined for bytes that are no such value, whoever made them; never throws. May keep a view of the bytes. */
+  /**
+   * Returns undefined for malformed bytes from any source, and never throws. The value may keep a view of the bytes.
+   */
   decode(bytes: Uint8Array): T | undefined;
 }
 
-/** Bytes that are nobody's business here. */
+/** The codec for bytes that RPC does not interpret. */
 export const opaque: Codec<Uint8Array> = {
   encode: value => value,
   decode: bytes => bytes,
 };
 
-/** For methods that are asked, or answer, nothing. */
+/** The codec for an empty request or response. */
 export const nothing: Codec<null> = {
   encode: () => NO_BYTES,
   decode: bytes => (bytes.length === 0 ? null : undefined),
@@ -45,17 +47,17 @@ export type Balance = KeyedBalance | 'weighted-random' | 'weighted-round-robin';
 export type KeyedBalance = 'direct' | 'consistent-hash';
 
 export const DEADLINE_MS = 10_000;
-/** Below the 4 MiB that transports carry at the least, by what a frame adds. */
+/** The 4 MiB that every transport carries, minus the overhead of a frame. */
 export const MESSAGE_BYTES_MAX = 4 * 1_024 * 1_024 - 64;
 
 interface CommonSpec<Request, Response> {
   readonly request: Codec<Request>;
   readonly response: Codec<Response>;
-  /** Whether doing it twice is the same as once. Only then is it sent again when its outcome is not known. */
+  /** Whether running a request twice equals running it once. Only then is it resent after an unknown outcome. */
   readonly idempotent?: boolean;
   /** Largest encoded request and response (default 4 MiB). */
   readonly messageBytesMax?: number;
-  /** For calls that name none (default 10,000). */
+  /** The deadline of calls that give none (default 10,000). */
   readonly deadlineMs?: number;
 }
 
@@ -79,7 +81,7 @@ export interface Method<Request, Response> {
   readonly response: Codec<Response>;
   readonly idempotent: boolean;
   readonly balance: Balance;
-  /** Of kinds whose caller names the key: always ''. */
+  /** Returns a request's routing key. It is always '' for pipelines and streams, whose caller gives the key. */
   keyOf(request: Request): string;
   readonly messageBytesMax: number;
   readonly deadlineMs: number;
@@ -100,7 +102,7 @@ export interface BidiStreamMethod<Request, Response, B extends Balance> extends 
   readonly balance: B;
 }
 
-/** Any method, for those who do not look at its types: a method of unknowns takes all. */
+/** A method of any kind, for code that does not depend on its request and response types. */
 export type AnyMethod =
   | UnaryMethod<unknown, unknown>
   | PipelineMethod<unknown, unknown, Balance>
@@ -117,13 +119,13 @@ export interface Service<M extends Methods> {
  * @param name 1 to 40 of `a-z 0-9 . -`; the agent of its servers is `rpc.NAME`.
  */
 export function defineService<const M extends Methods>(name: string, methods: M): Service<M> {
-  assert(/^[a-z0-9][a-z0-9.-]{0,39}$/.test(name), `${name} is no name of a service`);
+  assert(/^[a-z0-9][a-z0-9.-]{0,39}$/.test(name), `${name} is not a valid service name`);
   for (const method of Object.keys(methods))
-    assert(/^[a-zA-Z][a-zA-Z0-9]{0,39}$/.test(method), `${method} is no name of a method`);
+    assert(/^[a-zA-Z][a-zA-Z0-9]{0,39}$/.test(method), `${method} is not a valid method name`);
   return { name, methods };
 }
 
-/** What transports call a method. */
+/** Returns the name by which transports address a method. */
 export function methodPath(service: string, method: string): string {
   return `${service}/${method}`;
 }

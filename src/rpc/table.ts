@@ -1,11 +1,14 @@
 import { CheckedBuffer, MessageBuilder } from '../schema/schema.js';
 import type { Codec } from './service.js';
 
-/** How a value becomes a FlatBuffers table, and what of a table is such a value. */
+/** Converts between a value and a FlatBuffers table. */
 export interface TableFormat<T> {
   /** Offset of the root table. */
   write(builder: MessageBuilder, value: T): number;
-  /** Undefined for a table that is none of the kind. What it reads of hostile bytes throws, as it should. */
+  /**
+   * Returns undefined for a table that is not a valid value. Reads of malformed bytes throw, and the codec catches
+   * that.
+   */
   read(buffer: CheckedBuffer): T | undefined;
 }
 

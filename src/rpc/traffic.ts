@@ -11,7 +11,7 @@ export const DIRECTIVES_MAX = 10_000;
 export const DIRECTIVE_GROUPS_MAX = 64;
 export const TENANT_PREFIX_LENGTH_MAX = 240;
 
-/** Where the calls of tenants go whose ids begin with `prefix`. */
+/** Routes the calls of the tenants whose ids start with `prefix`. */
 export interface Directive {
   readonly prefix: string;
   /** Group → integer weight from 0 to 10; groups that it does not name get nothing. */
@@ -66,7 +66,7 @@ export class Directives {
     if (this.byPrefix.delete(prefix)) removeFrom(this.root, prefix, 0);
   }
 
-  /** The one with the longest prefix of the tenant's id. */
+  /** Returns the directive whose prefix is the longest match of the tenant's id. */
   find(tenant: string): Directive | undefined {
     let node: TrieNode | undefined = this.root;
     let found = node.directive;
@@ -103,7 +103,7 @@ export function directiveKey(prefix: string): string {
   return KEY_PREFIX + prefix;
 }
 
-/** Undefined for a key of something else. */
+/** Returns the tenant prefix of a directive's key, or undefined for any other key. */
 export function prefixOf(key: string): string | undefined {
   if (!key.startsWith(KEY_PREFIX)) return undefined;
   const prefix = key.slice(KEY_PREFIX.length);
@@ -132,13 +132,13 @@ const weightsCodec = table<Directive['weights']>({
   },
 });
 
-/** Fresh bytes. */
+/** Encodes weights into a new buffer. */
 export function encodeWeights(weights: Directive['weights']): Uint8Array {
   assert(isWeights(weights), 'weights are checked where they come from');
   return weightsCodec.encode(weights);
 }
 
-/** Undefined for what is none. Never throws. */
+/** Decodes weights. Returns undefined for malformed bytes and never throws. */
 export function decodeWeights(bytes: Uint8Array): Directive['weights'] | undefined {
   return weightsCodec.decode(bytes);
 }

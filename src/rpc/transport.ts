@@ -4,7 +4,7 @@ import type { RpcFailure } from './failure.js';
  * How calls travel. Implementations: gRPC (`io/`) and the own process (`in-process.ts`, where bodies are the values
  * themselves and no codec runs); one contract suite runs on all.
  *
- * The two ends are one interface: whoever answers calls is an {@link RpcEndpoint}, and a channel is an endpoint that is
+ * The two ends are one interface: anything that answers calls is an {@link RpcEndpoint}, and a channel is an endpoint that is
  * elsewhere. A server's transport hands what comes in to the endpoint of its node (`Rpc.endpoint`), and that is all it
  * has to know of services.
  *
@@ -17,7 +17,7 @@ import type { RpcFailure } from './failure.js';
  * - **Failures** of the server come through unchanged, kind and detail. Those of the transport itself say whether
  *   the call can have begun: `unavailable` (nothing of it left this process, or it was refused unread) or
  *   `unknown-outcome` (it may have arrived). When in doubt, the latter.
- * - **Order.** What one side writes to a stream arrives in that order, or not at all. Calls have no order among them.
+ * - **Order.** The messages that one side writes to a stream arrive in that order, or not at all. Calls have no order among them.
  */
 export interface RpcTransport {
   /** A channel to a server; made without waiting, connects when first used or told to, until closed. */
@@ -27,21 +27,21 @@ export interface RpcTransport {
 /** Where calls are answered. The methods are `service/method`. */
 export interface RpcEndpoint<Body = Uint8Array> {
   unary(method: string, body: Body, context: CallContext, sink: UnarySink<Body>): Call;
-  /** Client stream, server stream and both ways alike: whoever has no more to send says `end`. */
+  /** Opens a stream of any direction. Each side calls `end` when it has no more to send. */
   stream(method: string, context: CallContext, sink: StreamSink<Body>): StreamCall<Body>;
 }
 
 export interface RpcChannel<Body = Uint8Array> extends RpcEndpoint<Body> {
   readonly address: string;
-  /** Begins to connect unless connected or at it; what comes of it is told by `onState`. */
+  /** Starts to connect, unless it is connected or connecting. `onState` reports the outcome. */
   connect(): void;
   /**
-   * Told when a connection stands (true), and when it breaks or an attempt to connect fails (false): before the calls
-   * that fail with it, so that whoever tries again looks elsewhere. A broken server is out of rotation before the
-   * underlay says so; when to try again is decided above, by `connect`.
+   * Called with true when a connection is established, and with false when it breaks or an attempt fails. It is called
+   * before the affected calls fail, so that their retries go elsewhere. This takes a broken server out of rotation
+   * before the underlay notices. The layer above decides when to try again, by `connect`.
    */
   onState: ((connected: boolean) => void) | undefined;
-  /** What is under way fails, as when the connection breaks. */
+  /** Closes the channel. Pending calls fail as if the connection had broken. */
   close(): void;
 }
 
@@ -60,7 +60,7 @@ export interface UnarySink<Body = Uint8Array> {
 
 export interface StreamSink<Body = Uint8Array> {
   message(body: Body): void;
-  /** The peer takes more again, after `write` has returned false. */
+  /** Called when the peer accepts messages again, after `write` has returned false. */
   room(): void;
   /** The peer has no more to send, and everything it sent was delivered. A client's call is over then. */
   ended(): void;
@@ -72,7 +72,7 @@ export interface Call {
 }
 
 export interface StreamCall<Body = Uint8Array> extends Call {
-  /** Taken in any case; false: the peer's flow-control window is full, wait for `room`. */
+  /** Always accepts the body. Returns false if the peer's flow-control window is full: wait for `room`. */
   write(body: Body): boolean;
   /** Stops and starts the delivery of messages: back-pressure to the peer. */
   pause(): void;

@@ -9,13 +9,13 @@ import { MALFORMED, TOO_LARGE, type Wire } from './wire.js';
 
 const RETRY_MS = 20;
 const RETRY_MS_MAX = 1_000;
-/** What the deadline leaves of it, with pauses of up to a second. */
+/** The limit on attempts. With pauses of up to a second, the deadline usually ends a call first. */
 export const ATTEMPTS_MAX = 64;
 
-/** Doubts that a server tells of over a good connection, such as an answer too large: it will say so again. */
-const DOUBTS_MAX = 3;
+/** The limit on unknown outcomes over a healthy connection. Their cause, such as an oversized answer, would recur. */
+const UNKNOWN_OUTCOMES_MAX = 3;
 
-/** What all calls of one method of one client share. */
+/** The state that all calls of one method of one client share. */
 export interface UnaryScope<Request, Response> {
   readonly context: Context;
   readonly path: string;
@@ -37,21 +37,21 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
   private readonly tenant: string;
   private readonly deadlineMs: number;
   private readonly deadlineAtMs: number;
-  private readonly tell: (result: RpcResult<Response>) => void;
-  /** Where it is under way, and where it was last. */
+  private readonly callback: (result: RpcResult<Response>) => void;
+  /** The server of the current attempt, and that of the last attempt. */
   private server: Server | undefined;
   private lastServer: Server | undefined;
   private link: Call | undefined;
-  /** The body, as `wire` has it; made once for all servers that are reached by the same. */
+  /** The request as encoded by `wire`. It is encoded once for all servers that use the same wire. */
   private body: unknown;
   private wire: Wire | undefined;
   private bodyBytes = 0;
   private attempts = 0;
-  private doubts = 0;
+  private unknownOutcomes = 0;
   private isEnded = false;
   /** The last failure of an attempt, or the reason of a refusal that is yet to be told. */
   private failure: RpcFailure | undefined;
-  /** Whether an attempt has left whose outcome is not known. */
+  /** Whether some attempt was sent and has an unknown outcome. */
   private isInDoubt = false;
 
   constructor(
@@ -66,7 +66,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     this.tenant = tenant;
     this.deadlineMs = deadlineMs;
     this.deadlineAtMs = scope.context.agenda.nowMs + deadlineMs;
-    this.tell = done;
+    this.callback = done;
     scope.open++;
   }
 
@@ -74,7 +74,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     this.attempt(true);
   }
 
-  /** Ends without having been sent; told at the end of the turn. */
+  /** Fails a call that was never sent. The caller is told at the end of the turn. */
   refuse(failure: RpcFailure): void {
     this.failure = failure;
     this.scope.context.agenda.soon(this);
@@ -152,7 +152,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     this.lastServer = picked;
     picked.begun++;
     picked.underWay++;
-    // In the own process the server itself ends its calls, in time and when it goes: nothing else is needed.
+    // A local server enforces the deadline and fails its calls when it stops, so no alarm is needed here.
     if (picked.isLocal) agenda.cancel(this);
     else {
       picked.dependents.add(this);
@@ -163,13 +163,13 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     this.link = picked.endpoint.unary(path, this.body, call, this);
   }
 
-  /** An attempt has failed, or there was nobody to try. */
+  /** Retries or fails the call after an attempt has failed or no server was available. */
   private settle(failure: RpcFailure, isFirst: boolean): void {
     this.release();
     this.failure = failure;
     if (failure.kind === 'unknown-outcome') {
       this.isInDoubt = true;
-      if (this.lastServer!.isUsable) this.doubts++;
+      if (this.lastServer!.isUsable) this.unknownOutcomes++;
     }
     if (!this.mayTryAgain(failure)) {
       if (isFirst) this.refuse(failure);
@@ -188,10 +188,11 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
 
   private mayTryAgain({ kind }: RpcFailure): boolean {
     const { method, context } = this.scope;
-    if (context.isClosed || this.attempts >= ATTEMPTS_MAX || this.doubts >= DOUBTS_MAX) return false;
-    // That there is no server is news only to a call that has seen one.
+    if (context.isClosed || this.attempts >= ATTEMPTS_MAX || this.unknownOutcomes >= UNKNOWN_OUTCOMES_MAX)
+      return false;
+    // `server-not-found` is retried only if this call has already had a server.
     if (kind === 'server-not-found') return this.attempts > 0;
-    // Nothing of it was begun.
+    // The request was certainly not started.
     if (kind === 'unavailable') return true;
     return kind === 'unknown-outcome' && method.idempotent;
   }
@@ -229,6 +230,6 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     this.weigh(0);
     this.scope.context.agenda.cancel(this);
     this.release();
-    this.tell(result);
+    this.callback(result);
   }
 }

@@ -2,13 +2,13 @@ import { ByteWriter } from '../base/bytes.js';
 import { RPC_FAILURE_CODES, type RpcFailure } from './failure.js';
 import type { Codec } from './service.js';
 
-/** What a body holds that cannot be read. */
+/** The result of decoding a malformed body. */
 export const MALFORMED = Symbol('malformed');
 export const TOO_LARGE = Symbol('too large');
 
-/** Place in `RPC_FAILURE_CODES` plus one; 0 is an answer. */
+/** The status of a successful answer. A failure's status is its index in `RPC_FAILURE_CODES` plus one. */
 export const ANSWERED = 0;
-/** The server goes and has not begun this request, nor any behind it in the same pipeline. */
+/** The server is closing and has not started this request or any later one of the same pipeline. */
 export const MOVED = 255;
 
 /** One answer in a frame of a pipeline. */
@@ -32,7 +32,7 @@ export interface Answer {
 export interface Wire {
   encode<T>(codec: Codec<T>, value: T, bytesMax: number): unknown;
   decode<T>(codec: Codec<T>, body: unknown, bytesMax: number): T | typeof MALFORMED;
-  /** Of an encoded body; 0 where it is not known. */
+  /** Returns the size of an encoded body, or 0 if it is unknown. */
   sizeOf(body: unknown): number;
   packRequests(bodies: readonly unknown[]): unknown;
   /** A frame of more parts than `partsMax` cannot be read. */
@@ -45,7 +45,7 @@ export function statusOf(failure: RpcFailure): number {
   return RPC_FAILURE_CODES.indexOf(failure.kind) + 1;
 }
 
-/** Undefined for a status that is none of a failure. */
+/** Returns the failure for a status, or undefined if the status is not a failure code. */
 export function failureOf(status: number, detail: string): RpcFailure | undefined {
   const kind = RPC_FAILURE_CODES[status - 1];
   return kind === undefined ? undefined : { kind, detail };
@@ -123,7 +123,7 @@ export const BYTES: Wire = {
   },
 };
 
-/** Where a part ends whose length stands at `at`; -1 when the bytes do not hold it. */
+/** Returns the end of the part whose length prefix is at `at`, or -1 if it is truncated. */
 function partEnd(bytes: Uint8Array, at: number): number {
   if (at + 4 > bytes.length) return -1;
   const end = at + 4 + u32(bytes, at);

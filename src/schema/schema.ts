@@ -1,8 +1,8 @@
 /**
- * Schemas of what nodes say to each other, and the code generated from them.
+ * The schemas of the messages between nodes, and the code generated from them.
  *
- * Each room that speaks has its schema, an `.fbs` file here; `npm run schema` (`generate.sh`) writes `gen/`, which is
- * committed and never edited; a test compares the two where `flatc` is installed. Only this room knows the FlatBuffers
+ * Each protocol has its schema, an `.fbs` file here; `npm run schema` (`generate.sh`) writes `gen/`, which is
+ * committed and never edited; a test compares the two where `flatc` is installed. Only this component knows the FlatBuffers
  * runtime: others use the generated tables together with {@link MessageBuilder} and {@link CheckedBuffer}.
  *
  * ## Why FlatBuffers
@@ -51,7 +51,7 @@ export class CheckedBuffer extends ByteBuffer {
     return this;
   }
 
-  /** What `make` reads of the bytes through this buffer; undefined where they are no packet. */
+  /** Returns what `make` reads from the bytes through this buffer, or undefined if they are malformed. */
   read<T>(bytes: Uint8Array, make: () => T | undefined): T | undefined {
     try {
       this.over(bytes);

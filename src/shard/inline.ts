@@ -85,7 +85,7 @@ export class InlineMesh {
 /** Rings at once: the sleeper's callback only marks it for its next turn. */
 class InlineBell implements Bell {
   private readonly self: number;
-  /** What each armed thread wants called. */
+  /** The callback of each armed thread. */
   private readonly armed: ((() => void) | undefined)[];
 
   constructor(self: number, armed: ((() => void) | undefined)[]) {

@@ -35,7 +35,7 @@ export interface MeshOptions {
   readonly backlogBytesMax?: number;
   /** Leave a peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
   readonly holdCongested?: boolean;
-  /** Leave all frames in their rings while this says so; whoever has it end calls `wake`, or polls. */
+  /** Leaves all frames in their rings while it returns true. The code that ends the hold must call `wake` or poll. */
   readonly isHeld?: () => boolean;
 }
 
@@ -116,7 +116,7 @@ export class Mesh {
     let framesLeft = this.pollFramesMax;
     let bytesLeft = this.pollBytesMax;
     let bytesBefore = -1;
-    // Ends: each pass takes at least 8 bytes off the budget or is the last.
+    // The loop ends, because each pass takes at least 8 bytes off the budget or is the last.
     while (bytesLeft !== bytesBefore && framesLeft > 0 && bytesLeft > 0) {
       bytesBefore = bytesLeft;
       for (let i = 0; i < count && framesLeft > 0 && bytesLeft > 0; i++) {
@@ -137,7 +137,7 @@ export class Mesh {
     for (let i = 0; i < ports.length; i++) ports[i]!.flush();
   }
 
-  /** The same for one peer. */
+  /** Like `flush`, for one peer. */
   publish(peer: number): void {
     this.port(peer)?.flush();
   }
@@ -151,7 +151,7 @@ export class Mesh {
     this.flush();
     this.asleep = true;
     Atomics.store(this.bells, this.self * BELL_STRIDE, SLEEPING);
-    // Only after the word is set: who published before saw AWAKE and did not ring.
+    // The rings are checked after the word is set, because a peer that published earlier saw AWAKE and did not ring.
     const { ports } = this;
     for (let i = 0; i < ports.length; i++) {
       if (ports[i]!.waits) {
@@ -254,7 +254,7 @@ export class MeshMemory {
     );
   }
 
-  /** What thread `self` needs: give it by workerData. */
+  /** Returns the part of the mesh that thread `self` needs. It can be passed in workerData. */
   part(self: number): MeshPart {
     const links = Array.from({ length: this.shardCount }, (_, peer) =>
       peer === self ? null : this.link(self, peer),
@@ -262,7 +262,7 @@ export class MeshMemory {
     return { self, shardCount: this.shardCount, bells: this.bells, links };
   }
 
-  /** What thread `self` needs to reach `peer`: for `replace`, after `renew(peer)`. */
+  /** Returns the rings between `self` and `peer`, for `replace` after `renew(peer)`. */
   link(self: number, peer: number): LinkMemory {
     const incoming = this.rings[peer]?.[self];
     const outgoing = this.rings[self]?.[peer];

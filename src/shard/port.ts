@@ -8,7 +8,7 @@ export interface PortOptions {
   readonly backlogBytesMax?: number;
   /** Leave the peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
   readonly holdCongested?: boolean;
-  /** Leave the peer's frames in its ring while this says so; whoever has it end wakes the thread. */
+  /** Leaves the peer's frames in its ring while it returns true. The code that ends the hold must wake the thread. */
   readonly isHeld?: (() => boolean) | undefined;
   /** Wakes the peer if it sleeps. Called when there is something to read, or room to write, for it. */
   readonly ring: (peer: number) => void;
@@ -16,7 +16,7 @@ export interface PortOptions {
   readonly onFrame: FrameHandler;
 }
 
-/** What was thrown away when a port was closed. */
+/** The frames that were discarded when a port was closed. */
 export interface Discarded {
   /** Frames sent and not yet in the ring. Those in the ring and unread by the dead peer cannot be told apart. */
   readonly outgoing: number;

@@ -66,7 +66,10 @@ export class RingWriter {
   private tail: number;
   private published: number;
   private announced: number;
-  /** What `push` takes in one record: -1 while a frame is partly sent, so that only its rest gets through. */
+  /**
+   * The largest frame that `push` writes as one record. It is -1 while a frame is partly sent, so that only its rest
+   * passes.
+   */
   private directMax: number;
   private partTotal = 0;
   private partSent = 0;
@@ -136,7 +139,7 @@ export class RingWriter {
     const head = this.head;
     let at = head & this.mask;
     const pad = need > this.capacity - at ? this.capacity - at : 0;
-    if (this.capacity - ((head - this.tail) | 0) < pad + need && !this.findRoom(pad + need)) return -1;
+    if (this.capacity - ((head - this.tail) | 0) < pad + need && !this.findSpace(pad + need)) return -1;
     if (pad !== 0) {
       this.words[at >> 2] = PAD;
       at = 0;
@@ -147,7 +150,7 @@ export class RingWriter {
     return at;
   }
 
-  private findRoom(need: number): boolean {
+  private findSpace(need: number): boolean {
     this.tail = Atomics.load(this.header, TAIL);
     if (this.capacity - ((this.head - this.tail) | 0) >= need) return true;
     // The reader can only make room out of what it sees.
@@ -213,7 +216,7 @@ export class RingReader {
   private readonly publishBytes: number;
   private readonly recordMax: number;
   private readonly frameMax: number;
-  private readonly onRoom: () => void;
+  private readonly onSpace: () => void;
   /** The writer's position as last seen. */
   private head: number;
   private tail: number;
@@ -224,7 +227,7 @@ export class RingReader {
   private closed = false;
 
   /** `onRoom` is called when a writer that found the ring full has half of it free again. */
-  constructor(ring: RingMemory, onRoom: () => void) {
+  constructor(ring: RingMemory, onSpace: () => void) {
     this.header = new Int32Array(ring.memory, 0, HEADER_WORDS);
     this.words = new Int32Array(ring.memory, HEADER_WORDS * 4, ring.capacityBytes / 4);
     this.view = Buffer.from(ring.memory, HEADER_WORDS * 4, ring.capacityBytes);
@@ -233,7 +236,7 @@ export class RingReader {
     this.publishBytes = ring.capacityBytes / 4;
     this.recordMax = recordBytesMax(ring);
     this.frameMax = ring.frameBytesMax;
-    this.onRoom = onRoom;
+    this.onSpace = onSpace;
     this.tail = Atomics.load(this.header, TAIL);
     this.head = this.tail;
     this.published = this.tail;
@@ -319,7 +322,7 @@ export class RingReader {
       this.head = Atomics.load(this.header, HEAD);
       if (((this.head - this.tail) | 0) > this.capacity / 2) return;
       Atomics.store(this.header, STARVING, 0);
-      this.onRoom();
+      this.onSpace();
     }
   }
 

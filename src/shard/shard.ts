@@ -1,5 +1,5 @@
 /**
- * Room `shard`: how the threads of one process pass bytes to each other.
+ * Component `shard`: how the threads of one process pass bytes to each other.
  *
  * Threads share no objects. Each ordered pair of threads has one ring: a SharedArrayBuffer with one writer and
  * one reader, which carries frames (opaque bytes, 0 to `frameBytesMax`). From the inside out:
@@ -74,13 +74,13 @@ export interface RingMemory {
   readonly frameBytesMax: number;
 }
 
-/** What a thread needs to reach one peer. */
+/** The rings that a thread needs to reach one peer. */
 export interface LinkMemory {
   readonly incoming: RingMemory;
   readonly outgoing: RingMemory;
 }
 
-/** What a thread needs to join the mesh; plain and cloneable. `links[self]` is null. */
+/** The memory that a thread needs to join the mesh. It is plain and cloneable, and `links[self]` is null. */
 export interface MeshPart {
   readonly self: number;
   readonly shardCount: number;

@@ -1,4 +1,4 @@
-import { TIME_MAX_MS, type ToldTime } from '../base/common-time.js';
+import { TIME_MAX_MS, type TimeSample } from '../base/common-time.js';
 import type { CrdtMessage } from '../crdt/message.js';
 import { Alive } from '../schema/gen/alive.js';
 import { Answer } from '../schema/gen/answer.js';
@@ -234,7 +234,7 @@ function readPacket(table: PacketTable): Packet | undefined {
   };
 }
 
-function readTime(table: PacketTable): ToldTime | undefined {
+function readTime(table: PacketTable): TimeSample | undefined {
   const sinceMs = checkedInteger(table.timeSinceMs());
   const nowMs = checkedInteger(table.timeNowMs());
   if (sinceMs > nowMs || nowMs > TIME_MAX_MS) throw MALFORMED;

@@ -1,4 +1,4 @@
-import type { ToldTime } from '../base/common-time.js';
+import type { TimeSample } from '../base/common-time.js';
 import type { CrdtMessage } from '../crdt/message.js';
 
 /** A host's identity: a random integer in [1, 2^53) made at process start. A restart is another host. */
@@ -95,6 +95,6 @@ export interface Packet {
   /** The sender's wall clock, milliseconds since 1970: shows clock skew. */
   readonly wallMs: number;
   /** The time by which the sender's stored things expire; earlier releases tell none. */
-  readonly time?: ToldTime | undefined;
+  readonly time?: TimeSample | undefined;
   readonly messages: readonly Message[];
 }

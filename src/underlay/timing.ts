@@ -1,3 +1,4 @@
+import { TIMINGS } from '../base/timings.js';
 import type { UnderlayTiming } from './underlay.js';
 
 /**
@@ -5,10 +6,10 @@ import type { UnderlayTiming } from './underlay.js';
  * whatever the size, because each host is probed once a second on average (Das et al. 2002, section 3.1).
  */
 export const DEFAULT_TIMING: UnderlayTiming = {
-  probeIntervalMs: 1_000,
-  probeTimeoutMs: 500,
-  gossipIntervalMs: 200,
-  healIntervalMs: 1_000,
-  seedRetryMs: 1_000,
+  probeIntervalMs: TIMINGS.probeIntervalMs,
+  probeTimeoutMs: TIMINGS.probeTimeoutMs,
+  gossipIntervalMs: TIMINGS.gossipIntervalMs,
+  healIntervalMs: TIMINGS.healIntervalMs,
+  seedRetryMs: TIMINGS.seedRetryMs,
   seedRetryMaxMs: 30_000,
 };

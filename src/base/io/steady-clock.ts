@@ -1,33 +1,35 @@
 import { uptime } from 'node:os';
 import { performance } from 'node:perf_hooks';
 
-/** What a machine's clocks say, in milliseconds. */
-export interface Readings {
-  /** Since 1970; may be set at any time. */
+/** The clocks of a machine, in milliseconds. */
+export interface ClockSource {
+  /** The time since 1970. It may be set at any moment. */
   wallMs(): number;
-  /** Since the machine started, the same in all threads; stands still while the machine sleeps. */
+  /** The time since boot, without system suspend. It is the same in all threads. */
   awakeMs(): number;
-  /** Since the machine started, its sleep included; dear to read, and coarse. */
+  /** The time since boot, including system suspend. It is coarse and expensive to read. */
   uptimeMs(): number;
 }
 
 const threadStartMs = Number(process.hrtime.bigint()) / 1e6 - performance.now();
 
-export const MACHINE: Readings = {
+export const MACHINE: ClockSource = {
   wallMs: () => Date.now(),
   awakeMs: () => threadStartMs + performance.now(),
   uptimeMs: () => uptime() * 1000,
 };
 
-/** Where the time of a process begins; the same for all of its threads, also for those that start later. */
+/** The origin of a process's time. All threads share it, including threads that start later. */
 export interface TimeOrigin {
-  /** One number that all threads share: the time when `elapsedMs` was 0. A node sets it to its cluster's (common-time.ts). */
+  /**
+   * One shared number: the time at which `elapsedMs` was 0. A node adjusts it to cluster time (base/common-time.ts).
+   */
   readonly zeroMs: Float64Array;
-  /** What `uptimeMs` was ahead of `awakeMs`. */
+  /** How far `uptimeMs` was ahead of `awakeMs` at the origin. */
   readonly aheadMs: number;
 }
 
-/** `nowMs`: what the time is to be now. */
+/** Creates an origin at which the current time is `nowMs`. */
 export function originOf(nowMs: number, readings = MACHINE): TimeOrigin {
   const awakeMs = readings.awakeMs();
   const zeroMs = new Float64Array(new SharedArrayBuffer(Float64Array.BYTES_PER_ELEMENT)).fill(
@@ -36,21 +38,21 @@ export function originOf(nowMs: number, readings = MACHINE): TimeOrigin {
   return { zeroMs, aheadMs: readings.uptimeMs() - awakeMs };
 }
 
-/** Two clocks that drift apart by so much have either been set, or slept through. */
+/** If the wall clock and the awake clock diverge by this much, the wall clock was set or the machine was suspended. */
 const JUMP_MS = 20;
-/** Differences below this come of how coarse `uptimeMs` is. */
+/** Smaller differences are caused by the coarse resolution of `uptimeMs`. */
 const SLEEP_MS_MIN = 50;
 
 /**
- * Time as it passes: it goes on while the machine sleeps, and does not jump when its clock is set. Delays, expiries and
- * leases go by it.
+ * A clock that keeps counting during system suspend and does not jump when the wall clock is set. Delays, expiries and
+ * leases use it.
  *
- * Node reads no clock that counts sleep, but for `os.uptime`, which opens a file. So that one is asked only when the
- * wall clock and the other one have moved apart, as they do at once when the machine wakes.
+ * The only clock in Node.js that counts suspend is `os.uptime`, which opens a file. So it is read only when the wall
+ * clock and the monotonic clock have diverged, as they do at once when the machine resumes.
  */
 export class SteadyClock {
   private readonly origin: TimeOrigin;
-  private readonly readings: Readings;
+  private readonly readings: ClockSource;
   private gapMs: number;
   private sleptMs = 0;
 

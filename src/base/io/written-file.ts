@@ -4,15 +4,15 @@ import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { writtenPem, writtenText } from '../written-text.js';
 
-/** The one way in for files that people write: configuration, rules, passwords, keys and certificates. */
+/** Reads all files that people write: configuration, rules, passwords, keys and certificates. */
 
-/** Reads a file as text, whatever editor saved it. Throws what the file system says, or that it is too large. */
+/** Reads a file as text, whichever editor saved it. Throws if the file is too large or cannot be read. */
 export async function readWritten(path: string, bytesMax: number): Promise<string> {
   checkSize((await stat(path)).size, bytesMax);
   return writtenText(await readFile(path));
 }
 
-/** {@link readWritten} for a start, where nothing else can go on meanwhile. */
+/** A synchronous {@link readWritten}, for start-up. */
 export function readWrittenSync(path: string, bytesMax: number): string {
   checkSize(statSync(path).size, bytesMax);
   return writtenText(readFileSync(path));
@@ -32,8 +32,8 @@ function checkSize(bytes: number, bytesMax: number): void {
 }
 
 /**
- * The path with a leading `~` replaced by the home folder, as a shell does it. Where there is a folder or file that is
- * really called so, it is meant: data may lie in it.
+ * Replaces a leading `~` with the home folder, as a shell does. A path that exists literally is left alone, because it
+ * may hold data.
  */
 export function withHome(path: string): string {
   if (!/^~(?=$|[/\\])/.test(path) || existsSync(path)) return path;

@@ -4,11 +4,12 @@ import { NONCE_BYTES, PROOF_BYTES } from '../frames.js';
 import type { Prover } from '../greeting.js';
 
 /**
- * Shows that both ends have the cluster's key: each signs all that both have said, with the other's fresh nonce in it.
- * The first key signs, every key is taken, so keys are exchanged as those of the underlay are (`underlay/io/seal.ts`).
- * What follows the greeting is neither signed nor secret: that is what TLS is for.
+ * Proves that both ends have the cluster key: each signs both greeting messages, which include the other's fresh nonce.
+ * The first key signs and any key verifies, so keys rotate as they do in the underlay (`underlay/io/seal.ts`). The
+ * frames after the greeting are neither signed nor encrypted; TLS provides that.
  *
- * Both have to be of the same realm as well, with keys or without: a port may belong to another thread by the time it is called.
+ * Both ends must also have the same realm, with or without keys, because a port may belong to another thread by the
+ * time it is dialed.
  */
 export class KeyProver implements Prover {
   private keys: readonly ClusterKey[];
@@ -16,14 +17,14 @@ export class KeyProver implements Prover {
   /** Stands for a proof where there are no keys. */
   private readonly unproved = Buffer.alloc(PROOF_BYTES);
 
-  /** `keys` as in {@link clusterKey}; none: whoever is in the list of hosts is believed. Throws SHOAL_CLUSTER_KEY. */
+  /** `keys` are as for {@link clusterKey}. Without keys, any listed host is trusted. Throws SHOAL_CLUSTER_KEY. */
   constructor(keys: readonly string[], realm = '') {
     this.realm = realm;
     this.unproved.write(realm);
     this.keys = keys.map(clusterKey);
   }
 
-  /** For greetings from now on. Throws SHOAL_CLUSTER_KEY, and keeps those that it had. */
+  /** Uses new keys for future greetings. If they are invalid, it throws SHOAL_CLUSTER_KEY and keeps the old ones. */
   renew(keys: readonly string[]): void {
     this.keys = keys.map(clusterKey);
   }

@@ -19,14 +19,16 @@ import { SocketConnection } from './socket-connection.js';
 /** Ports that are tried before any free one is taken. */
 const PORTS_TRIED_MAX = 64;
 const HANDSHAKE_TIMEOUT_MS = 5_000;
-/** Far above what links need; a thread has other sockets, too. */
+/**
+ * The limit on incoming connections. It is far above the need, but leaves descriptors for the thread's other sockets.
+ */
 const CONNECTIONS_MAX = 8_192;
 
-/** What proves to others who this node is, and to this node who they are. */
+/** The credentials with which nodes authenticate each other on links. */
 export interface LinkSecurity {
   /** Undefined: connections are plain. With an authority, both ends must show a certificate of it. */
   readonly tls: StreamTls | undefined;
-  /** `cluster.key`, the one to sign with first; none where there is none. */
+  /** The cluster keys, starting with the signing key. Empty if there is none. */
   readonly keys: readonly string[];
 }
 
@@ -41,9 +43,9 @@ export interface LinkPortOptions {
 }
 
 /**
- * The port on which a thread listens for links, and the way out to those of others.
+ * A thread's listening port for links, and its dialer for links to other nodes.
  *
- * Throws SHOAL_LISTEN_FAILED, SHOAL_TLS_CERTIFICATE, SHOAL_CLUSTER_KEY.
+ * Throws SHOAL_LISTEN_FAILED, SHOAL_TLS_CERTIFICATE or SHOAL_CLUSTER_KEY.
  */
 export class LinkPort implements Dialer, Closable {
   readonly port: number;
@@ -86,7 +88,7 @@ export class LinkPort implements Dialer, Closable {
     return new LinkPort(server, sockets, await bind(server, host, port), tls, prover);
   }
 
-  /** Whoever connects from now on is its business; until then nobody is answered. */
+  /** Hands future connections to the deliverer. Connections that arrive earlier are closed. */
   serve(deliverer: Deliverer): void {
     this.deliverer = deliverer;
   }
@@ -114,7 +116,9 @@ export class LinkPort implements Dialer, Closable {
     return connection;
   }
 
-  /** For connections from now on; whether there is TLS does not change. Throws, and goes on with what it had. */
+  /**
+   * Uses new credentials for future connections; TLS cannot be turned on or off. Throws on bad ones and keeps the old.
+   */
   renew(security: LinkSecurity): void {
     if (this.tls !== undefined && security.tls !== undefined) {
       const tls = streamSecurity(security.tls);
@@ -133,7 +137,7 @@ export class LinkPort implements Dialer, Closable {
   }
 }
 
-/** A server has no option `onread`, so the handle of what it has accepted goes to a socket that has. Both close together. */
+/** Moves an accepted handle to a new socket, because a server has no `onread` option. Both sockets close together. */
 function reopen(accepted: Socket, onread: OnReadOpts): Socket {
   const inner = accepted as Socket & { _handle?: object | null };
   const handle = inner._handle;
@@ -172,7 +176,7 @@ function listenFailed(host: string, port: number, code: string): ShoalError {
   return new ShoalError(kind, `cannot listen for links of other nodes on ${host}:${port}: ${code}`);
 }
 
-/** The error's code; undefined when it listens. */
+/** Tries to listen on a port. Resolves with the error code, or with undefined on success. */
 function tryPort(server: Server, host: string, port: number): Promise<string | undefined> {
   return new Promise(resolve => {
     const onError = (error: NodeJS.ErrnoException) => resolve(error.code ?? error.message);

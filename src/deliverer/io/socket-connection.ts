@@ -2,7 +2,7 @@ import type { OnReadOpts, Socket } from 'node:net';
 import type { ConnectionHandler } from '../greeting.js';
 import type { Connection } from '../link.js';
 
-/** Links of this thread read into this one where they can: a buffer for each read kept the collector busy. */
+/** The read buffer that a thread's plain TCP links share. A buffer per read kept the garbage collector busy. */
 const READ_BUFFER = Buffer.allocUnsafeSlow(256 * 1024);
 
 /** A TCP or TLS connection of a link. */
@@ -12,7 +12,7 @@ export class SocketConnection implements Connection {
   private isBlocked = false;
   private why = 'closed by the other end';
 
-  /** `open`: gives the socket, made with that option or not. */
+  /** `open` returns the socket, which may or may not use the given `onread` option. */
   constructor(open: (onread: OnReadOpts) => Socket) {
     const callback = (length: number) => {
       this.handler?.onData(READ_BUFFER, 0, length);

@@ -10,15 +10,15 @@ import { isLoopback } from '../../config/security.js';
 import { formatAddress, parseAddress } from '../../underlay/io/address.js';
 import type { Address } from '../../underlay/message.js';
 
-/** Seeds that are asked for the way to them. */
+/** At most this many seeds are used to find the outgoing address. */
 const SEEDS_TRIED_MAX = 4;
 
 /**
- * The address that this host tells the others: `cluster.advertise`, or what is bound; where all addresses are bound,
- * the one from which packets to a seed leave (the kernel knows it, nothing is sent), or else the first that is not
- * loopback.
+ * Returns the address that this host advertises: `cluster.advertise` if set, otherwise the bound address. For a
+ * wildcard bind it is the source address of the route to a seed (the kernel knows it without sending anything), or else
+ * the first address that is not loopback.
  *
- * @throws ShoalError SHOAL_CLUSTER_ADDRESS when there is none.
+ * @throws ShoalError SHOAL_CLUSTER_ADDRESS if there is no such address.
  */
 export async function advertisedAddress({ cluster }: Config, log: Log): Promise<Address> {
   const { host, port, advertise } = cluster;
@@ -43,7 +43,7 @@ export async function advertisedAddress({ cluster }: Config, log: Log): Promise<
     const fields = { advertised: formatAddress(first, port), others };
     log.warn(
       fields,
-      'this machine has several addresses; set cluster.advertise if the others need another one',
+      'this machine has several addresses; set cluster.advertise if other nodes must use a different one',
     );
   }
   return formatAddress(first, port);
@@ -58,7 +58,7 @@ function outerAddresses(family: 4 | 0): string[] {
     .sort((left, right) => isIP(left) - isIP(right));
 }
 
-/** The own address on the way to a seed; undefined when its name does not resolve, or there is no way. */
+/** Returns the local source address of the route to a seed, or undefined if the seed has no address or no route. */
 async function sourceTowards(seed: string, family: 4 | 0): Promise<string | undefined> {
   const name = parseAddress(seed)?.host ?? seed;
   try {

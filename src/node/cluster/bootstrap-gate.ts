@@ -2,54 +2,54 @@ import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { SeedResolution } from '../../underlay/io/resolve.js';
 import type { UnderlayMachine } from '../../underlay/underlay.js';
-import type { KvStanding } from '../relay/main-side.js';
+import type { NodeClusterStatus } from '../relay/main-side.js';
 
 /**
- * A node that finds a host settles so much later: what is in the shared map of the others is here by then, key spaces
- * that they have among it.
+ * A node settles this long after it finds another host. By then it has received the other hosts' shared map, which
+ * lists their key spaces.
  */
 const FOUND_MS = 1_500;
-/** One whose seeds are all itself, or that has none, has nobody to look for; others may have it as theirs. */
+/** A node with no seed besides itself waits this long, because other nodes may have it as their seed. */
 const LONE_MS = 2_000;
-/** One whose seeds do not answer waits for them: they may start at the same time, or be behind a cut that heals. */
+/** A node waits this long for silent seeds, which may be starting too or be behind a partition that will heal. */
 const SILENT_MS = 60_000;
 
-/** What a node that is not settled yet knows of the others. */
-export interface Prospect {
-  /** Somebody else is in its view. */
-  readonly hasFound: boolean;
-  /** There are seeds besides itself, or names that cannot be resolved. */
+/** The knowledge that an unsettled node has about other hosts. */
+export interface DiscoveryState {
+  /** Another host is in the membership view. */
+  readonly hasPeers: boolean;
+  /** The node has seeds besides itself, or seed names that do not resolve. */
   readonly hasSeeds: boolean;
-  /** Since when `hasFound` is what it is; since the start at first. */
+  /** When `hasPeers` last changed; initially the start time. */
   readonly sinceMs: number;
 }
 
-/** When it is settled if nothing changes before. */
-export function settledAtMs({ hasFound, hasSeeds, sinceMs }: Prospect): number {
-  if (hasFound) return sinceMs + FOUND_MS;
+/** Returns the time at which the node settles if its state does not change before then. */
+export function settledAtMs({ hasPeers, hasSeeds, sinceMs }: DiscoveryState): number {
+  if (hasPeers) return sinceMs + FOUND_MS;
   return sinceMs + (hasSeeds ? SILENT_MS : LONE_MS);
 }
 
 /**
- * What the stores of this node are told of it in the underlay: which hosts there are, and whether the node is settled,
- * which it has to be before its stores may change anything: begin a key space, or give any other command.
+ * Tells this node's stores which hosts are in the view and whether the node is settled. Until the node is settled, its
+ * stores must not bootstrap a key space or issue any other balancer command.
  *
- * A node is settled once it has been with another host for a while, or alone for as long as `settledAtMs` says, and then
- * stays so until it leaves or is put out. Being alone is no hindrance for ever, since the first node of a cluster has to
- * be able to begin although it has the others as its seeds. That can begin a second key space where the others have one:
- * behind a cut, with an empty data directory. As long as nobody writes into it, it is discarded when they meet
- * (kv/balance/redundant.ts). A node that has ever seen a key space begins none alone or with others who have not: that is
- * remembered in its data directory (bootstrap-marker.ts), since after a loss of power those that hold it may be the last to come.
+ * A node settles after it has seen another host for a while, or has been alone for as long as `settledAtMs` requires.
+ * It stays settled until it leaves or is evicted. A lone node must settle eventually, because the first node of a
+ * cluster lists the others as seeds and still has to bootstrap. So a node with an empty data directory behind a
+ * partition can bootstrap a second key space. If nothing was written to that key space, it is discarded when the nodes
+ * meet (kv/balance/redundant.ts). A node that has ever seen a key space never bootstraps another, alone or with new
+ * nodes (bootstrap-marker.ts), because after a power failure the nodes that hold the data may be the last to return.
  */
 export class BootstrapGate implements Closable {
   private readonly machine: UnderlayMachine;
   private readonly seeds: () => readonly SeedResolution[];
   private readonly clock: Clock;
-  private readonly tell: (standing: KvStanding) => void;
-  private hasFound = false;
+  private readonly onStatus: (status: NodeClusterStatus) => void;
+  private hasPeers = false;
   private sinceMs: number;
   private isSettled = false;
-  private told = '';
+  private lastReported = '';
   private timer: NodeJS.Timeout | undefined;
   private isClosed = false;
 
@@ -57,51 +57,51 @@ export class BootstrapGate implements Closable {
     machine: UnderlayMachine,
     seeds: () => readonly SeedResolution[],
     clock: Clock,
-    tell: (standing: KvStanding) => void,
+    onStatus: (status: NodeClusterStatus) => void,
   ) {
     this.machine = machine;
     this.seeds = seeds;
     this.clock = clock;
-    this.tell = tell;
+    this.onStatus = onStatus;
     this.sinceMs = clock.monotonicMs();
   }
 
-  /** Once at the start, and when the view has changed. */
-  look(): void {
+  /** Reports the status if it has changed. Call it once at the start and whenever the view changes. */
+  check(): void {
     if (this.isClosed) return;
     const { machine } = this;
     const hosts = machine.hosts().map(({ record }) => record.id);
     const nowMs = this.clock.monotonicMs();
-    const hasFound = hosts.length > 1;
-    if (hasFound !== this.hasFound) this.sinceMs = nowMs;
-    this.hasFound = hasFound;
+    const hasPeers = hosts.length > 1;
+    if (hasPeers !== this.hasPeers) this.sinceMs = nowMs;
+    this.hasPeers = hasPeers;
     this.settle(nowMs);
-    const form = `${this.isSettled} ${hosts.sort((a, b) => a - b).join(' ')}`;
-    if (form === this.told) return;
-    this.told = form;
-    this.tell({ isSettled: this.isSettled, self: machine.self.id, hosts: new Set(hosts) });
+    const fingerprint = `${this.isSettled} ${hosts.sort((a, b) => a - b).join(' ')}`;
+    if (fingerprint === this.lastReported) return;
+    this.lastReported = fingerprint;
+    this.onStatus({ isSettled: this.isSettled, self: machine.self.id, hosts: new Set(hosts) });
   }
 
   private settle(nowMs: number): void {
     clearTimeout(this.timer);
     if (this.isSettled) return;
-    const { hasFound, hasSeeds, sinceMs } = this;
-    const dueMs = settledAtMs({ hasFound, hasSeeds, sinceMs });
+    const { hasPeers, hasSeeds, sinceMs } = this;
+    const dueMs = settledAtMs({ hasPeers, hasSeeds, sinceMs });
     if (nowMs >= dueMs) this.isSettled = true;
-    else this.timer = setTimeout(() => this.look(), Math.ceil(Math.min(dueMs - nowMs, LOOK_MS)));
+    else this.timer = setTimeout(() => this.check(), Math.ceil(Math.min(dueMs - nowMs, CHECK_MS)));
   }
 
   private get hasSeeds(): boolean {
-    const isOpen = this.seeds().some(({ addresses }) => addresses.length === 0);
-    return isOpen || this.machine.seedStates().length > 0;
+    const hasUnresolved = this.seeds().some(({ addresses }) => addresses.length === 0);
+    return hasUnresolved || this.machine.seedStates().length > 0;
   }
 
-  /** Nothing is told any more. */
+  /** Stops reporting. */
   close(): void {
     this.isClosed = true;
     clearTimeout(this.timer);
   }
 }
 
-/** Names of seeds may resolve to something else meanwhile. */
-const LOOK_MS = 1_000;
+/** An unsettled node checks this often, because seed names may resolve differently later. */
+const CHECK_MS = 1_000;

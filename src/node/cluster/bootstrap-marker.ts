@@ -3,22 +3,22 @@ import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
 
 /**
- * Of which services this node has ever seen a range that stores share, with something in it: an empty file for each in
- * the data directory, `begun-6d` for the map (the service's number in hexadecimal digits).
+ * Records the services for which this node has ever seen a replicated range that holds data. Each has an empty file in
+ * the data directory, named after the service number in hexadecimal: `begun-6d` for the map.
  *
- * Bootstrap makes a first range where nobody has any. After a loss of power those who have it may be the last to come
- * back, and what is kept then is unknown to everybody else: the others would begin an empty key space, and say of each
- * key that it is not there. So whoever has seen a key space leaves it to those that have it, however long they take.
+ * Bootstrap creates a first range when no visible store has one. After a power failure the stores that hold the data
+ * may be the last to return, and the others would bootstrap an empty key space and report every key as absent. So a
+ * node that has seen a key space waits for the stores that hold it, however long they take.
  *
- * If all of them are gone for good, with their disks, what they had is lost, and an operator has to say so before
- * anything begins anew: by removing that file from one stopped node.
+ * If all of those stores and their disks are gone for good, the data is lost. An operator must confirm the loss by
+ * removing the marker file from one stopped node, and only then is the service bootstrapped again.
  */
 export class BootstrapMarker {
   private readonly dataDir: string;
   private readonly log: Log;
   private readonly services = new Set<number>();
 
-  /** Under the lock of the data directory. */
+  /** The caller must hold the lock of the data directory. */
   constructor(dataDir: string, log: Log) {
     this.dataDir = dataDir;
     this.log = log;
@@ -32,7 +32,7 @@ export class BootstrapMarker {
     return this.services;
   }
 
-  /** False if it was known already. */
+  /** Marks a service as bootstrapped. Returns false if it was marked already. */
   add(service: number): boolean {
     if (this.services.has(service)) return false;
     this.services.add(service);
@@ -42,7 +42,7 @@ export class BootstrapMarker {
     } catch (error) {
       this.log.warn(
         { file, err: error },
-        'it cannot be remembered that a key space of the cluster has begun',
+        'cannot write the bootstrap marker; check the free space and permissions of the data directory',
       );
     }
     return true;

@@ -48,28 +48,31 @@ import type { ClusterContext, ClusterPart } from './part.js';
 import { RpcHost } from './rpc-host.js';
 import type { ClusterStores } from './store-groups.js';
 
-/** How busy this process is, for others. */
+/** The load of this process, as reported to other nodes. */
 export type NodeLoad = Pick<NodeReport, 'connections' | 'loopDelayMs' | 'utilization'>;
 
-/** What runs for others may go on so long when this node goes, nor longer than a third of the time for its goodbye. */
+/** A leaving node waits this long for running calls, and at most a third of its time-out for leaving. */
 const DRAIN_MS_MAX = 1_500;
 
 const NO_ANSWERS: Answers = new Map();
 
-/** Hosts that do not answer calls and are looked at more closely. */
-const DEAF_MAX = 32;
+/** The doctor probes at most this many hosts that do not answer calls. */
+const UNRESPONSIVE_MAX = 32;
 
-/** How long its stores may take to hand over what they lead. */
+/** How long this node's stores may take to transfer their leaderships. */
 const HAND_OVER_MS_MAX = 3_000;
 
-/** A goodbye takes about a second; a node that goes does not wait longer for it than this. */
+/** Leaving normally takes about a second. A node waits no longer than this for it. */
 const LEAVE_MS_MAX = 4_000;
 
-/** When a node that is still alone first says so, and how often then. */
+/** The delay of the first warning that the node is still alone, and the interval of further warnings. */
 const ALONE_FIRST_MS = 10_000;
 const ALONE_EACH_MS = 60_000;
 
-/** Ready to start; nothing is bound yet. Throws SHOAL_CLUSTER_KEY, SHOAL_CLUSTER_ADDRESS, SHOAL_TLS_CERTIFICATE. */
+/**
+ * Creates the cluster membership without binding any port. Throws SHOAL_CLUSTER_KEY, SHOAL_CLUSTER_ADDRESS or
+ * SHOAL_TLS_CERTIFICATE.
+ */
 export async function makeCluster(config: Config, env: Env, options: ClusterOptions): Promise<Cluster> {
   const keys = readClusterKeys(config);
   const address = await advertisedAddress(config, env.log);
@@ -77,7 +80,7 @@ export async function makeCluster(config: Config, env: Env, options: ClusterOpti
 }
 
 export interface ClusterOptions {
-  /** Of this process; no other ever has it. */
+  /** The host id of this process. No other process ever has the same id. */
   readonly id: HostId;
   readonly time: PersistentClock;
   readonly load: () => NodeLoad;
@@ -85,7 +88,7 @@ export interface ClusterOptions {
   readonly links: () => Reaching;
   readonly modules: () => Modules;
   readonly parts: readonly ClusterPart[];
-  /** An operator has evicted this node, and its parts know. */
+  /** Called when an operator has evicted this node, after its parts have been told. */
   readonly evicted: () => void;
 }
 
@@ -95,12 +98,12 @@ interface Prepared extends ClusterOptions {
 }
 
 /**
- * This node as a host of its cluster: the underlay's machine with the overlay on it and their driver, the services for
- * other nodes, what an operator asks of them, and the events in plain words in the log.
+ * This node's membership in its cluster. It owns the underlay and overlay state machines and their driver, serves RPC
+ * to other nodes, answers operators' queries and logs membership events.
  *
- * A node that was evicted, or has left, goes on serving its own clients, alone: the operator's word is about the
- * cluster, and whoever wants the process to end has a signal for that. An eviction sends the clients away once, so that
- * they notice, and find another node where they know one.
+ * A node that was evicted or has left keeps serving its own clients, alone: the operator's command concerns the
+ * cluster, and a signal ends the process. An eviction disconnects all clients once, so that they notice and can connect
+ * to another node.
  */
 export class Cluster implements Closable {
   readonly metrics: readonly CollectedMetric[];
@@ -112,14 +115,14 @@ export class Cluster implements Closable {
   private readonly links: () => Reaching;
   private readonly modules: () => Modules;
   private readonly evicted: () => void;
-  private readonly standings: BootstrapGate;
+  private readonly bootstrapGate: BootstrapGate;
   private readonly machine: Overlay;
   private readonly driver: UnderlayDriver;
   private readonly counts = new Map<string, number>();
   private readonly files = new Scope();
-  /** Those that are in use. */
+  /** The cluster keys in use. */
   private keys: readonly string[];
-  private standing: Standing = 'member';
+  private membership: Standing = 'member';
   private services: RpcHost | undefined;
   private isStarted = false;
   private handingOver: Promise<void> | undefined;
@@ -158,7 +161,7 @@ export class Cluster implements Closable {
       underlay,
       env,
       clock,
-      // All agents here are those of services and of stores.
+      // Every agent on this node belongs to an RPC service, a store or a cluster part.
       listener: output => {
         this.services?.onAgentOutput(output);
         stores.onAgentOutput(output);
@@ -176,18 +179,18 @@ export class Cluster implements Closable {
         keys,
         seeds: cluster.seeds,
       },
-      // The overlay takes its payloads and maps on the way; nobody uses others yet.
+      // The overlay intercepts its own payloads and maps, and nothing else uses them yet.
       { event: event => this.onEvent(event), payload: () => undefined, crdt: () => undefined },
     );
     const { machine, driver, counts } = this;
-    this.standings = new BootstrapGate(
+    this.bootstrapGate = new BootstrapGate(
       machine,
       () => driver.seeds(),
       env.clock,
-      standing => stores.standingIs(standing),
+      membership => stores.setStatus(membership),
     );
     this.metrics = [
-      ...clusterMetrics({ machine, driver, events: counts, links, standing: () => this.standing }),
+      ...clusterMetrics({ machine, driver, events: counts, links, membership: () => this.membership }),
       ...overlayMetrics(machine),
       ...rpcMetrics(() => this.services),
     ];
@@ -197,15 +200,15 @@ export class Cluster implements Closable {
     return this.machine.self.address;
   }
 
-  /** Binds the ports and begins to look for the others. Throws SHOAL_LISTEN_IN_USE, SHOAL_LISTEN_FAILED. */
+  /** Binds the ports and starts to contact the seeds. Throws SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. */
   async start(): Promise<void> {
-    // Whoever finds this host can call it.
+    // RPC opens first, so that any host that discovers this one can call it.
     const services = await this.openServices();
     await this.driver.start();
     this.isStarted = true;
-    this.standings.look();
+    this.bootstrapGate.check();
     await this.watchFiles();
-    this.aloneTimer = setTimeout(() => this.sayIfAlone(), ALONE_FIRST_MS);
+    this.aloneTimer = setTimeout(() => this.warnIfAlone(), ALONE_FIRST_MS);
     const { env, seeds } = this.config.cluster;
     this.env.log.info(
       { address: this.address, rpc: services.address, env, seeds, id: this.machine.self.id },
@@ -233,7 +236,7 @@ export class Cluster implements Closable {
     const id = serverIdOf(machine.self.id);
     const handlers = { report: (_: unknown, reply: Reply<NodeReport>) => reply.done(this.ownReport()) };
     services.own(services.rpc.serve(nodeService, handlers, { id, groups: config.rpc.groups }));
-    const ground: ClusterGround = {
+    const context: ClusterContext = {
       self: machine.self,
       address: own,
       rpc: services.rpc,
@@ -243,8 +246,8 @@ export class Cluster implements Closable {
       isFirst: () => this.isFirst(),
       own: server => services.own(server),
     };
-    for (const part of this.parts) part.join(ground);
-    this.stores.join(ground);
+    for (const part of this.parts) part.join(context);
+    this.stores.join(context);
     return services;
   }
 
@@ -254,19 +257,19 @@ export class Cluster implements Closable {
     return isResolved >= config.cluster.seeds.length && machine.seedStates().length === 0;
   }
 
-  /** Hosts with another key are not answered at all, so nobody tells this one why it stays alone. */
-  private sayIfAlone(): void {
-    this.aloneTimer = setTimeout(() => this.sayIfAlone(), ALONE_EACH_MS);
+  /** Warns while no seed answers. A host with another cluster key stays silent, so this node cannot learn the cause. */
+  private warnIfAlone(): void {
+    this.aloneTimer = setTimeout(() => this.warnIfAlone(), ALONE_EACH_MS);
     const { seeds } = this.config.cluster;
     const asked = this.machine.seedStates().filter(({ answeredMs, tries }) => answeredMs === 0 && tries > 1);
-    if (this.standing !== 'member' || this.machine.hosts().length > 1 || asked.length === 0) return;
+    if (this.membership !== 'member' || this.machine.hosts().length > 1 || asked.length === 0) return;
     this.env.log.warn(
       { seeds, asked: asked.length },
-      'alone: no seed answers. It is not started, or UDP and TCP do not reach it, or it has another cluster.key; "shoalmq cluster doctor" looks closer',
+      'alone: no seed answers. The seeds are not running, are unreachable by UDP and TCP, or have another cluster.key; run "shoalmq cluster doctor"',
     );
   }
 
-  /** Certificates and keys that are renewed on disk are taken from then on. */
+  /** Watches the certificate and key files, and reloads them when they change. */
   private async watchFiles(): Promise<void> {
     const { keyFile, previousKeyFile } = this.config.cluster;
     for (const file of [keyFile, previousKeyFile]) {
@@ -277,7 +280,7 @@ export class Cluster implements Closable {
       cluster: () => this.driver.renewTls(readTls(this.config, 'cluster')!),
       rpc: () => {
         this.services?.renewTls(readTls(this.config, 'rpc')!);
-        for (const part of this.parts) part.renewed?.();
+        for (const part of this.parts) part.onCredentialsRenewed?.();
       },
     };
     for (const section of ['cluster', 'rpc'] as const) {
@@ -293,38 +296,41 @@ export class Cluster implements Closable {
     if (keys.join('\n') === this.keys.join('\n')) return;
     this.driver.renewKeys(keys);
     this.keys = keys;
-    for (const part of this.parts) part.renewed?.();
+    for (const part of this.parts) part.onCredentialsRenewed?.();
   }
 
   // -- For the operator --------------------------------------------------------------------------------------
 
-  /** What this node knows by itself. */
+  /** Returns the members as this node sees them, without asking other nodes. */
   view(): MembersReport {
-    const { machine, config, standing, env } = this;
-    return membersReport(machine, this.modules(), config.cluster.env, standing, env.clock.wallMs());
+    const { machine, config, membership, env } = this;
+    return membersReport(machine, this.modules(), config.cluster.env, membership, env.clock.wallMs());
   }
 
-  /** The same with what the others say of themselves; those that do not answer take a second and a half. */
+  /** Returns the members together with each node's own report. A silent node delays the result by 1.5 s. */
   async members(): Promise<MembersReport> {
-    const answers = await this.ask();
+    const answers = await this.collectReports();
     return withAnswers(this.view(), answers);
   }
 
-  /** Asks the others, and tries the TCP ports of those that look ill, so it may take some seconds. */
+  /** Diagnoses the cluster. It queries all nodes and probes the TCP ports of suspect ones, which may take seconds. */
   async doctor(): Promise<Finding[]> {
-    const [asked, reached] = await Promise.all([this.ask(), reach(worthReaching(this.known()))]);
-    const deaf = [...this.peers(asked)].filter(([, peer]) => isDeaf(peer)).slice(0, DEAF_MAX);
-    // Others were tried just now.
-    const refused = deaf.filter(([, { answer }]) => answer?.kind === 'unavailable');
+    const [asked, reached] = await Promise.all([
+      this.collectReports(),
+      reach(worthReaching(this.diagnosisInput())),
+    ]);
+    const unresponsive = [...this.peers(asked)].filter(([, peer]) => isDeaf(peer)).slice(0, UNRESPONSIVE_MAX);
+    // A call that failed as unavailable may not have dialed at all, so it is repeated on a new connection.
+    const refused = unresponsive.filter(([, { answer }]) => answer?.kind === 'unavailable');
     const [ports, again] = await Promise.all([
-      reach(deaf.map(([, { address }]) => address!)),
+      reach(unresponsive.map(([, { address }]) => address!)),
       Promise.all(refused.map(([host, { address }]) => this.knock(host, address!))),
     ]);
     const answers = new Map([...asked, ...again]);
-    const known = this.known();
-    const report = withAnswers(known.report, answers);
+    const diagnosisInput = this.diagnosisInput();
+    const report = withAnswers(diagnosisInput.report, answers);
     const peers = this.peers(answers);
-    return diagnose({ ...known, report, peers, reached: new Map([...reached, ...ports]) });
+    return diagnose({ ...diagnosisInput, report, peers, reached: new Map([...reached, ...ports]) });
   }
 
   private async knock(host: HostId, address: Address): Promise<[HostId, RpcResult<NodeReport>]> {
@@ -332,9 +338,9 @@ export class Cluster implements Closable {
   }
 
   async servicesReport(): Promise<ServicesReport> {
-    const answers = await this.ask();
-    const { machine, standing } = this;
-    const hosts = hostsInView(machine, standing);
+    const answers = await this.collectReports();
+    const { machine, membership } = this;
+    const hosts = hostsInView(machine, membership);
     return servicesReport({ report: this.view(), hosts, rpc: this.rpc, answers });
   }
 
@@ -343,7 +349,9 @@ export class Cluster implements Closable {
     return rpc === undefined ? { services: [] } : trafficReport(rpc);
   }
 
-  /** To be asked of a member only: the directives of one that is out of the cluster are nobody's. */
+  /**
+   * Changes a traffic directive. Call it only on a member, because a node outside the cluster cannot share directives.
+   */
   changeTraffic(
     service: string | undefined,
     prefix: string,
@@ -354,12 +362,12 @@ export class Cluster implements Closable {
     return changeTraffic(rpc, service, prefix, weights);
   }
 
-  /** Undefined after leaving. */
+  /** The RPC layer, or undefined after this node has left. */
   private get rpc(): Rpc | undefined {
-    return this.standing === 'left' ? undefined : this.services?.rpc;
+    return this.membership === 'left' ? undefined : this.services?.rpc;
   }
 
-  private known(): Known {
+  private diagnosisInput(): Known {
     const { machine, driver } = this;
     return {
       report: this.view(),
@@ -372,12 +380,12 @@ export class Cluster implements Closable {
     };
   }
 
-  /** All in the view, this node included. */
-  private async ask(): Promise<Answers> {
+  /** Collects a report from every host in the view, including this one. */
+  private async collectReports(): Promise<Answers> {
     const { rpc, machine } = this;
     const self = machine.self.id;
     const own = [self, { kind: 'ok', value: this.ownReport() }] as const;
-    if (rpc === undefined || this.standing !== 'member') return new Map([own]);
+    if (rpc === undefined || this.membership !== 'member') return new Map([own]);
     const others = machine.hosts().map(({ record }) => record.id);
     const client = rpc.client(nodeService);
     return new Map([
@@ -391,16 +399,16 @@ export class Cluster implements Closable {
 
   private peers(answers: Answers): Peers {
     const servers = this.rpc?.view(nodeService.name).servers() ?? [];
-    const hosts = hostsInView(this.machine, this.standing).map(({ record }) => record.id);
+    const hosts = hostsInView(this.machine, this.membership).map(({ record }) => record.id);
     return peersOf(hosts, servers, answers);
   }
 
-  /** Of what is known already: asking others here would go round in circles. */
+  /** Builds this node's report from local knowledge only. Asking other nodes here would recurse. */
   private ownReport(): NodeReport {
     const { machine, env } = this;
     const { id, name, version, startedMs } = machine.self;
     const memory = process.memoryUsage();
-    const findings = diagnose({ ...this.known(), reached: new Map(), peers: this.peers(NO_ANSWERS) })
+    const findings = diagnose({ ...this.diagnosisInput(), reached: new Map(), peers: this.peers(NO_ANSWERS) })
       .filter(({ severity }) => severity === 'wrong')
       .map(({ what }) => what);
     return {
@@ -418,7 +426,7 @@ export class Cluster implements Closable {
   }
 
   evict(wanted: WantedHost): Evicted {
-    if (this.standing !== 'member') return { kind: 'out', standing: this.standing };
+    if (this.membership !== 'member') return { kind: 'out', standing: this.membership };
     const all = this.machine.hosts().map(({ record }) => nameOf(record));
     const hosts = all.filter(({ name, id }) => ('id' in wanted ? id === wanted.id : name === wanted.name));
     const [host, ...others] = hosts;
@@ -429,44 +437,46 @@ export class Cluster implements Closable {
       : { kind: 'unknown' };
   }
 
-  /** Has others lead what the stores of this node lead, before its clients go and when it leaves. */
+  /** Transfers the leaderships of this node's stores. Called before clients are disconnected and before leaving. */
   handOver(timeoutMs = HAND_OVER_MS_MAX): Promise<void> {
     this.handingOver ??= this.stores.drain(Math.min(HAND_OVER_MS_MAX, timeoutMs));
     return this.handingOver;
   }
 
-  /** Says goodbye and is alone from then on. Resolves when the others were told, or when the time is over. */
+  /** Leaves the cluster and continues alone. Resolves when the other hosts have been told or the time-out expires. */
   leave(timeoutMs = LEAVE_MS_MAX): Promise<void> {
-    if (!this.isStarted || this.standing === 'evicted') return Promise.resolve();
-    this.leaving ??= this.sayGoodbye(Math.min(LEAVE_MS_MAX, timeoutMs));
+    if (!this.isStarted || this.membership === 'evicted') return Promise.resolve();
+    this.leaving ??= this.leaveGracefully(Math.min(LEAVE_MS_MAX, timeoutMs));
     return this.leaving;
   }
 
-  private async sayGoodbye(timeoutMs: number): Promise<void> {
+  private async leaveGracefully(timeoutMs: number): Promise<void> {
     await this.handOver();
-    this.partStores();
+    this.detachFromCluster();
     await this.services?.drain(Math.min(DRAIN_MS_MAX, timeoutMs / 3));
-    const patience = new AbortController();
-    const tooLong = sleep((timeoutMs * 2) / 3, undefined, { signal: patience.signal }).catch(() => undefined);
-    await Promise.race([this.driver.leave(), tooLong]);
-    patience.abort();
-    this.standing = 'left';
+    const cancelTimeout = new AbortController();
+    const timeout = sleep((timeoutMs * 2) / 3, undefined, { signal: cancelTimeout.signal }).catch(
+      () => undefined,
+    );
+    await Promise.race([this.driver.leave(), timeout]);
+    cancelTimeout.abort();
+    this.membership = 'left';
     await this.driver.close();
     await this.services?.close();
     this.env.log.info({ address: this.address }, 'this node has left the cluster');
   }
 
-  /** The stores of this node are of no cluster any more. */
-  private partStores(): void {
+  /** Tells the parts and stores that this node is no longer in a cluster. */
+  private detachFromCluster(): void {
     const { id } = this.machine.self;
-    this.standings.close();
+    this.bootstrapGate.close();
     for (const part of this.parts) part.leftCluster();
-    this.stores.part({ isSettled: false, self: id, hosts: new Set([id]) });
+    this.stores.leftCluster({ isSettled: false, self: id, hosts: new Set([id]) });
   }
 
   async close(): Promise<void> {
     clearTimeout(this.aloneTimer);
-    this.standings.close();
+    this.bootstrapGate.close();
     await this.files.close();
     await this.leave();
     await this.driver.close();
@@ -478,11 +488,11 @@ export class Cluster implements Closable {
   private onEvent(event: HostEvent): void {
     const name = event.kind === 'gone' ? `gone_${event.reason}` : event.kind.replace('-', '_');
     this.counts.set(name, (this.counts.get(name) ?? 0) + 1);
-    this.standings.look();
+    this.bootstrapGate.check();
     for (const part of this.parts) part.refresh?.(event);
     if (event.kind === 'self-evicted') {
-      this.standing = 'evicted';
-      this.partStores();
+      this.membership = 'evicted';
+      this.detachFromCluster();
       this.evicted();
     }
     logHostEvent(this.env.log, event, this.machine.hosts());

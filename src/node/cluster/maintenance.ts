@@ -6,7 +6,7 @@ import type { Env } from '../../base/env.js';
 import { SESSIONS, total } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import { type Departure, departure, sumDepartures } from '../../kv/balance/departure.js';
-import { decodeAnswer, type DrainMode, encodeOrder } from '../../kv/balance/order-codec.js';
+import { type DrainMode, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
 import { type RpcResult, rpcFailure } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
 import type { HostId } from '../../underlay/message.js';
@@ -14,32 +14,32 @@ import type { KvRelay } from '../relay/relay.js';
 import type { Thread } from '../threads/threads.js';
 import type { ClusterContext, ClusterPart } from './part.js';
 
-const WORDS = {
-  drain: 'clients and ranges go to other nodes, and this one may be stopped then',
+const ORDER_DESCRIPTIONS = {
+  drain: 'moving clients and ranges to other nodes, so that this node can be stopped',
   undrain: 'this node serves again',
-  shed: 'clients that are more than its share go to other nodes',
+  shed: 'moving surplus clients to other nodes',
 } as const;
 
-/** Transient and persistent ones. */
+/** The number of kinds of connected sessions: transient and persistent. */
 const SESSION_KINDS = 2;
 const TICK_MS = 100;
-/** A store that was started anew has not heard it, and one that others made a leader has to be told again. */
+/** The drain order is repeated this often, because a store may have restarted or been made a leader again. */
 const STORES_EACH_MS = 1_000;
 
-/** Where this node is emptied (admin/maintenance.ts), and where operators reach those of other nodes. */
+/** Drains this node on an operator's order (admin/maintenance.ts), and forwards such orders to other nodes. */
 export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable {
   private readonly machine = new Maintenance();
   private readonly env: Env;
-  /** Of each group of stores. */
+  /** One relay for each store group. */
   private readonly relays: readonly KvRelay[];
-  /** Those that have clients. */
+  /** Returns the mqtt threads. */
   private readonly threads: () => readonly Thread[];
-  private ground: ClusterGround | undefined;
+  private context: ClusterContext | undefined;
   private timer: NodeJS.Timeout | undefined;
-  /** What all own stores have heard last, and when. */
-  private told: Emptiness = 'no';
-  private toldMs = 0;
-  private isTelling = false;
+  /** The last drain state that all local stores have confirmed. */
+  private confirmed: DrainMode = 'no';
+  private sentMs = 0;
+  private isSending = false;
   private isClosed = false;
 
   constructor(env: Env, relays: readonly KvRelay[], threads: () => readonly Thread[]) {
@@ -48,23 +48,23 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     this.threads = threads;
   }
 
-  join(ground: ClusterGround): void {
-    this.ground = ground;
-    const { rpc, self, own } = ground;
+  join(context: ClusterContext): void {
+    this.context = context;
+    const { rpc, self, own } = context;
     const order = (request: { readonly order: MaintenanceOrder }, reply: Reply<MaintenanceReport>) =>
-      reply.done(this.obey(request.order));
+      reply.done(this.execute(request.order));
     own(rpc.serve(maintenanceService, { order }, { id: serverIdOf(self.id) }));
   }
 
   onAgentOutput(): void {}
 
-  /** A node that goes on alone has nobody to take its clients. */
+  /** Cancels a drain, because no other node can take the clients of a node that has left its cluster. */
   leftCluster(): void {
-    this.ground = undefined;
-    if (this.machine.isBusy && !this.isClosed) this.obey({ kind: 'undrain' });
+    this.context = undefined;
+    if (this.machine.isBusy && !this.isClosed) this.execute({ kind: 'undrain' });
   }
 
-  /** Why load balancers are to send nobody here; undefined while they may. */
+  /** The reason why this node is not ready for clients, or undefined while it is serving. */
   get reason(): string | undefined {
     return this.machine.phase === 'serving'
       ? undefined
@@ -74,34 +74,34 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   // -- For the operator ----------------------------------------------------------------------------------------
 
   get self(): HostId | undefined {
-    return this.ground?.self.id;
+    return this.context?.self.id;
   }
 
   nodes(): readonly NodeName[] {
-    return (this.ground?.hosts() ?? []).map(({ id, name }) => ({ id, name }));
+    return (this.context?.hosts() ?? []).map(({ id, name }) => ({ id, name }));
   }
 
   departure(stores: readonly number[], isForGood: boolean): Departure {
-    const all = this.relays.map(({ accounts }) =>
-      departure(accounts.picture(), accounts.steering.stopped, stores, isForGood),
+    const all = this.relays.map(({ statuses }) =>
+      departure(statuses.view(), statuses.overrides.stopped, stores, isForGood),
     );
     return sumDepartures(all);
   }
 
   async ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
-    const { ground } = this;
-    if (ground === undefined) return rpcFailure('server-not-found', 'this node is in no cluster');
-    if (host === ground.self.id) return { kind: 'ok', value: this.obey(order) };
-    return ground.rpc.client(maintenanceService).order.ask({ host, order });
+    const { context } = this;
+    if (context === undefined) return rpcFailure('server-not-found', 'this node is in no cluster');
+    if (host === context.self.id) return { kind: 'ok', value: this.execute(order) };
+    return context.rpc.client(maintenanceService).order.ask({ host, order });
   }
 
   // -- This node -----------------------------------------------------------------------------------------------
 
-  private obey(order: MaintenanceOrder): MaintenanceReport {
+  private execute(order: MaintenanceOrder): MaintenanceReport {
     const { machine, env } = this;
     if (order.kind !== 'look') {
       machine.obey(order, env.clock.monotonicMs());
-      env.log.info({ ...order }, `an operator's order: ${WORDS[order.kind]}`);
+      env.log.info({ ...order }, `an operator's order: ${ORDER_DESCRIPTIONS[order.kind]}`);
       this.timer ??= setInterval(() => this.tick(), TICK_MS);
     }
     const { phase, isForGood, isShedding } = machine;
@@ -114,21 +114,21 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     const { machine, env, clients } = this;
     const nowMs = env.clock.monotonicMs();
     const { phase: before, isForGood } = machine;
-    const isEmpty = this.told !== 'no' && this.isEmpty;
+    const isEmpty = this.confirmed !== 'no' && this.isEmpty;
     const steps = machine.tick({ nowMs, clients: sum(clients), isEmpty });
     if (machine.phase === 'drained' && before !== 'drained') env.log.info({}, 'this node is drained');
-    // Each time: a thread that was started anew has not heard it.
+    // Sent on every tick, because a restarted thread has missed earlier messages.
     const counts = dividedAmong(steps.clients, clients);
     for (const [at, thread] of this.threads().entries())
       thread.send({ kind: 'move', count: counts[at]!, isClosed: steps.refusesNewcomers, isForGood });
-    if (steps.stores !== this.told || (steps.stores !== 'no' && nowMs - this.toldMs >= STORES_EACH_MS))
-      this.tellStores(steps.stores, nowMs);
-    if (machine.isBusy || this.told !== 'no') return;
+    if (steps.stores !== this.confirmed || (steps.stores !== 'no' && nowMs - this.sentMs >= STORES_EACH_MS))
+      this.sendToStores(steps.stores, nowMs);
+    if (machine.isBusy || this.confirmed !== 'no') return;
     clearInterval(this.timer);
     this.timer = undefined;
   }
 
-  /** How many each thread has. */
+  /** The number of clients on each mqtt thread. */
   private get clients(): readonly number[] {
     return this.threads().map(({ block }) => total([block], SESSIONS, SESSION_KINDS));
   }
@@ -143,23 +143,23 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     return leads + votes + (isForGood ? held : 0) === 0;
   }
 
-  private async tellStores(wanted: Emptiness, nowMs: number): Promise<void> {
-    if (this.isTelling) return;
-    this.isTelling = true;
-    this.toldMs = nowMs;
+  private async sendToStores(wanted: DrainMode, nowMs: number): Promise<void> {
+    if (this.isSending) return;
+    this.isSending = true;
+    this.sentMs = nowMs;
     const order = encodeOrder({ kind: 'empty', wanted });
     const answers = await Promise.all(
       this.relays.flatMap(relay => relay.ownStores.map(store => relay.steer(store, order))),
     );
-    this.isTelling = false;
-    const isHeard = answers.every(answer => {
-      const said = answer.kind === 'ok' ? decodeAnswer(answer.value) : undefined;
-      return said?.kind === 'done' || said?.kind === 'begun';
+    this.isSending = false;
+    const isConfirmed = answers.every(answer => {
+      const decoded = answer.kind === 'ok' ? decodeAnswer(answer.value) : undefined;
+      return decoded?.kind === 'done' || decoded?.kind === 'begun';
     });
-    if (isHeard) this.told = wanted;
+    if (isConfirmed) this.confirmed = wanted;
   }
 
-  /** This node stops: it is out of an operator's hands. */
+  /** Stops draining because the node shuts down. */
   close(): void {
     this.isClosed = true;
     clearInterval(this.timer);

@@ -3,33 +3,33 @@ import type { AgentHost, Rpc, RunningServer } from '../../rpc/rpc.js';
 import type { HostRecord } from '../../underlay/message.js';
 import type { HostEvent } from '../../underlay/underlay.js';
 
-/** What a part of this node has of the cluster. */
+/** The cluster facilities that a {@link ClusterPart} may use. */
 export interface ClusterContext {
   readonly self: HostRecord;
-  /** Where this node is reached: a name or an IP address. */
+  /** The host name or IP address at which other nodes reach this one. */
   readonly address: string;
   readonly rpc: Rpc;
   readonly overlay: AgentHost;
-  /** The overlay has something to send: have it driven. */
+  /** Schedules the driver because the overlay has something to send. */
   overlayUsed(): void;
-  /** Those in the view, this one among them. */
+  /** Returns the hosts in the view, including this one. */
   hosts(): readonly HostRecord[];
-  /** It has no seed but itself: whoever is to come will look for it. */
+  /** Returns whether this node has no seed but itself, so that it waits for others to contact it. */
   isFirst(): boolean;
-  /** Has a service closed when this node goes. */
+  /** Registers a server to be closed when this node leaves. */
   own(server: RunningServer): void;
 }
 
-/** What of this node speaks with its like on other nodes. */
+/** A part of this node that communicates with its counterparts on other nodes. */
 export interface ClusterPart {
-  /** The node's services are open; it has not met anybody yet. */
+  /** Called when the node's RPC port is open, before any other host is known. */
   join(ground: ClusterContext): void;
-  /** To be told of everything; what is not of its agents it passes over. */
+  /** Receives the output of all agents. A part ignores agents that are not its own. */
   onAgentOutput(output: AgentOutput): void;
-  /** The view has changed. */
+  /** Called when the membership view has changed. */
   refresh?(event: HostEvent): void;
-  /** Certificates or keys were renewed on disk. */
-  renewed?(): void;
-  /** This node is in no cluster any more. */
+  /** Called when certificates or keys have changed on disk. */
+  onCredentialsRenewed?(): void;
+  /** Called when this node has left the cluster or was evicted. */
   leftCluster(): void;
 }

@@ -2,58 +2,60 @@ import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { Thread } from '../threads/threads.js';
 
-/** A cluster that begins has its first ranges sooner. */
+/** How long a starting node waits for the replicated storage. A new cluster bootstraps its ranges in less time. */
 const STORED_MS_MAX = 10_000;
-const WITHOUT =
-  'no majority of the nodes that keep sessions and retained messages answers: clients are served without';
+const NO_QUORUM =
+  'no majority of the nodes that keep sessions and retained messages answers: only live messages are served';
 
-/** Whether what the cluster stores can be read and written from here, as the store thread tells. */
-export class Majority implements Closable {
+/** Tracks whether this node can read and write the replicated storage, as reported by one store thread. */
+export class QuorumWatch implements Closable {
   private readonly log: Log;
-  private isThere = true;
-  private late: NodeJS.Timeout | undefined;
+  private hasQuorum = true;
+  private startTimer: NodeJS.Timeout | undefined;
 
   constructor(log: Log) {
     this.log = log;
   }
 
   /**
-   * Resolves when what the cluster stores is here, so that whoever comes finds it. Without a majority of the others that may
-   * take long, and all else can be served: so it is not waited for without end. What an older release had stored is waited
-   * for as long as there is more of it each second: a client that came before its session would begin another.
+   * Resolves when the replicated state is available, so that connecting clients find their sessions.
+   *
+   * Without a quorum the wait times out, because live messages can still be served. A migration from an older release
+   * extends the wait as long as it makes progress, because a client that arrived before its session would start a new
+   * one.
    */
   untilStored(store: Thread): Promise<void> {
     const { onReport } = store;
     return new Promise(resolve => {
-      this.late = setTimeout(() => {
-        this.turn(false);
+      this.startTimer = setTimeout(() => {
+        this.setQuorum(false);
         resolve();
       }, STORED_MS_MAX);
       store.onReport = report => {
         onReport(report);
-        if (report.kind === 'adopting') this.late?.refresh();
-        if (report.kind === 'majority') this.turn(report.isThere);
+        if (report.kind === 'migrating') this.startTimer?.refresh();
+        if (report.kind === 'quorum') this.setQuorum(report.hasQuorum);
         if (report.kind !== 'stored') return;
-        clearTimeout(this.late);
-        this.turn(true);
+        clearTimeout(this.startTimer);
+        this.setQuorum(true);
         resolve();
       };
     });
   }
 
-  private turn(isThere: boolean): void {
-    if (isThere === this.isThere) return;
-    this.isThere = isThere;
-    if (isThere) this.log.info({}, 'a majority answers again: sessions and retained messages are served');
-    else this.log.warn({}, `${WITHOUT}; "shoalmq cluster doctor" looks closer`);
+  private setQuorum(hasQuorum: boolean): void {
+    if (hasQuorum === this.hasQuorum) return;
+    this.hasQuorum = hasQuorum;
+    if (hasQuorum) this.log.info({}, 'a majority answers again: sessions and retained messages are served');
+    else this.log.warn({}, `${NO_QUORUM}; run "shoalmq cluster doctor"`);
   }
 
-  /** What is wrong, in words. Clients can come all the same: live messages need no majority. */
+  /** Describes the missing quorum, or is undefined. Clients may still connect, because live messages need no quorum. */
   get reason(): string | undefined {
-    return this.isThere ? undefined : WITHOUT;
+    return this.hasQuorum ? undefined : NO_QUORUM;
   }
 
   close(): void {
-    clearTimeout(this.late);
+    clearTimeout(this.startTimer);
   }
 }

@@ -31,162 +31,170 @@ function threadName(shard: number): string {
   return shard === SOLE_THREAD.MATCH ? 'match-0' : `apply-${SOLE_THREAD.STORE - shard}`;
 }
 
-const LOOK_MS = 50;
-/** Seeds that answer do so at once, and what their hosts announce follows within some tenths of a second. */
-const MEET_MS_MAX = 3_000;
+const CHECK_MS = 50;
+/** The longest wait for discovery. Live seeds answer at once, and their hosts' ports follow within a second. */
+const DISCOVERY_MS_MAX = 3_000;
 
 /**
- * The other nodes as this node's threads have to know them: what the underlay sees, joined with the ports that each node
- * announces. A host gets a number when it is first seen with its ports, and another one when it comes back after it was
- * lost, so that threads forget a host and meet it again as they would any other.
+ * Maintains the list of other nodes for this node's threads: the underlay's view, joined with the ports that each node
+ * announces. A host gets a number when its ports are first seen, and a new number when it returns after being lost, so
+ * that threads treat it as a new host.
  *
- * A host that announces nothing is not listed: it is of a release without links, or has only just come and serves nobody.
+ * A host that announces no ports is not listed. It either runs a release without links, or has just started and serves
+ * no client yet.
  */
 export class RemoteHosts implements ClusterPart {
-  private readonly tell: (control: LinksControl) => void;
+  private readonly notify: (control: LinksControl) => void;
   private readonly log: Log;
   private readonly modules: number;
   private readonly groups: readonly Omit<StoreGroup, 'port'>[];
-  private ground: ClusterGround | undefined;
+  private context: ClusterContext | undefined;
   private agent: Agent | undefined;
   private readonly numbers = new Map<HostId, number>();
-  /** Ports by thread, as links know them. */
-  private readonly own = new Map<number, number>();
-  /** Hosts that are late with confirming subscriptions. */
+  /** The link port of each local thread, keyed by the thread's number on links. */
+  private readonly ownPorts = new Map<number, number>();
+  /** Hosts that are late in confirming this node's subscriptions. */
   laggards: readonly LateHost[] = [];
-  private readonly unreached = new Map<number, readonly BrokenLink[]>();
-  /** Hosts of the first release. */
-  private readonly former = new Set<HostId>();
+  private readonly brokenByThread = new Map<number, readonly BrokenLink[]>();
+  /** Hosts of the first release, which has no links, that have been logged already. */
+  private readonly legacyHosts = new Set<HostId>();
   private newest = 0;
-  private told = '';
-  private hasMet = false;
-  private meeting: NodeJS.Timeout | undefined;
+  private lastPublished = '';
+  private isDiscovered = false;
+  private discoveryTimer: NodeJS.Timeout | undefined;
   list: HostList;
 
   /**
-   * `modules`: what this node has, bits of MODULE. `groups`: the same of its stores for groups of tenants.
-   * `tell`: the list is another than before; for the first time when this node has met the others, or nobody is there.
+   * `modules` holds this node's MODULE bits, and `groups` those of each store group. `notify` is called whenever the
+   * list changes, and first when discovery is complete or has found no other host.
    */
   constructor(
     self: Pick<HostRecord, 'id' | 'name'>,
     modules: number,
     groups: readonly Omit<StoreGroup, 'port'>[],
     log: Log,
-    tell: (control: LinksControl) => void,
+    notify: (control: LinksControl) => void,
   ) {
     this.modules = modules;
     this.groups = groups;
     this.log = log;
     this.list = { kind: 'hosts', self: { id: self.id, name: self.name }, newest: 0, hosts: [] };
-    this.tell = tell;
+    this.notify = notify;
   }
 
-  join(ground: ClusterGround): void {
-    this.ground = ground;
-    this.agent = ground.overlay.host(AGENT);
+  join(context: ClusterContext): void {
+    this.context = context;
+    this.agent = context.overlay.host(AGENT);
     this.announce();
-    const endMs = performance.now() + MEET_MS_MAX;
-    this.meeting = setInterval(() => this.meet(performance.now() >= endMs), LOOK_MS);
+    const endMs = performance.now() + DISCOVERY_MS_MAX;
+    this.discoveryTimer = setInterval(() => this.checkDiscovery(performance.now() >= endMs), CHECK_MS);
   }
 
-  /** Threads answer nobody before they know whom to ask, so this is not to take long. */
-  private meet(isLate: boolean): void {
-    const { ground, list } = this;
-    if (this.hasMet || ground === undefined) return;
-    const hosts = ground.hosts();
+  /** Publishes the first list once discovery is complete. Threads serve no client before that, so the wait is short. */
+  private checkDiscovery(isLate: boolean): void {
+    const { context, list } = this;
+    if (this.isDiscovered || context === undefined) return;
+    const hosts = context.hosts();
     const linked = hosts.filter(({ agents }) => !isWithoutLinks(agents));
-    const hasMetAll = list.hosts.length === linked.length - 1;
-    if (!isLate && !(hosts.length > 1 ? hasMetAll : ground.isFirst())) return;
-    this.hasMet = true;
-    clearInterval(this.meeting);
-    this.tell(list);
+    const hasAllPorts = list.hosts.length === linked.length - 1;
+    if (!isLate && !(hosts.length > 1 ? hasAllPorts : context.isFirst())) return;
+    this.isDiscovered = true;
+    clearInterval(this.discoveryTimer);
+    this.notify(list);
   }
 
-  private renew(list: HostList): void {
+  private setList(list: HostList): void {
     this.list = list;
-    if (this.hasMet) this.tell(list);
-    else this.meet(false);
+    if (this.isDiscovered) this.notify(list);
+    else this.checkDiscovery(false);
   }
 
-  /** A thread of this node listens there; `shard` is one of SOLE_THREAD or the mqtt thread's number. Port 0: it died. */
-  listens(shard: number, port: number): void {
-    if (port === 0) this.own.delete(shard);
-    else this.own.set(shard, port);
+  /**
+   * Announces a thread's link port, or 0 if the thread died. `shard` is a SOLE_THREAD value or an mqtt thread's number.
+   */
+  setPort(shard: number, port: number): void {
+    if (port === 0) this.ownPorts.delete(shard);
+    else this.ownPorts.set(shard, port);
     this.announce();
   }
 
-  /** How that thread of this node stands with those of the others. */
-  reaches(shard: number, states: readonly LinkState[]): void {
+  /** Records the state of one local thread's links to other nodes. */
+  setLinkStates(shard: number, states: readonly LinkState[]): void {
     const nowMs = Date.now();
     const from = threadName(shard);
     const broken = states.filter(({ isUp }) => !isUp);
-    this.unreached.set(
+    this.brokenByThread.set(
       shard,
       broken.map(({ host, forMs, why }) => ({ from, host, sinceMs: nowMs - forMs, why })),
     );
   }
 
-  /** Links of this node that do not stand now, to hosts that the underlay sees. */
+  /** Returns the links that are down although their host is in the underlay's view. */
   broken(): BrokenLink[] {
     const seen = new Set(this.list.hosts.map(({ name }) => name));
-    return [...this.unreached.values()].flat().filter(({ host }) => seen.has(host));
+    return [...this.brokenByThread.values()].flat().filter(({ host }) => seen.has(host));
   }
 
-  /** Which hosts have not confirmed this node's subscriptions. */
-  lags(laggards: readonly Laggard[]): void {
+  /** Records the hosts that have not confirmed this node's subscriptions. */
+  setLaggards(laggards: readonly Laggard[]): void {
     const nowMs = Date.now();
     this.laggards = laggards.map(({ host, forMs, isWaitedFor }) => ({
-      ...{ host, isWaitedFor, sinceMs: nowMs - forMs },
+      host,
+      isWaitedFor,
+      sinceMs: nowMs - forMs,
     }));
   }
 
-  /** What each node of the cluster does. */
+  /** Returns the names of the modules that each node of the cluster runs. */
   modulesByHost(): ReadonlyMap<HostId, readonly string[]> {
     const { list, modules } = this;
     const all = [{ id: list.self.id, modules }, ...list.hosts];
     return new Map(all.map(one => [one.id, namesOf(one.modules)]));
   }
 
-  /** For the successor of a thread: it waits for the list, which may not change for months. */
-  tellAgain(): void {
-    if (this.hasMet) this.tell(this.list);
+  /** Sends the list again. A restarted thread waits for it, and the list may not change for months. */
+  resendList(): void {
+    if (this.isDiscovered) this.notify(this.list);
   }
 
-  renewed(): void {
-    this.tell({ kind: 'renew-links' });
+  onCredentialsRenewed(): void {
+    this.notify({ kind: 'renew-links' });
   }
 
   private announce(): void {
-    const { ground, agent, own } = this;
-    if (ground === undefined || agent === undefined) return;
-    const shards = [...own.keys()].filter(shard => shard >= 0).sort((left, right) => left - right);
+    const { context, agent, ownPorts } = this;
+    if (context === undefined || agent === undefined) return;
+    const shards = [...ownPorts.keys()].filter(shard => shard >= 0).sort((left, right) => left - right);
     const writer = new ByteWriter(64);
     writeHostPorts(writer, {
       frameVersion: FRAME_VERSION,
-      address: ground.address,
-      matchPort: own.get(SOLE_THREAD.MATCH) ?? 0,
-      mqttPorts: shards.map(shard => own.get(shard)!),
-      storePort: own.get(SOLE_THREAD.STORE) ?? 0,
+      address: context.address,
+      matchPort: ownPorts.get(SOLE_THREAD.MATCH) ?? 0,
+      mqttPorts: shards.map(shard => ownPorts.get(shard)!),
+      storePort: ownPorts.get(SOLE_THREAD.STORE) ?? 0,
       modules: this.modules,
-      groups: this.groups.map((group, at) => ({ ...group, port: own.get(SOLE_THREAD.STORE - 1 - at) ?? 0 })),
+      groups: this.groups.map((group, at) => ({
+        ...group,
+        port: ownPorts.get(SOLE_THREAD.STORE - 1 - at) ?? 0,
+      })),
     });
     agent.register(MEMBER, writer.copy());
-    ground.overlayUsed();
+    context.overlayUsed();
   }
 
   onAgentOutput(output: AgentOutput): void {
     if (output.agent === AGENT) this.refresh();
   }
 
-  /** The underlay's view, or what a host announces, may have changed. */
+  /** Rebuilds the list after the underlay's view or a host's announcement may have changed. */
   refresh(): void {
-    const { numbers, ground, agent, list } = this;
-    if (ground === undefined || agent === undefined) return;
-    this.nameFormer(ground.hosts());
+    const { numbers, context, agent, list } = this;
+    if (context === undefined || agent === undefined) return;
+    this.logLegacyHosts(context.hosts());
     const announced = new Map(agent.members().map(({ host, metadata }) => [host, metadata]));
     const hosts: RemoteHost[] = [];
-    for (const { id, name } of ground.hosts()) {
-      const ports = id === ground.self.id ? undefined : portsOf(announced.get(id));
+    for (const { id, name } of context.hosts()) {
+      const ports = id === context.self.id ? undefined : portsOf(announced.get(id));
       if (ports === undefined) continue;
       let number = numbers.get(id);
       if (number === undefined) numbers.set(id, (number = ++this.newest));
@@ -194,34 +202,34 @@ export class RemoteHosts implements ClusterPart {
     }
     const listed = new Set(hosts.map(({ id }) => id));
     for (const id of numbers.keys()) if (!listed.has(id)) numbers.delete(id);
-    const form = JSON.stringify(hosts);
-    if (form === this.told) return;
-    this.told = form;
-    this.renew({ ...list, newest: this.newest, hosts });
+    const fingerprint = JSON.stringify(hosts);
+    if (fingerprint === this.lastPublished) return;
+    this.lastPublished = fingerprint;
+    this.setList({ ...list, newest: this.newest, hosts });
   }
 
-  /** Says once of each node of the first release what it is. */
-  private nameFormer(hosts: readonly HostRecord[]): void {
+  /** Logs each node of the first release once. */
+  private logLegacyHosts(hosts: readonly HostRecord[]): void {
     for (const { id, name, agents } of hosts) {
-      if (!isWithoutLinks(agents) || this.former.has(id)) continue;
-      this.former.add(id);
+      if (!isWithoutLinks(agents) || this.legacyHosts.has(id)) continue;
+      this.legacyHosts.add(id);
       this.log.info(
         { host: name },
-        'that node runs an older release: until it is upgraded it is a broker for itself, with its own sessions and retained messages',
+        'that node runs an older release: until it is upgraded it is a separate broker, with its own sessions and retained messages',
       );
     }
   }
 
-  /** This node is in no cluster any more: its threads are alone. */
+  /** Empties the list, because this node is no longer in a cluster. */
   leftCluster(): void {
-    const { ground, list } = this;
-    if (ground === undefined) return;
-    clearInterval(this.meeting);
-    this.hasMet = true;
-    this.ground = this.agent = undefined;
+    const { context, list } = this;
+    if (context === undefined) return;
+    clearInterval(this.discoveryTimer);
+    this.isDiscovered = true;
+    this.context = this.agent = undefined;
     this.numbers.clear();
-    ground.overlay.unhost(AGENT);
-    this.renew({ ...list, hosts: [] });
+    context.overlay.unhost(AGENT);
+    this.setList({ ...list, hosts: [] });
   }
 }
 
@@ -230,6 +238,6 @@ function portsOf(metadata: Uint8Array | undefined): HostPorts | undefined {
   try {
     return readHostPorts(new ByteReader().over(Buffer.from(metadata), 0, metadata.length));
   } catch {
-    return undefined; // not of our making; a host without links is none
+    return undefined; // a host with a malformed announcement is not listed
   }
 }

@@ -15,27 +15,24 @@ export interface RpcHostOptions {
   readonly self: HostId;
   readonly version: string;
   readonly env: Env;
-  /** What is bound; port 0 is any free one. */
+  /** The address to bind. Port 0 selects any free port. */
   readonly host: string;
   readonly port: number;
-  /** Where others reach what is bound. */
+  /** The host name or address at which other nodes reach the bound port. */
   readonly announcedHost: string;
   readonly tls: StreamTls | undefined;
   readonly overlay: AgentHost;
-  /** The overlay has something to send: have it driven. */
+  /** Schedules the driver because the overlay has something to send. */
   overlayUsed(): void;
 }
 
-/** Longest sleep, milliseconds. */
+/** The longest delay of the timer. */
 const SLEEP_MAX_MS = 60_000;
 
-/** How long new work is still taken while callers hear that this node goes; news takes some tenths of a second. */
+/** How long a draining server still accepts calls. Callers learn of the drain within some tenths of a second. */
 const GRACE_MS_MAX = 300;
 
-/**
- * The services of this node in the real world: the gRPC port, the timer, and the turns in which the overlay is told.
- * All of it on the main thread.
- */
+/** Connects the RPC layer to the gRPC port, a timer and the overlay's driver. It runs on the main thread. */
 export class RpcHost implements Closable {
   readonly rpc: Rpc;
   readonly transport: RpcTransport;
@@ -46,7 +43,7 @@ export class RpcHost implements Closable {
   private readonly servers: RunningServer[] = [];
   private timer: NodeJS.Timeout | undefined;
   private armedMs = Number.POSITIVE_INFINITY;
-  private isTold = false;
+  private isOverlayScheduled = false;
   private isClosed = false;
 
   private constructor(options: RpcHostOptions, server: GrpcServer, tls: GrpcTls | undefined) {
@@ -66,7 +63,7 @@ export class RpcHost implements Closable {
       soon: queueMicrotask,
       later: run => void setImmediate(run),
       wake: dueMs => this.wake(dueMs),
-      overlayUsed: () => this.tellOverlay(options),
+      overlayUsed: () => this.scheduleOverlay(options),
     });
   }
 
@@ -74,7 +71,7 @@ export class RpcHost implements Closable {
   static async open(options: RpcHostOptions): Promise<RpcHost> {
     const { host, port } = options;
     const tls = options.tls === undefined ? undefined : new GrpcTls(options.tls);
-    // The address that services announce has the port in it, so the port comes before them.
+    // The port is bound first, because services announce an address that contains it.
     let opened: RpcHost | undefined;
     const endpoint: RpcEndpoint = {
       unary: (method, body, context, sink) => endpointOf(opened).unary(method, body, context, sink),
@@ -85,7 +82,7 @@ export class RpcHost implements Closable {
     return opened;
   }
 
-  /** Has it closed with this node's services. */
+  /** Registers a server to be drained together with this node's other services. */
   own(server: RunningServer): void {
     this.servers.push(server);
   }
@@ -94,13 +91,13 @@ export class RpcHost implements Closable {
     this.rpc.onAgentOutputs([output]);
   }
 
-  /** For connections from now on, where there was TLS from the start. Throws SHOAL_TLS_CERTIFICATE. */
+  /** Uses new TLS files for future connections, if TLS was on from the start. Throws SHOAL_TLS_CERTIFICATE. */
   renewTls(tls: StreamTls): void {
     this.tls?.renew(tls);
     this.server.renewTls(tls);
   }
 
-  /** Callers hear that this node goes; what runs is finished, within `timeoutMs`. Nothing is served afterwards. */
+  /** Announces the drain to callers and lets running calls finish within `timeoutMs`. Nothing is served afterwards. */
   async drain(timeoutMs: number): Promise<void> {
     const graceMs = Math.min(GRACE_MS_MAX, timeoutMs / 4);
     const endMs = this.env.clock.monotonicMs() + timeoutMs;
@@ -112,7 +109,7 @@ export class RpcHost implements Closable {
     await this.server.drain(Math.max(0, endMs - this.env.clock.monotonicMs()));
   }
 
-  /** Ends what runs. */
+  /** Aborts running calls and closes the port. */
   async close(): Promise<void> {
     if (this.isClosed) return;
     this.isClosed = true;
@@ -136,12 +133,12 @@ export class RpcHost implements Closable {
     if (dueMs !== Number.POSITIVE_INFINITY) this.wake(dueMs);
   }
 
-  /** Once for all that a turn does to agents, and not from within a call that an agent's news has caused. */
-  private tellOverlay({ overlayUsed }: RpcHostOptions): void {
-    if (this.isTold) return;
-    this.isTold = true;
+  /** Drives the overlay in a microtask: once for all changes to agents, and never from inside an agent's callback. */
+  private scheduleOverlay({ overlayUsed }: RpcHostOptions): void {
+    if (this.isOverlayScheduled) return;
+    this.isOverlayScheduled = true;
     queueMicrotask(() => {
-      this.isTold = false;
+      this.isOverlayScheduled = false;
       overlayUsed();
     });
   }

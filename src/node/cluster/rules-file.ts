@@ -5,36 +5,36 @@ import type { Closable } from '../../base/scope.js';
 import { decodeOverrides, encodeOverrides, NO_OVERRIDES, RULES_KEY } from '../../kv/balance/rules-entry.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 
-/** Where the rules of a cluster are heard and told. */
+/** Reads and publishes the cluster's storage rules. */
 export interface RulesSource {
-  readonly accounts: StoreStatuses;
+  readonly statuses: StoreStatuses;
   publish(changes: readonly Publication[]): void;
 }
 
 const FILE = 'kv-rules.json';
-const LOOK_MS = 1_000;
+const CHECK_MS = 1_000;
 
 /**
- * Keeps what operators have changed of the rules beside the node's data, since the shared map is nobody's when all nodes
- * have stopped; and tells the map again when it does not know it. A file that cannot be written is told in the log: the
- * rules are in effect, but may be forgotten.
+ * Saves the operators' changes to the storage rules in the data directory, because the shared map is lost when all
+ * nodes stop. It publishes the rules again when the map lacks them. If the file cannot be written, an error is logged:
+ * the rules stay in effect but may not survive a restart.
  */
 export class RulesFile implements Closable {
   private readonly file: string;
   private readonly kv: RulesSource;
   private readonly log: Log;
-  private kept = NO_STEERING;
+  private saved = NO_OVERRIDES;
   private readonly timer: NodeJS.Timeout;
 
-  /** `isTold`: whether there is a map to be told, or none to come. */
-  constructor(dataDir: string, kv: RulesSource, log: Log, isTold: () => boolean) {
+  /** `isMapReady` returns whether the shared map exists, or the node is standalone and will never have one. */
+  constructor(dataDir: string, kv: RulesSource, log: Log, isMapReady: () => boolean) {
     this.file = join(dataDir, FILE);
     this.kv = kv;
     this.log = log;
     this.read();
     this.timer = setInterval(() => {
-      if (isTold()) this.look();
-    }, LOOK_MS);
+      if (isMapReady()) this.sync();
+    }, CHECK_MS);
   }
 
   private read(): void {
@@ -46,25 +46,28 @@ export class RulesFile implements Closable {
     }
     const steering = decodeOverrides(bytes);
     if (steering === undefined)
-      this.log.warn({ file: this.file }, 'these are no rules that this version knows; they are left alone');
-    else if (this.kv.accounts.recall(steering)) this.kept = steering;
+      this.log.warn({ file: this.file }, 'the rules file has an unknown format and is ignored');
+    else if (this.kv.statuses.restoreOverrides(steering)) this.saved = steering;
   }
 
-  look(): void {
-    const { accounts } = this.kv;
-    if (accounts.steering.atMs > this.kept.atMs) this.write();
-    if (accounts.areOverridesUnpublished)
-      this.kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(accounts.overrides) }]);
+  sync(): void {
+    const { statuses } = this.kv;
+    if (statuses.overrides.atMs > this.saved.atMs) this.write();
+    if (statuses.areOverridesUnpublished)
+      this.kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(statuses.overrides) }]);
   }
 
   private write(): void {
-    const { overrides } = this.kv.accounts;
-    this.kept = steering;
+    const { overrides } = this.kv.statuses;
+    this.saved = overrides;
     try {
       writeFileSync(`${this.file}.new`, encodeOverrides(overrides));
       renameSync(`${this.file}.new`, this.file);
     } catch (error) {
-      this.log.error({ file: this.file, err: error }, 'the rules of the replicated storage cannot be kept');
+      this.log.error(
+        { file: this.file, err: error },
+        'cannot save the storage rules; they stay in effect but may be lost when all nodes stop',
+      );
     }
   }
 

@@ -1,16 +1,16 @@
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { AgentOutput } from '../../overlay/agent.js';
-import type { KvStanding, RelayWire } from '../relay/main-side.js';
+import type { NodeClusterStatus, RelayWire } from '../relay/main-side.js';
 import { type KvCluster, KvRelay } from '../relay/relay.js';
 
-/** What connects the stores of this node with their cluster. */
-export type ClusterStores = Pick<KvRelay, 'join' | 'standingIs' | 'onAgentOutput' | 'part' | 'drain'>;
+/** The interface through which the cluster drives this node's stores. */
+export type ClusterStores = Pick<KvRelay, 'join' | 'setStatus' | 'onAgentOutput' | 'leftCluster' | 'drain'>;
 
 /**
- * The stores of this node, by group of tenants (`storage.groups`): that of all tenants that are in none, '', and one for each
- * group. The store threads of a group on all nodes have ranges of their own, and know nothing of those of others: to the
- * cluster each group is a storage by itself.
+ * This node's stores, by group of tenants (`storage.groups`). The group '' holds all tenants that are in no named
+ * group. Each group is an independent replicated storage: its store threads on all nodes share ranges and know nothing
+ * of other groups.
  */
 export class StoreGroups implements ClusterStores, Closable {
   readonly byName: ReadonlyMap<string, KvRelay>;
@@ -18,21 +18,21 @@ export class StoreGroups implements ClusterStores, Closable {
   private readonly relays: readonly KvRelay[];
   private readonly firstPeer: number;
 
-  /** `groups`: with '' first. `firstPeer`: the mesh peer of its store thread; the others follow. */
+  /** `groups` starts with ''. `firstPeer` is the mesh index of that group's store thread, and the others follow it. */
   constructor(
     env: Env,
     wire: RelayWire,
-    standing: KvStanding | undefined,
+    status: NodeClusterStatus | undefined,
     groups: readonly string[],
     firstPeer: number,
   ) {
     this.groups = groups;
     this.firstPeer = firstPeer;
-    this.relays = groups.map(group => new KvRelay(env, wire, standing, group));
+    this.relays = groups.map(group => new KvRelay(env, wire, status, group));
     this.byName = new Map(groups.map((group, at) => [group, this.relays[at]!]));
   }
 
-  /** Without ''. */
+  /** The names of the groups, without the default group ''. */
   get names(): readonly string[] {
     return this.groups.slice(1);
   }
@@ -41,11 +41,11 @@ export class StoreGroups implements ClusterStores, Closable {
     return this.relays;
   }
 
-  ofPeer(peer: number): KvRelay | undefined {
+  relayOfPeer(peer: number): KvRelay | undefined {
     return this.relays[peer - this.firstPeer];
   }
 
-  /** Its store thread here. */
+  /** Returns the mesh index of a group's store thread on this node. */
   peerOf(group: string): number | undefined {
     const at = this.groups.indexOf(group);
     return at < 0 ? undefined : this.firstPeer + at;
@@ -57,19 +57,19 @@ export class StoreGroups implements ClusterStores, Closable {
     for (const relay of this.relays) relay.join(cluster);
   }
 
-  standingIs(standing: KvStanding): void {
-    for (const relay of this.relays) relay.standingIs(standing);
+  setStatus(status: NodeClusterStatus): void {
+    for (const relay of this.relays) relay.setStatus(status);
   }
 
   onAgentOutput(output: AgentOutput): void {
     for (const relay of this.relays) relay.onAgentOutput(output);
   }
 
-  part(standing: KvStanding): void {
-    for (const relay of this.relays) relay.part(standing);
+  leftCluster(status: NodeClusterStatus): void {
+    for (const relay of this.relays) relay.leftCluster(status);
   }
 
-  /** Has the stores of this node hand over what they lead. */
+  /** Transfers the leaderships of this node's stores to other nodes. */
   async drain(timeoutMs: number): Promise<void> {
     await Promise.all(this.relays.map(relay => relay.drain(timeoutMs)));
   }

@@ -10,8 +10,8 @@ import type { ServiceView } from '../../rpc/service-view.js';
 import type { ClusterContext, ClusterPart } from './part.js';
 import type { StoreGroups } from './store-groups.js';
 
-const LOOK_MS = 200;
-/** Between two searches for tenants that are not where a directive wants them. */
+const CHECK_MS = 200;
+/** The interval between searches for tenants that are not in the group that a traffic directive names. */
 const DIRECTIVES_MS = 2_000;
 const WITH_STORE_THREADS = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN;
 
@@ -19,22 +19,23 @@ export interface TenantMoverOptions {
   readonly env: Env;
   readonly groups: StoreGroups;
   readonly hosts: () => HostList;
-  /** To the mqtt threads. */
-  readonly tell: (places: StorePeers) => void;
+  /** Sends the store thread of each tenant to the mqtt threads. */
+  readonly announce: (places: StorePeers) => void;
 }
 
 /**
- * Drives {@link Places} in a node: tells its mqtt threads which store thread serves a tenant, and, in the node with the lowest
- * id, moves tenants. A node without `storage.groups` looks once, at its start.
+ * Drives {@link Places} on one node. It tells the mqtt threads which store thread serves each tenant, and on the node
+ * with the lowest id it also moves tenants. A node without `storage.groups` reads the placements only once, at its
+ * start.
  */
 export class TenantMover implements ClusterPart, Closable {
   readonly places: Places;
-  /** What mqtt threads were last told. */
+  /** The placements that were last sent to the mqtt threads. */
   peers: StorePeers = new Map();
   private readonly options: TenantMoverOptions;
   private readonly closed = new AbortController();
   private directives: ServiceView | undefined;
-  private directedMs = 0;
+  private directivesCheckedMs = 0;
 
   constructor(options: TenantMoverOptions) {
     this.options = options;
@@ -42,18 +43,18 @@ export class TenantMover implements ClusterPart, Closable {
       env: options.env,
       groups: options.groups.byName,
       sleep: this.sleep,
-      hindrance: this.hindrance,
+      hindrance: this.obstacleFor,
       directiveFor: tenant => this.directives?.directiveFor(tenant),
-      onChanged: places => this.tell(places),
+      onChanged: places => this.announce(places),
     });
   }
 
-  /** The stores are open. Resolves when it is known where tenants are. */
+  /** Call it once the stores are open. Resolves when the placements of tenants are known. */
   async start(): Promise<void> {
-    const looking = this.places.look();
-    // Then there is one store to ask, whatever is found.
+    const refreshing = this.places.look();
+    // Without groups there is only one store thread, so the start need not wait for the result.
     if (this.places.groups.length === 0) return;
-    await looking;
+    await refreshing;
     void this.repeat(() => this.places.look());
     void this.repeat(() => this.move());
   }
@@ -62,10 +63,14 @@ export class TenantMover implements ClusterPart, Closable {
     const { signal } = this.closed;
     while (!signal.aborted) {
       try {
-        await this.sleep(LOOK_MS);
+        await this.sleep(CHECK_MS);
         await work();
       } catch (error) {
-        if (!signal.aborted) this.options.env.log.error({ err: error }, 'tenants could not be placed');
+        if (!signal.aborted)
+          this.options.env.log.error(
+            { err: error },
+            'cannot read or change the placement of tenants; retrying',
+          );
       }
     }
   }
@@ -73,19 +78,19 @@ export class TenantMover implements ClusterPart, Closable {
   private async move(): Promise<void> {
     const { places, options } = this;
     const { self, hosts } = options.hosts();
-    const able = hosts.filter(({ groups }) =>
+    const eligible = hosts.filter(({ groups }) =>
       places.groups.every(own => groups.some(({ name }) => name === own)),
     );
-    if (able.some(({ id }) => id < self.id)) return;
+    if (eligible.some(({ id }) => id < self.id)) return;
     await places.finishMoves();
     const nowMs = options.env.clock.monotonicMs();
-    if (nowMs - this.directedMs < DIRECTIVES_MS) return;
-    this.directedMs = nowMs;
+    if (nowMs - this.directivesCheckedMs < DIRECTIVES_MS) return;
+    this.directivesCheckedMs = nowMs;
     if (this.directives?.traffic().length) await places.followDirectives();
   }
 
-  private tell(places: Iterable<TenantPlace>): void {
-    const { groups, env, tell } = this.options;
+  private announce(places: Iterable<TenantPlace>): void {
+    const { groups, env, announce } = this.options;
     const peers = new Map<string, number>();
     const unknown = new Set<string>();
     for (const { tenant, group } of places) {
@@ -99,10 +104,10 @@ export class TenantMover implements ClusterPart, Closable {
         'tenants of these groups are refused here: add them to storage.groups',
       );
     this.peers = peers;
-    tell(peers);
+    announce(peers);
   }
 
-  readonly hindrance = (group: string): string | undefined => {
+  readonly obstacleFor = (group: string): string | undefined => {
     const lacking = this.options
       .hosts()
       .hosts.filter(
@@ -121,7 +126,7 @@ export class TenantMover implements ClusterPart, Closable {
   }
 
   onAgentOutput(): void {
-    // It has no agent.
+    // The tenant mover has no agent.
   }
 
   leftCluster(): void {

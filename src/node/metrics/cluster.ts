@@ -4,21 +4,21 @@ import type { UnderlayDriver } from '../../underlay/io/driver.js';
 import type { UnderlayMachine } from '../../underlay/underlay.js';
 import type { CollectedMetric, Sample } from './prometheus.js';
 
-/** What a node was told about hosts, counted by kind: `joined`, `suspected`, `gone_failed` … */
+/** Membership events counted by kind, such as `joined`, `suspected` and `gone_failed`. */
 type EventCounts = ReadonlyMap<string, number>;
 
-/** What the families are read from when somebody scrapes. */
+/** The sources that the cluster metrics read at each scrape. */
 export interface ClusterSources {
   readonly machine: UnderlayMachine;
   readonly driver: UnderlayDriver;
   readonly events: EventCounts;
-  readonly standing: () => Standing;
+  readonly membership: () => Standing;
   readonly links: () => Reaching;
 }
 
 export type Values = readonly (readonly [labels: Readonly<Record<string, string>>, value: number])[];
 
-/** The families of the cluster, `shoalmq_cluster_*`: all on the main thread, so without its label. */
+/** Returns the `shoalmq_cluster_*` metrics. They all come from the main thread and have no `thread` label. */
 export function clusterMetrics(sources: ClusterSources): CollectedMetric[] {
   return [
     ...viewMetrics(sources),
@@ -32,16 +32,15 @@ function family(type: 'counter' | 'gauge', short: string, help: string, read: ()
   return collected(type, `shoalmq_cluster_${short}`, help, read);
 }
 
-/** Nodes whose index lacks subscriptions of this one. */
+/** Reports the nodes whose subscription index lacks some of this node's subscriptions. */
 function indexMetric({ links }: ClusterSources): CollectedMetric {
-  const help =
-    'Seconds since a node that lacks subscriptions of this one confirmed some, for each that does.';
+  const help = 'For each node that lacks subscriptions of this node: seconds since it last confirmed any.';
   return collected('gauge', 'shoalmq_index_behind', help, () =>
     links().laggards.map(({ host, sinceMs }) => [{ host }, (Date.now() - sinceMs) / 1000]),
   );
 }
 
-/** A family that is read when somebody scrapes. */
+/** Creates a metric family whose values are read at each scrape. */
 export function collected(
   type: 'counter' | 'gauge',
   name: string,
@@ -55,34 +54,37 @@ export function collected(
   return { name, help, type, get };
 }
 
-function viewMetrics({ machine, driver, events, standing }: ClusterSources): CollectedMetric[] {
+function viewMetrics({ machine, driver, events, membership }: ClusterSources): CollectedMetric[] {
   return [
     family('gauge', 'member', '1 in the cluster; 0 after leaving or being evicted.', () => [
-      [{}, standing() === 'member' ? 1 : 0],
+      [{}, membership() === 'member' ? 1 : 0],
     ]),
     family(
       'gauge',
       'hosts',
-      'Hosts as this one sees them, itself included; lost ones are looked for.',
+      'Hosts by state as this node sees them, including itself. Lost hosts are still contacted.',
       () => {
-        const hosts = hostsInView(machine, standing());
+        const hosts = hostsInView(machine, membership());
         const suspects = hosts.filter(({ state }) => state === 'suspect').length;
         return [
           [{ state: 'alive' }, hosts.length - suspects],
           [{ state: 'suspect' }, suspects],
-          [{ state: 'lost' }, standing() === 'member' ? machine.lostHosts().length : 0],
+          [{ state: 'lost' }, membership() === 'member' ? machine.lostHosts().length : 0],
         ];
       },
     ),
     family('gauge', 'view_fingerprint', 'The same on all hosts once they see the same hosts.', () => [
-      [{}, fingerprint(hostsInView(machine, standing()).map(({ record }) => record.id))],
+      [{}, fingerprint(hostsInView(machine, membership()).map(({ record }) => record.id))],
     ]),
-    family('gauge', 'health_score', 'Local health multiplier: 0 is well, 8 the worst.', () => [
+    family('gauge', 'health_score', 'Local health multiplier: 0 is healthy, 8 the worst.', () => [
       [{}, machine.healthScore()],
     ]),
-    family('gauge', 'incarnation', 'How often this host had to renew what it says of itself.', () => [
-      [{}, machine.self.incarnation],
-    ]),
+    family(
+      'gauge',
+      'incarnation',
+      'Incarnation number: how often this host has had to reissue its record.',
+      () => [[{}, machine.self.incarnation]],
+    ),
     family('counter', 'events_total', 'Changes of the view since the start.', () =>
       [...events].map(([event, count]) => [{ event }, count] as const),
     ),
@@ -107,24 +109,28 @@ function protocolMetrics({ machine: { counters } }: ClusterSources): CollectedMe
   const count = (short: string, help: string, read: () => number) =>
     family('counter', short, help, () => [[{}, read()]]);
   return [
-    count('probes_total', 'Probes begun.', () => counters.probes),
+    count('probes_total', 'Probes started.', () => counters.probes),
     count('probe_failures_total', 'Probes without any answer.', () => counters.probeFailures),
-    count('indirect_probes_total', 'Probes that others were asked to make.', () => counters.indirectProbes),
+    count(
+      'indirect_probes_total',
+      'Probes that other hosts were asked to relay.',
+      () => counters.indirectProbes,
+    ),
     count('suspicions_total', 'Hosts that came under suspicion.', () => counters.suspicions),
-    count('refutations_total', 'Rumours about this host that it contradicted.', () => counters.refutations),
-    count('failures_total', 'Hosts that were held as failed.', () => counters.failures),
+    count('refutations_total', 'Rumours about this host that it refuted.', () => counters.refutations),
+    count('failures_total', 'Hosts that were declared failed.', () => counters.failures),
     count('heals_total', 'Lost hosts that were found again.', () => counters.heals),
-    family('counter', 'rumours_total', 'Rumours told and heard.', () => [
+    family('counter', 'rumours_total', 'Rumours sent and received.', () => [
       [{ direction: 'out' }, counters.rumoursSent],
       [{ direction: 'in' }, counters.rumoursHeard],
     ]),
-    family('counter', 'joins_total', 'Joins asked for and heard.', () => [
+    family('counter', 'joins_total', 'Join requests sent and received.', () => [
       [{ direction: 'out' }, counters.joinsSent],
       [{ direction: 'in' }, counters.joinsHeard],
     ]),
     count('map_repairs_total', 'Comparisons of host maps that differed.', () => counters.mapRepairs),
     count('map_resends_total', 'Changes of the host map sent again.', () => counters.mapResends),
-    count('map_malformed_total', 'Messages about the host map that were none.', () => counters.mapMalformed),
+    count('map_malformed_total', 'Malformed messages about the host map.', () => counters.mapMalformed),
   ];
 }
 
@@ -137,12 +143,17 @@ function networkMetrics({ machine, driver }: ClusterSources): CollectedMetric[] 
       [{ path: 'stream', direction: 'in' }, counters.streamPacketsIn],
       [{ path: 'stream', direction: 'out' }, counters.streamPacketsOut],
     ]),
-    family('counter', 'packet_bytes_total', 'Their bytes, without the headers of IP, UDP and TCP.', () => [
-      [{ path: 'datagram', direction: 'in' }, counters.datagramBytesIn],
-      [{ path: 'datagram', direction: 'out' }, counters.datagramBytesOut],
-      [{ path: 'stream', direction: 'in' }, counters.streamBytesIn],
-      [{ path: 'stream', direction: 'out' }, counters.streamBytesOut],
-    ]),
+    family(
+      'counter',
+      'packet_bytes_total',
+      'Bytes of cluster packets, without IP, UDP and TCP headers.',
+      () => [
+        [{ path: 'datagram', direction: 'in' }, counters.datagramBytesIn],
+        [{ path: 'datagram', direction: 'out' }, counters.datagramBytesOut],
+        [{ path: 'stream', direction: 'in' }, counters.streamBytesIn],
+        [{ path: 'stream', direction: 'out' }, counters.streamBytesOut],
+      ],
+    ),
     family('counter', 'refused_packets_total', 'Packets that were dropped unread.', () => [
       [{ reason: 'key' }, counters.refusedKey],
       [{ reason: 'replay' }, counters.refusedReplay],
@@ -155,20 +166,20 @@ function networkMetrics({ machine, driver }: ClusterSources): CollectedMetric[] 
         reason => [{ reason }, refusals.filter(({ why }) => why === reason).length] as const,
       );
     }),
-    family('counter', 'unreachable_total', 'Packets that the network said did not arrive.', () => [
+    family('counter', 'unreachable_total', 'Packets that the network reported as undeliverable.', () => [
       [{ path: 'datagram' }, counters.unreachableDatagram],
       [{ path: 'stream' }, counters.unreachableStream],
     ]),
     family(
       'counter',
       'oversize_total',
-      'Messages too large for a datagram, sent by stream, or for both, dropped.',
+      'Messages too large for a datagram: promoted to a stream, or dropped if too large for that too.',
       () => [
         [{ outcome: 'promoted' }, counters.promoted],
         [{ outcome: 'dropped' }, counters.tooLarge],
       ],
     ),
-    family('counter', 'refused_connections_total', 'Connections of others that were turned away.', () => {
+    family('counter', 'refused_connections_total', 'Incoming connections that were refused.', () => {
       const stats = driver.stats();
       return [
         [{ reason: 'tls' }, stats?.tlsFailed ?? 0],
@@ -179,7 +190,7 @@ function networkMetrics({ machine, driver }: ClusterSources): CollectedMetric[] 
     family(
       'counter',
       'send_failures_total',
-      'Packets that did not leave, and names that did not resolve.',
+      'Packets that could not be sent, and names that did not resolve.',
       () => {
         const stats = driver.stats();
         return [

@@ -7,30 +7,30 @@ import { collected } from './cluster.js';
 import type { CollectedMetric, Sample } from './prometheus.js';
 
 export interface KvMetricsSource extends KvSource {
-  /** Frames of stores that were dropped for want of room, since the start. */
+  /** The number of store frames dropped since the start because a buffer was full. */
   readonly dropped: { readonly out: number; readonly in: number };
 }
 
-/** Until the stores of this node have said what their balancers did. */
-const ASKED_MS_MAX = 1_000;
+/** How long a scrape waits for the balancer reports of this node's stores. */
+const REPORT_TIMEOUT_MS = 1_000;
 
-/** The families of the replicated storage, `shoalmq_kv_*`, as this node sees it and as its own stores have it; all groups together. */
+/** Returns the `shoalmq_kv_*` metrics: the replicated storage as this node sees it, summed over all groups. */
 export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetric[] {
   const gauge = (short: string, help: string, read: Parameters<typeof collected>[3]) =>
     collected('gauge', `shoalmq_kv_${short}`, help, read);
-  const ranges = () => groups.map(kv => rangesReport(kv.accounts.view()).ranges);
+  const ranges = () => groups.map(kv => rangesReport(kv.statuses.view()).ranges);
   const dropped = (direction: 'in' | 'out') =>
     [{ direction }, groups.reduce((sum, kv) => sum + kv.dropped[direction], 0)] as const;
   return [
     gauge('stores', 'Stores of the cluster as this node sees them.', () => {
-      const stores = groups.flatMap(kv => storesReport(kv.accounts.view(), kv.ownStores, 0).stores);
+      const stores = groups.flatMap(kv => storesReport(kv.statuses.view(), kv.ownStores, 0).stores);
       return STORE_STATES.map(
         state => [{ state }, stores.filter(store => store.state === state).length] as const,
       );
     }),
     gauge(
       'ranges',
-      'Ranges that stores share, as this node sees them; alert on no_quorum and no_leader.',
+      'Replicated ranges by state, as this node sees them; alert on no_quorum and no_leader.',
       () => {
         const rows = ranges().flat();
         return servicesOf(rows).flatMap(service =>
@@ -41,28 +41,32 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
         );
       },
     ),
-    gauge('key_spaces', 'Beginnings of a service that hold data; more than 1 want an operator.', () => {
-      const all = ranges();
-      return servicesOf(all.flat()).map(
-        service => [{ service }, Math.max(...all.map(rows => keySpaces(rows, service)))] as const,
-      );
-    }),
+    gauge(
+      'key_spaces',
+      'Separately bootstrapped key spaces of a service that hold data; more than 1 needs an operator.',
+      () => {
+        const all = ranges();
+        return servicesOf(all.flat()).map(
+          service => [{ service }, Math.max(...all.map(rows => keySpaces(rows, service)))] as const,
+        );
+      },
+    ),
     collected(
       'counter',
       'shoalmq_kv_relay_dropped_total',
-      'Frames between stores that the main thread found no room for; they are sent again.',
+      'Frames between stores that the main thread dropped under congestion; they are sent again.',
       () => [dropped('out'), dropped('in')],
     ),
     balancerMetric(
       groups,
       'commands',
-      'Commands that balancers of this node gave.',
+      'Commands issued by the balancers of this node.',
       ({ commands }) => commands,
     ),
     balancerMetric(
       groups,
       'command_failures',
-      'Those that were refused or failed.',
+      'Balancer commands that were refused or failed.',
       ({ failures }) => failures,
     ),
   ];
@@ -77,7 +81,7 @@ function servicesOf(rows: readonly RangeRow[]): readonly string[] {
   return [...new Set(rows.map(({ service }) => service))].sort();
 }
 
-/** Store threads have these, so they are asked when somebody scrapes. */
+/** Creates a balancer metric. The store threads hold the figures, so each scrape queries them. */
 function balancerMetric(
   groups: readonly KvMetricsSource[],
   short: string,
@@ -98,7 +102,7 @@ function balancerMetric(
 }
 
 async function reportsOf(kv: KvMetricsSource, store: number): Promise<readonly BalancerReport[]> {
-  const result = await PATIENCE.inTime(kv.steer(store, BALANCERS_ORDER), ASKED_MS_MAX);
+  const result = await PATIENCE.inTime(kv.steer(store, BALANCERS_ORDER), REPORT_TIMEOUT_MS);
   const answer = result?.kind === 'ok' ? decodeAnswer(result.value) : undefined;
   return answer?.kind === 'balancers' ? answer.balancers : [];
 }

@@ -1,15 +1,17 @@
-/** Minutes that are averaged over. */
+/** The averaging windows, in minutes. */
 export const LOAD_WINDOWS = [1, 5, 15] as const;
 
-/** How many there are a minute, as moving averages that forget as those of `uptime` do. */
+/** A rate per minute, as exponential moving averages like the load averages of `uptime`. */
 export class Load {
   private readonly averages = LOAD_WINDOWS.map(() => 0);
   private count = 0;
 
-  /** `count`: of all since the start; `minutes`: since the last call. One average for each window. */
-  look(count: number, minutes: number): readonly number[] {
+  /**
+   * Returns one average for each window. `count` is the total since the start, `minutes` the time since the last call.
+   */
+  update(count: number, minutes: number): readonly number[] {
     if (minutes <= 0) return this.averages;
-    // A thread that died began to count anew.
+    // The total falls when a thread restarts and counts from 0 again.
     const perMinute = Math.max(0, count - this.count) / minutes;
     this.count = count;
     for (const [index, window] of LOAD_WINDOWS.entries()) {

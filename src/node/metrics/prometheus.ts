@@ -12,7 +12,7 @@ export interface Sample {
   readonly value: number;
 }
 
-/** What a prom-client registry asks of a metric. */
+/** The interface that a prom-client registry requires of a metric. */
 export interface CollectedMetric {
   readonly name: string;
   readonly help: string;
@@ -20,7 +20,7 @@ export interface CollectedMetric {
   get(): Promise<{ name: string; help: string; type: string; values: Sample[]; aggregator: string }>;
 }
 
-/** Every family of `base/metrics`, read from all threads when it is asked for. */
+/** Returns every metric family of `base/metrics.ts`. Each scrape reads the counters of all threads. */
 export function collectFamilies(threads: () => readonly ThreadCounters[]): CollectedMetric[] {
   return METRICS.map(family => {
     const { name, help, type } = family;
@@ -44,7 +44,7 @@ interface Combination {
   readonly labels: Record<string, string>;
 }
 
-/** The labels of each value of a family; values that stand for nothing are left out. */
+/** Returns the labels of each value of a family. It skips unused slots, whose label value is empty. */
 export function labelCombinations({ base, size, labels, type }: MetricFamily): Combination[] {
   if (type === 'histogram') return [];
   const combinations: Combination[] = [];
@@ -68,7 +68,7 @@ function samples(combinations: readonly Combination[], { thread, block }: Thread
   }));
 }
 
-/** Cumulative, as the text format wants them. */
+/** Returns cumulative buckets, as the Prometheus text format requires. */
 function histogramSamples({ name, base, bounds }: MetricFamily, { thread, block }: ThreadCounters): Sample[] {
   const { values } = block;
   let count = 0;
@@ -77,7 +77,7 @@ function histogramSamples({ name, base, bounds }: MetricFamily, { thread, block 
     const le = bound === Number.POSITIVE_INFINITY ? '+Inf' : String(Number(bound.toPrecision(9)));
     return { metricName: `${name}_bucket`, labels: { le, thread }, value: count };
   });
-  // The count is the last bucket's, not the stored one: a thread may have counted in between.
+  // The count comes from the buckets, not from the stored count, which the thread may have raised meanwhile.
   return [
     ...buckets,
     { metricName: `${name}_sum`, labels: { thread }, value: values[base + bounds.length + 1]! },

@@ -9,7 +9,7 @@ import {
 } from '../../base/metrics.js';
 import type { Mesh } from '../../shard/mesh.js';
 
-/** Copies what a thread's ports have counted into its block; called about once a second. */
+/** Copies the counters of a thread's mesh ports into its counter block. Called about once a second. */
 export function sampleRings(mesh: Mesh, { values }: CounterBlock): void {
   let framesSent = 0;
   let bytesSent = 0;

@@ -4,7 +4,7 @@ import type { RpcHost } from '../cluster/rpc-host.js';
 import { collected, type Values } from './cluster.js';
 import type { CollectedMetric } from './prometheus.js';
 
-/** The families of calls between nodes, `shoalmq_rpc_*`; all 0 before the start. */
+/** Returns the `shoalmq_rpc_*` metrics of calls between nodes. They are 0 until the RPC port opens. */
 export function rpcMetrics(hostOf: () => RpcHost | undefined): CollectedMetric[] {
   const server = (
     type: 'counter' | 'gauge',
@@ -40,12 +40,17 @@ export function rpcMetrics(hostOf: () => RpcHost | undefined): CollectedMetric[]
   ];
 }
 
-/** The families of groups of hosts and their messages, `shoalmq_overlay_*`. */
+/** Returns the `shoalmq_overlay_*` metrics of agents (groups of hosts) and their messages. */
 export function overlayMetrics(overlay: Overlay): CollectedMetric[] {
   const one = (type: 'counter' | 'gauge', short: string, help: string, read: () => number) =>
     collected(type, `shoalmq_overlay_${short}`, help, () => [[{}, read()]]);
   return [
-    one('gauge', 'agents', 'Groups that this host is in, or was.', () => overlay.entries().agents!),
+    one(
+      'gauge',
+      'agents',
+      'Agents (groups of hosts) that this host belongs or belonged to.',
+      () => overlay.entries().agents!,
+    ),
     one(
       'gauge',
       'entries',
@@ -59,7 +64,12 @@ export function overlayMetrics(overlay: Overlay): CollectedMetric[] {
       () => overlay.entries().unacknowledged ?? 0,
     ),
     one('counter', 'resent_messages_total', 'Reliable messages sent again.', () => overlay.retries),
-    one('counter', 'malformed_messages_total', 'Payloads that were no messages.', () => overlay.malformed),
+    one(
+      'counter',
+      'malformed_messages_total',
+      'Payloads that could not be decoded.',
+      () => overlay.malformed,
+    ),
   ];
 }
 

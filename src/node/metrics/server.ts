@@ -5,13 +5,13 @@ import { packageVersion } from '../process/version.js';
 import { collected } from './cluster.js';
 import { type CollectedMetric, collectFamilies, type ThreadCounters } from './prometheus.js';
 
-/** What `/healthz` and `/readyz` say. */
+/** The status that `/healthz` and `/readyz` report. */
 export interface NodeStatus {
-  /** False when the node cannot get well by itself: restart it. */
+  /** False when the node cannot recover by itself and must be restarted. */
   readonly healthy: boolean;
-  /** False while clients should be sent elsewhere: starting, stopping, or a thread missing. */
+  /** False while clients should go elsewhere, for example during start-up, shutdown or the restart of a thread. */
   readonly ready: boolean;
-  /** Why not, in words; empty when all is well. */
+  /** Describes each problem. Empty when there is none. */
   readonly reasons: readonly string[];
 }
 
@@ -19,14 +19,14 @@ export interface MetricsServerOptions {
   readonly host: string;
   /** 0 takes any free port. */
   readonly port: number;
-  /** The threads that count now; asked at each scrape, since threads come and go. */
+  /** Returns the current threads. It is called at each scrape, because threads start and stop. */
   threads(): readonly ThreadCounters[];
   status(): NodeStatus;
-  /** Families that no thread's counters hold. */
+  /** Further metric families that are not in any thread's counter block. */
   readonly more?: readonly CollectedMetric[];
 }
 
-/** So that a dashboard tells nodes of two releases apart. */
+/** Reports the release, so that a dashboard can tell nodes of different releases apart. */
 export function releaseMetric(): CollectedMetric {
   const help = 'Always 1, with the release of ShoalMQ as a label.';
   return collected('gauge', 'shoalmq_build_info', help, () => [[{ version: packageVersion() }, 1]]);
@@ -45,7 +45,7 @@ export async function openMetricsServer(options: MetricsServerOptions): Promise<
   collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: PROCESS_LOOP_PRECISION_MS });
   const families = [releaseMetric(), ...collectFamilies(options.threads), ...(options.more ?? [])];
   for (const family of families) {
-    // prom-client's own histogram cannot be given bucket counts; a registry asks no more of a metric than this.
+    // prom-client's histogram cannot take ready bucket counts, and a registry needs only the CollectedMetric interface.
     registry.registerMetric(family as unknown as Metric<string>);
   }
   let rendering: Promise<string> | undefined;

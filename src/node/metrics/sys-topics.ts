@@ -41,7 +41,7 @@ const MINUTE_MS = 60_000;
 
 type Value = readonly [topic: string, value: string | number];
 
-/** What is counted from the start on: its topic, its name among the averages a minute, or both. */
+/** The counters since the start. Each has a `topic` for its total, a `load` name for its averages, or both. */
 const COUNTS: readonly { topic?: string; load?: string; of(blocks: readonly CounterBlock[]): number }[] = [
   {
     topic: 'messages/received',
@@ -59,7 +59,7 @@ const COUNTS: readonly { topic?: string; load?: string; of(blocks: readonly Coun
     load: 'publish/sent',
     of: blocks => total(blocks, DELIVERIES, QOS_LEVELS),
   },
-  // Of a full queue, and of a reader too slow.
+  // Counts drops caused by a full queue or a slow consumer.
   {
     topic: 'publish/messages/dropped',
     load: 'publish/dropped',
@@ -84,7 +84,7 @@ function socketsOf(blocks: readonly CounterBlock[]): number {
   return sockets;
 }
 
-/** Publishes them now and every `intervalSeconds`; never with 0. */
+/** Publishes the `$SYS` topics now and every `intervalSeconds`. An interval of 0 turns them off. */
 export function announceSys(
   intervalSeconds: number,
   blocks: readonly CounterBlock[],
@@ -98,8 +98,8 @@ export function announceSys(
 }
 
 /**
- * `$SYS/broker/…`: what the node is doing, as retained messages with mosquitto's names and meanings (mosquitto(8)), and
- * two of our own, `sessions/persistent` and `memory/resident`. They are published in the default tenant.
+ * Publishes the node's statistics under `$SYS/broker/` as retained messages of the default tenant. Names and meanings
+ * follow mosquitto(8), except for `sessions/persistent` and `memory/resident`, which only ShoalMQ has.
  */
 export class SysTopics {
   private readonly writer = new ByteWriter(256);
@@ -107,15 +107,15 @@ export class SysTopics {
   private readonly startedMs: number;
   private readonly version: string;
   private readonly loads: Load[] = [];
-  private lookedMs: number;
-  private connectedMost = 0;
-  private heapMost = 0;
+  private sampledMs: number;
+  private connectedPeak = 0;
+  private heapPeak = 0;
 
-  /** Times are of a clock that nobody sets. */
+  /** All times must come from a monotonic clock. */
   constructor(version: string, nowMs: number) {
     this.version = version;
     this.startedMs = nowMs;
-    this.lookedMs = nowMs;
+    this.sampledMs = nowMs;
   }
 
   /** Hands one frame per topic to `send`; the bytes are valid during the call. */
@@ -141,36 +141,36 @@ export class SysTopics {
     const disconnected = total(blocks, SESSIONS + 2);
     const retained = total(blocks, RETAINED);
     const { heapUsed, rss } = process.memoryUsage();
-    this.connectedMost = Math.max(this.connectedMost, connected);
-    this.heapMost = Math.max(this.heapMost, heapUsed);
+    this.connectedPeak = Math.max(this.connectedPeak, connected);
+    this.heapPeak = Math.max(this.heapPeak, heapUsed);
     return [
       ['version', `ShoalMQ ${this.version}`],
       ['uptime', `${Math.floor((nowMs - this.startedMs) / 1000)} seconds`],
       ['clients/connected', connected],
       ['clients/disconnected', disconnected],
       ['clients/total', connected + disconnected],
-      ['clients/maximum', this.connectedMost],
+      ['clients/maximum', this.connectedPeak],
       ['sessions/persistent', total(blocks, SESSIONS + 1)],
       ['subscriptions/count', total(blocks, SUBSCRIPTIONS)],
       ['retained messages/count', retained],
       ['store/messages/count', retained + total(blocks, QUEUED)],
       ['store/messages/bytes', total(blocks, RETAINED_BYTES) + total(blocks, QUEUED_BYTES)],
       ['heap/current', heapUsed],
-      ['heap/maximum', this.heapMost],
+      ['heap/maximum', this.heapPeak],
       ['memory/resident', rss],
     ];
   }
 
   private counts(blocks: readonly CounterBlock[], nowMs: number): Value[] {
-    const minutes = (nowMs - this.lookedMs) / MINUTE_MS;
-    this.lookedMs = nowMs;
+    const minutes = (nowMs - this.sampledMs) / MINUTE_MS;
+    this.sampledMs = nowMs;
     const values: Value[] = [];
     for (const [index, { topic, load, of }] of COUNTS.entries()) {
       const count = of(blocks);
       if (topic !== undefined) values.push([topic, count]);
       if (load === undefined) continue;
       this.loads[index] ??= new Load();
-      const averages = this.loads[index].look(count, minutes);
+      const averages = this.loads[index].update(count, minutes);
       for (const [at, window] of LOAD_WINDOWS.entries())
         values.push([`load/${load}/${window}min`, averages[at]!.toFixed(2)]);
     }

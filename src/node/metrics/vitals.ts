@@ -16,14 +16,14 @@ const BEATS_PER_SAMPLE = 10;
 const SAMPLES_KEPT = 10;
 
 export interface Vitals extends Closable {
-  /** The largest of the last ten seconds. */
+  /** Returns the largest event-loop delay of the last ten seconds. */
   loopDelayMs(): number;
 }
 
 /**
- * Measures the thread that calls it into its own block: how late a timer comes ten times a second (the
- * event-loop delay), and once a second memory and how busy the loop was. Keeps no thread alive. From now on and until it is
- * closed, the thread counts as one that has to live (threads/watchdog.ts).
+ * Measures the calling thread into its counter block: the event-loop delay ten times a second, and memory and loop
+ * utilization once a second. The timer does not keep the thread alive. Until the result is closed, the watchdog
+ * (threads/watchdog.ts) expects this thread to wake regularly.
  */
 export function startVitals(block: CounterBlock): Vitals {
   const recent = new Float64Array(SAMPLES_KEPT);

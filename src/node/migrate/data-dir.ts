@@ -12,49 +12,49 @@ import { recordsOf } from '../../store/transfer/export.js';
 import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
 import { RANGES } from '../threads/open-engine.js';
-import { FORMER, FORMER_LAYOUT, V2Store } from './v2-store.js';
+import { V2_LAYOUT, V2_STORE_DIR, V2Store } from './v2-store.js';
 
 /**
- * The data directory of a node that does not run, of this release or an older one, to be read by whoever brings what is in
- * it to a cluster. It stays as it is.
+ * Reads the data directory of a stopped node, of this release or an older one, for an import into a cluster. The
+ * directory is not modified.
  */
 export class V2DataDir implements Closable {
-  /** Names what it holds to the cluster: another number as soon as that has changed. */
+  /** Identifies this import to the cluster. The number changes whenever the directory's contents change. */
   readonly source: number;
-  /** Of each group of stores that the node kept. */
+  /** One engine for each store group of the node. */
   private readonly engines: readonly LmdbEngine[];
   private readonly states: readonly StoredState[];
 
   private constructor(paths: readonly string[], isPresent: boolean, source: number) {
     this.source = source;
     this.engines = paths.map(path => new LmdbEngine({ path, durability: 'flush', keepsFormat: true }));
-    this.states = this.engines.map(engine => new StoredState(engine, isPresent ? PRESENT : FORMER_LAYOUT));
+    this.states = this.engines.map(engine => new StoredState(engine, isPresent ? CURRENT_LAYOUT : V2_LAYOUT));
   }
 
-  /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE, and what LmdbEngine throws. */
+  /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE or an error of LmdbEngine. */
   static async open(dataDir: string): Promise<V2DataDir> {
     assertUnlocked(dataDir);
     const isKnown = versionOf(dataDir) !== undefined;
     const present = databasesIn([dataDir, ...groupFolders(dataDir)], RANGES);
-    const paths = present.length > 0 ? present : databasesIn([dataDir], FORMER);
+    const paths = present.length > 0 ? present : databasesIn([dataDir], V2_STORE_DIR);
     if (!isKnown || paths.length === 0)
-      throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `${dataDir} is no data directory of a ShoalMQ`, {
-        remedy: 'Name the folder that was node.dataDir: a file "version" is in it.',
+      throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `${dataDir} is not a ShoalMQ data directory`, {
+        remedy: 'Name the folder that was node.dataDir: it contains a file named "version".',
       });
-    if (V2Store.isWaiting(dataDir))
+    if (V2Store.isMigrationPending(dataDir))
       throw new ShoalError(
         'SHOAL_DATA_DIR_UNUSABLE',
-        `the node of ${dataDir} was stopped while it took over what an older release had stored`,
+        `the node of ${dataDir} was stopped while it was migrating the data of an older release`,
         {
-          remedy: 'Start this node once more, and stop it when its log says that all is taken over.',
+          remedy: 'Start this node once more, and stop it when its log says that the migration is complete.',
         },
       );
-    const opened = new V2DataDir(paths, present.length > 0, await numberOf(paths));
+    const opened = new V2DataDir(paths, present.length > 0, await fingerprintOf(paths));
     if (!opened.hasTenantTwice()) return opened;
     await opened.close();
     throw new ShoalError(
       'SHOAL_DATA_DIR_UNUSABLE',
-      `the node of ${dataDir} was stopped while a tenant was moved`,
+      `the node of ${dataDir} was stopped while a tenant was being moved`,
       {
         remedy: 'Start this node once more, and stop it when the move is finished.',
       },
@@ -70,7 +70,7 @@ export class V2DataDir implements Closable {
     });
   }
 
-  /** Retained messages, sessions, and the entries of the map that the node had. Bodies are valid until the next. */
+  /** Yields retained messages, sessions and map entries. A record's body is valid until the next record. */
   *records(): Generator<StateRecord> {
     for (const service of SERVICES) for (const state of this.states) yield* recordsOf(state, service);
     const writer = new ByteWriter(1024);
@@ -96,8 +96,8 @@ function databasesIn(folders: readonly string[], name: string): string[] {
   return folders.map(folder => join(folder, name)).filter(path => existsSync(join(path, FILE)));
 }
 
-/** Made from all bytes of the databases; never 0. */
-async function numberOf(paths: readonly string[]): Promise<number> {
+/** Returns a hash of all bytes of the databases. It is never 0. */
+async function fingerprintOf(paths: readonly string[]): Promise<number> {
   const hash = createHash('sha256');
   for (const path of paths) for await (const piece of createReadStream(join(path, FILE))) hash.update(piece);
   return Number(hash.digest().readBigUInt64BE() >> 11n) || 1;

@@ -6,21 +6,22 @@ import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import type { StoreRanges } from '../../store/store.js';
 import type { V2Store } from './v2-store.js';
 
-/** Handed in by one turn, before others have theirs. */
+/** How long one turn may submit migration steps before it yields to other work. */
 const TURN_MS = 20;
-const SAY_MS = 5_000;
-/** Then it is looked at what is done, and the rest is said again. */
+const PROGRESS_LOG_MS = 5_000;
+/** After this time-out the migration checks its progress and submits the missing steps again. */
 const DONE_MS_MAX = 60_000;
 
 /**
- * Hands the cluster what this node had stored by itself: first its retained messages, then its sessions, as fast as they are
- * kept. Each is a step, and the ranges know how many they have done (kv/coprocessor/import-progress.ts): so it ends when all are, and whatever is
- * lost on the way, or with this process, is said again and done once.
+ * Migrates this node's v2 store into the replicated ranges: first the retained messages, then the sessions, as fast as
+ * the ranges commit them. Each item is a numbered step, and the ranges record how many steps they have applied
+ * (kv/coprocessor/import-progress.ts). A step that is lost in transit or in a crash is submitted again and applied only
+ * once.
  *
- * Of two retained messages of a topic the newer one stays; of sessions see inbox/state/import.ts.
+ * If a topic has two retained messages, the newer one stays. inbox/state/import.ts decides between two sessions.
  */
 export class Migration implements Closable {
-  private readonly former: V2Store;
+  private readonly v2Store: V2Store;
   private readonly ranges: StoreRanges;
   private readonly log: Log;
   private readonly nowMs: () => number;
@@ -29,50 +30,50 @@ export class Migration implements Closable {
   private readonly tenants = new Set<string>();
   private messages = 0;
   private sessions = 0;
-  /** Sessions, and further parts of their queues. */
+  /** Counts the steps for sessions: one for each session and one for each further part of its queue. */
   private parts = 0;
-  private saidMs: number;
-  /** All has been said; it is waited for. */
-  private isGiven = false;
+  private loggedMs: number;
+  /** All steps have been submitted, and the migration waits for them to be applied. */
+  private isSubmitted = false;
   isDone = false;
 
   constructor(
-    former: V2Store,
+    v2Store: V2Store,
     ranges: StoreRanges,
     log: Log,
     { nowMs, monotonicMs }: { readonly nowMs: () => number; readonly monotonicMs: () => number },
   ) {
-    this.former = former;
+    this.v2Store = v2Store;
     this.ranges = ranges;
     this.log = log;
     this.nowMs = nowMs;
     this.monotonicMs = monotonicMs;
-    this.saidMs = monotonicMs();
+    this.loggedMs = monotonicMs();
     log.info(
       {},
-      'taking over the sessions and retained messages of an older release; apply-0 and match-0 stay as they are',
+      'migrating the sessions and retained messages of an older release; apply-0 and match-0 stay as they are',
     );
   }
 
-  /** What the ranges have done of it. */
+  /** The number of steps that the ranges have applied. */
   get done(): number {
-    const { ranges, former } = this;
-    return ranges.retain.adopted(former.source) + ranges.inbox.adopted(former.source);
+    const { ranges, v2Store } = this;
+    return ranges.retain.importedSteps(v2Store.source) + ranges.inbox.importedSteps(v2Store.source);
   }
 
   private *run(): Generator<void> {
-    const { former, ranges } = this;
-    const { source } = former;
+    const { v2Store, ranges } = this;
+    const { source } = v2Store;
     const messagesDone = ranges.retain.importedSteps(source);
     const partsDone = ranges.inbox.importedSteps(source);
     this.messages = this.sessions = this.parts = 0;
-    for (const { tenant, message } of former.state.retained()) {
+    for (const { tenant, message } of v2Store.state.retained()) {
       this.tenants.add(tenant);
       if (++this.messages <= messagesDone) continue;
       ranges.retain.importMessage(source, this.messages, tenant, message);
       yield;
     }
-    for (const { session, more } of former.state.sessions(this.nowMs())) {
+    for (const { session, more } of v2Store.state.sessions(this.nowMs())) {
       this.tenants.add(session.tenant);
       this.sessions++;
       if (++this.parts > partsDone) {
@@ -95,52 +96,52 @@ export class Migration implements Closable {
     }
   }
 
-  /** More can be said in the next turn. */
+  /** Whether the next turn can submit more steps. */
   get isReady(): boolean {
-    return !this.isGiven && this.ranges.isStored && !this.ranges.holdsMuch;
+    return !this.isSubmitted && this.ranges.isStored && !this.ranges.hasBacklog;
   }
 
-  /** To be called in each turn, before that of the ranges. */
+  /** Submits the next steps. Call it in every turn, before the turn of the ranges. */
   turn(): void {
     const endMs = this.monotonicMs() + TURN_MS;
     while (this.isReady && this.monotonicMs() < endMs) {
       this.steps ??= this.run();
       if (this.steps.next().done !== true) continue;
-      this.isGiven = true;
+      this.isSubmitted = true;
       this.ranges.whenDone(() => this.end(), DONE_MS_MAX);
     }
-    if (this.isDone || this.monotonicMs() - this.saidMs < SAY_MS) return;
-    this.saidMs = this.monotonicMs();
-    this.log.info({ done: this.done }, 'still taking over');
+    if (this.isDone || this.monotonicMs() - this.loggedMs < PROGRESS_LOG_MS) return;
+    this.loggedMs = this.monotonicMs();
+    this.log.info({ done: this.done }, 'still migrating');
   }
 
   private end(): void {
-    const { messages: retained, sessions, parts, former, done } = this;
+    const { messages: retained, sessions, parts, v2Store, done } = this;
     if (done < retained + parts) {
-      // No majority took some of it in time.
+      // Some steps were not committed in time, so the migration resumes from the recorded progress.
       this.steps = undefined;
-      this.isGiven = false;
+      this.isSubmitted = false;
       return;
     }
-    former.done();
+    v2Store.markMigrated();
     this.isDone = true;
     const { placements } = this.ranges.inbox;
     const tenants = [...this.tenants].filter(tenant => placements?.isMovedOut(tenant));
     if (tenants.length > 0)
       this.log.warn(
         { tenants },
-        'all is taken over but tenants of other groups: "shoalmq import" of a copy of the old directory brings them there',
+        'the migration is complete except for tenants of other store groups; run "shoalmq import" on a copy of the old directory to import them',
       );
     else
       this.log.info(
         { retained, sessions },
-        'all is taken over; the folders apply-0 and match-0 of the data directory can be removed',
+        'the migration is complete; the folders apply-0 and match-0 of the data directory can be removed',
       );
-    void former.close();
+    void v2Store.close();
   }
 
-  /** What is not done is begun anew by the next start. */
+  /** Closes the v2 store. The next start resumes an unfinished migration. */
   async close(): Promise<void> {
-    if (!this.isDone) await this.former.close();
+    if (!this.isDone) await this.v2Store.close();
   }
 }

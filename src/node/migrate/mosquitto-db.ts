@@ -1,9 +1,10 @@
 import { ShoalError } from '../../base/errors.js';
 
 /**
- * Reads a mosquitto.db: format 5 (mosquitto 1.6) and 6 (2.0), whose `persist.h` describes it. After a magic text, a
- * checksum that nobody writes, and the version come chunks of `u32 kind, u32 length, body`. Lengths, counts and packet
- * ids are big-endian, the numbers of 8 bytes as the machine has them: little-endian on all that mosquitto is built for.
+ * The contents of a mosquitto.db in format 5 (mosquitto 1.6) or 6 (2.0), as mosquitto's `persist.h` describes them. The
+ * file starts with a magic string, an unused checksum and the version, followed by chunks of `u32 kind, u32 length,
+ * body`. Lengths, counts and packet ids are big-endian. 64-bit numbers have the machine's byte order, which is
+ * little-endian on all of mosquitto's platforms.
  */
 export interface MosquittoDb {
   readonly sessions: readonly StoredSession[];
@@ -16,23 +17,23 @@ export interface StoredMessage {
   /** The MQTT 5 property block, without its length. */
   readonly properties: Buffer;
   readonly qos: number;
-  /** Wall clock, seconds; 0 for never. */
+  /** The expiry time in seconds of the wall clock, or 0 for never. */
   readonly expiresAt: number;
 }
 
 export interface StoredSession {
   readonly clientId: string;
   readonly userName: string;
-  /** 0xffffffff for never. */
+  /** The session expiry interval. 0xffffffff means never. */
   readonly expirySeconds: number;
   readonly subscriptions: StoredSubscription[];
-  /** Not acknowledged by the client, in order. */
+  /** The messages that the client has not acknowledged, in order. */
   readonly queue: { readonly message: StoredMessage; readonly qos: number; readonly retain: boolean }[];
 }
 
 export interface StoredSubscription {
   readonly filter: string;
-  /** As SUBSCRIBE has them, without retain handling. */
+  /** The subscription options as in SUBSCRIBE, without Retain Handling. */
   readonly options: number;
   readonly id: number;
 }
@@ -41,9 +42,9 @@ const MAGIC = Buffer.from('\0\xb5\0mosquitto db', 'latin1');
 const HEADER_BYTES = MAGIC.length + 8;
 const CHUNK = { MESSAGE: 2, QUEUED: 3, RETAINED: 4, SUBSCRIPTION: 5, CLIENT: 6 } as const;
 const FORMATS = [5, 6];
-/** To the client; the other direction holds what a client has published and not yet released. */
+/** The direction of messages to the client. The other direction holds its QoS 2 messages that await PUBREL. */
 const OUTWARD = 1;
-/** PUBREC came: the client has the message, and only PUBREL is owed to it, perhaps again. */
+/** The states after PUBREC: the client has the message and is owed only a PUBREL. */
 const RECEIVED: readonly number[] = [6, 9];
 const NO_LOCAL_AND_AS_PUBLISHED = 12;
 
@@ -51,43 +52,43 @@ export function isMosquittoDb(bytes: Buffer): boolean {
   return bytes.subarray(0, MAGIC.length).equals(MAGIC);
 }
 
-/** Throws SHOAL_STORAGE_CORRUPT, and SHOAL_STORAGE_VERSION for formats that are older or newer. */
+/** Parses a mosquitto.db. Throws SHOAL_STORAGE_CORRUPT, or SHOAL_STORAGE_VERSION for an unsupported format. */
 export function readMosquittoDb(bytes: Buffer, file: string): MosquittoDb {
   if (!isMosquittoDb(bytes) || bytes.length < HEADER_BYTES)
-    throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${file} is no database of mosquitto`, {
-      remedy: 'Name the file that persistence_location and persistence_file of mosquitto.conf say.',
+    throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${file} is not a mosquitto database`, {
+      remedy: 'Name the file that persistence_location and persistence_file in mosquitto.conf point to.',
     });
   const format = bytes.readUInt32BE(MAGIC.length + 4);
   if (!FORMATS.includes(format))
     throw new ShoalError(
       'SHOAL_STORAGE_VERSION',
-      `${file} has format ${format}, read are ${FORMATS.join(' and ')}`,
+      `${file} has format ${format}; the supported formats are ${FORMATS.join(' and ')}`,
       {
         remedy: 'Start and stop a mosquitto 2.0 with it once, which writes format 6.',
       },
     );
-  const reading = new Reading(format);
+  const parser = new ChunkParser(format);
   for (let at = HEADER_BYTES; at < bytes.length; ) {
     const end = at + 8 <= bytes.length ? at + 8 + bytes.readUInt32BE(at + 4) : Number.POSITIVE_INFINITY;
-    if (end > bytes.length) throw cutShort(file);
+    if (end > bytes.length) throw truncatedError(file);
     try {
-      reading.take(bytes.readUInt32BE(at), new Fields(bytes.subarray(at + 8, end)));
+      parser.take(bytes.readUInt32BE(at), new Fields(bytes.subarray(at + 8, end)));
     } catch (error) {
-      if (error instanceof RangeError) throw cutShort(file);
+      if (error instanceof RangeError) throw truncatedError(file);
       throw error;
     }
     at = end;
   }
-  return { sessions: [...reading.sessions.values()], retained: reading.retained };
+  return { sessions: [...parser.sessions.values()], retained: parser.retained };
 }
 
-function cutShort(file: string): ShoalError {
-  return new ShoalError('SHOAL_STORAGE_CORRUPT', `${file} is not whole`, {
+function truncatedError(file: string): ShoalError {
+  return new ShoalError('SHOAL_STORAGE_CORRUPT', `${file} is truncated`, {
     remedy: 'Stop mosquitto, which writes the file anew, and try again.',
   });
 }
 
-class Reading {
+class ChunkParser {
   readonly sessions = new Map<string, StoredSession>();
   readonly retained: StoredMessage[] = [];
   private readonly messages = new Map<bigint, StoredMessage>();
@@ -133,11 +134,11 @@ class Reading {
     if (this.format > 5) {
       body.u16();
       userBytes = body.u16();
-      body.raw(4); // the structure is a multiple of 8 bytes
+      body.raw(4); // padding to a multiple of 8 bytes
     }
     const clientId = body.raw(idBytes).toString();
     const written = body.raw(userBytes).toString();
-    // Behind a client with a name, 2.0 gives one without a length all the same, and writes what lies there in memory.
+    // After a client with a user name, mosquitto 2.0 writes stale memory as the name of a client that has none.
     const userName = written.includes('\0') ? '' : written;
     const { subscriptions, queue } = this.session(clientId);
     this.sessions.set(clientId, { clientId, userName, expirySeconds, subscriptions, queue });
@@ -176,7 +177,7 @@ class Reading {
   }
 }
 
-/** Reads one after the other; throws a RangeError behind the end. */
+/** Reads the fields of a chunk in order. Throws a RangeError when it reads past the end. */
 class Fields {
   private readonly bytes: Buffer;
   private at = 0;
@@ -186,7 +187,7 @@ class Fields {
   }
 
   raw(length: number): Buffer {
-    if (this.at + length > this.bytes.length) throw new RangeError('behind the end');
+    if (this.at + length > this.bytes.length) throw new RangeError('read past the end');
     this.at += length;
     return this.bytes.subarray(this.at - length, this.at);
   }
@@ -207,7 +208,7 @@ class Fields {
     return this.raw(8).readBigUInt64LE(0);
   }
 
-  /** What is left, behind its length as MQTT writes it. */
+  /** Reads the optional property block, which starts with its length as an MQTT variable byte integer. */
   properties(): Buffer {
     if (this.at === this.bytes.length) return Buffer.alloc(0);
     let length = 0;

@@ -7,15 +7,15 @@ import { parseFilter } from '../../topic/topic.js';
 import type { MosquittoDb, StoredMessage, StoredSession } from './mosquitto-db.js';
 import { OfflineStore } from './offline-store.js';
 
-export interface Imported {
+export interface ImportResult {
   readonly sessions: number;
   readonly retained: number;
-  /** What did not come along, and why. */
+  /** Describes each item that was not imported, with the limit that excluded it. */
   readonly left: readonly string[];
 }
 
-/** Puts what a mosquitto.db holds into the stores of a node that does not run. Throws as `OfflineStore`. */
-export async function importMosquitto(found: MosquittoDb, config: Config, log: Log): Promise<Imported> {
+/** Imports a mosquitto.db into the store of a stopped node. Throws the errors of `OfflineStore`. */
+export async function importMosquitto(found: MosquittoDb, config: Config, log: Log): Promise<ImportResult> {
   const store = new OfflineStore(config, log);
   const nowMs = Date.now();
   const left: string[] = [];
@@ -49,7 +49,7 @@ function addSession(
   nowMs: number,
   left: string[],
 ): void {
-  // As whoever comes back will be placed: see plugin/plugin.ts.
+  // The tenant must be the one that the client gets when it reconnects (plugin/plugin.ts).
   const tenant = auth.passwordFile === undefined ? DEFAULT_TENANT : splitLogin(userName).tenant;
   const topicLimits = {
     levelsMax: limits.topicLevelsMax,
@@ -75,7 +75,7 @@ function addSession(
     left.push(`${dropped} messages for ${clientId} (limits.queueMessagesMax, limits.queueBytesMax)`);
 }
 
-/** Undefined when it has expired. */
+/** Converts a stored message. Returns undefined if it has expired. */
 function messageOf(stored: StoredMessage, retain: boolean, nowMs: number): Message | undefined {
   const expirySeconds = stored.expiresAt === 0 ? -1 : stored.expiresAt - Math.floor(nowMs / 1000);
   if (stored.expiresAt !== 0 && expirySeconds <= 0) return undefined;

@@ -21,20 +21,20 @@ import { StoreRanges } from '../../store/store.js';
 import { hashKeys } from '../../topic/hash.js';
 import { RANGES } from '../threads/open-engine.js';
 
-/** A message for one session, with the QoS and flag with which it gets it. */
-export interface Waiting {
+/** A message queued for one session, with the QoS and RETAIN flag of its delivery. */
+export interface QueuedMessage {
   readonly message: Message;
   readonly qos: number;
   readonly retain: boolean;
 }
 
-/** The mesh index of who asks, as if it were an mqtt thread. */
-const ASKER = 1;
-const MATCH = 2;
+/** The mesh index under which requests are sent, as if by an mqtt thread. */
+const CALLER_PEER = 1;
+const MATCH_PEER = 2;
 
 /**
- * Sessions and retained messages of a node that does not run and is in no cluster, changed by the same requests that its
- * mqtt threads would send.
+ * Changes the sessions and retained messages of a stopped standalone node. It uses the same requests as the node's mqtt
+ * threads.
  */
 export class OfflineStore {
   private readonly scope = new Scope();
@@ -44,7 +44,7 @@ export class OfflineStore {
   private reply: ByteReader | undefined;
   private readonly frame = new ByteWriter(1024);
 
-  /** Throws as `DataDir` and `LmdbEngine` do, so where a node runs on that directory. */
+  /** Throws the errors of `DataDir` and `LmdbEngine`, for example if a node is running on the directory. */
   constructor(config: Pick<Config, 'node' | 'limits' | 'cluster'>, log: Env['log']) {
     const { scope } = this;
     const { node, limits } = config;
@@ -65,9 +65,16 @@ export class OfflineStore {
       const engine = scope.own(new LmdbEngine({ path: join(node.dataDir, RANGES), durability: 'flush' }));
       const retain = { messagesMax: limits.retainedMessagesMax, bytesMax: limits.retainedBytesMax };
       this.ranges = new StoreRanges({
-        ...{ engine, env, nowMs: clock.wallMs, hashKeys: hashKeys(0), isLone: true },
+        engine,
+        env,
+        nowMs: clock.wallMs,
+        hashKeys: hashKeys(0),
+        isLone: true,
         limits: { inbox: limits, retain },
-        ...{ mqttPeers: [ASKER], matchPeer: MATCH, send: this.onFrame, congested: () => false },
+        mqttPeers: [CALLER_PEER],
+        matchPeer: MATCH_PEER,
+        send: this.onFrame,
+        congested: () => false,
         rings: { polls: 0, more: false, pollsMax: 0 },
         sendFrame: () => undefined,
         writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
@@ -89,18 +96,18 @@ export class OfflineStore {
     }
   }
 
-  /** Keeps a message for its topic; false where a limit forbids it. */
+  /** Stores a retained message. Returns false if a limit forbids it. */
   retain(tenant: string, message: Message): boolean {
     return this.call(OP.RETAIN_SET, writer => writeRetain(writer, tenant, message)).u8() === STATUS.OK;
   }
 
-  /** Makes a session, or puts one in the place of an old one. Gives the number of messages that had no room. */
+  /** Creates or replaces a session. Returns the number of messages that did not fit its queue. */
   addSession(
     tenant: string,
     clientId: string,
     expirySeconds: number,
     subscriptions: readonly Subscription[],
-    queue: readonly Waiting[],
+    queue: readonly QueuedMessage[],
   ): number {
     const nowMs = this.wallMs();
     const attached = this.call(OP.INBOX_ATTACH, writer =>
@@ -118,7 +125,7 @@ export class OfflineStore {
     return dropped;
   }
 
-  private insert(tenant: string, clientId: string, { message, qos, retain }: Waiting): boolean {
+  private insert(tenant: string, clientId: string, { message, qos, retain }: QueuedMessage): boolean {
     const answer = this.call(OP.INBOX_INSERT, writer => {
       writeInsert(writer, tenant, 0, 0, '', false, message);
       writeAddressees(writer, [addressee({ clientId, qos, retain })]);
@@ -126,18 +133,18 @@ export class OfflineStore {
     return answer.u8() === STATUS.OK && readInserted(answer).dropped === 0;
   }
 
-  /** The answer, which is there when it is durable. */
+  /** Sends a request and returns its reply, which arrives once the change is durable. */
   private call(op: number, write: (writer: ByteWriter) => void): ByteReader {
     const { frame, ranges } = this;
     this.lastCall += 1;
     this.reply = undefined;
     frame.reset().u8(op).u32(this.lastCall);
     write(frame);
-    ranges.handle(ASKER, frame.bytes, 0, frame.length);
+    ranges.handle(CALLER_PEER, frame.bytes, 0, frame.length);
     for (let turns = 0; this.reply === undefined && turns < TURNS_MAX; turns++) ranges.turn();
     const reply = this.reply as ByteReader | undefined;
     if (reply !== undefined && reply.bytes[reply.position] !== STATUS.UNAVAILABLE) return reply;
-    throw new ShoalError('SHOAL_STORAGE_FULL', 'no room for all that is to be imported', {
+    throw new ShoalError('SHOAL_STORAGE_FULL', 'not enough disk space for the import', {
       remedy: 'Free disk space, move what is in node.dataDir away, and import again.',
     });
   }
@@ -154,5 +161,5 @@ export class OfflineStore {
   }
 }
 
-/** A request is answered by the first or second. */
+/** A safety bound. A request is normally answered in the first or second turn. */
 const TURNS_MAX = 100;

@@ -22,15 +22,15 @@ import { randomU53 } from '../../kv/replicated/identity.js';
 import { RECORD } from '../../kv/replicated/records.js';
 import { type StateLayout, StoredState } from '../../store/transfer/reader.js';
 
-/** Of the data directory, in storage versions 1 and 2: what the node had for itself, and its part of the map. */
-export const FORMER = 'apply-0';
-/** Who received what: made from the other, and of no use now. */
-const FORMER_ROUTES = 'match-0';
-/** Says which store is still to be taken over, and under which number. Goes when that is done. */
+/** The folder in which storage versions 1 and 2 keep the node's local state and its replicas of the map. */
+export const V2_STORE_DIR = 'apply-0';
+/** The folder of the v2 routes. They were derived from the store and are not migrated. */
+const V2_ROUTES_DIR = 'match-0';
+/** This file exists until the migration is complete, and holds the number that identifies the migration. */
 const MARKER = 'to-take-over';
 
-/** Storage versions 1 and 2. */
-export const FORMER_LAYOUT: StateLayout = {
+/** The key prefixes and the session record of storage versions 1 and 2. */
+export const V2_LAYOUT: StateLayout = {
   sessions: 0x69,
   retained: 0x72,
   readSession: record => {
@@ -51,39 +51,39 @@ const ATTACHED = 1;
 const HAS_WILL = 2;
 
 /**
- * Gets a data directory of storage version 1 or 2 ready: what the node knows of the cluster's map is copied into `ranges`;
- * the rest is taken over once the cluster's ranges are there. The former directories stay as they are until the operator
- * removes them. A crash at any point leaves what the next start goes on with. Throws SHOAL_STORAGE_CORRUPT where a part of
- * them is gone.
+ * Prepares a data directory of storage version 1 or 2 by copying the node's replicas of the map into `ranges`. Sessions
+ * and retained messages are migrated later, once the cluster's ranges exist (migration.ts). The old folders stay
+ * unchanged until the operator removes them. After a crash at any point, the next start continues the work. Throws
+ * SHOAL_STORAGE_CORRUPT if the old store is missing but its routes exist.
  */
 export function prepareRanges(dataDir: string, ranges: string, random: Random): void {
   const path = join(dataDir, ranges);
   if (existsSync(path)) return;
-  if (!existsSync(join(dataDir, FORMER, 'data.mdb'))) {
-    if (!existsSync(join(dataDir, FORMER_ROUTES))) return;
-    const message = `${join(dataDir, FORMER)} is missing, while ${FORMER_ROUTES} of the same release is there`;
+  if (!existsSync(join(dataDir, V2_STORE_DIR, 'data.mdb'))) {
+    if (!existsSync(join(dataDir, V2_ROUTES_DIR))) return;
+    const message = `${join(dataDir, V2_STORE_DIR)} is missing, while ${V2_ROUTES_DIR} of the same release is there`;
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', message);
   }
   writeDurably(dataDir, MARKER, `${randomU53(random) || 1}\n`);
-  const made = `${path}.new`;
-  rmSync(made, { recursive: true, force: true });
-  const former = openFormer(dataDir);
-  const engine = new LmdbEngine({ path: made, durability: 'flush' });
+  const temporary = `${path}.new`;
+  rmSync(temporary, { recursive: true, force: true });
+  const v2Engine = openV2Engine(dataDir);
+  const engine = new LmdbEngine({ path: temporary, durability: 'flush' });
   engine.write(
-    writer => copyMap(former, writer),
+    writer => copyMap(v2Engine, writer),
     () => undefined,
   );
   void engine.close();
-  void former.close();
-  renameSync(made, path);
+  void v2Engine.close();
+  renameSync(temporary, path);
   syncDirectory(dataDir);
 }
 
-function openFormer(dataDir: string): LmdbEngine {
-  return new LmdbEngine({ path: join(dataDir, FORMER), durability: 'flush', isFormer: true });
+function openV2Engine(dataDir: string): LmdbEngine {
+  return new LmdbEngine({ path: join(dataDir, V2_STORE_DIR), durability: 'flush', keepsFormat: true });
 }
 
-/** Who the store is, and its replicas of the map: books, entries, and what is kept of each range as a whole. */
+/** Copies the store's identity and its replicas of the map: Raft records, entries and per-range metadata. */
 function copyMap(from: KvReader, to: KvWriter): void {
   const ranges = new Set([0]);
   const descriptors = recordSpan(RECORD.DESCRIPTOR);
@@ -106,7 +106,7 @@ function copyMap(from: KvReader, to: KvWriter): void {
   }
   const map = wholeService(SERVICE.MAP);
   copy(map.start, map.end);
-  // What ranges of the map have as a whole lies under `L m`.
+  // The per-range metadata of the map lies under the key prefix `L m`.
   const [local] = descriptors.start;
   copy(Uint8Array.of(local!, SERVICE.MAP), Uint8Array.of(local!, SERVICE.MAP + 1));
 }
@@ -127,9 +127,9 @@ function syncDirectory(path: string): void {
   }
 }
 
-/** What a node had stored by itself in storage versions 1 and 2. */
+/** The local, unreplicated store of storage versions 1 and 2. */
 export class V2Store implements Closable {
-  /** Names it to the cluster. */
+  /** Identifies this store's migration to the cluster. */
   readonly source: number;
   readonly state: StoredState;
   private readonly engine: LmdbEngine;
@@ -138,24 +138,24 @@ export class V2Store implements Closable {
   private constructor(dataDir: string, source: number) {
     this.dataDir = dataDir;
     this.source = source;
-    this.engine = openFormer(dataDir);
-    this.state = new StoredState(this.engine, FORMER_LAYOUT);
+    this.engine = openV2Engine(dataDir);
+    this.state = new StoredState(this.engine, V2_LAYOUT);
   }
 
-  /** Undefined where there is none that is still to be taken over. */
+  /** Opens the v2 store. Returns undefined if no migration is pending. */
   static open(dataDir: string): V2Store | undefined {
     const marker = join(dataDir, MARKER);
     if (!existsSync(marker)) return undefined;
     return new V2Store(dataDir, Number(readFileSync(marker, 'utf8')));
   }
 
-  /** Whether there is something that was not taken over yet. */
-  static isWaiting(dataDir: string): boolean {
+  /** Returns whether the directory holds a v2 store that has not been migrated completely. */
+  static isMigrationPending(dataDir: string): boolean {
     return existsSync(join(dataDir, MARKER));
   }
 
-  /** All of it is the cluster's now. */
-  done(): void {
+  /** Records that the migration is complete. */
+  markMigrated(): void {
     rmSync(join(this.dataDir, MARKER), { force: true });
     syncDirectory(this.dataDir);
   }

@@ -1,6 +1,6 @@
 /**
- * The kernel's own way; everything acknowledged survives it. To the first process of a container no signal from within
- * is fatal, not even SIGKILL, but for the fault that abort() ends in.
+ * Ends the process by a signal, without clean-up. Everything acknowledged is already stored. The first process of a
+ * container cannot kill itself with a signal, not even SIGKILL, so abort() follows and ends it with a fault.
  */
 export function dieBy(signal: NodeJS.Signals): void {
   process.removeAllListeners(signal);

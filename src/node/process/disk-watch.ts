@@ -2,38 +2,38 @@ import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { diskOf, keepReserve, nameOfDisk } from '../../kv/io/disk.js';
 
-const LOOK_MS = 1000;
+const CHECK_MS = 1000;
 
-/** Says in the log when a store has no room (`isFull`), and when that is over. */
+/** Logs when a store runs out of disk space (`isFull`) and when space is available again. */
 export class DiskWatch implements Closable {
   private readonly dataDir: string;
   private readonly log: Log;
   private readonly isFull: () => boolean;
   private readonly timer: NodeJS.Timeout;
-  private words: string | undefined;
+  private message: string | undefined;
 
   constructor(dataDir: string, log: Log, isFull: () => boolean) {
     this.dataDir = dataDir;
     this.log = log;
     this.isFull = isFull;
-    this.timer = setInterval(() => this.fault(), LOOK_MS);
+    this.timer = setInterval(() => this.fault(), CHECK_MS);
   }
 
-  /** Why nothing more is stored, in words; undefined while there is room. */
+  /** Returns a message while the disk is full, and undefined otherwise. Logs each change. */
   fault(): string | undefined {
     const { dataDir, log } = this;
-    if (this.isFull() === (this.words !== undefined)) return this.words;
+    if (this.isFull() === (this.message !== undefined)) return this.message;
     const fields = { dataDir, ...diskOf(dataDir) };
     const disk = nameOfDisk(dataDir);
-    if (this.words === undefined) {
-      this.words = `${disk} is full: nothing more is stored in ${dataDir}`;
-      log.error(fields, `${this.words}; free some space, or empty retained messages`);
+    if (this.message === undefined) {
+      this.message = `${disk} is full: nothing more is stored in ${dataDir}`;
+      log.error(fields, `${this.message}; free some space, or empty retained messages`);
     } else {
-      this.words = undefined;
+      this.message = undefined;
       keepReserve(dataDir);
       log.info(fields, `${disk} has room again`);
     }
-    return this.words;
+    return this.message;
   }
 
   close(): void {

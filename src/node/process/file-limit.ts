@@ -4,20 +4,21 @@ import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 
 /**
- * What an mqtt thread opens besides connections: its listeners, its event loop, and the sockets of clients that are
- * told that there is no place for them (`REFUSALS_MAX` in `mqtt/connection/admission.ts`).
+ * The descriptors that an mqtt thread needs besides connections: for its listeners, its event loop and the sockets of
+ * clients that it is refusing (`REFUSALS_MAX` in `mqtt/connection/admission.ts`).
  */
 const PER_MQTT_THREAD = 32 + 64;
-/** Metrics server, `$SYS`, files that are reread, a plugin's own. */
+/** The descriptors reserved for the metrics server, `$SYS`, reloaded files and plugins. */
 const RESERVE = 128;
-const LOOK_MS = 1000;
+const CHECK_MS = 1000;
 const LOG_MS = 60_000;
 export const DESCRIPTORS_REMEDY =
   'raise the limit of open files (ulimit -n; LimitNOFILE= of a systemd unit; --ulimit nofile= of a container)';
 
 /**
- * How many connections the process's limit of open files leaves room for, at least 1; called when everything below the
- * mqtt threads is open. Node.js has raised the soft limit to the hard one. Infinity where the system does not say.
+ * Returns how many connections fit under the process's limit of open files: at least 1, or Infinity if the limit is
+ * unknown. Call it after everything below the mqtt threads is open. Node.js has already raised the soft limit to the
+ * hard limit.
  */
 export function connectionsThatFit(mqttThreads: number): number {
   try {
@@ -31,8 +32,8 @@ export function connectionsThatFit(mqttThreads: number): number {
 }
 
 /**
- * Says once a minute, while it lasts, that the process has no descriptor left. Connections alone cannot bring that
- * about ({@link connectionsThatFit}); something else in the process can.
+ * Logs an error once a minute while the process has no file descriptor left. Connections alone cannot cause this
+ * ({@link connectionsThatFit}), but other code in the process can.
  */
 export function watchDescriptors(log: Log): Closable {
   let loggedAtMs = Number.NEGATIVE_INFINITY;
@@ -45,7 +46,7 @@ export function watchDescriptors(log: Log): Closable {
       loggedAtMs = performance.now();
       log.error({ code }, `no file can be opened and no connection be accepted: ${DESCRIPTORS_REMEDY}`);
     }
-  }, LOOK_MS);
+  }, CHECK_MS);
   timer.unref();
   return { close: () => clearInterval(timer) };
 }

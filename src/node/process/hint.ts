@@ -4,7 +4,7 @@ import { isIP } from 'node:net';
 import type { Config } from '../../config/config.js';
 import type { ListenerKind } from '../../config/security.js';
 
-/** How to try a listener: a command to paste, or the URL that a browser's MQTT.js takes. */
+/** Returns a hint for trying a listener: a command to paste, or a call of MQTT.js for WebSockets. */
 export function listenerHint(config: Config, kind: ListenerKind, host: string, port: number): string {
   const certificate = kind === 'tls' || kind === 'wss' ? config.listeners[kind].certFile : undefined;
   const { name, authority } = trusted(certificate, reachable(host));
@@ -17,7 +17,7 @@ export function listenerHint(config: Config, kind: ListenerKind, host: string, p
   return `mosquitto_sub -h ${name} -p ${port}${secure}${user} -t 'demo/#' -v`;
 }
 
-/** A name of this listener that stands in its certificate, and the file that a client checks it against. */
+/** Returns a host name that the listener's certificate covers, and the CA file with which a client verifies it. */
 function trusted(certFile: string | undefined, name: string): { name: string; authority: string } {
   const text = certFile === undefined ? '' : readFileSync(certFile, 'latin1');
   const chain = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
@@ -29,7 +29,7 @@ function trusted(certFile: string | undefined, name: string): { name: string; au
   return { name: isNamed ? name : (other ?? name), authority: hasRoot ? certFile! : 'AUTHORITY' };
 }
 
-/** What stands for the bound address on this machine. */
+/** Returns a host name that reaches the bound address from this machine. */
 export function reachable(host: string): string {
   return host === '0.0.0.0' || host === '::' ? 'localhost' : host;
 }

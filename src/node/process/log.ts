@@ -6,23 +6,23 @@ import type { Config } from '../../config/config.js';
 
 const STDERR = 2;
 
-/** Loaded by those alone who write for people: each thread would take its time at the start of a node. */
+/** Loads pino-pretty only when it is needed, because loading it in every thread would slow down the start. */
 function prettyStream(options: PrettyOptions): NodeJS.WritableStream {
   return createRequire(import.meta.url)('pino-pretty')(options);
 }
 
-/** Whether it is written for people; else each line is JSON. */
+/** Returns whether the log is formatted for people rather than as JSON lines. */
 export function isPretty({ format }: Config['log']): boolean {
   return format === 'pretty' || (format === 'auto' && process.stderr.isTTY);
 }
 
 /**
- * The log of one thread, on standard error: standard output is left to what a command was asked to print.
+ * Creates the log of one thread. It writes to standard error, because standard output belongs to a command's result.
  *
- * Writes are synchronous, so that the last words before a crash are not lost and lines of several threads do
- * not mix; nothing on the data path logs per message. `thread` names the writer in every entry.
+ * Writes are synchronous, so the last lines before a crash are not lost and lines of different threads do not mix. The
+ * data path never logs per message. `thread` names the writer in every entry.
  *
- * @param stream for tests; JSON lines or, when the format is pretty, coloured text are written to it.
+ * @param stream replaces standard error in tests.
  */
 export function createLog(settings: Config['log'], thread: string, stream?: NodeJS.WritableStream): Log {
   const sink = stream ?? destination({ fd: STDERR, sync: true });

@@ -12,31 +12,33 @@ import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import type { AgentHost, Rpc } from '../../rpc/rpc.js';
 
 const MAP = 'stores';
-/** Changes of the shared map that come within this are looked at once. */
-const GATHER_MS = 20;
-/** Longest sleep, milliseconds. */
+/** Changes of the shared map within this time cause a single update of the route. */
+const DEBOUNCE_MS = 20;
+/** The longest delay of the timer. */
 const SLEEP_MAX_MS = 60_000;
 
-/** What the stores tell each other: one shared map of the agent `kv`, read into the accounts of all stores. */
+/**
+ * The shared map (of the agent `kv`) in which stores publish their status. Every change is copied to `StoreStatuses`.
+ */
 export class KvMap implements Closable {
   private readonly overlay: AgentHost;
   private readonly name: string;
   private readonly agent: Agent;
-  private readonly accounts: StoreStatuses;
+  private readonly statuses: StoreStatuses;
   private readonly onChanged: (keys: readonly string[]) => void;
-  /** Entries that found no room; they are written again when their account changes. */
+  /** Counts the entries that did not fit the map. Each is written again when its status next changes. */
   refused = 0;
 
-  /** `group`: of which the stores are; '' for those of tenants that are in none. */
+  /** `group` is the store group, or '' for the default group. */
   constructor(
     overlay: AgentHost,
-    accounts: StoreStatuses,
+    statuses: StoreStatuses,
     onChanged: (keys: readonly string[]) => void,
     group = '',
   ) {
     this.name = group === '' ? NODE_AGENT.STORES : `${NODE_AGENT.STORES}.${group}`;
     this.overlay = overlay;
-    this.accounts = accounts;
+    this.statuses = statuses;
     this.onChanged = onChanged;
     this.agent = overlay.host(this.name);
     this.read(this.keys());
@@ -58,10 +60,10 @@ export class KvMap implements Closable {
 
   private read(keys: readonly string[]): void {
     const map = this.agent.map(MAP);
-    for (const key of keys) this.accounts.applyEntry(key, map.get(key));
+    for (const key of keys) this.statuses.applyEntry(key, map.get(key));
   }
 
-  /** A store's account outlives its process: its data is still there. */
+  /** Writes entries to the map. A store's status outlives its process, because its data is still on disk. */
   publish(changes: readonly Publication[]): void {
     const map = this.agent.map(MAP);
     for (const { key, bytes } of changes) {
@@ -75,11 +77,17 @@ export class KvMap implements Closable {
   }
 }
 
-/** One caller of the stores: its calls, their route as the accounts have it, and the timer. */
+interface KvAccessOptions {
+  readonly env: Env;
+  readonly rpc: Rpc;
+  readonly statuses: StoreStatuses;
+}
+
+/** A client of the stores for this node. It connects a KvClient to RPC, to a timer and to the stores' statuses. */
 export class KvAccess implements Closable {
   readonly client: KvClient;
   private readonly env: Env;
-  private readonly accounts: StoreStatuses;
+  private readonly statuses: StoreStatuses;
   private readonly route = new RangeCache();
   private readonly calls: StoreCalls;
   private seen: ClusterView | undefined;
@@ -88,13 +96,9 @@ export class KvAccess implements Closable {
   private debounceTimer: NodeJS.Timeout | undefined;
   private isClosed = false;
 
-  constructor({
-    env,
-    rpc,
-    accounts,
-  }: { readonly env: Env; readonly rpc: Rpc; readonly accounts: StoreStatuses }) {
+  constructor({ env, rpc, statuses }: KvAccessOptions) {
     this.env = env;
-    this.accounts = accounts;
+    this.statuses = statuses;
     const session = 1 + (randomU53(env.random) % (Number.MAX_SAFE_INTEGER - 1));
     this.calls = new StoreCalls(rpc.client(kvService), session, queueMicrotask);
     this.client = new KvClient(session, this.route, this.calls, env);
@@ -119,17 +123,17 @@ export class KvAccess implements Closable {
     return isTaken;
   }
 
-  /** The accounts have heard something. */
+  /** Schedules an update of the route, because a store's status has changed. */
   changed(): void {
     if (this.debounceTimer !== undefined || this.isClosed) return;
     this.debounceTimer = setTimeout(() => {
       this.debounceTimer = undefined;
       this.refreshRoute();
-    }, GATHER_MS);
+    }, DEBOUNCE_MS);
   }
 
   private refreshRoute(): void {
-    const picture = this.accounts.view();
+    const picture = this.statuses.view();
     if (picture === this.seen) return;
     this.seen = picture;
     this.route.update(picture);
@@ -154,7 +158,7 @@ export class KvAccess implements Closable {
     );
   }
 
-  /** What is under way ends now. */
+  /** Ends all pending calls. */
   close(): void {
     if (this.isClosed) return;
     this.isClosed = true;

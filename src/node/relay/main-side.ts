@@ -10,8 +10,8 @@ import {
   type StoreClusterView,
   writeCallerMessage,
   writeCallerSignal,
-  writeEntries,
   writeClusterView,
+  writeEntries,
 } from '../../contract/kv-relay.js';
 import { ORDER_BYTES_MAX } from '../../kv/balance/order-codec.js';
 import { type kvService, STEER_MS } from '../../kv/client/service.js';
@@ -22,60 +22,62 @@ import type { HostId } from '../../underlay/message.js';
 /** The rings to the store threads. */
 export interface RelayWire {
   send(peer: number, bytes: Uint8Array, start: number, end: number): void;
-  /** Frames wait that the ring to it had no room for. */
+  /** Returns whether frames are queued because the ring to `peer` is full. */
   congested(peer: number): boolean;
-  /** Bytes on their way to it. */
+  /** Returns the number of bytes in transit to `peer`. */
   depthBytes(peer: number): number;
 }
 
-/** What this node knows of the cluster that matters to stores. */
-export interface KvStanding {
-  /** Stores may give commands: see cluster/bootstrap-gate.ts. */
+/** This node's cluster status, as far as its stores need it. */
+export interface NodeClusterStatus {
+  /** Whether stores may issue balancer commands (cluster/bootstrap-gate.ts). */
   readonly isSettled: boolean;
   readonly self: HostId;
   readonly hosts: ReadonlySet<HostId>;
 }
 
-/** The same for a store thread. */
-export interface ToldStanding extends KvStanding, StoreStanding {
-  /** Services that nothing may begin of: see cluster/bootstrap-marker.ts. */
+/** The cluster status as it is sent to a store thread. */
+export interface StoreThreadStatus extends NodeClusterStatus, StoreClusterView {
+  /** The services that must not be bootstrapped again (cluster/bootstrap-marker.ts). */
   readonly bootstrapped: ReadonlySet<number>;
 }
 
-/** Bytes of entries in one frame; the last entry may go over. */
-const HEARD_BYTES_MAX = 128 * 1024;
-/** With more than this on its way to a store, callers that go on speaking are sent away. */
+/** The size limit of the map entries in one frame. The last entry may exceed it. */
+const ENTRIES_BYTES_MAX = 128 * 1024;
+/** While more bytes than this are in transit to a store, a caller that keeps sending is disconnected. */
 const DEPTH_BYTES_MAX = 64 * 1024 * 1024;
-/** More than this on their way, and frames of other stores are dropped: what stores send ahead of answers fits. */
+/**
+ * While more bytes than this are in transit, frames from other stores are dropped. It exceeds a store's send window.
+ */
 const FRAMES_DEPTH_BYTES_MAX = 8 * 1024 * 1024;
-/** Orders without answer. */
-const STEERS_MAX = 256;
+/** The limit on unanswered orders to one store. */
+const PENDING_ORDERS_MAX = 256;
 
-interface Steer {
+interface PendingOrder {
   readonly timer: NodeJS.Timeout;
   done(result: RpcResult<Uint8Array>): void;
 }
 
 /**
- * A store thread as main sees it, from its KV_OPEN to its death: what goes to it by ring, and what of it has to be
- * bounded here. Nothing waits for a ring: frames of other stores are dropped while too much waits, callers are not read
- * any more, and of the shared map only the keys are kept that have changed meanwhile.
+ * The main thread's handle on a store thread, from its KV_OPEN to its death. It sends to the thread's ring and never
+ * blocks on it. Under congestion it drops frames from other stores, pauses callers, and remembers only the keys of
+ * changed map entries.
  */
 export class KvStoreThread {
   readonly peer: number;
   readonly store: number;
-  /** Numbers of callers, which are main's. */
+  /** The counter from which the main thread numbers the callers of all its stores. */
   private readonly numbers: { last: number };
   private readonly wire: RelayWire;
   private readonly entryOf: (key: string) => Uint8Array | undefined;
   private readonly callers = new Map<number, RelayedCaller>();
-  private readonly steers = new Map<number, Steer>();
-  private readonly unheard = new Set<string>();
-  private standing: ToldStanding | undefined;
+  private readonly pendingOrders = new Map<number, PendingOrder>();
+  private readonly changedKeys = new Set<string>();
+  private status: StoreThreadStatus | undefined;
   private readonly writer = new ByteWriter(64 * 1024);
   private lastCall = 0;
   private isGone = false;
-  /** Frames of other stores that found too much on the way to the ring. */
+  /** Counts the frames from other stores that were dropped because the ring was congested. */
   dropped = 0;
 
   constructor(
@@ -91,7 +93,7 @@ export class KvStoreThread {
     this.entryOf = entryOf;
   }
 
-  /** What serves the store to other processes. */
+  /** Returns the RPC handlers that serve this store to other processes. */
   handlers(): Handlers<typeof kvService.methods> {
     return {
       frames: () => ({ message: bytes => this.frame(bytes) }),
@@ -119,44 +121,44 @@ export class KvStoreThread {
 
   // -- To the store ------------------------------------------------------------------------------------------
 
-  /** Of another store; whoever sent it sends again what matters. */
+  /** Forwards a frame from another store, or drops it under congestion. The sender repeats important frames. */
   frame(bytes: Uint8Array): void {
     if (this.wire.depthBytes(this.peer) > FRAMES_DEPTH_BYTES_MAX) this.dropped++;
     else this.send(this.begin(OP.KV_FRAME).raw(bytes));
   }
 
-  /** Takes the place of what it was told before and has not heard yet. */
-  standingIs(standing: ToldStanding): void {
-    this.standing = standing;
-    this.tell();
+  /** Sends the cluster status. It replaces an earlier status that has not been sent yet. */
+  setStatus(status: StoreThreadStatus): void {
+    this.status = status;
+    this.sendUpdates();
   }
 
-  /** These entries of the shared map have changed. */
-  hear(keys: Iterable<string>): void {
-    for (const key of keys) this.unheard.add(key);
-    this.tell();
+  /** Sends the thread the current values of these changed entries of the shared map. */
+  entriesChanged(keys: Iterable<string>): void {
+    for (const key of keys) this.changedKeys.add(key);
+    this.sendUpdates();
   }
 
-  /** The ring has room again. */
+  /** Called when the ring has space again. */
   drained(): void {
-    this.tell();
-    for (const caller of this.callers.values()) caller.settle();
+    this.sendUpdates();
+    for (const caller of this.callers.values()) caller.updateFlow();
   }
 
-  private tell(): void {
-    if (this.standing !== undefined && !this.congested) {
-      this.send(writeStanding(this.begin(OP.KV_STANDING), this.standing));
-      this.standing = undefined;
+  private sendUpdates(): void {
+    if (this.status !== undefined && !this.congested) {
+      this.send(writeClusterView(this.begin(OP.KV_CLUSTER_VIEW), this.status));
+      this.status = undefined;
     }
-    while (this.unheard.size > 0 && !this.congested) this.tellEntries();
+    while (this.changedKeys.size > 0 && !this.congested) this.sendEntries();
   }
 
-  private tellEntries(): void {
+  private sendEntries(): void {
     const entries: MapEntry[] = [];
     let size = 0;
-    for (const key of this.unheard) {
-      if (size > HEARD_BYTES_MAX) break;
-      this.unheard.delete(key);
+    for (const key of this.changedKeys) {
+      if (size > ENTRIES_BYTES_MAX) break;
+      this.changedKeys.delete(key);
       const bytes = this.entryOf(key);
       entries.push({ key, bytes });
       size += key.length + (bytes?.length ?? 0);
@@ -164,28 +166,28 @@ export class KvStoreThread {
     this.send(writeEntries(this.begin(OP.KV_MAP_CHANGED), entries));
   }
 
-  /** `done` is called once; never from within this call, unless it is refused. */
+  /** Sends an order to the store. `done` is called once, and synchronously only if the order is refused. */
   steer(order: Uint8Array, done: (result: RpcResult<Uint8Array>) => void): void {
     if (order.length > ORDER_BYTES_MAX)
       return done(rpcFailure('aborted', `an order has at most ${ORDER_BYTES_MAX} bytes`));
     this.ask(OP.KV_STEER, order, done);
   }
 
-  /** The same for KV_STEER or KV_STATE. */
+  /** Sends a KV_STEER or KV_STATE request. `done` is called as for {@link steer}. */
   ask(op: number, order: Uint8Array, done: (result: RpcResult<Uint8Array>) => void): void {
-    if (this.steers.size >= STEERS_MAX || this.congested || this.isGone)
-      return done(rpcFailure('throttled', 'the store has more to do than it can take orders'));
+    if (this.pendingOrders.size >= PENDING_ORDERS_MAX || this.congested || this.isGone)
+      return done(rpcFailure('throttled', 'the store is too busy to take orders'));
     this.lastCall = (this.lastCall % 0xffff_ffff) + 1;
     const callId = this.lastCall;
     const timer = setTimeout(() => {
-      this.steers.delete(callId);
+      this.pendingOrders.delete(callId);
       done(rpcFailure('deadline', 'the store did not answer in time'));
     }, STEER_MS);
-    this.steers.set(callId, { timer, done });
+    this.pendingOrders.set(callId, { timer, done });
     this.send(this.begin(op, callId).raw(order));
   }
 
-  /** One more message of a caller. False: it is to be sent away. */
+  /** Forwards a caller's message. Returns false if the caller must be disconnected. */
   call(caller: number, bytes: Uint8Array): boolean {
     if (this.congested && this.wire.depthBytes(this.peer) > DEPTH_BYTES_MAX) return false;
     this.send(writeCallerMessage(this.begin(OP.KV_CALL), caller, bytes));
@@ -213,44 +215,44 @@ export class KvStoreThread {
 
   answers(reader: ByteReader): void {
     const caller = this.callers.get(readCaller(reader));
-    // The stream may keep them.
+    // The bytes are copied, because the stream may keep them.
     caller?.answers(rest(reader));
   }
 
-  callerWants(reader: ByteReader): void {
-    this.callers.get(readCaller(reader))?.storeWants(readCallerWord(reader));
+  onCallerControl(reader: ByteReader): void {
+    this.callers.get(readCaller(reader))?.onFlowControl(readCallerSignal(reader));
   }
 
-  steered(callId: number, reader: ByteReader): void {
-    const steer = this.steers.get(callId);
+  onOrderReply(callId: number, reader: ByteReader): void {
+    const steer = this.pendingOrders.get(callId);
     if (steer === undefined) return;
-    this.steers.delete(callId);
+    this.pendingOrders.delete(callId);
     clearTimeout(steer.timer);
     const isTaken = reader.u8() === STATUS.OK;
     if (isTaken) steer.done({ kind: 'ok', value: rest(reader) });
     else steer.done(rpcFailure('unavailable', 'the store takes no orders'));
   }
 
-  /** The thread died, or this node stops serving it: who waits for an order is told, and nothing is sent any more. */
+  /** Fails the pending orders and stops sending. Called when the thread dies or this node stops serving it. */
   close(): void {
     this.isGone = true;
-    for (const { timer, done } of this.steers.values()) {
+    for (const { timer, done } of this.pendingOrders.values()) {
       clearTimeout(timer);
       done(rpcFailure('unknown-outcome', 'the store stopped before it answered'));
     }
-    this.steers.clear();
+    this.pendingOrders.clear();
   }
 }
 
-/** A caller's stream, between its process and the store thread. It is read while answers leave and the store keeps up. */
+/** Relays a remote caller's stream to the store thread. It pauses reading while answers or the store are backed up. */
 class RelayedCaller implements BidiHandler<Uint8Array> {
   readonly number: number;
   private readonly thread: KvStoreThread;
   private readonly writer: BidiWriter<Uint8Array>;
-  private isHeld = false;
-  /** Its own stream takes no more answers for now. */
+  private isPaused = false;
+  /** The caller's stream accepts no more answers for now. */
   private isFull = false;
-  /** The store wants no more of it for now. */
+  /** The store has asked to pause this caller. */
   private isStopped = false;
   private isOver = false;
 
@@ -262,7 +264,7 @@ class RelayedCaller implements BidiHandler<Uint8Array> {
 
   message(bytes: Uint8Array): void {
     if (this.isOver) return;
-    if (this.thread.call(this.number, bytes)) this.settle();
+    if (this.thread.call(this.number, bytes)) this.updateFlow();
     else this.writer.end();
   }
 
@@ -272,7 +274,7 @@ class RelayedCaller implements BidiHandler<Uint8Array> {
 
   room(): void {
     this.isFull = false;
-    this.settle();
+    this.updateFlow();
   }
 
   closed(): void {
@@ -283,24 +285,24 @@ class RelayedCaller implements BidiHandler<Uint8Array> {
   answers(bytes: Uint8Array): void {
     if (this.isOver) return;
     this.isFull = !this.writer.send(bytes);
-    this.settle();
+    this.updateFlow();
   }
 
-  storeWants(what: number): void {
+  onFlowControl(what: number): void {
     if (this.isOver) return;
     if (what === CALLER_WANTS.END) {
       this.writer.end();
       return;
     }
     this.isStopped = what === CALLER_WANTS.PAUSE;
-    this.settle();
+    this.updateFlow();
   }
 
-  settle(): void {
-    const mustHold = this.isFull || this.isStopped || this.thread.congested;
-    if (this.isOver || mustHold === this.isHeld) return;
-    this.isHeld = mustHold;
-    if (mustHold) this.writer.pause();
+  updateFlow(): void {
+    const mustPause = this.isFull || this.isStopped || this.thread.congested;
+    if (this.isOver || mustPause === this.isPaused) return;
+    this.isPaused = mustPause;
+    if (mustPause) this.writer.pause();
     else this.writer.resume();
   }
 }

@@ -21,18 +21,18 @@ import { type RpcResult, rpcFailure } from '../../rpc/failure.js';
 import type { AgentHost, Rpc, RunningServer } from '../../rpc/rpc.js';
 import type { BootstrapMarker } from '../cluster/bootstrap-marker.js';
 import { KvAccess, KvMap } from './access.js';
-import { type KvStanding, KvStoreThread, type RelayWire } from './main-side.js';
+import { KvStoreThread, type NodeClusterStatus, type RelayWire } from './main-side.js';
 
-/** What connects the stores of this node with others. */
+/** The cluster facilities that connect this node's stores to others. */
 export interface KvCluster {
   readonly rpc: Rpc;
   readonly overlay: AgentHost;
-  /** The overlay has something to send: have it driven. */
+  /** Schedules the driver because the overlay has something to send. */
   overlayUsed(): void;
 }
 
-/** Of a node that is in no cluster, and never looks for one: its stores see themselves and begin nothing. */
-export const LONE_STANDING: KvStanding = { isSettled: false, self: 1, hosts: new Set([1]) };
+/** The status of a standalone node. Its stores see only themselves and issue no balancer command. */
+export const STANDALONE_STATUS: NodeClusterStatus = { isSettled: false, self: 1, hosts: new Set([1]) };
 
 interface Uplink extends KvCluster {
   readonly links: StoreLinks;
@@ -46,67 +46,67 @@ interface OwnStore {
 }
 
 /**
- * Main's side of the replicated storage: the stores are threads of this node, and what they say to other nodes and hear
- * from them goes through here as bytes that nobody opens (contract/kv-relay.ts).
+ * The main thread's side of the replicated storage. Stores are worker threads, and this class relays their traffic with
+ * other nodes as opaque bytes (contract/kv-relay.ts).
  *
- * | what | way |
+ * | traffic | path |
  * | --- | --- |
- * | frames of stores | ring → StoreLinks → stream `frames` of the other's server → ring; straight to the ring in the same node |
- * | attempts of callers | stream `calls` → KV_CALL → the thread; KV_ANSWERS back. Main numbers the callers |
- * | orders | `steer` → KV_STEER with a callId → its reply. By ring alone for a store of this node |
- * | accounts and rules | KV_PUBLISH → map `stores` of agent `kv` → KV_HEARD at every store thread, and the accounts here |
+ * | frames of stores | ring → StoreLinks → the remote server's stream `frames` → ring; within one node, ring → ring |
+ * | requests of callers | stream `calls` → KV_CALL → the thread, and KV_ANSWERS back; the main thread numbers the callers |
+ * | orders | `steer` → KV_STEER with a call id → its reply; only the ring for a local store |
+ * | statuses and rules | KV_PUBLISH → map `stores` of agent `kv` → KV_HEARD to every store thread, and `statuses` here |
  *
- * Each store thread is a server of `kv` from its KV_OPEN to its death, under an id that is its store's: it lasts as long
- * as the data, so others find the successor of a thread, and of a process, where they expect it.
+ * Each store thread is a server of the `kv` service from its KV_OPEN to its death. The server id derives from the store
+ * id, which lasts as long as the data, so other nodes find a restarted thread or process under the same id.
  *
- * Without a cluster, and in a node that has left one or was put out, the map is one of this node alone, so that its own
- * stores can be looked at; there are no servers, no links, and no calls.
+ * A node that is standalone, has left or was evicted keeps a local map, so that its own stores can still be inspected.
+ * It then has no servers, links or calls.
  *
- * Limits: see kv-store-thread.ts for what goes to a thread. What a store sends waits where its stream is full, up to the
- * bound of StoreLinks; its answers hold up the reading of the caller that does not take them.
+ * main-side.ts limits the traffic to a thread. Outgoing frames wait while their stream is full, up to the limit of
+ * StoreLinks. A caller that does not read its answers is paused.
  */
 export class KvRelay implements Closable {
-  /** All stores of the cluster, and their ranges. */
-  readonly accounts: StoreStatuses;
+  /** The statuses of all stores of the cluster and of their ranges. */
+  readonly statuses: StoreStatuses;
   private readonly env: Env;
   private readonly wire: RelayWire;
   private readonly byPeer = new Map<number, OwnStore>();
   private readonly byStore = new Map<number, OwnStore>();
   private readonly reader = new ByteReader();
   private readonly callers = { last: 0 };
-  /** The shared map of a node that is in no cluster. */
-  private readonly lone = new Map<string, Uint8Array>();
-  private standing: KvStanding | undefined;
-  private begun: BootstrapMarker | undefined;
-  /** Ranges of the shared map whose service is known here. */
-  private readonly known = new Set<number>();
+  /** Replaces the shared map while this node is in no cluster. */
+  private readonly localMap = new Map<string, Uint8Array>();
+  private status: NodeClusterStatus | undefined;
+  private marker: BootstrapMarker | undefined;
+  /** The ranges whose service has already been marked as bootstrapped. */
+  private readonly checkedRanges = new Set<number>();
   private uplink: Uplink | undefined;
 
   private readonly group: string;
 
   /**
-   * `standing`: as at {@link standingIs}; undefined while it is not known yet, and stores wait for it. `group`: of tenants,
-   * whose stores these are; '' for all that are in none.
+   * If `status` is undefined, the stores wait for {@link setStatus}. `group` is the store group, or '' for the default
+   * group.
    */
-  constructor(env: Env, wire: RelayWire, standing?: KvStanding, group = '') {
+  constructor(env: Env, wire: RelayWire, status?: NodeClusterStatus, group = '') {
     this.group = group;
     this.env = env;
     this.wire = wire;
-    this.accounts = new StoreStatuses(env.clock);
-    if (standing !== undefined) this.standingIs(standing);
+    this.statuses = new StoreStatuses(env.clock);
+    if (status !== undefined) this.setStatus(status);
   }
 
-  /** Stores of this node that are open now. */
+  /** The ids of this node's open stores. */
   get ownStores(): readonly number[] {
     return [...this.byStore.keys()];
   }
 
-  /** For calls of this node's own; undefined without a cluster. */
+  /** The client for this node's own calls to stores. Undefined without a cluster. */
   get access(): KvAccess | undefined {
     return this.uplink?.access;
   }
 
-  /** Frames that were dropped: from this node to others, and from others to its threads. */
+  /** The number of dropped frames: `out` from this node to others, `in` from others to its threads. */
   get dropped(): { readonly out: number; readonly in: number } {
     let within = 0;
     for (const { thread } of this.byPeer.values()) within += thread.dropped;
@@ -115,53 +115,54 @@ export class KvRelay implements Closable {
 
   // -- The cluster -------------------------------------------------------------------------------------------
 
-  /** The node's services are open: its stores are served from now on. */
+  /** Starts to serve this node's stores to the cluster. Call it once the RPC port is open. */
   join(cluster: KvCluster): void {
     const { rpc, overlay } = cluster;
-    const { env, accounts } = this;
-    // What a broken stream says the stores find out themselves.
+    const { env, statuses } = this;
+    // The stores detect the effects of a broken stream by themselves.
     const links = new StoreLinks(rpc.client(kvService), () => undefined);
-    const map = new KvMap(overlay, accounts, keys => this.changed(keys), this.group);
-    const access = new KvAccess({ env, rpc, accounts });
+    const map = new KvMap(overlay, statuses, keys => this.changed(keys), this.group);
+    const access = new KvAccess({ env, rpc, statuses });
     this.uplink = { ...cluster, links, map, access };
-    this.noteBegun(map.keys());
+    this.markBootstrapped(map.keys());
     for (const own of this.byPeer.values()) {
       this.serve(own);
-      own.thread.hear(map.keys());
+      own.thread.entriesChanged(map.keys());
     }
   }
 
-  /** The underlay's view, or what this node is in it, has changed. */
-  standingIs(standing: KvStanding): void {
-    this.standing = standing;
-    this.accounts.hostsAre(standing.hosts);
-    for (const { thread } of this.byPeer.values()) this.tellStanding(thread);
+  /** Passes a change of the view, or of this node's membership, on to the stores. */
+  setStatus(status: NodeClusterStatus): void {
+    this.status = status;
+    this.statuses.setHosts(status.hosts);
+    for (const { thread } of this.byPeer.values()) this.sendStatus(thread);
     this.access?.changed();
   }
 
-  private tellStanding(thread: KvStoreThread): void {
-    if (this.standing !== undefined) thread.standingIs({ ...this.standing, begun: this.begunServices });
+  private sendStatus(thread: KvStoreThread): void {
+    if (this.status !== undefined)
+      thread.setStatus({ ...this.status, bootstrapped: this.bootstrappedServices });
   }
 
-  /** Services of which this node has ever seen a range with something in it. */
-  get begunServices(): ReadonlySet<number> {
-    return this.begun?.all ?? NONE;
+  /** The services for which this node has ever seen a range that holds data. */
+  get bootstrappedServices(): ReadonlySet<number> {
+    return this.marker?.all ?? NONE;
   }
 
-  /** What was seen to have begun is kept there; stores that open afterwards are told. */
-  remember(begun: BootstrapMarker): void {
-    this.begun = begun;
+  /** Sets the marker that records bootstrapped services. Stores that open later are told its contents. */
+  useMarker(marker: BootstrapMarker): void {
+    this.marker = marker;
   }
 
-  /** To be told of everything; what is not of the stores' agent is passed over. */
+  /** Receives the output of all agents, and ignores all but the stores' agent. */
   onAgentOutput(output: AgentOutput): void {
     this.uplink?.map.onAgentOutput(output);
   }
 
-  /** This node is in the cluster no more: nobody is served, and its stores see themselves alone. */
-  part(standing: KvStanding): void {
+  /** Stops serving other nodes, because this node has left. Its stores then see only themselves. */
+  leftCluster(status: NodeClusterStatus): void {
     this.leave();
-    this.standingIs(standing);
+    this.setStatus(status);
   }
 
   private leave(): void {
@@ -171,7 +172,7 @@ export class KvRelay implements Closable {
       own.server?.close();
       own.server = undefined;
     }
-    for (const key of uplink.map.keys()) this.lone.set(key, uplink.map.get(key)!);
+    for (const key of uplink.map.keys()) this.localMap.set(key, uplink.map.get(key)!);
     this.uplink = undefined;
     uplink.access.close();
     uplink.links.close();
@@ -186,53 +187,53 @@ export class KvRelay implements Closable {
 
   // -- The shared map ----------------------------------------------------------------------------------------
 
-  /** Entries of the shared map are to be so. */
+  /** Writes or deletes entries of the shared map. */
   publish(changes: readonly Publication[]): void {
-    const { uplink, lone, accounts } = this;
+    const { uplink, localMap, statuses } = this;
     if (uplink !== undefined) {
       uplink.map.publish(changes);
       uplink.overlayUsed();
       return;
     }
     for (const { key, bytes } of changes) {
-      if (bytes === undefined) lone.delete(key);
-      else lone.set(key, bytes);
-      accounts.hear(key, bytes);
+      if (bytes === undefined) localMap.delete(key);
+      else localMap.set(key, bytes);
+      statuses.applyEntry(key, bytes);
     }
     this.changed(changes.map(({ key }) => key));
   }
 
   private changed(keys: readonly string[]): void {
-    this.noteBegun(keys);
-    for (const { thread } of this.byPeer.values()) thread.hear(keys);
+    this.markBootstrapped(keys);
+    for (const { thread } of this.byPeer.values()) thread.entriesChanged(keys);
     this.access?.changed();
   }
 
-  /** Each range is looked at once. */
-  private noteBegun(keys: Iterable<string>): void {
-    const { begun, known } = this;
-    if (begun === undefined) return;
+  /** Marks the service of each range that holds data as bootstrapped. A marked range is not decoded again. */
+  private markBootstrapped(keys: Iterable<string>): void {
+    const { marker, checkedRanges } = this;
+    if (marker === undefined) return;
     for (const key of keys) {
       const range = statusKey(key)?.range ?? 0;
-      if (range === 0 || known.has(range)) continue;
+      if (range === 0 || checkedRanges.has(range)) continue;
       const bytes = this.entryOf(key);
-      const account = bytes === undefined ? undefined : decodeReplica(bytes);
-      // What nothing was written to may begin anew.
-      if (account === undefined || account.pristine) continue;
-      if (known.size >= KNOWN_MAX) known.clear();
-      known.add(range);
-      if (!begun.add(account.boundary.start[0]!)) continue;
-      for (const { thread } of this.byPeer.values()) this.tellStanding(thread);
+      const decoded = bytes === undefined ? undefined : decodeReplica(bytes);
+      // A key space that was never written to may be bootstrapped again.
+      if (decoded === undefined || decoded.pristine) continue;
+      if (checkedRanges.size >= CHECKED_RANGES_MAX) checkedRanges.clear();
+      checkedRanges.add(range);
+      if (!marker.add(decoded.boundary.start[0]!)) continue;
+      for (const { thread } of this.byPeer.values()) this.sendStatus(thread);
     }
   }
 
   private readonly entryOf = (key: string): Uint8Array | undefined => {
-    return this.uplink === undefined ? this.lone.get(key) : this.uplink.map.get(key);
+    return this.uplink === undefined ? this.localMap.get(key) : this.uplink.map.get(key);
   };
 
   // -- Store threads -----------------------------------------------------------------------------------------
 
-  /** A frame of a store thread. */
+  /** Handles a frame from a store thread. */
   onFrame(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const reader = this.reader.over(bytes, start, end);
     const op = reader.u8();
@@ -242,13 +243,13 @@ export class KvRelay implements Closable {
       return;
     }
     const thread = this.byPeer.get(peer)?.thread;
-    // What a thread has still said that is counted out already.
+    // Ignores late frames from a thread that has been dropped.
     if (thread === undefined) return;
     if (op === OP.KV_FRAME) this.route(reader);
     else if (op === OP.KV_ANSWERS) thread.answers(reader);
-    else if (op === OP.KV_CALLER) thread.callerWants(reader);
+    else if (op === OP.KV_CALLER) thread.onCallerControl(reader);
     else if (op === OP.KV_PUBLISH) this.publish(readEntries(reader));
-    else if (op === OP.REPLY) thread.steered(callId, reader);
+    else if (op === OP.REPLY) thread.onOrderReply(callId, reader);
   }
 
   private open(peer: number, store: number): void {
@@ -258,8 +259,8 @@ export class KvRelay implements Closable {
     this.byPeer.set(peer, own);
     this.byStore.set(store, own);
     this.serve(own);
-    this.tellStanding(thread);
-    thread.hear(this.uplink === undefined ? this.lone.keys() : this.uplink.map.keys());
+    this.sendStatus(thread);
+    thread.entriesChanged(this.uplink === undefined ? this.localMap.keys() : this.uplink.map.keys());
   }
 
   private route(reader: ByteReader): void {
@@ -267,13 +268,13 @@ export class KvRelay implements Closable {
     const frame = reader.raw(reader.remaining);
     const own = this.byStore.get(store);
     if (own !== undefined) own.thread.frame(frame);
-    // A stream keeps what it is given, and this is a ring's.
+    // The frame is copied, because the stream keeps it and the ring reuses its memory.
     else this.uplink?.links.send(store, Buffer.from(frame));
   }
 
   /**
-   * The thread of a store died: its callers are told, and nobody finds it until its successor opens. For the others it is
-   * lost from now on though this node lives, so that it is replaced if it does not come back.
+   * Handles the death of a store thread. Its callers are told, and the store is unreachable until its successor opens.
+   * The store is published as lost although this node is alive, so that the cluster replaces it if it does not return.
    */
   peerLost(peer: number): void {
     const store = this.byPeer.get(peer)?.thread.store;
@@ -281,8 +282,8 @@ export class KvRelay implements Closable {
     this.drop(peer);
     const key = storeKey(store);
     const entry = this.entryOf(key);
-    const account = entry && decodeStore(entry);
-    if (account !== undefined) this.publish([{ key, bytes: encodeStore({ ...account, host: NO_HOST }) }]);
+    const decoded = entry && decodeStore(entry);
+    if (decoded !== undefined) this.publish([{ key, bytes: encodeStore({ ...decoded, host: NO_HOST }) }]);
   }
 
   private drop(peer: number): void {
@@ -294,14 +295,14 @@ export class KvRelay implements Closable {
     own.server?.close();
   }
 
-  /** The ring to a thread has room again. */
+  /** Called when the ring to a store thread has space again. */
   drained(peer: number): void {
     this.byPeer.get(peer)?.thread.drained();
   }
 
   // -- Orders ------------------------------------------------------------------------------------------------
 
-  /** Gives a store an order, once. It is never rejected. */
+  /** Sends an order to a store, without retries. The promise never rejects. */
   steer(store: number, order: Uint8Array): Promise<RpcResult<Uint8Array>> {
     const own = this.byStore.get(store);
     if (own !== undefined) return new Promise(resolve => own.thread.steer(order, resolve));
@@ -310,7 +311,7 @@ export class KvRelay implements Closable {
     return NO_STORE;
   }
 
-  /** Asks a store for a part of what the cluster keeps, or brings it one (contract/state.ts). It is never rejected. */
+  /** Sends a store a request to export or import state (contract/state.ts). The promise never rejects. */
   state(store: number, ask: Uint8Array): Promise<RpcResult<Uint8Array>> {
     const own = this.byStore.get(store);
     if (own !== undefined) return new Promise(resolve => own.thread.ask(OP.KV_STATE, ask, resolve));
@@ -318,7 +319,7 @@ export class KvRelay implements Closable {
     return uplink === undefined ? NO_STORE : uplink.rpc.client(kvService).state.ask({ store, order: ask });
   }
 
-  /** Has the stores of this node hand over what they lead, and waits for it, but not for what nobody can take. */
+  /** Transfers the leaderships of this node's stores and waits, except for those that no other store can take. */
   async drain(timeoutMs: number): Promise<void> {
     if (this.uplink === undefined) return;
     const endMs = this.env.clock.monotonicMs() + timeoutMs;
@@ -326,16 +327,16 @@ export class KvRelay implements Closable {
   }
 
   private async drainStore(store: number, endMs: number): Promise<void> {
-    const patience = new AbortController();
+    const cancelTimeout = new AbortController();
     const waitMs = Math.max(0, endMs - this.env.clock.monotonicMs());
-    const tooLong = sleep(waitMs, undefined, { signal: patience.signal }).catch(() => undefined);
+    const timeout = sleep(waitMs, undefined, { signal: cancelTimeout.signal }).catch(() => undefined);
     while (this.env.clock.monotonicMs() < endMs) {
-      const result = await Promise.race([this.steer(store, DRAIN), tooLong]);
-      // Whatever is not under way will not be done by saying it again.
+      const result = await Promise.race([this.steer(store, DRAIN), timeout]);
+      // Repeating the order helps only while a transfer is in progress.
       if (result?.kind !== 'ok' || decodeAnswer(result.value)?.kind !== 'begun') break;
-      await sleep(DRAIN_LOOK_MS);
+      await sleep(DRAIN_POLL_MS);
     }
-    patience.abort();
+    cancelTimeout.abort();
   }
 
   close(): void {
@@ -349,7 +350,7 @@ const NO_STORE = Promise.resolve(
 );
 
 const DRAIN = encodeOrder({ kind: 'drain' });
-const DRAIN_LOOK_MS = 50;
+const DRAIN_POLL_MS = 50;
 
 const NONE: ReadonlySet<number> = new Set();
-const KNOWN_MAX = 65_536;
+const CHECKED_RANGES_MAX = 65_536;

@@ -6,8 +6,8 @@ import {
   CALLER_WANTS,
   readCaller,
   readCallerSignal,
-  readEntries,
   readClusterView,
+  readEntries,
   rest,
   type StoreClusterView,
   writeCallerMessage,
@@ -22,55 +22,55 @@ import type { BidiWriter, Caller } from '../../rpc/handler.js';
 import type { StoreDriver } from '../../store/io/driver.js';
 import type { TransferHandler } from '../../store/transfer/handler.js';
 
-/** The ring to main. */
+/** A store thread's ring to the main thread. */
 export interface KvThreadWire {
   send(bytes: Uint8Array, start: number, end: number): void;
-  /** Frames wait that the ring had no room for. */
+  /** Whether frames are queued because the ring is full. */
   readonly congested: boolean;
-  /** Bytes on their way. */
+  /** The number of bytes in transit to the main thread. */
   readonly depthBytes: number;
-  /** Have the thread's turn end, with what is sent now and what {@link KvThread.turned} does. */
+  /** Schedules the end of the thread's turn, which flushes the ring and calls {@link KvThread.turned}. */
   schedule(): void;
 }
 
-/** With more than this on its way to main, callers that still have answers to come are sent away without. */
+/** While more bytes than this are in transit to the main thread, a caller is disconnected instead of answered. */
 const DEPTH_BYTES_MAX = 64 * 1024 * 1024;
-/** More than this on their way, and frames for other stores are dropped: what a store sends ahead of answers fits. */
+/** While more bytes than this are in transit, frames for other stores are dropped. It exceeds a store's send window. */
 const FRAMES_DEPTH_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
- * A store thread's side of contract/kv-relay.ts: takes what main hands on to the store's {@link StoreDriver}, and sends main
- * what the store has for others.
+ * The store thread's side of contract/kv-relay.ts. It passes frames from the main thread to the store's {@link KvHost},
+ * and the store's output to the main thread.
  *
- * Frames for other stores are dropped while too much waits for the ring to main: who sent them sends again what matters.
- * Callers are told to pause then, and have the answers to what they had asked before, up to {@link DEPTH_BYTES_MAX}.
+ * While the ring to the main thread is congested, frames for other stores are dropped, and the store repeats the
+ * important ones. Callers are paused, but their earlier requests are still answered, up to {@link DEPTH_BYTES_MAX}.
  *
- * Answers are gathered to the end of the thread's turn, so what one flush made durable leaves in one message a caller.
+ * Answers are collected until the end of the turn, so each caller gets one message for all that one flush made durable.
  */
 export class KvThread implements Closable {
-  /** Frames for other stores that found too much on the way to the ring. */
+  /** Counts the frames for other stores that were dropped because the ring was congested. */
   dropped = 0;
   private readonly wire: KvThreadWire;
   private host: StoreDriver | undefined;
-  private desk: TransferHandler | undefined;
+  private transfer: TransferHandler | undefined;
   private readonly callers = new Map<number, RelayedCaller>();
-  private gathered: (() => void)[] = [];
+  private deferred: (() => void)[] = [];
   private readonly writer = new ByteWriter(64 * 1024);
 
   constructor(wire: KvThreadWire) {
     this.wire = wire;
   }
 
-  /** The store serves: main is told so. */
-  open(host: KvHost, services: readonly number[], desk?: TransferHandler): void {
+  /** Tells the main thread that the store is open. */
+  open(host: StoreDriver, services: readonly number[], transfer?: TransferHandler): void {
     this.host = host;
-    this.desk = desk;
+    this.transfer = transfer;
     this.send(writeOpen(this.begin(OP.KV_OPEN), host.store.id, services));
   }
 
   // -- To main -------------------------------------------------------------------------------------------------
 
-  /** A store's frame for another. */
+  /** Sends a frame to another store, or drops it under congestion. */
   readonly frame = (store: number, frame: Uint8Array): void => {
     if (this.wire.depthBytes > FRAMES_DEPTH_BYTES_MAX) this.dropped++;
     else this.send(writeFrameTo(this.begin(OP.KV_FRAME), store, frame));
@@ -80,16 +80,16 @@ export class KvThread implements Closable {
     this.send(writeEntries(this.begin(OP.KV_PUBLISH), changes));
   };
 
-  /** False: the ring is congested, and takes them all the same. */
+  /** Sends answers to a caller. Returns false if the ring is congested, although the answers are still queued. */
   answers(caller: number, bytes: Uint8Array): boolean {
     if (this.wire.depthBytes > DEPTH_BYTES_MAX) {
       this.callers.get(caller)?.closed();
-      this.want(caller, CALLER_WANTS.END);
+      this.sendControl(caller, CALLER_WANTS.END);
     } else this.send(writeCallerMessage(this.begin(OP.KV_ANSWERS), caller, bytes));
     return !this.wire.congested;
   }
 
-  want(caller: number, what: number): void {
+  sendControl(caller: number, what: number): void {
     this.send(writeCallerSignal(this.begin(OP.KV_CALLER), caller, what));
   }
 
@@ -102,35 +102,35 @@ export class KvThread implements Closable {
     this.wire.schedule();
   }
 
-  /** Runs it behind the store's turn. */
+  /** Runs a function after the store's turn. */
   readonly soon = (run: () => void): void => {
-    this.gathered.push(run);
+    this.deferred.push(run);
     this.wire.schedule();
   };
 
-  /** The store has had its turn. */
+  /** Called after each turn of the store. */
   turned(): void {
     this.host?.turned();
-    this.desk?.look();
-    if (this.gathered.length === 0) return;
-    const { gathered } = this;
-    this.gathered = [];
-    for (const run of gathered) run();
+    this.transfer?.closeIdle();
+    if (this.deferred.length === 0) return;
+    const { deferred } = this;
+    this.deferred = [];
+    for (const run of deferred) run();
   }
 
-  /** The ring to main has room again. */
+  /** Called when the ring to the main thread has space again. */
   drained(): void {
     for (const { handler } of this.callers.values()) handler.room();
   }
 
   // -- From main -----------------------------------------------------------------------------------------------
 
-  /** Whether an op is one of these. */
+  /** Returns whether an op code belongs to the relay protocol. */
   static owns(op: number): boolean {
     return op >= OP.KV_OPEN && op <= OP.KV_STATE;
   }
 
-  /** A frame from main. What is kept of it is copied. */
+  /** Handles a frame from the main thread. It copies any bytes that it keeps. */
   onFrame(reader: ByteReader): void {
     const { host } = this;
     const op = reader.u8();
@@ -147,11 +147,11 @@ export class KvThread implements Closable {
         for (const { key, bytes } of readEntries(reader)) host.mapChanged(key, bytes);
         return;
       case OP.KV_CLUSTER_VIEW:
-        return this.standing(readStanding(reader), host);
+        return this.applyStatus(readClusterView(reader), host);
       case OP.KV_STEER:
         return host.steer(rest(reader), answer => this.reply(callId, answer));
       case OP.KV_STATE:
-        return this.reply(callId, this.desk?.ask(rest(reader)) ?? NO_BYTES);
+        return this.reply(callId, this.transfer?.ask(rest(reader)) ?? NO_BYTES);
     }
   }
 
@@ -159,7 +159,7 @@ export class KvThread implements Closable {
     this.send(this.begin(OP.REPLY, callId).u8(STATUS.OK).raw(answer));
   }
 
-  private standing({ isSettled, self, hosts, begun }: StoreStanding, host: KvHost): void {
+  private applyStatus({ isSettled, self, hosts, bootstrapped }: StoreClusterView, host: StoreDriver): void {
     host.setClusterView(isSettled, self, hosts, bootstrapped);
   }
 
@@ -185,16 +185,19 @@ export class KvThread implements Closable {
   close(): void {
     for (const caller of this.callers.values()) caller.closed();
     this.callers.clear();
-    this.desk?.close();
+    this.transfer?.close();
     this.host?.close();
   }
 }
 
-const SOMEBODY: Caller = { tenant: '', deadlineMs: Number.POSITIVE_INFINITY };
+const ANONYMOUS_CALLER: Caller = { tenant: '', deadlineMs: Number.POSITIVE_INFINITY };
 
-/** The stream of a caller whose end is main's. It stays known when it was ended here, until main says that it is closed. */
+/**
+ * A caller's stream as the store thread sees it. After it is ended here, it stays registered until the main thread
+ * reports it closed.
+ */
 class RelayedCaller implements BidiWriter<Uint8Array> {
-  readonly caller = SOMEBODY;
+  readonly caller = ANONYMOUS_CALLER;
   readonly handler: CallsHandler;
   private readonly thread: KvThread;
   private readonly number: number;
@@ -214,14 +217,14 @@ class RelayedCaller implements BidiWriter<Uint8Array> {
   }
 
   pause(): void {
-    this.thread.want(this.number, CALLER_WANTS.PAUSE);
+    this.thread.sendControl(this.number, CALLER_WANTS.PAUSE);
   }
 
   resume(): void {
-    this.thread.want(this.number, CALLER_WANTS.RESUME);
+    this.thread.sendControl(this.number, CALLER_WANTS.RESUME);
   }
 
   end(): void {
-    this.thread.want(this.number, CALLER_WANTS.END);
+    this.thread.sendControl(this.number, CALLER_WANTS.END);
   }
 }

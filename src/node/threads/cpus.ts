@@ -2,11 +2,14 @@ import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 
-/** What this process may use of the machine. */
+/** The CPUs that this process may use. */
 export interface CpuShare {
-  /** Numbers of CPUs: in a container often not the first ones. */
+  /** The numbers of the allowed CPUs. In a container they often do not start at 0. */
   readonly numbers: readonly number[];
-  /** How many of them may be busy all the time; a quota (`docker run --cpus`, `limits.cpu`) allows fewer than there are. */
+  /**
+   * How many CPUs may be busy all the time. A quota (`docker run --cpus`, `limits.cpu`) can make it less than their
+   * number.
+   */
   readonly quota: number;
 }
 
@@ -15,15 +18,15 @@ export function cpuShare(): CpuShare {
   return { numbers, quota: Math.min(numbers.length, cgroupQuota('/', readText)) };
 }
 
-/** No more than Node.js says there is room for. */
+/** Returns the CPUs of the affinity mask, but no more than `availableParallelism()`. */
 function allowedCpus(): number[] {
   const list = /^Cpus_allowed_list:\s*(\S+)$/m.exec(readText('/proc/self/status') ?? '')?.[1];
   if (list !== undefined) return parseCpuList(list).slice(0, availableParallelism());
-  // Not Linux; there is no pinning there either.
+  // Systems other than Linux have no such list, and no pinning either.
   return Array.from({ length: availableParallelism() }, (_, cpu) => cpu);
 }
 
-/** The kernel's form: `0-3,8,10-11`. */
+/** Parses a CPU list in the kernel's format, such as `0-3,8,10-11`. */
 export function parseCpuList(list: string): number[] {
   return list.split(',').flatMap(part => {
     const [first, last] = part.split('-').map(Number) as [number, number?];
@@ -32,9 +35,9 @@ export function parseCpuList(list: string): number[] {
 }
 
 /**
- * CPUs' worth of time that the control groups of this process allow, the tightest of them; Infinity where there is none.
- * Version 2 keeps "QUOTA PERIOD" or "max PERIOD" in cpu.max, version 1 a file for each, with -1 for no limit. `read`
- * gives a file's text or undefined; `root` is where the system's files are.
+ * Returns the tightest CPU quota of this process's control groups, in CPUs, or Infinity if there is none. cgroup v2
+ * keeps "QUOTA PERIOD" or "max PERIOD" in cpu.max. cgroup v1 has one file for each value, with -1 for no limit. `read`
+ * returns a file's text or undefined, and `root` is the root of the file system.
  */
 export function cgroupQuota(root: string, read: (path: string) => string | undefined): number {
   const groups = read(join(root, 'proc/self/cgroup')) ?? '';
@@ -49,7 +52,7 @@ export function cgroupQuota(root: string, read: (path: string) => string | undef
       : ['sys/fs/cgroup/cpu', 'sys/fs/cgroup/cpu,cpuacct'];
     for (const mount of mounts) {
       const top = join(root, mount);
-      // From inside a container the path may be the host's, which is not there: its own group is then the top.
+      // Inside a container the path may be the host's and not exist. The container's own group is then the mount point.
       for (let at = join(top, group.replace(/^(\/\.\.)+/, '')); at.length >= top.length; at = join(at, '..'))
         cpus = Math.min(cpus, quotaOf(at, read));
     }

@@ -1,6 +1,6 @@
 import type { Closable } from '../../base/scope.js';
 
-/** Runs it every `ms` until it is closed. */
+/** Calls `run` every `ms` milliseconds until the result is closed. */
 export function everyTick(ms: number, run: () => void): Closable {
   const timer = setInterval(run, ms);
   return { close: () => clearInterval(timer) };

@@ -12,25 +12,25 @@ import type { Role, Thread } from './threads.js';
 
 export interface ThreadInputsOptions {
   readonly config: Config;
-  /** What the store thread of each group is told (node/modules.ts). */
+  /** The configuration of each group's store thread (node/modules.ts). */
   readonly stores: readonly Config[];
   readonly plan: ThreadPlan;
   readonly memory: MeshMemory;
   readonly hashSeed: number;
-  /** Undefined in a cluster: what is stored there is to be asked of it. */
+  /** The filter of client ids that have stored sessions. Undefined in a cluster, where the store must be asked. */
   readonly stored: SharedArrayBuffer | undefined;
   readonly threads: readonly Thread[];
 }
 
-/** What changes between two lives of a thread. */
-export interface ThreadCircumstances {
+/** The inputs that can change between two starts of a thread. */
+export interface ThreadStartState {
   readonly admission: AdmissionInput;
   readonly origin: TimeOrigin;
   readonly hosts: HostList;
   readonly places: StorePeers;
 }
 
-/** What the worker threads of a node are told when they start, and of the other nodes afterwards. */
+/** Builds the start-up input of each worker thread, and sends the threads later changes of the host list. */
 export class ThreadInputs {
   private readonly options: ThreadInputsOptions;
 
@@ -42,7 +42,7 @@ export class ThreadInputs {
     return this.options.threads.filter(thread => thread.role === role).map(({ peer }) => peer);
   }
 
-  of(thread: Thread, { admission, origin, hosts, places }: ThreadCircumstances): object {
+  of(thread: Thread, { admission, origin, hosts, places }: ThreadStartState): object {
     const { config, stores, plan, memory, hashSeed, stored } = this.options;
     const { role, index, peer, linkedAs } = thread;
     const remote = isClustered(config) && linkedAs !== undefined ? this.remoteOf(thread, hosts) : undefined;
@@ -81,8 +81,8 @@ export class ThreadInputs {
     return role === 'apply' && index > 0 ? forGroup(list, groupsOf(this.options.config)[index]!) : list;
   }
 
-  /** To the threads that speak with those of other nodes. */
-  tell(control: LinksControl): void {
+  /** Sends a control message to every thread that has links to other nodes. */
+  broadcast(control: LinksControl): void {
     for (const thread of this.options.threads)
       if (thread.linkedAs !== undefined)
         thread.send(control.kind === 'hosts' ? this.hostsFor(thread, control) : control);

@@ -9,10 +9,10 @@ import { Deliverer, type DelivererHandler, type LinkState } from '../../delivere
 import { LinkPort, type LinkSecurity } from '../../deliverer/io/link-port.js';
 import type { Laggard } from '../../routes/host-stream.js';
 
-/** What a worker thread is given to speak with those of other nodes; undefined in a node that is in no cluster. */
+/** The input that a worker thread needs for links to other nodes. A standalone node has none. */
 export interface LinksInput {
   readonly hosts: HostList;
-  /** What all links of the thread together may hold, in bytes. */
+  /** The number of bytes that all links of the thread may buffer together. */
   readonly bytesMax: number;
 }
 
@@ -22,26 +22,26 @@ export type LinksControl =
   | { readonly kind: 'renew-links' };
 
 export type LinksReport =
-  /** Other nodes reach this thread there. */
+  /** The port at which other nodes reach this thread. */
   | { readonly kind: 'linked'; readonly port: number }
-  /** Whom this thread reaches; at each change. */
+  /** The state of each link of this thread, sent after a change. */
   | { readonly kind: 'link-states'; readonly states: readonly LinkState[] }
-  /** match: once a second while there are some, and when there are none any more. */
+  /** The match thread sends this once a second while hosts lag, and once more when none does. */
   | { readonly kind: 'laggards'; readonly laggards: readonly Laggard[] };
 
-/** What a node's links may hold, all threads together. */
+/** The number of bytes that the links of all threads of a node may buffer together. */
 export const NODE_LINK_BYTES_MAX = 256 * 1024 * 1024;
 
-/** Between `cluster.port` and the first port for links is that of services. */
+/** Link ports start at `cluster.port` + 2, because the RPC port lies in between. */
 const PORTS_BEFORE = 2;
 const TICK_MS = 100;
-/** A link that is back within this many ticks is nobody's concern. */
+/** Link states are sampled only this often, so that most short outages are not reported. */
 const TICKS_BETWEEN_REPORTS = 10;
 
-/** Binds the port of one thread: the first free one above that of services, so that a firewall can know them. */
+/** Binds a thread's link port: the first free port above the RPC port, so that firewall rules can predict it. */
 export function listenForLinks(config: Config, group = ''): Promise<LinkPort> {
   const { host, port } = config.cluster;
-  // Several nodes of one machine have neighbouring ports for their gossip, and need no firewall.
+  // On loopback any port is used: nodes on one machine have adjacent cluster ports and need no firewall.
   const first = isLoopback(host) ? 0 : port + PORTS_BEFORE;
   return LinkPort.listen({ host, port: first, security: securityOf(config), realm: group });
 }
@@ -53,7 +53,7 @@ function securityOf(config: Config): LinkSecurity {
 export interface ThreadLinksOptions {
   readonly config: Config;
   readonly env: Env;
-  /** One of SOLE_THREAD, or the number of the mqtt thread. */
+  /** A SOLE_THREAD value, or the number of the mqtt thread. */
   readonly shard: number;
   readonly input: LinksInput;
   readonly port: LinkPort;
@@ -63,7 +63,7 @@ export interface ThreadLinksOptions {
   readonly report: (report: LinksReport) => void;
 }
 
-/** The links of one worker thread, as long as it lives. Its port is closed by whoever opened it. */
+/** The links from one worker thread to other nodes. The code that opened the link port must close it. */
 export class ThreadLinks implements Closable {
   readonly deliverer: Deliverer;
   private readonly options: ThreadLinksOptions;
@@ -75,7 +75,11 @@ export class ThreadLinks implements Closable {
     const { env, shard, handler, port, counters, schedule, input } = options;
     this.options = options;
     this.deliverer = new Deliverer({
-      ...{ env, shard, handler, counters, schedule },
+      env,
+      shard,
+      handler,
+      counters,
+      schedule,
       hosts: input.hosts,
       bytesMax: input.bytesMax,
       dialer: port,
@@ -90,9 +94,9 @@ export class ThreadLinks implements Closable {
     this.deliverer.tick();
     if (++this.ticks % TICKS_BETWEEN_REPORTS !== 0) return;
     const states = this.deliverer.states();
-    const form = states.map(({ host, isUp, why }) => `${host} ${isUp} ${why}`).join('\n');
-    if (form === this.reported) return;
-    this.reported = form;
+    const fingerprint = states.map(({ host, isUp, why }) => `${host} ${isUp} ${why}`).join('\n');
+    if (fingerprint === this.reported) return;
+    this.reported = fingerprint;
     this.options.report({ kind: 'link-states', states });
   }
 
@@ -105,7 +109,7 @@ export class ThreadLinks implements Closable {
       } catch (error) {
         env.log.error(
           { err: error },
-          'links to other nodes go on with the certificates and keys that they had',
+          'cannot load the changed certificates or keys; links to other nodes keep the previous ones',
         );
       }
     }

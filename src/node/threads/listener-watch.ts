@@ -6,10 +6,10 @@ import { DESCRIPTORS_REMEDY } from '../process/file-limit.js';
 import type { AdmissionInput } from './mqtt-worker.js';
 
 const LOG_MS = 60_000;
-/** Values of the `event` label. */
+/** The number of values of the `event` label. */
 const EVENTS = 4;
 
-/** Copies what a thread's listeners have counted into its block, and says once a minute that clients are refused. */
+/** Copies the counters of a thread's listeners into its counter block, and logs refused clients once a minute. */
 export class ListenerWatch {
   private readonly admission: Admission;
   private readonly input: AdmissionInput;
@@ -23,7 +23,7 @@ export class ListenerWatch {
     this.log = log;
   }
 
-  look(listeners: readonly Listener[], { values }: CounterBlock, nowMs: number): void {
+  sample(listeners: readonly Listener[], { values }: CounterBlock, nowMs: number): void {
     for (const { transport, counters } of listeners) {
       const base = LISTENER_EVENTS + TRANSPORT_INDEX[transport] * EVENTS;
       values[base] = counters.accepted;
@@ -35,10 +35,10 @@ export class ListenerWatch {
     if (refused === 0 || nowMs - this.reportedAtMs < LOG_MS) return;
     this.reported = this.admission.refused;
     this.reportedAtMs = nowMs;
-    const { connectionsMax, descriptorsAreFewer } = this.input;
-    const remedy = descriptorsAreFewer ? DESCRIPTORS_REMEDY : 'raise limits.connectionsMax';
-    const why = descriptorsAreFewer
-      ? 'open files leave room for no more'
+    const { connectionsMax, isLimitedByOpenFiles } = this.input;
+    const remedy = isLimitedByOpenFiles ? DESCRIPTORS_REMEDY : 'raise limits.connectionsMax';
+    const why = isLimitedByOpenFiles
+      ? 'the limit of open files is reached'
       : 'limits.connectionsMax is reached';
     this.log.warn({ refused, connectionsMax }, `connections are refused, ${why}: ${remedy}`);
   }

@@ -5,37 +5,37 @@ import type { Config } from '../../config/config.js';
 import { LISTENER_KINDS, type ListenerKind } from '../../config/security.js';
 import type {
   Accept,
+  ConnectionSlots,
   Listener,
   ListenerOptions,
-  ConnectionSlots,
   OnRejected,
 } from '../../mqtt/connection/transport.js';
 import { listenTcp } from '../../mqtt/io/tcp.js';
 import { listenTls } from '../../mqtt/io/tls.js';
 import { checkTlsFiles, type TlsFiles } from '../../mqtt/io/tls-files.js';
 import { chooseWebSockets, listenWs, type WebSocketChoice } from '../../mqtt/io/ws.js';
-import type { Opened } from './mqtt-worker.js';
+import type { OpenListener } from './mqtt-worker.js';
 import { TlsRenewal } from './tls-renewal.js';
 
-/** Time for PROXY header and TLS handshake. */
+/** The time-out for the PROXY header and the TLS handshake. */
 const HANDSHAKE_TIMEOUT_MS = 10_000;
-/** Time for the last bytes of a connection that is being closed. */
+/** How long a closing connection may take to send its last bytes. */
 const END_TIMEOUT_MS = 5000;
 const TCP_KEEP_ALIVE_SECONDS = 60;
 const PASSPHRASE_BYTES_MAX = 4096;
-/** Bytes that may arrive on a paused WebSocket: as much as a client has in flight, and no more. */
+/** The number of bytes that may arrive on a paused WebSocket. It covers the data that a client has in flight. */
 const WS_HELD_BYTES = 4 * 1024 * 1024;
 const WS_HELD_TOTAL_BYTES = 256 * 1024 * 1024;
 
 /**
- * Opens the configured listeners in this thread: those that `opened` names on the descriptor or port that another
- * shard has opened, the others anew. If one fails, those opened before it are closed and the error goes on.
+ * Opens the configured listeners in this thread. A listener in `opened` reuses that descriptor or port, and the others
+ * bind their own. If one fails, the listeners opened so far are closed and the error is rethrown.
  */
 export async function openListeners(
   config: Config,
   accept: Accept,
   places: ConnectionSlots,
-  opened: readonly Opened[],
+  opened: readonly OpenListener[],
   turnedAway: OnRejected,
 ): Promise<Listener[]> {
   const listeners: Listener[] = [];
@@ -52,7 +52,7 @@ export async function openListeners(
   return listeners;
 }
 
-/** Makes sure that what TLS listeners are to show can be read and belongs together. Throws SHOAL_TLS_CERTIFICATE. */
+/** Checks that the certificates and keys of the TLS listeners are readable and match. Throws SHOAL_TLS_CERTIFICATE. */
 export async function checkListenerFiles(config: Config): Promise<void> {
   for (const kind of ['tls', 'wss'] as const)
     if (config.listeners[kind].enabled) await checkTlsFiles(await tlsFiles(config, kind));
@@ -63,7 +63,7 @@ async function open(
   kind: ListenerKind,
   accept: Accept,
   about: Pick<ListenerOptions, 'places' | 'turnedAway'>,
-  shared: Opened | undefined,
+  shared: OpenListener | undefined,
 ): Promise<Listener> {
   const { limits } = config;
   const settings = config.listeners[kind];
@@ -84,7 +84,7 @@ async function open(
       {
         ...common,
         path: web.path,
-        // Several packets may come in one message, and one that is too large is to be told so (0x95).
+        // One WebSocket message may hold several packets, and an oversized packet must get its reason code (0x95).
         messageBytesMax: 2 * Math.max(limits.packetBytesMax, limits.connectBytesMax),
         heldBytesMax: Math.max(WS_HELD_BYTES, limits.packetBytesMax),
         heldTotalBytesMax: WS_HELD_TOTAL_BYTES,
@@ -106,7 +106,7 @@ function clientCertificate(config: Config, kind: ListenerKind): 'off' | 'optiona
   return kind === 'tls' || kind === 'wss' ? config.listeners[kind].clientCertificate : 'off';
 }
 
-/** What serves the WebSockets of this listener; undefined for one that has none. */
+/** Returns the WebSocket library that serves a listener, or undefined for TCP and TLS listeners. */
 export function webSocketsOf(config: Config, kind: ListenerKind): WebSocketChoice | undefined {
   if (kind !== 'ws' && kind !== 'wss') return undefined;
   const { proxyProtocol } = config.listeners[kind];
@@ -127,7 +127,7 @@ async function tlsFiles(config: Config, kind: 'tls' | 'wss'): Promise<TlsFiles> 
   return { keyFile, certificateFile: certFile, authorityFile: caFile, passphrase };
 }
 
-/** Keeps what the TLS listeners show in step with their files. */
+/** Reloads the certificates of the TLS listeners whenever their files change. */
 export function renewCertificates(config: Config, listeners: readonly Listener[], log: Log): TlsRenewal[] {
   return listeners.flatMap(listener => {
     const kind = listener.transport;

@@ -20,7 +20,7 @@ import { listenForLinks, ThreadLinks } from './links.js';
 import {
   envOf,
   idle,
-  pinned,
+  pinToCpu,
   post,
   randomU32,
   type StoreControl,
@@ -28,17 +28,17 @@ import {
 } from './store-control.js';
 
 const TICK_MS = 1000;
-/** Frames of one poll: so many questions take about 3 ms. */
+/** The limit on frames in one poll. This many match requests take about 3 ms. */
 const POLL_FRAMES_MAX = 1024;
-/** That are in the ring when it is looked into. */
+/** A limit so high that `drain` reads every frame that is in the ring. */
 const ALL = 0x7fff_ffff;
 
 /**
- * Runs the thread that knows who receives what, until it is told to stop. Rejects with an assertion when an invariant
- * broke; the thread is then to be started again, and is told everything anew.
+ * Runs the match thread, which finds the subscribers of topics, until it is told to stop. Rejects if an invariant is
+ * violated. The thread must then be restarted, and receives all routes again.
  */
 export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
-  await pinned(input);
+  await pinToCpu(input);
   if (!input.hasWork) return idle(input);
   const scope = new Scope();
   try {
@@ -55,7 +55,7 @@ class MatchWorker {
   private readonly counters: CounterBlock;
   private readonly mesh: Mesh;
   private readonly storePeers: readonly number[];
-  private readonly routesPeer: RoutesService;
+  private readonly routes: RoutesService;
   private readonly links: ThreadLinks | undefined;
   private readonly loop: TurnLoop;
   private hasLaggards = false;
@@ -63,7 +63,7 @@ class MatchWorker {
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
 
-  /** What it opens is `scope`'s. */
+  /** `scope` owns everything that the worker opens. */
   constructor(input: StoreWorkerInput, scope: Scope, linkPort?: LinkPort) {
     const { config, part, metrics, mqttPeers } = input;
     this.port = input.port;
@@ -84,20 +84,17 @@ class MatchWorker {
     const env = envOf(this.port, new SteadyClock(input.origin));
     const origin = input.remote && new Origin(input.remote.hosts.self.id);
     if (linkPort !== undefined) this.links = scope.own(this.openLinks(input, linkPort, env));
-    this.routesPeer = new RoutesService({
-      ...{
-        keys: hashKeys(input.hashSeed),
-        shardPeers: mqttPeers,
-        storePeers: input.storePeers,
-        callIdSeed: randomU32(),
-      },
+    this.routes = new RoutesService({
+      keys: hashKeys(input.hashSeed),
+      shardPeers: mqttPeers,
+      storePeers: input.storePeers,
+      callIdSeed: randomU32(),
       groupMembersMax: config.limits.sharedGroupMembersMax,
       send: (peer, bytes, start, end) => mesh.send(peer, bytes, start, end),
       cluster: origin && { env, counters: this.counters, origin, wire: this.links!.deliverer },
     });
     this.loop = scope.own(new TurnLoop(mesh, this.endTurn));
-    if (this.routesPeer.interest !== null)
-      scope.own(everyTick(INTEREST_TICK_MS, this.guard(this.tickInterest)));
+    if (this.routes.interest !== null) scope.own(everyTick(INTEREST_TICK_MS, this.guard(this.tickInterest)));
     scope.own(everyTick(TICK_MS, this.guard(this.tick)));
     this.port.on('message', this.onControl);
     post(this.port, { kind: 'ready' });
@@ -109,23 +106,28 @@ class MatchWorker {
     env: ReturnType<typeof envOf>,
   ): ThreadLinks {
     return new ThreadLinks({
-      ...{ config, env, port, counters: this.counters, input: remote!, shard: SOLE_THREAD.MATCH },
-      // The first frames may come while the thread is made.
+      config,
+      env,
+      port,
+      counters: this.counters,
+      input: remote!,
+      shard: SOLE_THREAD.MATCH,
+      // Frames may arrive before the constructor has created the loop.
       schedule: () => (this.loop as TurnLoop | undefined)?.schedule(),
       report: report => post(this.port, report),
       handler: {
         onFrame: (peer, bytes, start, end) => {
-          this.routesPeer.interest!.onFrame(peer, bytes, start, end);
+          this.routes.interest!.onFrame(peer, bytes, start, end);
           this.loop.schedule();
         },
-        onLost: () => undefined, // its list says so
-        onReset: peer => this.routesPeer.interest!.reset(peer),
-        onDrained: peer => this.routesPeer.interest!.drained(peer),
+        onLost: () => undefined, // the host list reports lost hosts
+        onReset: peer => this.routes.interest!.reset(peer),
+        onDrained: peer => this.routes.interest!.drained(peer),
       },
     });
   }
 
-  /** What it throws ends the thread. */
+  /** Wraps `work` so that an exception ends the thread. */
   private guard(work: () => void): () => void {
     return () => {
       try {
@@ -138,12 +140,13 @@ class MatchWorker {
 
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
     try {
-      // A client that has just gone may have stored a subscription: that has to be known before its route goes.
+      // A client that has just disconnected may have stored a subscription. Apply that before its live route is
+      // removed.
       if (bytes[start] === OP.ROUTES_REMOVE)
         for (const store of this.storePeers) this.mesh.port(store)?.drain(ALL, ALL);
-      if (bytes[start] !== OP.ROUTES_MATCH) return this.routesPeer.handleFrame(peer, bytes, start, end);
+      if (bytes[start] !== OP.ROUTES_MATCH) return this.routes.handleFrame(peer, bytes, start, end);
       const startedMs = performance.now();
-      this.routesPeer.handleFrame(peer, bytes, start, end);
+      this.routes.handleFrame(peer, bytes, start, end);
       this.counters.observe(MATCH_SECONDS, (performance.now() - startedMs) / 1000);
     } catch (error) {
       this.fail(error);
@@ -152,27 +155,27 @@ class MatchWorker {
 
   private readonly endTurn = (): void => {
     try {
-      this.routesPeer.endTurn();
+      this.routes.endTurn();
     } catch (error) {
       this.loop.close();
       this.fail(error);
       return;
     }
     this.links?.deliverer.flush();
-    if (this.isOpen || this.routesPeer.interest?.isOpen !== true) return;
+    if (this.isOpen || this.routes.interest?.isOpen !== true) return;
     this.isOpen = true;
     post(this.port, { kind: 'open' });
   };
 
   private readonly tickInterest = (): void => {
-    this.routesPeer.interest!.tick();
+    this.routes.interest!.tick();
     this.loop.schedule();
   };
 
   private readonly tick = (): void => {
-    this.routesPeer.tick();
-    this.counters.values[ROUTES] = this.routesPeer.size;
-    const laggards = this.routesPeer.interest?.laggards() ?? [];
+    this.routes.tick();
+    this.counters.values[ROUTES] = this.routes.size;
+    const laggards = this.routes.interest?.laggards() ?? [];
     if (laggards.length > 0 || this.hasLaggards) post(this.port, { kind: 'laggards', laggards });
     this.hasLaggards = laggards.length > 0;
     sampleRings(this.mesh, this.counters);
@@ -183,9 +186,9 @@ class MatchWorker {
     if (control.kind === 'stop') return this.stop();
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.links?.onControl(control);
-      if (control.kind === 'hosts') this.routesPeer.hosts(withMatchThread(control));
+      if (control.kind === 'hosts') this.routes.hosts(withMatchThread(control));
     } else {
-      this.guard(() => this.routesPeer.peerLost(control.peer))();
+      this.guard(() => this.routes.peerLost(control.peer))();
       if (control.kind === 'peer-replaced') this.mesh.replace(control.peer, control.link);
       else this.mesh.remove(control.peer);
     }
@@ -193,7 +196,7 @@ class MatchWorker {
   };
 }
 
-/** Nodes without clients have nobody who asks for receivers, and tell of none. */
+/** Keeps only the hosts that serve MQTT, because the other hosts have no match thread. */
 function withMatchThread(list: HostList): HostList {
   return { ...list, hosts: list.hosts.filter(({ modules }) => (modules & MODULE.MQTT) !== 0) };
 }

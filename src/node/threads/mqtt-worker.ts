@@ -37,13 +37,13 @@ import { ListenerWatch } from './listener-watch.js';
 import { openListeners, renewCertificates } from './listeners.js';
 import { OwnClients } from './own-clients.js';
 
-/** What an mqtt thread is started with; survives structured cloning, `port` must be in the transfer list. */
+/** The start-up input of an mqtt thread. It survives structured cloning, with `port` in the transfer list. */
 export interface MqttWorkerInput {
   readonly config: Config;
   readonly part: MeshPart;
   readonly links: Links;
   readonly remote: LinksInput | undefined;
-  /** Of `storedClientsMemory`; undefined in a cluster. */
+  /** The memory from `storedClientsMemory`. Undefined in a cluster. */
   readonly stored: SharedArrayBuffer | undefined;
   /** Memory of this thread's {@link CounterBlock}. */
   readonly metrics: SharedArrayBuffer;
@@ -52,21 +52,21 @@ export interface MqttWorkerInput {
   readonly admission: AdmissionInput;
   /** CPU to bind the thread to; -1 for none. */
   readonly cpu: number;
-  /** Control: {@link MqttControl} in, {@link MqttReport} out. */
+  /** Receives {@link MqttControl} messages and sends {@link MqttReport} messages. */
   readonly port: MessagePort;
 }
 
-/** What the threads share to hold the node's limits. */
+/** The state that the mqtt threads share to enforce the node's connection limits. */
 export interface AdmissionInput {
-  /** Of `admissionMemory`. */
+  /** The memory from `admissionMemory`. */
   readonly memory: SharedArrayBuffer;
-  /** In force: `limits.connectionsMax`, or what the limit of open files leaves room for. */
+  /** The effective limit: `limits.connectionsMax`, or less if the limit of open files requires it. */
   readonly connectionsMax: number;
-  readonly descriptorsAreFewer: boolean;
+  readonly isLimitedByOpenFiles: boolean;
 }
 
-/** Where a listener really is, and its descriptor for the other shards. */
-export interface Opened {
+/** The bound address of a listener, and its descriptor for the other mqtt threads. */
+export interface OpenListener {
   readonly kind: ListenerKind;
   readonly host: string;
   readonly port: number;
@@ -75,48 +75,50 @@ export interface Opened {
 
 export type MqttControl =
   | LinksControl
-  /** Open the listeners; those that another shard has opened already on its descriptors and ports. */
-  | { readonly kind: 'listen'; readonly opened: readonly Opened[] }
+  /** Open the listeners, and reuse the descriptors and ports in `opened`. */
+  | { readonly kind: 'listen'; readonly opened: readonly OpenListener[] }
   | { readonly kind: 'peer-replaced'; readonly peer: number; readonly link: LinkMemory }
   | { readonly kind: 'peer-removed'; readonly peer: number }
-  /** Which tenants other store threads have than the first. */
+  /** The store thread of each tenant that is not in the default group. */
   | { readonly kind: 'places'; readonly places: StorePeers }
-  /** For the other nodes this one is dead: have the clients notice. */
+  /** This node was evicted. Disconnect the clients so that they notice. */
   | { readonly kind: 'evicted' }
-  /** Have so many clients go to other nodes, and newcomers too while `isClosed`; `isForGood`: they need not try here again. */
+  /**
+   * Send `count` clients to other nodes, and new clients too while `isClosed`. `isForGood` marks the move as permanent.
+   */
   | {
       readonly kind: 'move';
       readonly count: number;
       readonly isClosed: boolean;
       readonly isForGood: boolean;
     }
-  /** Accept nothing more, send the clients away; `drained` follows. */
+  /** Stop accepting and disconnect all clients. The thread answers with `drained`. */
   | { readonly kind: 'drain' }
   | { readonly kind: 'stop' };
 
 export type MqttReport =
   | LinksReport
   | { readonly kind: 'ready' }
-  | { readonly kind: 'listening'; readonly opened: readonly Opened[] }
+  | { readonly kind: 'listening'; readonly opened: readonly OpenListener[] }
   | { readonly kind: 'listen-failed'; readonly code: ErrorCode; readonly message: string }
   | { readonly kind: 'drained' };
 
-/** A program that has the broker within itself, as its one mqtt thread sees it. */
+/** A program that embeds the broker, as the broker's single mqtt thread sees it. */
 export interface Embedder {
-  /** What is in force: the program's functions over the configured hooks. */
+  /** Returns the effective hooks, in which the program's functions override the configured ones. */
   hooks(configured: Auth): Auth;
-  /** Clients may come. */
+  /** Called when the shard can accept clients. */
   opened(shard: Shard): void;
 }
 
 const TICK_MS = 100;
-/** Looks at whether draining is done. */
+/** The interval between checks of whether draining is complete. */
 const DRAIN_POLL_MS = 10;
 
 /**
- * Runs an mqtt thread until it is told to stop. Rejects when an invariant broke; the thread is then to be started
- * again. Its sockets are closed first in every case: a thread that ends with uWebSockets.js sockets open takes the
- * whole process with it.
+ * Runs an mqtt thread until it is told to stop. Rejects if an invariant is violated, and the thread must then be
+ * restarted. It always closes its sockets first, because a thread that ends with open uWebSockets.js sockets crashes
+ * the whole process.
  */
 export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder): Promise<void> {
   const log = createLog(input.config.log, `mqtt-${input.links.shard}`);
@@ -126,7 +128,7 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
   }
   const time = new SteadyClock(input.origin);
   const env: Env = {
-    // Keep-alives do not count sleep: what clients sent meanwhile is still to be read.
+    // Keep-alive timers exclude system suspend, because packets that clients sent meanwhile are still unread.
     clock: { wallMs: () => time.nowMs(), monotonicMs: () => performance.now() },
     random: { u32: () => randomBytes(4).readUInt32LE(0) },
     log,
@@ -222,8 +224,8 @@ class MqttWorker {
     this.timer = setInterval(this.tick, TICK_MS);
     this.vitals = startVitals(this.counters);
     this.port.on('message', this.onControl);
-    // Whatever handler of this thread throws: the sockets must be closed before the thread ends. In another's program
-    // that is the program's business.
+    // After any uncaught exception the sockets must be closed before the thread ends. A program that embeds the broker
+    // handles uncaught exceptions itself.
     if (embedder === undefined) process.on('uncaughtException', this.onUncaught);
     embedder?.opened(this.shard);
     this.post({ kind: 'ready' });
@@ -231,7 +233,9 @@ class MqttWorker {
 
   private openOwn({ main }: Links): OwnClients {
     return new OwnClients({
-      ...{ wire: this.mesh, main, self: this.mesh.self },
+      wire: this.mesh,
+      main,
+      self: this.mesh.self,
       onFrame: (peer, bytes, start, end) => this.shard.onFrame(peer, bytes, start, end),
       schedule: () => this.loop.schedule(),
     });
@@ -239,7 +243,10 @@ class MqttWorker {
 
   private openLinks(input: MqttWorkerInput, env: Env, port: LinkPort): ThreadLinks {
     return new ThreadLinks({
-      ...{ config: input.config, env, port, counters: this.counters },
+      config: input.config,
+      env,
+      port,
+      counters: this.counters,
       input: input.remote!,
       shard: input.links.shard,
       schedule: () => this.loop.schedule(),
@@ -260,7 +267,7 @@ class MqttWorker {
   private readonly tick = (): void => {
     this.shard.tick();
     sampleRings(this.mesh, this.counters);
-    this.watch.look(this.listeners, this.counters, performance.now());
+    this.watch.sample(this.listeners, this.counters, performance.now());
   };
 
   private readonly onControl = (control: MqttControl): void => {
@@ -295,7 +302,7 @@ class MqttWorker {
     }
   };
 
-  private listen(opened: readonly Opened[]): void {
+  private listen(opened: readonly OpenListener[]): void {
     openListeners(
       this.config,
       this.shard.accept,
@@ -318,28 +325,32 @@ class MqttWorker {
     );
   }
 
-  /** Without a reference "moved" would tell clients to forget the address that they share with those of other nodes. */
+  /**
+   * Sends clients to other nodes. "Server moved" is used only with a Server Reference: without one, clients would give
+   * up an address that other nodes also serve.
+   */
   private move({ count, isClosed, isForGood }: Extract<MqttControl, { kind: 'move' }>): void {
     const { serverReference } = this.config.shutdown;
     const hasMoved = isForGood && serverReference !== undefined;
     const reason = hasMoved ? REASON.serverMoved : REASON.useAnotherServer;
     this.shard.redirectReason = isClosed ? reason : 0;
-    if (count > 0) this.shard.sendAway(reason, 'another node is to serve this client', this.farewell, count);
+    if (count > 0)
+      this.shard.sendAway(reason, 'another node is to serve this client', this.willPolicy, count);
   }
 
-  private get farewell(): Farewell {
+  private get willPolicy(): WillPolicy {
     return this.config.shutdown.publishWills ? 'keep-will' : 'put-off-will';
   }
 
   private async drain(): Promise<void> {
     await Promise.all(this.listeners.map(listener => listener.close()));
-    this.shard.drain(this.farewell);
-    const looking = setInterval(() => {
+    this.shard.drain(this.willPolicy);
+    const polling = setInterval(() => {
       if (!this.shard.idle) return;
-      clearInterval(looking);
+      clearInterval(polling);
       this.post({ kind: 'drained' });
     }, DRAIN_POLL_MS);
-    this.stopped.finally(() => clearInterval(looking)).catch(() => undefined);
+    this.stopped.finally(() => clearInterval(polling)).catch(() => undefined);
   }
 
   async close(): Promise<void> {

@@ -6,13 +6,13 @@ import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { MemoryEngine } from '../../kv/engine/memory-engine.js';
 import { randomU32 } from './store-control.js';
 
-/** Of the data directory. */
+/** The sub-folder of the data directory that holds the ranges. */
 export const RANGES = 'ranges';
 
-/** An empty file beside them from the first start on, by which it is noticed that they are gone. */
-const MADE = 'ranges-made';
+/** An empty file that is created beside the ranges at the first start, so that their loss is detected. */
+const CREATED_MARKER = 'ranges-made';
 
-/** What a store thread keeps its ranges in. Nodes that keep nothing do not load LMDB. Throws as LmdbEngine does. */
+/** Opens the engine of a store thread. LMDB is loaded only for disk storage. Throws the errors of LmdbEngine. */
 export async function openEngine({
   storage: { kind, durability },
   node: { dataDir },
@@ -21,12 +21,12 @@ export async function openEngine({
   const { LmdbEngine } = await import('../../kv/io/lmdb-engine.js');
   const { prepareRanges } = await import('../migrate/v2-store.js');
   const path = join(dataDir, RANGES);
-  const made = join(dataDir, MADE);
-  const isMade = existsSync(made);
-  if (isMade && !existsSync(join(path, 'data.mdb')))
+  const marker = join(dataDir, CREATED_MARKER);
+  const wasCreated = existsSync(marker);
+  if (wasCreated && !existsSync(join(path, 'data.mdb')))
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path} is missing, with all that was stored`);
   prepareRanges(dataDir, RANGES, { u32: randomU32 });
   const engine = new LmdbEngine({ path, durability });
-  if (!isMade) writeFileSync(made, '');
+  if (!wasCreated) writeFileSync(marker, '');
   return engine;
 }

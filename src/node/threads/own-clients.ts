@@ -5,22 +5,22 @@ type Handler = (peer: number, bytes: Buffer, start: number, end: number) => void
 
 export interface OwnClientsOptions {
   readonly wire: Wire;
-  /** Mesh index of the thread that is asked about client ids where there are several. */
+  /** The mesh index of the main thread, which normally holds the session directory. */
   readonly main: number;
-  /** The thread itself. */
+  /** The mesh index of this thread. */
   readonly self: number;
   readonly onFrame: Handler;
   readonly schedule: () => void;
 }
 
 /**
- * The directory of client ids where one mqtt thread has all clients and there are no other nodes: it is kept in that
- * thread, and no other is woken for a client that comes or goes. What the thread says to main goes there.
+ * The session directory of a standalone node with one mqtt thread. It runs inside that thread and intercepts the frames
+ * for the main thread, so that a connect or disconnect wakes no other thread.
  */
 export class OwnClients implements Wire {
   private readonly options: OwnClientsOptions;
   private readonly dict: SessionDict;
-  /** Answers and kicks: they come in the thread's next turn, as if from main. */
+  /** Replies and kicks. They are delivered at the end of the turn, as if the main thread had sent them. */
   private frames: Buffer[] = [];
 
   constructor(options: OwnClientsOptions) {
@@ -46,7 +46,7 @@ export class OwnClients implements Wire {
     this.options.wire.publish(peer);
   }
 
-  /** To be called at the end of a turn, before its output is written. */
+  /** Delivers the queued frames. Call it at the end of a turn, before the turn's output is written. */
   turn(): void {
     const { main, onFrame } = this.options;
     while (this.frames.length > 0) {

@@ -2,36 +2,35 @@ import type { Config } from '../../config/config.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { CpuShare } from './cpus.js';
 
-/** How many threads of each kind there are, their mesh indexes (main is 0), and their CPUs. */
+/** The number of threads of each role, and their CPUs. The main thread has mesh index 0. */
 export interface ThreadPlan {
   readonly mqtt: number;
   readonly match: number;
   readonly apply: number;
-  /** CPU of a mesh index; -1 for none. */
+  /** Returns the CPU to which the thread with this mesh index is pinned, or -1. */
   cpuOf(peer: number): number;
 }
 
-/** CPUs that an mqtt thread for each would starve the stores and the control plane of. */
-const CPUS_KEPT = 2;
-/** With fewer, whatever else the machine does needs the freedom to move threads out of its way. */
+/** The number of CPUs that get no mqtt thread, so that the stores and the control plane are not starved. */
+const CPUS_RESERVED = 2;
+/** Threads are not pinned on fewer CPUs, because the kernel must then move them out of the way of other work. */
 const PINNING_CPUS_MIN = 4;
 
 /**
- * Threads for what we may use of a machine. A quota counts like the machine's size: more threads than it has CPUs' worth
- * of time are all stopped together when it is spent, for the rest of a period of 100 ms.
+ * Plans the threads for the available CPUs. A CPU quota counts as the machine's size: with more threads than the quota
+ * allows, all are throttled together for the rest of each 100 ms period.
  *
- * One mqtt thread up to three CPUs. Two of them on two CPUs moved 1.9 million messages/s over 200 pairs where one
- * moved 3.1, at QoS 1 0.7 where one moved 1.3, and 5.5 in a fan-out to 1,000 where one moved 5.6: the clients, the
- * kernel's loopback work and the stores want the other CPU (`npm run perf -- --only pairs-200`, once with
- * `SHOALMQ_THREADS__MQTT=2`; 2-core AMD EPYC, Node.js 20.20).
+ * Up to three CPUs get one mqtt thread, because the clients, the kernel's loopback work and the stores need the other
+ * CPU. On two CPUs, two mqtt threads moved 1.9 million messages/s over 200 pairs where one moved 3.1. At QoS 1 they
+ * moved 0.7 against 1.3, and in a fan-out to 1,000 subscribers 5.5 against 5.6 (`npm run perf -- --only pairs-200`,
+ * once with `SHOALMQ_THREADS__MQTT=2`; 2-core AMD EPYC, Node.js 20.20).
  *
- * By itself each thread that does the work gets a CPU of its own, where there are enough, and no quota that has us share
- * them with others. Main, which handles no
- * single message, stays free to go where there is room.
+ * By default each worker is pinned to its own CPU, if there are enough CPUs and no quota implies that they are shared.
+ * The main thread handles no messages and is never pinned.
  *
- * `modules`: bits of MODULE. Who serves no clients needs nobody to know who receives a topic, either. Who does has a store
- * thread though it keeps nothing: that speaks with the stores of other nodes (store/proxy/client.ts). `stores`: groups of tenants
- * that have one each.
+ * `modules` holds MODULE bits. A node without the mqtt module needs no match thread. A node with it has a store thread
+ * even if it stores nothing, to proxy requests to other nodes (store/proxy/client.ts). `stores` is the number of store
+ * groups, each of which has one thread.
  */
 export function planThreads(
   threads: Config['threads'],
@@ -42,8 +41,8 @@ export function planThreads(
   const whole = Math.max(1, Math.floor(quota));
   const serves = (modules & MODULE.MQTT) !== 0;
   const isBusy = (modules & (MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN)) !== 0;
-  const count = (setting: number | 'auto', itself: number) => (setting === 'auto' ? itself : setting);
-  const mqtt = serves ? count(threads.mqtt, Math.max(1, whole - CPUS_KEPT)) : 0;
+  const count = (setting: number | 'auto', automatic: number) => (setting === 'auto' ? automatic : setting);
+  const mqtt = serves ? count(threads.mqtt, Math.max(1, whole - CPUS_RESERVED)) : 0;
   const match = serves ? count(threads.match, 1) : 0;
   const apply = isBusy ? Math.max(count(threads.apply, 1), stores) : 0;
   const { pin } = threads;

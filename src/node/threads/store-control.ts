@@ -7,12 +7,12 @@ import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
 
-/** What a store thread is started with; survives structured cloning, `port` must be in the transfer list. */
+/** The start-up input of a match or store thread. It survives structured cloning, with `port` in the transfer list. */
 export interface StoreWorkerInput {
   readonly config: Config;
-  /** match: who receives what. apply: what is stored. */
+  /** A `match` thread finds the subscribers of topics. An `apply` thread runs a store. */
   readonly role: 'match' | 'apply';
-  /** Which of the threads with that role. */
+  /** The index of this thread among the threads of its role. */
   readonly index: number;
   readonly hasWork: boolean;
   readonly part: MeshPart;
@@ -20,44 +20,44 @@ export interface StoreWorkerInput {
   readonly mqttPeers: readonly number[];
   /** Memory of this thread's {@link CounterBlock}. */
   readonly metrics: SharedArrayBuffer;
-  /** Random, from the node: keys of the hash tables, so that nobody can aim at collisions. */
+  /** The node's random seed for hash tables, so that clients cannot provoke collisions. */
   readonly hashSeed: number;
   readonly origin: TimeOrigin;
   /** CPU to bind the thread to; -1 for none. */
   readonly cpu: number;
   /** Mesh index of the match thread; 0 where there is none. */
   readonly matchPeer: number;
-  /** Of the store threads that have work. */
+  /** The mesh indexes of the store threads that have work. */
   readonly storePeers: readonly number[];
-  /** Of `storedClientsMemory`; left out in a cluster. */
+  /** The memory from `storedClientsMemory`. Omitted in a cluster. */
   readonly stored?: SharedArrayBuffer | undefined;
-  /** How it speaks with those of other nodes. */
+  /** The input for links to other nodes. Omitted on a standalone node. */
   readonly remote?: LinksInput | undefined;
-  /** Control: {@link StoreControl} in, {@link StoreReport} out. */
+  /** Receives {@link StoreControl} messages and sends {@link StoreReport} messages. */
   readonly port: MessagePort;
 }
 
 export type StoreControl =
   | LinksControl
-  /** A thread died; `link` is its successor's. */
+  /** A thread died, and `link` leads to its successor. */
   | { readonly kind: 'peer-replaced'; readonly peer: number; readonly link: LinkMemory }
   /** A thread died and has no successor yet. */
   | { readonly kind: 'peer-removed'; readonly peer: number }
-  /** Commit what has come in, close the database, and resolve. */
+  /** Commit the pending requests, close the database and end the task. */
   | { readonly kind: 'stop' };
 
 export type StoreReport =
   | LinksReport
-  /** match: it knows what the other nodes want, and answers. */
+  /** The match thread has learned the subscriptions of other nodes and answers requests. */
   | { readonly kind: 'open' }
   /** The database is open and requests are served. */
   | { readonly kind: 'ready' }
-  /** apply: once, when what the cluster stores is here, and what this node had stored by itself is part of it. */
+  /** A store thread sends this once, when the replicated state is available and any migration is complete. */
   | { readonly kind: 'stored' }
-  /** apply: a majority of those who keep sessions and retained messages answers no more, or again. */
-  | { readonly kind: 'majority'; readonly isThere: boolean }
-  /** apply: about once a second while what this node had stored by itself becomes part of it. */
-  | { readonly kind: 'adopting' }
+  /** A store thread has lost or regained the quorum for sessions and retained messages. */
+  | { readonly kind: 'quorum'; readonly hasQuorum: boolean }
+  /** A store thread sends this about once a second while a migration makes progress. */
+  | { readonly kind: 'migrating' }
   | {
       readonly kind: 'log';
       readonly level: 'debug' | 'info' | 'warn' | 'error';
@@ -78,26 +78,28 @@ export function report(port: MessagePort, level: Level, fields: object, message:
 export function envOf(port: MessagePort, time: SteadyClock): Env {
   const at = (level: Level) => (fields: object, message: string) => report(port, level, fields, message);
   return {
-    // Leases count the machine's sleep: others have elected a leader meanwhile.
+    // Leases must include system suspend, because other replicas may have elected a leader meanwhile.
     clock: { wallMs: () => Date.now(), monotonicMs: () => time.elapsedMs() },
     random: { u32: randomU32 },
     log: { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') },
   };
 }
 
-/** Also for numbers of calls that are to be unlike those of a former life. */
+/**
+ * Returns a random u32. It also seeds call ids, so that they differ from those of the thread's previous incarnation.
+ */
 export function randomU32(): number {
   return randomBytes(4).readUInt32LE(0);
 }
 
 /** Binds the thread to its CPU, if it has one. */
-export async function pinned({ port, cpu }: StoreWorkerInput): Promise<void> {
+export async function pinToCpu({ port, cpu }: StoreWorkerInput): Promise<void> {
   if (cpu < 0) return;
   const outcome = await pinThread(cpu);
   if (outcome.kind === 'not-pinned') report(port, 'warn', outcome, 'a thread is not pinned');
 }
 
-/** One that has no work: resolves when it is told to stop. */
+/** Runs a thread that has no work. Resolves when the thread is told to stop. */
 export async function idle({ port, role, index, config, storePeers }: StoreWorkerInput): Promise<void> {
   const working = role === 'match' ? 1 : storePeers.length;
   const fields = { [`threads.${role}`]: config.threads[role] };

@@ -3,12 +3,14 @@ import { AsyncBell } from '../../shard/io/async-bell.js';
 import { Mesh } from '../../shard/mesh.js';
 import { type MeshPart, type PeerFrameHandler, POLL_BYTES_MAX, RING_BYTES } from '../../shard/shard.js';
 
-/** Takes frames in only while the store keeps up with them. */
+/** A mesh that reads frames only while the store keeps up with them. */
 export class StoreMesh extends Mesh implements Rings {
   polls = 0;
   private readonly isBehind: () => boolean;
 
-  /** `pollFramesMax`: of one poll. `isHeld`: another store is behind, so that there is nothing to be done meanwhile. */
+  /**
+   * `pollFramesMax` limits one poll. `isHeld` returns whether a remote store is behind, so that this thread must wait.
+   */
   constructor(
     part: MeshPart,
     pollFramesMax: number,
@@ -20,7 +22,7 @@ export class StoreMesh extends Mesh implements Rings {
     this.isBehind = isBehind;
   }
 
-  /** Each gives every ring its share. */
+  /** The number of polls that empty all rings, since each poll reads only a limited amount. */
   get pollsMax(): number {
     return 1 + this.shardCount * Math.ceil(RING_BYTES / POLL_BYTES_MAX);
   }

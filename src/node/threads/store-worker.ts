@@ -40,26 +40,26 @@ import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
-import { envOf, idle, pinned, post, type StoreControl, type StoreWorkerInput } from './store-control.js';
+import { envOf, idle, pinToCpu, post, type StoreControl, type StoreWorkerInput } from './store-control.js';
 import { StoreMesh } from './store-mesh.js';
 
 /**
- * Runs the thread that has what is stored, until it is told to stop. Rejects with a coded error when its database cannot be
- * opened or trusted, and with an assertion when an invariant broke; the thread is then to be started again.
+ * Runs a store thread until it is told to stop. Rejects with a coded error if its database cannot be opened or is
+ * corrupt, and with an assertion if an invariant is violated. The thread must then be restarted.
  */
 export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
-  await pinned(input);
+  await pinToCpu(input);
   if (!input.hasWork) return idle(input);
-  // Its successor may run in the same thread, so whatever was opened is closed, also when not all of it could be.
+  // The next task may run in this same thread, so everything is closed even after a partial start.
   const scope = new Scope();
   try {
     const group = groupsOf(input.config)[input.index];
     const linkPort = input.remote && scope.own(await listenForLinks(input.config, group));
-    // From here on it is noticed when the database stands still.
+    // From here on the watchdog notices if opening the database hangs.
     scope.own(startVitals(new CounterBlock(input.metrics)));
     const engine = scope.own(await openEngine(input.config));
     const worker = new StoreWorker(input, scope, engine, linkPort);
-    if (input.config.storage.kind === 'disk') await worker.takeOver();
+    if (input.config.storage.kind === 'disk') await worker.startMigration();
     await worker.stopped;
   } finally {
     await scope.close();
@@ -70,9 +70,9 @@ const TICK_MS = 100;
 const LEADERLESS_SECONDS = 5;
 const TICKS_A_SECOND = 10;
 const POLL_FRAMES_MAX = 4096;
-/** Of the mesh. */
+/** The mesh index of the main thread. */
 const MAIN = 0;
-/** Turns until a new range leads itself: four. */
+/** The limit on turns during opening. A new range with one replica elects its leader in four. */
 const OPENING_TURNS_MAX = 16;
 
 class StoreWorker {
@@ -85,7 +85,7 @@ class StoreWorker {
   private readonly kv: KvThread;
   private readonly host: StoreDriver;
   private readonly ranges: StoreRanges;
-  private readonly room: DiskGuard | undefined;
+  private readonly diskGuard: DiskGuard | undefined;
   private readonly links: ThreadLinks | undefined;
   private readonly wire: StoreWire | undefined;
   private readonly storeProxy: StoreProxy | undefined;
@@ -95,12 +95,12 @@ class StoreWorker {
   private readonly kvReader = new ByteReader();
   private readonly scope: Scope;
   private readonly dataDir: string;
-  private takeover: Migration | undefined;
-  private isTakenOver: boolean;
-  /** Steps of that which were done a second ago. */
-  private adopted = 0;
+  private migration: Migration | undefined;
+  private isMigrated: boolean;
+  /** The number of migration steps that were applied a second ago. */
+  private migratedSteps = 0;
   private ticks = 0;
-  /** Done by the end of the last turn. */
+  /** The number of requests that were handled by the end of the last turn. */
   private requests = 0;
   private isStored = false;
   private isLeaving = false;
@@ -109,14 +109,14 @@ class StoreWorker {
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
 
-  /** What it opens is `scope`'s. */
+  /** `scope` owns everything that the worker opens. */
   constructor(input: StoreWorkerInput, scope: Scope, engine: SnapshotEngine, linkPort?: LinkPort) {
     const { config, part } = input;
     this.scope = scope;
     this.dataDir = config.node.dataDir;
     this.modules = modulesOf(config);
     this.matchPeer = input.matchPeer;
-    this.isTakenOver = config.storage.kind === 'memory';
+    this.isMigrated = config.storage.kind === 'memory';
     this.port = input.port;
     this.time = new SteadyClock(input.origin);
     this.env = envOf(input.port, this.time);
@@ -155,35 +155,35 @@ class StoreWorker {
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
     const { storage, node } = config;
     const threads = this.storeProxy ?? this.mesh;
-    if (storage.kind === 'disk') this.room = new DiskGuard(engine, node.dataDir, this.counters, threads);
+    if (storage.kind === 'disk') this.diskGuard = new DiskGuard(engine, node.dataDir, this.counters, threads);
     this.host = this.openHost(input);
     this.loop = scope.own(new TurnLoop(this.mesh, this.endTurn));
     scope.own(everyTick(TICK_MS, this.tick));
     this.port.on('message', this.onControl);
-    // What a crash left must be put in order before anything else is done.
+    // Crash recovery must have been written to disk before the store serves anything.
     if (this.ranges.raft.failures > 0)
-      this.fail(new ShoalError('SHOAL_STORAGE_FULL', `no room to begin in ${node.dataDir}`));
+      this.fail(new ShoalError('SHOAL_STORAGE_FULL', `not enough disk space to start in ${node.dataDir}`));
     else post(this.port, { kind: 'ready' });
   }
 
-  /** What an older release had stored here. */
-  async takeOver(): Promise<void> {
+  /** Starts to migrate the data of an older release, if there is any. */
+  async startMigration(): Promise<void> {
     const { V2Store } = await import('../migrate/v2-store.js');
-    const former = V2Store.open(this.dataDir);
-    if (former === undefined) {
-      this.isTakenOver = true;
-      this.tellStored();
+    const v2Store = V2Store.open(this.dataDir);
+    if (v2Store === undefined) {
+      this.isMigrated = true;
+      this.reportStored();
       return;
     }
     if (servicesOf(this.modules).size < FULLY_REPLICATED.size)
       throw new ShoalError(
         'SHOAL_CONFIG_INVALID',
-        `${this.dataDir} holds sessions and retained messages of an older release, which a node with all modules has to take over: start it once with services.inbox.enabled and services.retain.enabled`,
+        `${this.dataDir} holds sessions and retained messages of an older release, which only a node with all modules can migrate: start it once with services.inbox.enabled and services.retain.enabled`,
       );
     const { Migration } = await import('../migrate/migration.js');
     const { time, env } = this;
     const clocks = { nowMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() };
-    this.takeover = this.scope.own(new Migration(former, this.ranges, env.log, clocks));
+    this.migration = this.scope.own(new Migration(v2Store, this.ranges, env.log, clocks));
     this.turnSoon();
   }
 
@@ -201,7 +201,10 @@ class StoreWorker {
     });
   }
 
-  /** Stores that take up what was under way at their end may speak while they are opened: a loop begins with a turn. */
+  /**
+   * Schedules a turn. Recovery can send frames before `loop` exists. Skipping is safe: a new loop runs one turn at
+   * once.
+   */
   private turnSoon(): void {
     (this.loop as TurnLoop | undefined)?.schedule();
   }
@@ -209,7 +212,12 @@ class StoreWorker {
   private openStoreProxy({ mqttPeers, matchPeer }: StoreWorkerInput, deliverer: Deliverer): StoreProxy {
     const { env, mesh, modules } = this;
     return new StoreProxy({
-      ...{ env, deliverer, mesh, modules, mqttPeers, matchPeer },
+      env,
+      deliverer,
+      mesh,
+      modules,
+      mqttPeers,
+      matchPeer,
       stateOf: module => this.ranges.stateOf(servicesOf(module)),
       joins: peer => this.ranges.inbox.filters.join(peer),
       leaves: peer => this.ranges.inbox.filters.leave(peer),
@@ -227,7 +235,11 @@ class StoreWorker {
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
     return new StoreRanges({
-      ...{ engine, env, services, rings: mesh, proxiedWrites: storeProxy },
+      engine,
+      env,
+      services,
+      rings: mesh,
+      proxiedWrites: storeProxy,
       mqttPeers: storeProxy?.publishers ?? mqttPeers,
       matchPeer: matchPeer !== 0 && services.has(SERVICE.SESSIONS) ? matchPeer : undefined,
       nowMs: () => time.nowMs(),
@@ -240,7 +252,7 @@ class StoreWorker {
       send: storeProxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
       congested: storeProxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
       sendFrame: wire?.frame ?? kv.frame,
-      writeBarrierWire: wire ?? NOBODY,
+      writeBarrierWire: wire ?? NO_PEERS,
       flush: () => {
         this.links?.deliverer.flush();
         mesh.publish(MAIN);
@@ -253,17 +265,22 @@ class StoreWorker {
   private openHost({ config, role, index }: StoreWorkerInput): StoreDriver {
     const { kv, env, ranges } = this;
     const kept = servicesOf(this.modules);
-    // The map is the cluster's, not a group's.
+    // Only the default group holds the map, which belongs to the whole cluster.
     const map = index === 0 ? [SERVICE.MAP] : [];
     const services = isClustered(config) ? [...map, ...kept] : [];
     const host = new StoreDriver({
-      ...{ store: ranges.raft, attempts: ranges.attempts, env, publish: kv.publish },
-      ...{ name: `${role}-${index}@${config.node.name}`, cores: 1, services: services.map(wholeService) },
+      store: ranges.raft,
+      attempts: ranges.attempts,
+      env,
+      publish: kv.publish,
+      name: `${role}-${index}@${config.node.name}`,
+      cores: 1,
+      services: services.map(wholeService),
       isDraining: kept.size === 0,
       turnSoon: () => this.turnSoon(),
       failed: error => this.fail(error),
     });
-    // One that keeps nothing, and has nothing left to be handed over, is no store to anybody.
+    // A thread that stores nothing and has no replicas left to hand over does not register as a store.
     if (kept.size > 0 || ranges.raft.replicas[Symbol.iterator]().next().done !== true)
       kv.open(host, services, new TransferHandler(ranges, env.clock, () => this.time.nowMs()));
     return host;
@@ -271,7 +288,12 @@ class StoreWorker {
 
   private openLinks({ config, remote }: StoreWorkerInput, port: LinkPort): ThreadLinks {
     return new ThreadLinks({
-      ...{ config, env: this.env, port, counters: this.counters, input: remote!, shard: SOLE_THREAD.STORE },
+      config,
+      env: this.env,
+      port,
+      counters: this.counters,
+      input: remote!,
+      shard: SOLE_THREAD.STORE,
       schedule: () => this.turnSoon(),
       report: report => post(this.port, report),
       handler: {
@@ -286,7 +308,7 @@ class StoreWorker {
     });
   }
 
-  /** The store thread of another node was replaced, or is gone. */
+  /** Called when the store thread of another node was restarted or is gone. */
   private lost(peer: number): void {
     this.wire!.lost(peer);
     this.ranges.peerLost(peer);
@@ -306,27 +328,27 @@ class StoreWorker {
   private control(bytes: Buffer, start: number, end: number): void {
     this.kv.onFrame(this.kvReader.over(bytes, start, end));
     const { isLeaving } = this.host;
-    // Once: whoever finds no other home comes back.
+    // Frontends are sent away only once, because a frontend that finds no other backend comes back.
     if (isLeaving && !this.isLeaving) this.storeProxy?.proxyServer.closeAll();
     this.isLeaving = isLeaving;
   }
 
-  /** Of a thread that is served here. */
+  /** Handles a request from a local thread or a proxied remote one. */
   private request(peer: number, bytes: Uint8Array, start: number, end: number): void {
     if (bytes[start] === OP.RETAIN_LOOKUP) this.counters.values[RETAIN_SCANS]! += 1;
-    if (!this.room?.refuses(peer, bytes, start, end)) this.ranges.handle(peer, bytes, start, end);
+    if (!this.diskGuard?.refuses(peer, bytes, start, end)) this.ranges.handle(peer, bytes, start, end);
   }
 
   private readonly endTurn = (): void => {
     const { ranges } = this;
     try {
-      this.takeover?.turn();
+      this.migration?.turn();
       ranges.turn();
-      this.room?.look(ranges.raft.failures);
+      this.diskGuard?.check(ranges.raft.failures);
       this.kv.turned();
       this.storeProxy?.turned();
       this.links?.deliverer.flush();
-      // The match thread is to know what is stored before the client hears that it is.
+      // The match thread must learn of a stored subscription before the client is acknowledged.
       this.mesh.publish(this.matchPeer);
       if (ranges.requests > this.requests)
         this.counters.observe(COMMIT_OPERATIONS, ranges.requests - this.requests);
@@ -336,13 +358,13 @@ class StoreWorker {
       this.fail(error);
       return;
     }
-    this.tellStored();
-    if (ranges.pending || this.takeover?.isReady) this.loop.schedule();
+    this.reportStored();
+    if (ranges.pending || this.migration?.isReady) this.loop.schedule();
   };
 
-  private tellStored(): void {
-    if (this.takeover?.isDone === true) this.isTakenOver = true;
-    if (this.isStored || !this.isTakenOver || !this.ranges.isStored) return;
+  private reportStored(): void {
+    if (this.migration?.isDone === true) this.isMigrated = true;
+    if (this.isStored || !this.isMigrated || !this.ranges.isStored) return;
     if (this.storeProxy?.isStored === false) return;
     this.isStored = true;
     post(this.port, { kind: 'stored' });
@@ -352,7 +374,7 @@ class StoreWorker {
     try {
       this.ranges.tick();
       this.storeProxy?.tick();
-      if (++this.ticks % TICKS_A_SECOND === 0) this.second();
+      if (++this.ticks % TICKS_A_SECOND === 0) this.everySecond();
     } catch (error) {
       this.fail(error);
       return;
@@ -360,21 +382,21 @@ class StoreWorker {
     if (this.ranges.pending || this.ranges.hasPendingProposals) this.turnSoon();
   };
 
-  /** An election takes less. */
-  private lookForMajority(): void {
+  /** Reports a lost quorum after LEADERLESS_SECONDS without a leader, which is longer than an election takes. */
+  private checkQuorum(): void {
     if (!this.isStored) return;
-    const wasThere = this.leaderlessSeconds < LEADERLESS_SECONDS;
+    const hadQuorum = this.leaderlessSeconds < LEADERLESS_SECONDS;
     const isLed = this.ranges.isLed && this.storeProxy?.isLed !== false;
     this.leaderlessSeconds = isLed ? 0 : this.leaderlessSeconds + 1;
-    const isThere = this.leaderlessSeconds < LEADERLESS_SECONDS;
-    if (isThere !== wasThere) post(this.port, { kind: 'majority', isThere });
+    const hasQuorum = this.leaderlessSeconds < LEADERLESS_SECONDS;
+    if (hasQuorum !== hadQuorum) post(this.port, { kind: 'quorum', hasQuorum });
   }
 
-  private second(): void {
+  private everySecond(): void {
     const { ranges, counters, wire, kv } = this;
-    this.lookForMajority();
+    this.checkQuorum();
     ranges.second();
-    this.tellAdopting();
+    this.reportMigrationProgress();
     ranges.inbox.measure(counters);
     const { values } = counters;
     values[RETAINED] = ranges.retain.messages;
@@ -387,11 +409,11 @@ class StoreWorker {
     this.turnSoon();
   }
 
-  private tellAdopting(): void {
-    if (this.isTakenOver || this.takeover === undefined) return;
-    const { done } = this.takeover;
-    if (done > this.adopted) post(this.port, { kind: 'adopting' });
-    this.adopted = done;
+  private reportMigrationProgress(): void {
+    if (this.isMigrated || this.migration === undefined) return;
+    const { done } = this.migration;
+    if (done > this.migratedSteps) post(this.port, { kind: 'migrating' });
+    this.migratedSteps = done;
   }
 
   private readonly onControl = (control: StoreControl): void => {
@@ -422,9 +444,9 @@ class StoreWorker {
     this.loop.schedule();
   };
 
-  /** Does all that has come in, as far as nobody else is needed for it. */
+  /** Completes all received requests that need no other node. */
   private finish(): void {
-    this.ranges.tick(); // takes along what could have waited
+    this.ranges.tick(); // also proposes the deferred commands
     for (let turns = 0; turns < FINISHING_TURNS_MAX && !this.failed; turns++) {
       const frames = this.mesh.poll();
       if (frames === 0 && !this.ranges.pending) return;
@@ -434,4 +456,4 @@ class StoreWorker {
 }
 
 const FINISHING_TURNS_MAX = 10_000;
-const NOBODY = { peers: () => [], ask: () => undefined, answer: () => undefined };
+const NO_PEERS = { peers: () => [], ask: () => undefined, answer: () => undefined };

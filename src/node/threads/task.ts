@@ -1,6 +1,8 @@
 import { type ErrorCode, ShoalError } from '../../base/errors.js';
 
-/** How a thread's task ended; a coded error crosses threads as data, since cloning an Error loses its code. */
+/**
+ * The outcome of a thread's task. A coded error crosses threads as plain data, because cloning an Error loses its code.
+ */
 export type TaskEnd =
   | { readonly kind: 'stopped' }
   | { readonly kind: 'failed'; readonly code: ErrorCode; readonly message: string };

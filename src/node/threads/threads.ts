@@ -13,12 +13,14 @@ type Control = MqttControl | StoreControl;
 export type Report = MqttReport | StoreReport;
 
 /**
- * For a thread to be ready. Stores read all of their files before they open them, which takes minutes for some hundred
- * gigabytes; one that waits for a lock instead is found sooner (watchdog.ts).
+ * How long a thread may take to become ready. Stores read all their files before opening them, which takes minutes for
+ * some hundred gigabytes. The watchdog (watchdog.ts) finds a thread that waits for a lock much sooner.
  */
 const START_MS_MAX: Readonly<Record<Role, number>> = { mqtt: 60_000, match: 1_800_000, apply: 1_800_000 };
 
-/** What runs the tasks of one role: worker threads (node/pool.ts), or the thread of a program that has the broker within itself. */
+/**
+ * Runs the tasks of one role, in worker threads (node/pool.ts) or in the thread of a program that embeds the broker.
+ */
 export interface TaskPool {
   run(
     input: object,
@@ -29,7 +31,7 @@ export interface TaskPool {
 
 export type OpenPool = (role: Role, count: number) => TaskPool;
 
-/** One worker thread of the node, through all its lives. */
+/** The main thread's handle on one worker thread. The handle survives restarts of the thread. */
 export class Thread {
   readonly role: Role;
   readonly index: number;
@@ -42,10 +44,10 @@ export class Thread {
   private port: MessagePort | undefined;
   private running: Promise<TaskEnd> | undefined;
   private incarnation = new AbortController();
-  /** Takes the reports that nobody waits for. */
+  /** Receives every report of the thread except log lines. */
   onReport: (report: Report) => void = () => undefined;
 
-  /** Whether there is anything for it to do: there may be more threads than a role has work for. */
+  /** False for a surplus thread: the configuration may ask for more threads than a role can use. */
   readonly hasWork: boolean;
 
   constructor(role: Role, index: number, peer: number, pool: TaskPool, log: Log, hasWork = true) {
@@ -58,7 +60,7 @@ export class Thread {
     this.log = log;
   }
 
-  /** How links to threads of other nodes know it; undefined for one that has none. */
+  /** The number by which links between nodes address this thread, or undefined if it has no links. */
   get linkedAs(): number | undefined {
     if (this.role === 'mqtt') return this.index;
     if (!this.hasWork) return undefined;
@@ -66,8 +68,8 @@ export class Thread {
   }
 
   /**
-   * Starts (again); `input` is the worker's, without its port. Resolves when it says `ready`; one that does not within
-   * `timeoutMs` is ended.
+   * Starts or restarts the thread with `input`, to which the control port is added. Resolves when the thread reports
+   * `ready`. A thread that is not ready within `timeoutMs` is terminated.
    */
   async start(input: object, timeoutMs = START_MS_MAX[this.role]): Promise<void> {
     const { port1, port2 } = new MessageChannel();
@@ -90,7 +92,7 @@ export class Thread {
     throw new Error(`thread ${this.name} was not ready within ${timeoutMs} ms`);
   }
 
-  /** How this life ends; rejects when the thread broke. */
+  /** Resolves when the current incarnation ends, and rejects if it crashes. */
   get ended(): Promise<TaskEnd> {
     return this.running ?? Promise.resolve({ kind: 'stopped' });
   }
@@ -99,22 +101,22 @@ export class Thread {
     this.port?.postMessage(control);
   }
 
-  /** The next report of this kind, or of one of these kinds. */
+  /** Resolves with the next report of one of these kinds. */
   next<K extends Report['kind']>(...kinds: K[]): Promise<Extract<Report, { kind: K }>> {
     const { port } = this;
     if (port === undefined) return Promise.reject(new Error(`thread ${this.name} is not running`));
     return new Promise(resolve => {
-      // Several reports may come in one breath, so nothing is awaited between them.
-      const look = (report: Report) => {
+      // Several reports may arrive in one turn, so the listener filters them synchronously.
+      const onMessage = (report: Report) => {
         if (!(kinds as string[]).includes(report.kind)) return;
-        port.off('message', look);
+        port.off('message', onMessage);
         resolve(report as Extract<Report, { kind: K }>);
       };
-      port.on('message', look);
+      port.on('message', onMessage);
     });
   }
 
-  /** One that has not ended within `timeoutMs` is ended, and the log says so. */
+  /** Stops the thread. If it has not ended within `timeoutMs`, it is terminated and an error is logged. */
   async stop(timeoutMs: number): Promise<void> {
     this.send({ kind: 'stop' });
     const ended = this.ended.catch(() => undefined);
@@ -126,17 +128,17 @@ export class Thread {
     this.port = undefined;
   }
 
-  /** The thread died: what belongs to this life goes. */
-  bury(): void {
+  /** Closes the control port of a thread that has died. */
+  closePort(): void {
     this.port?.close();
     this.port = undefined;
   }
 }
 
-/** Has `shards` send their clients away, and waits for what those have under way. */
+/** Tells `shards` to disconnect their clients, and waits for their pending work. */
 export async function sendClientsAway(shards: readonly Thread[], timeoutMs: number): Promise<void> {
   const late = sleep(timeoutMs, undefined, { ref: false });
-  // One that is dead, or dies now, has nothing to drain.
+  // A thread that is dead or dies now has nothing to drain.
   const drained = shards.map(shard =>
     Promise.race([shard.next('drained'), shard.ended, late]).catch(() => undefined),
   );
@@ -144,18 +146,18 @@ export async function sendClientsAway(shards: readonly Thread[], timeoutMs: numb
   await Promise.all(drained);
 }
 
-/** False if the time is over first; rejects as `work` does. */
+/** Returns whether `work` finishes within the time-out. Rejects if `work` does. */
 async function isDoneWithin(work: Promise<unknown>, timeoutMs: number): Promise<boolean> {
-  const patience = new AbortController();
-  const tooLong = sleep(timeoutMs, false, { signal: patience.signal }).catch(() => false);
+  const cancelTimeout = new AbortController();
+  const timeout = sleep(timeoutMs, false, { signal: cancelTimeout.signal }).catch(() => false);
   try {
-    return await Promise.race([work.then(() => true), tooLong]);
+    return await Promise.race([work.then(() => true), timeout]);
   } finally {
-    patience.abort();
+    cancelTimeout.abort();
   }
 }
 
-/** Why it does not start. */
+/** Returns the error for a thread that ended before the node was ready. */
 export function errorOf(end: TaskEnd, name: string): Error {
   return end.kind === 'failed'
     ? new ShoalError(end.code, end.message)

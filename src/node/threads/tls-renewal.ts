@@ -4,12 +4,11 @@ import type { Closable } from '../../base/scope.js';
 import type { Listener } from '../../mqtt/connection/transport.js';
 import type { TlsFiles } from '../../mqtt/io/tls-files.js';
 
-const LOOK_MS = 1000;
+const CHECK_MS = 1000;
 
 /**
- * Has a listener show what its files hold now: certificates are renewed every few weeks, and nobody wants to close
- * thousands of connections for it. A key and its certificate are written one after the other, so a change counts when
- * it has lasted from one look to the next.
+ * Reloads a listener's certificate when its files change, so that a renewal closes no connection. A key and its
+ * certificate are written one after the other, so a change is applied only when two checks in a row see the same files.
  */
 export class TlsRenewal implements Closable {
   private readonly listener: Listener;
@@ -17,9 +16,9 @@ export class TlsRenewal implements Closable {
   private readonly paths: readonly string[];
   private readonly log: Log;
   private readonly timer: NodeJS.Timeout;
-  private shown: string | undefined;
+  private applied: string | undefined;
   private seen: string | undefined;
-  private looking = false;
+  private isChecking = false;
 
   /** `paths` are all files that `read` and the listener read. */
   constructor(listener: Listener, read: () => Promise<TlsFiles>, paths: readonly string[], log: Log) {
@@ -27,25 +26,25 @@ export class TlsRenewal implements Closable {
     this.read = read;
     this.paths = paths;
     this.log = log;
-    this.timer = setInterval(() => void this.look(), LOOK_MS);
+    this.timer = setInterval(() => void this.check(), CHECK_MS);
     this.timer.unref();
-    void this.look();
+    void this.check();
   }
 
-  private async look(): Promise<void> {
-    if (this.looking) return;
-    this.looking = true;
+  private async check(): Promise<void> {
+    if (this.isChecking) return;
+    this.isChecking = true;
     const now = await fingerprint(this.paths);
-    const lasts = now === this.seen;
+    const isStable = now === this.seen;
     this.seen = now;
-    this.shown ??= now;
-    if (lasts && now !== this.shown) await this.renew(now);
-    this.looking = false;
+    this.applied ??= now;
+    if (isStable && now !== this.applied) await this.renew(now);
+    this.isChecking = false;
   }
 
   private async renew(now: string): Promise<void> {
     const { transport, port } = this.listener;
-    this.shown = now;
+    this.applied = now;
     try {
       await this.listener.renewTls?.(await this.read());
       this.log.info(
@@ -56,7 +55,7 @@ export class TlsRenewal implements Closable {
       const reason = error instanceof Error ? error.message : String(error);
       this.log.error(
         { listener: transport, port, reason },
-        'a changed certificate cannot be used, the one before stays in force',
+        'a changed certificate cannot be used; the previous one stays in force',
       );
     }
   }

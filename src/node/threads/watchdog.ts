@@ -3,11 +3,11 @@ import { url as debuggerUrl } from 'node:inspector';
 import { type CounterBlock, KERNEL_THREAD } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 
-/** What the kernel tells of a thread at one moment. */
-export interface ThreadSign {
-  /** It waits for something that is neither the disk nor the processor. */
+/** The kernel's scheduling state of a thread at one moment. */
+export interface SchedulerState {
+  /** The thread is in interruptible sleep: it waits neither for the disk nor for a CPU. */
   readonly isAsleep: boolean;
-  /** How often it has given the processor away, or lost it. */
+  /** The thread's number of context switches, voluntary or not. */
   readonly switches: number;
 }
 
@@ -16,68 +16,73 @@ export interface WatchedThread {
   readonly block: CounterBlock;
 }
 
-interface Known {
+interface ThreadHistory {
   readonly name: string;
   switches: number;
-  /** How many looks in a row have found it asleep, and not awake in between. */
-  asleep: number;
+  /** The number of consecutive checks that found the thread asleep without a wake-up in between. */
+  idleChecks: number;
 }
 
-const LOOK_MS = 3_000;
-const ASLEEP_MAX = 5;
+const CHECK_MS = 3_000;
+const IDLE_CHECKS_MAX = 5;
 
 /**
- * Finds threads that neither live nor end. One that is terminated or out of memory hears nothing of it and closes nothing;
- * when it leaves a transaction of LMDB open, its clean-up waits for ever for a lock that it holds itself, and nobody is
- * told: neither `error` nor `exit` comes. Whoever opens its database next waits with it.
+ * Detects threads that hang. A thread that is terminated or runs out of memory closes nothing. If it leaves an LMDB
+ * transaction open, its clean-up waits forever for a lock that the thread itself holds, and neither `error` nor `exit`
+ * is emitted. The next thread to open that database blocks too.
  *
- * A thread that lives wakes at least ten times a second, for its vitals (vitals.ts), or is busy, or waits for the disk,
- * however long that takes. One that has slept through several looks in a row does none of it. Counted are looks, not time:
- * a machine that stands still, stands still for whoever looks as well.
+ * A healthy thread wakes ten times a second for its vitals (metrics/vitals.ts), or is busy, or waits for the disk for
+ * any length of time. A thread that sleeps through several checks in a row does none of these. The watchdog counts
+ * checks rather than time, so that a paused machine raises no false alarm.
  */
-export class ThreadWatch implements Closable {
+export class Watchdog implements Closable {
   private readonly threads: () => Iterable<WatchedThread>;
-  private readonly hung: (name: string) => void;
-  private readonly signOf: (kernelThread: number) => ThreadSign | undefined;
-  private known = new Map<number, Known>();
-  /** Of lives that have ended by an error, until the kernel knows them no more. */
+  private readonly onHang: (name: string) => void;
+  private readonly stateOf: (kernelThread: number) => SchedulerState | undefined;
+  private known = new Map<number, ThreadHistory>();
+  /** The names of crashed threads by kernel id, until the kernel has removed them. */
   private readonly ending = new Map<number, string>();
   private timer: NodeJS.Timeout | undefined;
 
-  constructor(threads: () => Iterable<WatchedThread>, hung: (name: string) => void, signOf = readSign) {
+  constructor(
+    threads: () => Iterable<WatchedThread>,
+    onHang: (name: string) => void,
+    stateOf = readSchedulerState,
+  ) {
     this.threads = threads;
-    this.hung = hung;
-    this.signOf = signOf;
+    this.onHang = onHang;
+    this.stateOf = stateOf;
   }
 
   start(): void {
-    // Whoever debugs a thread may stop it for as long as they like.
-    this.timer = setInterval(() => debuggerUrl() === undefined && this.look(), LOOK_MS).unref();
+    // A debugger may pause a thread for any length of time.
+    this.timer = setInterval(() => debuggerUrl() === undefined && this.check(), CHECK_MS).unref();
   }
 
-  /** This life of the thread is over, and its block is about to be another's. */
-  buried({ name, block }: WatchedThread): void {
+  /** Keeps watching a crashed thread, whose counter block is about to be reused by its successor. */
+  threadDied({ name, block }: WatchedThread): void {
     const id = block.values[KERNEL_THREAD]!;
     if (id > 0) this.ending.set(id, name);
   }
 
-  look(): void {
+  check(): void {
     const before = this.known;
     this.known = new Map();
-    for (const { name, block } of this.threads()) this.lookAt(block.values[KERNEL_THREAD]!, name, before);
-    for (const [id, name] of this.ending) if (!this.lookAt(id, name, before)) this.ending.delete(id);
+    for (const { name, block } of this.threads())
+      this.checkThread(block.values[KERNEL_THREAD]!, name, before);
+    for (const [id, name] of this.ending) if (!this.checkThread(id, name, before)) this.ending.delete(id);
   }
 
-  /** False if there is no such thread. */
-  private lookAt(id: number, name: string, before: ReadonlyMap<number, Known>): boolean {
-    const sign = id > 0 ? this.signOf(id) : undefined;
-    if (sign === undefined) return false;
-    const { isAsleep, switches } = sign;
-    const known = before.get(id) ?? { name, switches: -1, asleep: 0 };
-    known.asleep = isAsleep && switches === known.switches ? known.asleep + 1 : 0;
+  /** Checks one thread. Returns false if the thread does not exist. */
+  private checkThread(id: number, name: string, before: ReadonlyMap<number, ThreadHistory>): boolean {
+    const state = id > 0 ? this.stateOf(id) : undefined;
+    if (state === undefined) return false;
+    const { isAsleep, switches } = state;
+    const known = before.get(id) ?? { name, switches: -1, idleChecks: 0 };
+    known.idleChecks = isAsleep && switches === known.switches ? known.idleChecks + 1 : 0;
     known.switches = switches;
     this.known.set(id, known);
-    if (known.asleep === ASLEEP_MAX) this.hung(name);
+    if (known.idleChecks === IDLE_CHECKS_MAX) this.onHang(name);
     return true;
   }
 
@@ -86,8 +91,8 @@ export class ThreadWatch implements Closable {
   }
 }
 
-/** Of a thread of this process; undefined where there is none, or the kernel does not tell. */
-export function readSign(kernelThread: number): ThreadSign | undefined {
+/** Reads the state of a thread of this process. Returns undefined if it does not exist or /proc lacks the data. */
+export function readSchedulerState(kernelThread: number): SchedulerState | undefined {
   let status: string;
   try {
     status = readFileSync(`/proc/self/task/${kernelThread}/status`, 'latin1');

@@ -4,17 +4,17 @@ const ID_SEED = 0x51ed270b;
 const KEY_SEED = 0x2c1b3c6d;
 
 /**
- * Weighted rendezvous hashing, laid out for many picks over the same candidates: their hashes are made once, and those
- * of equal weight are compared by their draws alone, so a pick costs one mix a candidate and one logarithm a weight.
- * Nobody moves but the keys of whoever came, went or changed its weight; the spread is that of chance. Measured with
- * 200,000 keys, each of several servers leaving or joining in turn, the most that moved: of 2, 3, 10 and 100 servers
- * 50.1, 33.4, 10.0 and 1.0 % when one left, 33.5, 25.1, 9.1 and 1.0 % when one joined; 1/N is exceeded by 2 % of itself.
+ * Weighted rendezvous hashing, laid out for many picks over the same candidates. Their hashes are computed once, and
+ * candidates of equal weight are compared by their draws alone, so a pick costs one mix per candidate and one logarithm
+ * per distinct weight. Only the keys of a server that joined, left or changed its weight move. Measured with 200,000
+ * keys and 2, 3, 10 and 100 servers, at most 50.1, 33.4, 10.0 and 1.0 % of the keys moved when one left, and 33.5,
+ * 25.1, 9.1 and 1.0 % when one joined: within 2 % of the ideal 1/N.
  *
- * Compared by perf/micro/rpc.bench.ts with a ring of 100 points for each unit of weight, as BifroMQ has it: of 300
- * servers the ring picks in 0.1 µs and this in 1 µs, which a call across the network does not notice; but the ring takes
- * 26 ms to build where this takes 0.04, after every change and for every directive. It also spreads keys worse: with
- * 100 points a share is off by 10 % (one standard deviation), here by no more than chance makes of the keys themselves.
- * Bounded loads would move keys that nobody left, and callers do not know each other's loads anyway.
+ * perf/micro/rpc.bench.ts compares it with BifroMQ's ring of 100 points per unit of weight. With 300 servers the ring
+ * picks in 0.1 µs and this class in 1 µs, which is negligible for a network call. But the ring takes 26 ms to build
+ * against 0.04 ms, after every change and for every directive. The ring also spreads keys worse: a server's share is
+ * off by 10 % (one standard deviation), while here only the randomness of the keys remains. Bounded loads are not used,
+ * because they would move further keys and callers do not know each other's loads.
  */
 export class ConsistentHash {
   /** Hashes of the candidates, those of equal weight side by side. */
@@ -44,7 +44,7 @@ export class ConsistentHash {
     this.weights = stretches;
   }
 
-  /** Index of the candidate for the key, of all but `exclude` (-1: of all); -1 when there is no other. */
+  /** Returns the index of the key's candidate, skipping `exclude` (-1 for none). Returns -1 if no candidate is left. */
   pick(key: string, exclude: number): number {
     const seed = hashText(key, KEY_SEED);
     const { ends, weights } = this;

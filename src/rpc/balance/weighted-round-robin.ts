@@ -4,16 +4,17 @@ interface Ring {
   /** Weight of all of them together. */
   readonly weight: number;
   next: number;
-  /** What it is owed, in the terms of smooth weighted round robin. */
+  /** The current weight, in the terms of smooth weighted round robin. */
   current: number;
 }
 
 /**
- * Smooth weighted round robin, as nginx has it: each turn everybody gains its weight, the richest is served and pays
- * the sum of all. So every cycle serves each in proportion to its weight, spread evenly over the cycle.
+ * Smooth weighted round robin, as in nginx: in each round every candidate gains its weight, and the highest one is
+ * picked and loses the sum of all weights. So each cycle serves every candidate in proportion to its weight, evenly
+ * spread.
  *
- * That costs O(n) a pick. Weights are few and small numbers, so candidates of equal weight share an account and are
- * served in turn within it: a pick is O(number of different weights).
+ * That costs O(n) per pick. There are few distinct weights, so candidates of equal weight share one counter and take
+ * turns, which makes a pick O(number of distinct weights).
  */
 export class WeightedRoundRobin {
   private readonly rings: Ring[];

@@ -9,31 +9,31 @@ const SCHEME = 'shoalmq';
 const DIAL_KEY = 'shoalmq.dial';
 
 /**
- * The sockets of one channel of gRPC. It forgets those of an attempt that it gives up: to a host that takes no
- * connection they stay until the kernel tires, minutes later; to one that takes it and never speaks, for ever. And a
- * second after an attempt that has failed it makes another one, even if the channel is closed.
+ * Owns the sockets of one gRPC channel, because gRPC leaks those of an abandoned attempt. A socket to a host that does
+ * not accept stays until the kernel times out, minutes later, and one to a host that accepts but never speaks stays
+ * forever. gRPC also retries a second after a failed attempt, even on a closed channel.
  */
 export class Dial {
   private readonly sockets = new AbortController();
   private isOver = false;
 
-  /** No more of them. */
+  /** Prevents new sockets. */
   end(): void {
     this.isOver = true;
   }
 
-  /** Nor those that there are. */
-  breakOff(): void {
+  /** Prevents new sockets and destroys the existing ones. */
+  abort(): void {
     this.isOver = true;
     this.sockets.abort();
   }
 
-  /** What a channel to `host:port` is made of, so that its sockets are these. */
+  /** Returns the target and options for a channel to `host:port` whose sockets this object owns. */
   to(address: string, options: ChannelOptions): { target: string; options: ChannelOptions } {
     return { target: `${SCHEME}:${address}`, options: { ...options, [DIAL_KEY]: this } };
   }
 
-  /** gRPC hands addresses of a resolver as they are to `net.connect`, which reads the signal when it makes the socket. */
+  /** Adds the abort signal to an address. gRPC passes resolved addresses unchanged to `net.connect`, which reads it. */
   own(address: Address): Address {
     const dial = this;
     return {

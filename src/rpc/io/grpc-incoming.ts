@@ -10,7 +10,7 @@ import {
   tooLarge,
   unmarked,
 } from './grpc-wire.js';
-import type { Holder } from './held-bytes.js';
+import type { BufferingCall } from './held-bytes.js';
 
 type NextCall = ConstructorParameters<typeof ServerInterceptingCall>[0];
 type Listener = Parameters<NextCall['start']>[0];
@@ -18,16 +18,16 @@ type Listener = Parameters<NextCall['start']>[0];
 export interface IncomingOwner {
   readonly limits: GrpcLimits;
   readonly endpoint: RpcEndpoint;
-  /** No new calls: the server goes. */
+  /** The server is draining and accepts no new calls. */
   readonly isDraining: boolean;
   destination(headers: Metadata): Destination | undefined;
-  begun(call: IncomingCall): void;
+  started(call: IncomingCall): void;
   ended(call: IncomingCall): void;
 }
 
 const NO_MESSAGE = { readMessageSize: 0, readMessageRemaining: 0 };
 const NOT_OURS = rpcFailure('aborted', 'the headers of the call are not readable');
-const DRAINING = rpcFailure('unavailable', 'the server goes and takes no new calls');
+const DRAINING = rpcFailure('unavailable', 'the server is shutting down and takes no new calls');
 const CUT_SHORT = rpcFailure('unknown-outcome', 'the caller cut its stream short');
 const ONE_MESSAGE = rpcFailure('aborted', 'a unary call carries one message');
 
@@ -35,12 +35,12 @@ const ONE_MESSAGE = rpcFailure('aborted', 'a unary call carries one message');
  * A call that has arrived. It takes the place of the handlers that @grpc/grpc-js would run (as an interceptor may), and
  * so does without their Node streams, which would buffer 16 messages, whatever they weigh, before they push back.
  */
-export abstract class IncomingCall extends ServerInterceptingCall implements Listener, Holder {
+export abstract class IncomingCall extends ServerInterceptingCall implements Listener, BufferingCall {
   protected readonly call: NextCall;
   protected readonly owner: IncomingOwner;
-  /** Answered, refused or lost: what else the service says is not heard. */
+  /** The call was answered, refused or lost. Further output of the service is ignored. */
   protected isOver = false;
-  /** Of answers that HTTP/2 has not taken yet. */
+  /** The bytes of answers that HTTP/2 has not accepted yet. */
   protected unsentBytes = 0;
 
   constructor(call: NextCall, owner: IncomingOwner) {
@@ -49,7 +49,7 @@ export abstract class IncomingCall extends ServerInterceptingCall implements Lis
     this.owner = owner;
   }
 
-  /** gRPC does not tell what it has of a message that is not complete, so its decoder is looked into. */
+  /** The bytes buffered for this call. gRPC does not report partial messages, so this inspects its decoder. */
   get heldBytes(): number {
     const { decoder } = this.call as { decoder?: { readMessageSize: number; readMessageRemaining: number } };
     const { readMessageSize, readMessageRemaining } = decoder ?? NO_MESSAGE;
@@ -61,7 +61,7 @@ export abstract class IncomingCall extends ServerInterceptingCall implements Lis
   }
 
   override start(): void {
-    this.owner.begun(this);
+    this.owner.started(this);
     this.call.start(this);
   }
 
@@ -76,7 +76,7 @@ export abstract class IncomingCall extends ServerInterceptingCall implements Lis
 
   abstract onReceiveHalfClose(): void;
 
-  /** gRPC says so of every call when it is over, also in good order. */
+  /** gRPC calls this at the end of every call, including successful ones. */
   onCancel(): void {
     this.unsentBytes = 0;
     if (this.finish()) this.lost();
@@ -85,14 +85,14 @@ export abstract class IncomingCall extends ServerInterceptingCall implements Lis
 
   protected abstract begin(destination: Destination): void;
 
-  /** Nobody waits for it any more. */
+  /** Called when the caller is gone. */
   protected abstract lost(): void;
 
-  /** True the first time. */
+  /** Marks the call as over. Returns true only the first time. */
   protected finish(): boolean {
     if (this.isOver) return false;
     this.isOver = true;
-    // One that still has to give away its answer has not ended for its owner.
+    // The owner keeps counting a call until its answer has been sent.
     if (this.unsentBytes === 0) this.owner.ended(this);
     return true;
   }
@@ -154,26 +154,26 @@ export class IncomingUnary extends IncomingCall implements UnarySink {
     this.running?.cancel();
   }
 
-  /** No client of ours: what it may conclude matters less than that it ends. */
+  /** Ends a unary call that carries a second message. No ShoalMQ client sends one, so the exact code matters little. */
   private refuseMore(): void {
     this.running?.cancel();
     this.fail(rpcFailure('unknown-outcome', ONE_MESSAGE.detail));
   }
 }
 
-/** It was carried out, and the answer cannot travel. */
+/** Returns the failure for a call that was executed but whose answer is too large to send. */
 function answerTooLarge(bytes: number, bytesMax: number): RpcFailure {
   return rpcFailure('unknown-outcome', `the answer: ${tooLarge(bytes, bytesMax).detail}`);
 }
 
 /** A stream's end at the server: what the caller writes goes to `theirs`, what the service says comes to the sink. */
 export class IncomingStream extends IncomingCall implements StreamSink {
-  private theirs: StreamCall | undefined;
+  private target: StreamCall | undefined;
   /** Lengths of the messages that HTTP/2 has not taken yet. */
   private readonly waiting = new Fifo<number>();
-  /** The service was told to wait, since the caller does not take more. */
+  /** The service was paused because the caller is not reading. */
   private isFull = false;
-  /** The service takes no more of what the caller writes. */
+  /** The service accepts no more of the caller's messages for now. */
   private isBlocked = false;
   private hasEnded = false;
   private isReading = false;
@@ -186,14 +186,14 @@ export class IncomingStream extends IncomingCall implements StreamSink {
     const body = unmarked(message);
     if (body === undefined) {
       this.hasEnded = true;
-      this.theirs!.end();
+      this.target!.end();
     } else {
-      this.isBlocked = !this.theirs!.write(body);
+      this.isBlocked = !this.target!.write(body);
     }
     this.pull();
   }
 
-  /** Without the mark, the reset of a caller who cancels is on its way; it is told at once. */
+  /** A half-close without END_MARK precedes the reset of a cancelling caller, so the service is cancelled at once. */
   onReceiveHalfClose(): void {
     this.isReading = false;
     if (this.hasEnded || this.isOver) return;
@@ -206,7 +206,7 @@ export class IncomingStream extends IncomingCall implements StreamSink {
     const { messageBytesMax, streamBufferBytes } = this.owner.limits;
     if (body.length > messageBytesMax) {
       this.fail(answerTooLarge(body.length, messageBytesMax));
-      this.theirs?.cancel();
+      this.target?.cancel();
       return;
     }
     this.waiting.push(body.length);
@@ -214,7 +214,7 @@ export class IncomingStream extends IncomingCall implements StreamSink {
     this.call.sendMessage(asBuffer(body), this.onTaken);
     if (this.isFull || this.unsentBytes < streamBufferBytes) return;
     this.isFull = true;
-    this.theirs?.pause();
+    this.target?.pause();
   }
 
   room(): void {
@@ -231,18 +231,18 @@ export class IncomingStream extends IncomingCall implements StreamSink {
   }
 
   protected begin({ method, tenant, server, deadlineMs }: Destination): void {
-    this.theirs = this.owner.endpoint.stream(method, { deadlineMs, tenant, server }, this);
-    if (this.isFull) this.theirs.pause();
+    this.target = this.owner.endpoint.stream(method, { deadlineMs, tenant, server }, this);
+    if (this.isFull) this.target.pause();
     this.pull();
   }
 
   protected lost(): void {
-    this.theirs?.cancel();
+    this.target?.cancel();
   }
 
-  /** A loop, since gRPC delivers at once what it has: by recursion, a window of empty messages overflows the stack. */
+  /** Reads in a loop. gRPC delivers buffered messages synchronously, so recursion would overflow the stack. */
   private pull(): void {
-    if (this.isPulling || this.theirs === undefined) return;
+    if (this.isPulling || this.target === undefined) return;
     this.isPulling = true;
     while (!this.isReading && !this.isBlocked && !this.isOver) {
       this.isReading = true;
@@ -255,6 +255,6 @@ export class IncomingStream extends IncomingCall implements StreamSink {
     this.taken(this.waiting.shift()!);
     if (this.isOver || !this.isFull || this.unsentBytes > this.owner.limits.streamBufferBytes / 2) return;
     this.isFull = false;
-    this.theirs!.resume();
+    this.target!.resume();
   }
 }

@@ -6,14 +6,14 @@ import { asBuffer, END_MARK, failureOf, marked, tooLarge } from './grpc-wire.js'
 
 type GrpcCall = ReturnType<Channel['createCall']>;
 
-/** What a call needs of its channel. */
+/** The part of the channel that a call needs. */
 export interface CallOwner {
   readonly address: string;
-  /** How gRPC names the channel's own address: the peer of a call that has none yet. */
+  /** gRPC's name for the channel's address. A call that has no connection yet reports it as its peer. */
   readonly target: string;
   readonly messageBytesMax: number;
   readonly streamBufferBytes: number;
-  /** Whether a call that nobody waits for may be reset; else it is left to end by itself. */
+  /** Returns whether a cancelled call may be reset. Otherwise it is left to end by itself. */
   mayReset(): boolean;
   ended(call: OutgoingCall): void;
 }
@@ -29,7 +29,7 @@ export abstract class OutgoingCall implements Call {
   protected readonly call: GrpcCall;
   protected readonly owner: CallOwner;
   protected isOver = false;
-  private isSilent = false;
+  private isCancelled = false;
 
   constructor(call: GrpcCall, owner: CallOwner) {
     this.call = call;
@@ -37,23 +37,23 @@ export abstract class OutgoingCall implements Call {
   }
 
   cancel(): void {
-    this.isSilent = true;
+    this.isCancelled = true;
     if (this.finish()) this.reset();
   }
 
-  /** The channel closes. */
+  /** Fails the call because its channel is closing. */
   drop(): void {
     if (!this.finish()) return;
     const kind = this.isUnsent() ? 'unavailable' : 'unknown-outcome';
     const failure = rpcFailure(kind, `${this.owner.address}: the channel was closed`);
     this.call.cancelWithStatus(status.CANCELLED, CANCELLED);
-    process.nextTick(() => this.say(failure));
+    process.nextTick(() => this.notifyUnlessCancelled(failure));
   }
 
-  /** For a call that ends before it began. */
+  /** Fails the call on the next tick, without waiting for gRPC. */
   refuse(failure: RpcFailure): void {
     if (!this.finish()) return;
-    process.nextTick(() => this.say(failure));
+    process.nextTick(() => this.notifyUnlessCancelled(failure));
   }
 
   onReceiveMetadata(_headers: Metadata): void {}
@@ -66,9 +66,9 @@ export abstract class OutgoingCall implements Call {
 
   abstract onReceiveStatus(end: StatusObject): void;
 
-  protected abstract tell(failure: RpcFailure): void;
+  protected abstract notify(failure: RpcFailure): void;
 
-  /** True the first time: from then on the sink hears nothing but what the caller of this tells it. */
+  /** Marks the call as over, so that later gRPC events no longer reach the sink. Returns true only the first time. */
   protected finish(): boolean {
     if (this.isOver) return false;
     this.isOver = true;
@@ -80,16 +80,16 @@ export abstract class OutgoingCall implements Call {
     return failureOf({ status: end, isUnsent: this.isUnsent(), isUnary }, this.owner.address);
   }
 
-  /** Calls fail as streams of HTTP/2, perhaps before the connection is known to be lost, which is told first. */
-  protected tellLater(failure: RpcFailure): void {
-    setImmediate(() => this.say(failure));
+  /** Reports a failure later, so that the loss of the connection, which gRPC may notice second, is reported first. */
+  protected notifyLater(failure: RpcFailure): void {
+    setImmediate(() => this.notifyUnlessCancelled(failure));
   }
 
-  private say(failure: RpcFailure): void {
-    if (!this.isSilent) this.tell(failure);
+  private notifyUnlessCancelled(failure: RpcFailure): void {
+    if (!this.isCancelled) this.notify(failure);
   }
 
-  /** No stream on a connection was opened for it: gRPC then knows no other peer than the channel's address. */
+  /** Returns whether no HTTP/2 stream was opened for the call. gRPC then reports the channel's address as the peer. */
   protected isUnsent(): boolean {
     const peer = this.call.getPeer();
     return peer === this.owner.target || peer === 'unknown';
@@ -128,11 +128,11 @@ export class OutgoingUnary extends OutgoingCall {
     });
   }
 
-  protected tell(failure: RpcFailure): void {
+  protected notify(failure: RpcFailure): void {
     this.sink.failed(failure);
   }
 
-  /** One that is left has its deadline at the server. */
+  /** Resets the call if the rate allows it. Otherwise the server ends it at its deadline. */
   protected override reset(): void {
     if (this.isUnsent() || this.owner.mayReset()) super.reset();
   }
@@ -152,11 +152,11 @@ export class OutgoingStream extends OutgoingCall implements StreamCall {
   private readonly queue = new Fifo<Uint8Array>();
   private waitingBytes = 0;
   private isSending = false;
-  private wantsRoom = false;
+  private needsDrain = false;
   private isEnding = false;
   private isPaused = false;
   private isReading = false;
-  /** What came although the caller has paused: the message that had been asked for, and the end. */
+  /** The message that was already requested when the caller paused, and the status if it arrived meanwhile. */
   private held: Buffer | undefined;
   private heldEnd: StatusObject | undefined;
   private readonly onTaken = () => this.taken();
@@ -180,7 +180,7 @@ export class OutgoingStream extends OutgoingCall implements StreamCall {
     }
     this.push(marked(body));
     if (this.waitingBytes < this.owner.streamBufferBytes) return true;
-    this.wantsRoom = true;
+    this.needsDrain = true;
     return false;
   }
 
@@ -218,10 +218,10 @@ export class OutgoingStream extends OutgoingCall implements StreamCall {
     }
     if (!this.finish()) return;
     if (end.code === status.OK) this.sink.ended();
-    else this.tellLater(this.failure(end, false));
+    else this.notifyLater(this.failure(end, false));
   }
 
-  protected tell(failure: RpcFailure): void {
+  protected notify(failure: RpcFailure): void {
     this.sink.failed(failure);
   }
 
@@ -256,8 +256,8 @@ export class OutgoingStream extends OutgoingCall implements StreamCall {
     this.isSending = false;
     if (this.queue.length > 0) this.send();
     else if (this.isEnding) this.call.halfClose();
-    if (!this.wantsRoom || this.waitingBytes > this.owner.streamBufferBytes / 2) return;
-    this.wantsRoom = false;
+    if (!this.needsDrain || this.waitingBytes > this.owner.streamBufferBytes / 2) return;
+    this.needsDrain = false;
     this.sink.room();
   }
 

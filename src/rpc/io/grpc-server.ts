@@ -17,18 +17,18 @@ import {
   STREAM_PATH,
   UNARY_PATH,
 } from './grpc-wire.js';
-import { HELD_LOOK_MS, heaviestConnection } from './held-bytes.js';
+import { HELD_CHECK_MS, heaviestConnection } from './held-bytes.js';
 
 export interface GrpcServerOptions {
   readonly host: string;
-  /** 0: any that is free. */
+  /** The port to bind. 0 selects any free port. */
   readonly port: number;
-  /** Absent: in the clear. With `ca`, only callers with a certificate of it (mutual TLS). */
+  /** Without it, connections are unencrypted. With `ca`, callers need a certificate of that authority (mutual TLS). */
   readonly tls?: StreamTls | undefined;
   readonly limits?: Partial<GrpcLimits> | undefined;
   /** Connections at a time; further ones are closed at once. Default 1,024. */
   readonly connectionsMax?: number | undefined;
-  /** Of them, those that come from one IP address; default 256, since several nodes may share one. */
+  /** The limit on connections from one IP address. The default is 256, because several nodes may share an address. */
   readonly connectionsPerAddressMax?: number | undefined;
   /** Bytes of requests that are not complete, and of answers that are not taken, of all connections (default 256 MiB). */
   readonly heldBytesMax?: number | undefined;
@@ -36,10 +36,10 @@ export interface GrpcServerOptions {
 
 export interface GrpcServerCounters {
   accepted: number;
-  /** Of connections, in all or of one address. */
+  /** Connections refused at the total limit or at the limit per address. */
   refusedAtLimit: number;
   tlsFailed: number;
-  /** Closed since too much was held on their account. */
+  /** Connections closed because their calls buffered too many bytes. */
   crowdedOut: number;
   calls: number;
 }
@@ -47,10 +47,10 @@ export interface GrpcServerCounters {
 const CONNECTIONS_MAX = 1_024;
 const CONNECTIONS_PER_ADDRESS_MAX = 256;
 
-/** The kernel's queue: a whole cluster may connect at once. */
+/** The listen backlog. A whole cluster may connect at once. */
 const BACKLOG = 1_024;
 
-/** TLS agreed within; in the clear an unanswered keep-alive ping ends a connection that says nothing. */
+/** The time-out for the TLS handshake. Without TLS, an unanswered keep-alive ping ends a silent connection. */
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 
 /**
@@ -67,7 +67,7 @@ export class GrpcServer implements IncomingOwner {
     crowdedOut: 0,
     calls: 0,
   };
-  /** Once it listens. */
+  /** The bound port, once the server listens. */
   port = 0;
   private readonly listener: NetServer;
   private readonly tls: TlsServer | undefined;
@@ -76,17 +76,17 @@ export class GrpcServer implements IncomingOwner {
   private readonly destinations = new DestinationReader();
   /** By remote address and port, as gRPC names the peers of calls. */
   private readonly sockets = new Map<string, Socket>();
-  /** How many of them, by remote address. */
+  /** The number of connections from each remote address. */
   private readonly byAddress = new Map<string, number>();
   private readonly running = new Set<IncomingCall>();
-  private readonly looking: NodeJS.Timeout;
+  private readonly heldBytesTimer: NodeJS.Timeout;
   private ending: Promise<void> | undefined;
 
   private constructor(endpoint: RpcEndpoint, options: GrpcServerOptions) {
     this.endpoint = endpoint;
     this.limits = { ...GRPC_LIMITS, ...options.limits };
     this.server = new Server(this.serverOptions());
-    // What is registered never runs: the interceptor takes each call.
+    // The registered handlers never run, because the interceptor takes every call.
     for (const path of [UNARY_PATH, STREAM_PATH])
       this.server.register(path, nothing, IDENTITY, IDENTITY, 'bidi');
     const { injectConnection } = this.server.createConnectionInjector(ServerCredentials.createInsecure());
@@ -98,7 +98,7 @@ export class GrpcServer implements IncomingOwner {
       else this.tls.emit('connection', socket);
     });
     this.listener.maxConnections = options.connectionsMax ?? CONNECTIONS_MAX;
-    this.looking = setInterval(() => this.look(options.heldBytesMax), HELD_LOOK_MS).unref();
+    this.heldBytesTimer = setInterval(() => this.checkHeldBytes(options.heldBytesMax), HELD_CHECK_MS).unref();
     this.listener.on('drop', () => {
       this.counters.refusedAtLimit++;
     });
@@ -119,7 +119,9 @@ export class GrpcServer implements IncomingOwner {
     return this.running.size;
   }
 
-  /** For connections from now on. Throws SHOAL_TLS_CERTIFICATE, and goes on with what it had. */
+  /**
+   * Uses new TLS files for future connections. If they are invalid, it throws SHOAL_TLS_CERTIFICATE and keeps the old.
+   */
   renewTls(tls: StreamTls): void {
     this.tls!.setSecureContext(streamSecurity(tls).files);
   }
@@ -133,9 +135,9 @@ export class GrpcServer implements IncomingOwner {
     return this.ending;
   }
 
-  /** Breaks off what runs. */
+  /** Closes the server and aborts running calls. */
   close(): Promise<void> {
-    this.breakOff();
+    this.abortAll();
     return this.drain(0);
   }
 
@@ -147,7 +149,7 @@ export class GrpcServer implements IncomingOwner {
     return this.destinations.read(headers);
   }
 
-  begun(call: IncomingCall): void {
+  started(call: IncomingCall): void {
     this.counters.calls++;
     this.running.add(call);
   }
@@ -172,10 +174,10 @@ export class GrpcServer implements IncomingOwner {
     };
   }
 
-  /** False: no room for it. */
+  /** Registers a connection. Returns false if it must be refused. */
   private accept(socket: Socket): boolean {
     const { remoteAddress, remotePort } = socket;
-    // Gone already.
+    // The socket has closed already.
     if (remoteAddress === undefined) return false;
     const count = this.byAddress.get(remoteAddress) ?? 0;
     if (count >= this.connectionsPerAddressMax) {
@@ -199,7 +201,7 @@ export class GrpcServer implements IncomingOwner {
     else this.byAddress.set(address, left);
   }
 
-  /** It listens nowhere: it is handed what the listener has let in. */
+  /** Creates a TLS server that does not listen itself. It receives the connections that the listener has admitted. */
   private makeTls(tls: StreamTls, inject: (socket: Socket) => void): TlsServer {
     const { files, isMutual } = streamSecurity(tls);
     const server = createTlsServer({
@@ -221,7 +223,7 @@ export class GrpcServer implements IncomingOwner {
       this.listener.once('error', (error: NodeJS.ErrnoException) => {
         const code = error.code === 'EADDRINUSE' ? 'SHOAL_LISTEN_IN_USE' : 'SHOAL_LISTEN_FAILED';
         const message = `rpc: cannot listen on ${host}:${port} (${error.code})`;
-        clearInterval(this.looking);
+        clearInterval(this.heldBytesTimer);
         reject(new ShoalError(code, message, { cause: error }));
       });
       this.listener.listen({ host, port, backlog: BACKLOG }, () => {
@@ -232,24 +234,24 @@ export class GrpcServer implements IncomingOwner {
   }
 
   private async end(graceMs: number): Promise<void> {
-    // The listener is closed when the last connection is; gRPC may wait for sessions that are no more.
+    // Waits for the listener, which closes with its last connection. gRPC may wait for sessions that no longer exist.
     const closed = new Promise(resolve => this.listener.close(resolve));
-    const timer = setTimeout(() => this.breakOff(), graceMs);
+    const timer = setTimeout(() => this.abortAll(), graceMs);
     this.server.tryShutdown(nothing);
     await closed;
     clearTimeout(timer);
-    this.breakOff();
+    this.abortAll();
   }
 
-  private look(heldBytesMax: number | undefined): void {
+  private checkHeldBytes(heldBytesMax: number | undefined): void {
     const peer = heaviestConnection(this.running, heldBytesMax);
     if (peer === undefined) return;
     this.counters.crowdedOut++;
     this.sockets.get(peer)?.destroy();
   }
 
-  private breakOff(): void {
-    clearInterval(this.looking);
+  private abortAll(): void {
+    clearInterval(this.heldBytesTimer);
     this.server.forceShutdown();
     for (const socket of this.sockets.values()) socket.destroy();
   }

@@ -5,9 +5,9 @@ type CaListener = experimental.CaCertificateUpdateListener;
 type IdentityListener = experimental.IdentityCertificateUpdateListener;
 
 /**
- * What a caller shows and trusts, renewable while connections run: those that are open go on, new ones take the new
- * certificate. With an authority both sides must show a certificate of it (mutual TLS) and the name in it does not
- * matter, as for the underlay's streams; without one, calls are private against listeners only.
+ * The client's TLS credentials. After a renewal, open connections continue and new ones use the new certificate. With
+ * an authority, both sides must present a certificate that it signed (mutual TLS), and names are not checked, as for
+ * the underlay's streams. Without one, calls are protected only against passive eavesdroppers.
  */
 export class GrpcTls implements experimental.CertificateProvider {
   private tls: StreamTls;
@@ -20,7 +20,9 @@ export class GrpcTls implements experimental.CertificateProvider {
     this.tls = tls;
   }
 
-  /** Throws SHOAL_TLS_CERTIFICATE, and goes on with what it had. Whether TLS is mutual does not change. */
+  /**
+   * Uses new files; whether TLS is mutual cannot change. On bad ones it throws SHOAL_TLS_CERTIFICATE and keeps the old.
+   */
   renew(tls: StreamTls): void {
     streamSecurity(tls);
     this.tls = tls;

@@ -23,12 +23,12 @@ import {
 } from './grpc-wire.js';
 
 export interface GrpcTransportOptions {
-  /** Absent: in the clear. */
+  /** Without it, connections are unencrypted. */
   readonly tls?: GrpcTls | undefined;
   readonly limits?: Partial<GrpcLimits> | undefined;
   /** Calls of one channel that have not ended; further ones are `throttled`. Default 65,536. */
   readonly callsMax?: number | undefined;
-  /** Of an attempt to connect, with TLS and HTTP/2 (default 3,000); the kernel alone would try for minutes. */
+  /** The time-out for connecting, including TLS and HTTP/2 (default 3,000). The kernel alone would try for minutes. */
   readonly connectTimeoutMs?: number | undefined;
 }
 
@@ -37,8 +37,8 @@ const CALLS_MAX = 65_536;
 const CONNECT_TIMEOUT_MS = 3_000;
 
 /**
- * Cancelled calls that may be reset on a connection. HTTP/2 servers close one on which more is reset, since that is how
- * they are attacked (Node's: 1,000 at once, 33 a second).
+ * The token bucket for resets of cancelled calls on one connection. HTTP/2 servers treat too many resets as an attack
+ * and close the connection (Node.js allows 1,000 at once and 33 a second).
  */
 const RESETS_BURST = 500;
 const RESETS_PER_MS = 0.016;
@@ -81,25 +81,25 @@ function channelOptions(limits: GrpcLimits): ChannelOptions {
     'grpc.keepalive_time_ms': keepAliveMs,
     'grpc.keepalive_timeout_ms': pingTimeoutMs(limits),
     'grpc.keepalive_permit_without_calls': 1,
-    // A retry is the business of those who know whether the method is idempotent.
+    // Only the RPC core retries, because it knows whether a method is idempotent.
     'grpc.enable_retries': 0,
-    // With room for retries, a message would count as taken before HTTP/2 has taken it.
+    // With a retry buffer, a message would count as sent before HTTP/2 has accepted it.
     'grpc.per_rpc_retry_buffer_size': 0,
-    // Else a new attempt would find the connection and the back-off of the one before.
+    // With the global pool, a new attempt would inherit the connection and back-off of the previous one.
     'grpc.use_local_subchannel_pool': 1,
     'grpc.client_idle_timeout_ms': 2 ** 31 - 1,
     'grpc.service_config_disable_resolution': 1,
     'grpc.enable_http_proxy': 0,
     'grpc.enable_channelz': 0,
-    // Names in certificates do not matter (grpc-tls.ts), and an IP address is none that TLS may be told.
+    // Names in certificates are not checked (grpc-tls.ts), and TLS forbids an IP address as the server name.
     'grpc.ssl_target_name_override': 'shoalmq',
     'grpc-node.flow_control_window': WINDOW_BYTES,
   };
 }
 
 /**
- * One address. gRPC's channel makes its own attempts, at times of its own and untold; so one of those serves for one
- * attempt and one connection, and is let go when that fails or breaks.
+ * The channel to one address. A gRPC channel reconnects silently on its own schedule, so each one is used for a single
+ * attempt and connection, and is abandoned when that fails.
  */
 class GrpcChannel implements RpcChannel, CallOwner {
   readonly address: string;
@@ -110,7 +110,7 @@ class GrpcChannel implements RpcChannel, CallOwner {
   private readonly setting: ChannelSetting;
   private readonly running = new Set<OutgoingCall>();
   private link: Channel | undefined;
-  /** Of `link`. */
+  /** Owns the sockets of `link`. */
   private dial = new Dial();
   private isConnected = false;
   private isClosed = false;
@@ -168,9 +168,9 @@ class GrpcChannel implements RpcChannel, CallOwner {
     const { link, dial, isConnected } = this;
     this.link = undefined;
     link?.close();
-    // What stands is closed in good order: cancelled calls are reset, the server hears a goodbye.
+    // An established connection closes gracefully: cancelled calls are reset, and the server receives GOAWAY.
     if (isConnected) dial.end();
-    else dial.breakOff();
+    else dial.abort();
   }
 
   private admit(): Channel | RpcFailure {
@@ -189,7 +189,7 @@ class GrpcChannel implements RpcChannel, CallOwner {
     try {
       link = new Channel(target, identity, options);
     } catch (error) {
-      // Addresses are what others announce.
+      // Addresses come from other nodes' announcements and may be invalid.
       process.nextTick(() => this.onState?.(false));
       return rpcFailure('unavailable', `${this.address}: ${(error as Error).message}`);
     }
@@ -198,7 +198,7 @@ class GrpcChannel implements RpcChannel, CallOwner {
     link.getConnectivityState(true);
     this.follow(link);
     const timer = setTimeout(() => {
-      if (link === this.link && !this.isConnected) this.letGo(link);
+      if (link === this.link && !this.isConnected) this.abandon(link);
     }, this.setting.connectTimeoutMs);
     timer.unref();
     return link;
@@ -218,23 +218,23 @@ class GrpcChannel implements RpcChannel, CallOwner {
         this.onState?.(true);
         return;
       case connectivityState.TRANSIENT_FAILURE:
-        return this.letGo(link);
+        return this.abandon(link);
       case connectivityState.IDLE:
-        if (this.isConnected) return this.letGo(link);
+        if (this.isConnected) return this.abandon(link);
     }
     this.follow(link);
   }
 
-  /** Calls that run on a connection which the server closes in good order still end there. */
-  private letGo(link: Channel): void {
+  /** Abandons a gRPC channel. Calls on a connection that the server closes gracefully still finish there. */
+  private abandon(link: Channel): void {
     const { dial, isConnected } = this;
     this.link = undefined;
     this.isConnected = false;
     dial.end();
-    // Later: gRPC is in the middle of telling its parts, and calls that wait for this attempt are told why it failed.
+    // Closing is deferred, because gRPC is still notifying the calls that wait for this attempt of why it failed.
     setImmediate(() => {
       link.close();
-      if (!isConnected) dial.breakOff();
+      if (!isConnected) dial.abort();
     });
     this.onState?.(false);
   }
@@ -244,7 +244,9 @@ function grpcCall(link: Channel, path: string): ReturnType<Channel['createCall']
   return link.createCall(path, Number.POSITIVE_INFINITY, null, null, null);
 }
 
-/** For the server, which ends the call then. Here the core keeps it: gRPC would reset each call that is late. */
+/**
+ * Adds the deadline header for the server. The core enforces it on this side, because gRPC would reset every late call.
+ */
 function withTimeout(headers: Metadata, deadlineMs: number): Metadata {
   if (deadlineMs > DEADLINE_MS_MAX) return headers;
   const own = headers.clone();

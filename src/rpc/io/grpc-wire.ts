@@ -2,7 +2,7 @@ import { Metadata, type StatusObject, status } from '@grpc/grpc-js';
 import type { RpcFailure, RpcFailureCode } from '../failure.js';
 import type { CallContext } from '../transport.js';
 
-/** What client and server agree on beyond gRPC itself, and what both are bounded by. */
+/** The limits that client and server apply on top of gRPC. */
 export interface GrpcLimits {
   /** Bytes of one body, both ways. Both ends of a cluster want the same value. */
   readonly messageBytesMax: number;
@@ -15,8 +15,9 @@ export interface GrpcLimits {
 }
 
 /**
- * How long a ping may take. Longer than the pause between pings, since a process that was held up itself finds the time
- * over before it finds the answer; together still before the underlay gives a frozen host up (about five seconds).
+ * Returns the time-out of a ping. It exceeds the ping interval, because a process that was stalled itself sees its
+ * timer before the answer. Interval and time-out together are still shorter than the underlay's detection of a frozen
+ * host (about five seconds).
  */
 export function pingTimeoutMs({ keepAliveMs }: GrpcLimits): number {
   return 2 * keepAliveMs;
@@ -29,7 +30,7 @@ export const GRPC_LIMITS: GrpcLimits = {
   keepAliveMs: 1_500,
 };
 
-/** Deadlines beyond are none: gRPC's header and Node's timers do not hold them (11 days). */
+/** Longer deadlines (over 11 days) count as none, because gRPC's header and Node's timers cannot hold them. */
 export const DEADLINE_MS_MAX = 1_000_000_000;
 
 /**
@@ -44,7 +45,7 @@ export const STREAM_PATH = '/shoalmq.Rpc/Stream';
  * does not end by it; empty for none. One header rather than four: copied, compressed and read as one.
  */
 const DESTINATION_KEY = 'shoal-to';
-/** In trailers: the failure's code, said by a handler. Its absence means that gRPC itself speaks. */
+/** The trailer that carries a handler's failure code. Without it, the status comes from gRPC itself. */
 const FAILURE_KEY = 'shoal-failure';
 
 /** The gRPC status that carries a failure to callers that know nothing of our trailer. */
@@ -71,7 +72,7 @@ export function failureStatus(failure: RpcFailure): { code: status; details: str
   return { code: STATUS_OF[failure.kind], details, metadata };
 }
 
-/** What is known of a call that ended with something else than OK. */
+/** The facts about a call that ended with a status other than OK. */
 export interface CallEnd {
   readonly status: StatusObject;
   /** No stream was opened for it: it was never written to a connection. */
@@ -81,23 +82,23 @@ export interface CallEnd {
 }
 
 /**
- * What a caller may conclude from the end of a call. Exact about what matters: `unavailable`, `throttled` and `aborted`
- * are said only of calls that no handler has seen, or by the handler itself.
+ * Maps the end of a call to a failure. It returns `unavailable`, `throttled` or `aborted` only if no handler has seen
+ * the call, or if the handler gave that code.
  *
  * | end | failure |
  * | --- | --- |
- * | trailers with our key | what the handler said |
+ * | trailers with FAILURE_KEY | the handler's code |
  * | no stream was opened: connection refused, TLS refused, no address, channel closing | unavailable |
  * | RST_STREAM REFUSED_STREAM, or GOAWAY (NO_ERROR) with a last stream id below this one's | unavailable |
- * | UNIMPLEMENTED: no server of ours | unavailable |
- * | RESOURCE_EXHAUSTED instead of any answer, unary: larger than the server takes | aborted |
- * | DEADLINE_EXCEEDED, of either side | deadline |
+ * | UNIMPLEMENTED: not a ShoalMQ server | unavailable |
+ * | RESOURCE_EXHAUSTED instead of any answer, unary: larger than the server accepts | aborted |
+ * | DEADLINE_EXCEEDED, on either side | deadline |
  * | anything else: connection lost, reset, answer too large or malformed, end without status | unknown-outcome |
  */
 export function failureOf({ status: end, isUnsent, isUnary }: CallEnd, address: string): RpcFailure {
-  const said = end.metadata.get(FAILURE_KEY)[0];
-  if (isFailureCode(said)) return { kind: said, detail: end.details };
-  const detail = `${address}: ${plainWords(end.details)}`;
+  const handlerCode = end.metadata.get(FAILURE_KEY)[0];
+  if (isFailureCode(handlerCode)) return { kind: handlerCode, detail: end.details };
+  const detail = `${address}: ${cleanDetails(end.details)}`;
   switch (end.code) {
     case status.DEADLINE_EXCEEDED:
       return { kind: 'deadline', detail };
@@ -113,9 +114,9 @@ export function failureOf({ status: end, isUnsent, isUnary }: CallEnd, address: 
   return { kind: isUnsent ? 'unavailable' : 'unknown-outcome', detail };
 }
 
-/** gRPC's words without its times, empty notes and OpenSSL's numbers. A TLS peer that hangs up leaves no words at all. */
-function plainWords(details: string | undefined): string {
-  // An answer that cannot be decompressed ends a call without words.
+/** Strips timestamps, empty notes and OpenSSL numbers from gRPC's details, and explains a TLS peer that hangs up. */
+function cleanDetails(details: string | undefined): string {
+  // An answer that cannot be decompressed ends the call without details.
   return (details ?? 'the answer cannot be read')
     .replace(/\s*Resolution note:\s*$/, '')
     .replace(/ \(\d{4}-\d\d-\d\dT[\d:.]+Z\)/, '')
@@ -126,27 +127,29 @@ function plainWords(details: string | undefined): string {
     );
 }
 
-/** @grpc/grpc-js 1.14 drops the reset's code on the way up, and makes these words of REFUSED_STREAM alone. */
+/**
+ * Detects REFUSED_STREAM by its text, because @grpc/grpc-js 1.14 drops the reset code and uses this text only for it.
+ */
 function isRefused(end: StatusObject): boolean {
   return end.details === 'Stream refused by server' && !isTrailersOnly(end);
 }
 
-/** The server ended the call with its first and only headers; ends that are made on this side have none. */
+/** Returns whether the server ended the call with a trailers-only response. A locally made status has no headers. */
 function isTrailersOnly(end: StatusObject): boolean {
   return end.metadata.get('content-type').length > 0;
 }
 
-/** The words for a body over the limit. */
+/** Returns the failure for a body over the size limit. */
 export function tooLarge(bytes: number, bytesMax: number): RpcFailure {
   return { kind: 'aborted', detail: `a body of ${bytes} bytes is over the limit of ${bytesMax}: not sent` };
 }
 
-/** What is asked of whom, for whom. */
+/** The method, server and tenant of a call. */
 export interface Destination {
   readonly method: string;
   readonly server: string;
   readonly tenant: string;
-  /** Of a stream; Infinity for unary calls, whose deadline gRPC carries. */
+  /** A stream's deadline. It is Infinity for unary calls, whose deadline gRPC carries. */
   readonly deadlineMs: number;
 }
 
@@ -158,7 +161,7 @@ export class DestinationHeaders {
 
   of(method: string, { server, tenant }: CallContext, deadlineMs: number): Metadata {
     const end = deadlineMs <= DEADLINE_MS_MAX ? `${Math.max(Math.ceil(deadlineMs), 0)}` : '';
-    // No separator that could stand in a part: a key that is not unique would send a call elsewhere.
+    // The key uses lengths, because any separator could occur in a part and an ambiguous key would misroute a call.
     const key = `${method.length} ${server.length} ${method}${server}${tenant} ${end}`;
     const found = this.known.get(key);
     if (found !== undefined) return found;
@@ -210,8 +213,9 @@ function parseDestination(text: string): Destination | undefined {
 }
 
 /**
- * What a caller sends of a stream. Node's HTTP/2 cancels a stream by its end and a reset some time behind it, so the end
- * of HTTP/2 does not tell that the caller has said all; this message does. Bodies that begin so have it before them.
+ * The message that ends a caller's stream. Node's HTTP/2 cancels a stream by ending it and sending a reset later, so
+ * the end of the HTTP/2 stream does not prove that the caller finished. A body that starts with these bytes is escaped
+ * by prefixing them once more.
  */
 export const END_MARK = Buffer.from([0xe0, 0xd5, 0x7a, 0x4d]);
 
@@ -223,7 +227,7 @@ export function marked(body: Uint8Array): Uint8Array {
   return beginsWithMark(body) ? Buffer.concat([END_MARK, body]) : body;
 }
 
-/** The body as it was written; undefined for the end. */
+/** Returns the body as the caller wrote it, or undefined for the end mark. */
 export function unmarked(message: Buffer): Buffer | undefined {
   if (!beginsWithMark(message)) return message;
   return message.length === END_MARK.length ? undefined : message.subarray(END_MARK.length);
@@ -234,7 +238,7 @@ export function asBuffer(body: Uint8Array): Buffer {
   return Buffer.isBuffer(body) ? body : Buffer.from(body.buffer, body.byteOffset, body.byteLength);
 }
 
-/** encodeURI, by which gRPC sends words, throws on half a surrogate pair. */
+/** Replaces lone surrogates, on which the encodeURI that gRPC applies to details would throw. */
 function wellFormed(text: string): string {
   return Buffer.from(text, 'utf8').toString('utf8');
 }

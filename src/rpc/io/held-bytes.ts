@@ -1,24 +1,27 @@
 /**
- * What all calls together may make a server hold: requests of which a part has come, and answers that the caller does
- * not take. Above that, the connection with most of it is closed.
+ * The limit on bytes that a server buffers for all calls: partial requests and unread answers. Above it, the connection
+ * that accounts for the most is closed.
  */
 export const HELD_BYTES_MAX = 268_435_456;
 
-/** How often it is looked at; what a fast network brings in between comes on top. */
-export const HELD_LOOK_MS = 250;
+/** The interval between checks of the limit. Bytes that arrive in between come on top of it. */
+export const HELD_CHECK_MS = 250;
 
-/** A call as far as it matters here. */
-export interface Holder {
+/** A call and the bytes that the server buffers for it. */
+export interface BufferingCall {
   readonly heldBytes: number;
   /** Address and port of its caller. */
   readonly peer: string;
 }
 
 /**
- * The connection to be closed, if any. Only the sum is bounded, since each of many calls may be about to receive or to
- * answer the largest message, and a caller in good order never has many of them at that point for long.
+ * Returns the connection to close, if any. Only the sum is limited, because any call may be about to receive or send a
+ * message of the maximum size, and a healthy caller never holds many of those for long.
  */
-export function heaviestConnection(calls: Iterable<Holder>, bytesMax = HELD_BYTES_MAX): string | undefined {
+export function heaviestConnection(
+  calls: Iterable<BufferingCall>,
+  bytesMax = HELD_BYTES_MAX,
+): string | undefined {
   const byPeer = new Map<string, number>();
   let sum = 0;
   for (const { heldBytes, peer } of calls) {

@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.js';
-import type { ToldTime } from '../../base/common-time.js';
+import type { TimeSample } from '../../base/common-time.js';
 import type { Env } from '../../base/env.js';
 import { HybridClock } from '../../base/hlc.js';
 import type { CrdtMessage } from '../../crdt/message.js';
@@ -34,7 +34,7 @@ export interface DriverOptions {
   /** Shared with the layers above, so that their stamps follow what was heard. */
   readonly clock?: HybridClock;
   /** Goes with every packet, so that whoever knows of a host has heard a time. */
-  readonly time?: { tell(): ToldTime; hear(told: ToldTime): void };
+  readonly time?: { tell(): TimeSample; hear(told: TimeSample): void };
 }
 
 /** May call `act`; what that brings is told after the call returns. */

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { BootstrapGate } from '../../../src/node/cluster/bootstrap-gate.js';
-import type { KvStanding } from '../../../src/node/relay/main-side.js';
+import type { NodeClusterStatus } from '../../../src/node/relay/main-side.js';
 import type { SeedResolution } from '../../../src/underlay/io/resolve.js';
 import type { UnderlayMachine } from '../../../src/underlay/underlay.js';
 
@@ -12,7 +12,7 @@ class Sight {
   /** Addresses of seeds that are others. */
   others: string[] = [];
   seeds: SeedResolution[] = [];
-  readonly told: KvStanding[] = [];
+  readonly told: NodeClusterStatus[] = [];
   readonly standings: BootstrapGate;
 
   constructor() {
@@ -32,7 +32,7 @@ class Sight {
 
   view(...hosts: number[]): void {
     this.hosts = hosts;
-    this.standings.look();
+    this.standings.check();
   }
 
   get last() {

@@ -41,10 +41,10 @@ beforeEach(() => {
   cluster = new Cluster();
   nodes = ['a', 'b', 'c'].map(join);
   nodes.forEach(({ remote }, at) => {
-    remote.listens(SOLE_THREAD.MATCH, 4802 + at);
-    remote.listens(SOLE_THREAD.STORE, 4902 + at);
-    remote.listens(1, 5001 + at);
-    remote.listens(0, 5000 + at);
+    remote.setPort(SOLE_THREAD.MATCH, 4802 + at);
+    remote.setPort(SOLE_THREAD.STORE, 4902 + at);
+    remote.setPort(1, 5001 + at);
+    remote.setPort(0, 5000 + at);
   });
   cluster.runUntil(() => nodes.every(node => node.remote.list.hosts.length === 2), SOON_MS);
 });
@@ -83,8 +83,8 @@ describe('threads are told of the other nodes', () => {
 
   it('when a thread has died, and when its successor listens elsewhere', () => {
     const { number } = nodes[0]!.remote.list.hosts.find(({ name }) => name === 'c')!;
-    nodes[2]!.remote.listens(0, 0);
-    nodes[2]!.remote.listens(0, 6000);
+    nodes[2]!.remote.setPort(0, 0);
+    nodes[2]!.remote.setPort(0, 6000);
     const seen = () => nodes[0]!.remote.list.hosts.find(({ name }) => name === 'c')!;
     cluster.runUntil(() => seen().mqttPorts[0] === 6000, SOON_MS);
     expect(seen()).toMatchObject({ number, mqttPorts: [6000, 5003] });

@@ -9,21 +9,20 @@ import { pictureOf, type RangeSpec } from '../../admin/stores.js';
 const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 
 function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answer?: OrderAnswer) {
-  const accounts = new StoreStatuses(CLOCK);
+  const statuses = new StoreStatuses(CLOCK);
   for (const { store, replicas, name } of pictureOf(3, ranges).stores) {
     const entry = { name, cores: 1, host: 70 + store, services: [0x6d], draining: false, level: 2 };
-    accounts.applyEntry(storeKey(store), encodeStore(entry));
-    for (const replica of replicas) accounts.applyEntry(replicaKey(store, replica.range), encodeReplica(replica));
+    statuses.applyEntry(storeKey(store), encodeStore(entry));
+    for (const replica of replicas)
+      statuses.applyEntry(replicaKey(store, replica.range), encodeReplica(replica));
   }
-  accounts.setHosts(new Set(alive.map(store => 70 + store)));
+  statuses.setHosts(new Set(alive.map(store => 70 + store)));
   return kvMetrics({
-    ...{
-      accounts,
-      access: undefined,
-      begunServices: new Set<number>(),
-      ownStores: [1, 2],
-      dropped: { out: 3, in: 4 },
-    },
+    statuses,
+    access: undefined,
+    begunServices: new Set<number>(),
+    ownStores: [1, 2],
+    dropped: { out: 3, in: 4 },
     steer: async store =>
       store === 1 && answer !== undefined
         ? { kind: 'ok', value: encodeAnswer(answer) }

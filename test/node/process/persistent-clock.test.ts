@@ -42,7 +42,7 @@ describe('time over a restart', () => {
     const began = before.now();
     machine.wall += 1000 * HOUR;
     machine.pass(2000);
-    before.keeper.keep();
+    before.keeper.saveIfChanged();
     machine.pass(HOUR);
     expect(start().now() - began).toBe(HOUR + 2000);
   });
@@ -50,15 +50,15 @@ describe('time over a restart', () => {
   it('never goes back', () => {
     const before = start();
     machine.pass(HOUR);
-    before.keeper.keep();
+    before.keeper.saveIfChanged();
     const last = before.now();
     machine.wall = 1000; // a machine without a battery
     const after = start();
     expect(after.now()).toBe(last);
-    after.keeper.keep();
+    after.keeper.saveIfChanged();
     machine.wall = 1_800_000_000_000; // it has asked a time server
     machine.pass(5000);
-    after.keeper.keep();
+    after.keeper.saveIfChanged();
     expect(start().now() - last).toBe(5000);
   });
 

@@ -270,7 +270,7 @@ describe('the shared map', () => {
     const { world, one, other } = two();
     const host = 71;
     for (const { relay } of [one, other])
-      relay.standingIs({ isSettled: true, self: host, hosts: new Set([host]) });
+      relay.setStatus({ isSettled: true, self: host, hosts: new Set([host]) });
     const account = encodeStore({
       host,
       name: 'apply-0@b',
@@ -283,7 +283,7 @@ describe('the shared map', () => {
       other.say(APPLY, OP.KV_PUBLISH, writer => writer.u32(1).text(storeKey(22)).u8(1).blob(account));
     const seen = () => {
       world.run(100);
-      return [one, other].map(({ relay }) => relay.accounts.picture().stores);
+      return [one, other].map(({ relay }) => relay.statuses.view().stores);
     };
     const expected = (alive: boolean) => [[{ store: 22, name: 'apply-0@b', alive }]];
     publish();
@@ -327,9 +327,7 @@ describe('the shared map', () => {
     const account = { host: 1, name: 'apply-0@x', cores: 1, draining: false, services: [], level: 2 };
     const bytes = encodeStore(account);
     lone.say(APPLY, OP.KV_PUBLISH, writer => writer.u32(1).text(storeKey(11)).u8(1).blob(bytes));
-    expect(lone.relay.accounts.picture().stores).toMatchObject([
-      { store: 11, alive: true, name: 'apply-0@x' },
-    ]);
+    expect(lone.relay.statuses.view().stores).toMatchObject([{ store: 11, alive: true, name: 'apply-0@x' }]);
     lone.open(MATCH, 12);
     expect(lone.heard(MATCH).length).toBe(1);
     expect(lone.relay.access).toBeUndefined();
@@ -352,17 +350,25 @@ describe('the standing of a node', () => {
     const account = (service: number, changes: { pristine?: boolean }) =>
       Buffer.from(
         encodeReplica({
-          ...{ epoch: 1, boundary: wholeService(service), replica: 1, leads: true, term: 1 },
+          epoch: 1,
+          boundary: wholeService(service),
+          replica: 1,
+          leads: true,
+          term: 1,
           members: [{ replica: 1, store: 22, role: 0 }],
-          ...{ membersAt: 1, genesis: 1, pristine: false, changing: false, level: 2 },
+          membersAt: 1,
+          genesis: 1,
+          pristine: false,
+          changing: false,
+          level: 2,
           load: { ...NO_LOAD, splitKey: new Uint8Array(), epochSinceMs: 1 },
           ...changes,
         }),
       );
     try {
       const { world, one } = two();
-      one.relay.remember(new BootstrapMarker(dataDir, log));
-      one.relay.standingIs({ isSettled: true, self: 5, hosts: new Set([5]) });
+      one.relay.useMarker(new BootstrapMarker(dataDir, log));
+      one.relay.setStatus({ isSettled: true, self: 5, hosts: new Set([5]) });
       const publish = (range: number, bytes: Uint8Array) => {
         one.relay.publish([{ key: replicaKey(22, range), bytes }]);
         world.run(10);
@@ -374,8 +380,8 @@ describe('the standing of a node', () => {
       const told = { isSettled: true, self: 5, hosts: [5], begun: [SERVICE.MAP] };
       expect(standingsAt(one)).toEqual([told]);
       const again = new Relayed(world);
-      again.relay.remember(new BootstrapMarker(dataDir, log));
-      again.relay.standingIs({ isSettled: true, self: 5, hosts: new Set([5]) });
+      again.relay.useMarker(new BootstrapMarker(dataDir, log));
+      again.relay.setStatus({ isSettled: true, self: 5, hosts: new Set([5]) });
       again.open(APPLY, 33);
       expect(standingsAt(again)).toEqual([told]);
     } finally {
@@ -386,10 +392,10 @@ describe('the standing of a node', () => {
   it('is told at first and when it changes, the last one where there was no room', () => {
     const { one } = two();
     expect(standingsAt(one)).toEqual([]);
-    one.relay.standingIs({ isSettled: false, self: 5, hosts: new Set([5]) });
+    one.relay.setStatus({ isSettled: false, self: 5, hosts: new Set([5]) });
     one.congested.add(APPLY);
-    one.relay.standingIs({ isSettled: false, self: 5, hosts: new Set([5, 6]) });
-    one.relay.standingIs({ isSettled: true, self: 5, hosts: new Set([5, 6]) });
+    one.relay.setStatus({ isSettled: false, self: 5, hosts: new Set([5, 6]) });
+    one.relay.setStatus({ isSettled: true, self: 5, hosts: new Set([5, 6]) });
     one.drain(APPLY);
     const [first, last] = [
       { isSettled: false, self: 5, hosts: [5] },
@@ -421,7 +427,7 @@ describe('the standing of a node', () => {
         unknown: () => own.push('unknown'),
       });
     expect([ask(), own]).toEqual([true, []]);
-    other.relay.part({ isSettled: false, self: 6, hosts: new Set([6]) });
+    other.relay.leftCluster({ isSettled: false, self: 6, hosts: new Set([6]) });
     world.run(100);
     expect(heard).toEqual(['unknown-outcome']);
     expect(other.relay.access).toBeUndefined();

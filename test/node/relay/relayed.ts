@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
 import { OP } from '../../../src/contract/contract.js';
-import { KvRelay, LONE_STANDING } from '../../../src/node/relay/relay.js';
+import { KvRelay, STANDALONE_STATUS } from '../../../src/node/relay/relay.js';
 import { type Node, World } from '../../rpc/world.js';
 
 /** What main has sent a store thread, by op and number of the call. */
@@ -30,7 +30,7 @@ export class Relayed {
       congested: (peer: number) => this.congested.has(peer),
       depthBytes: () => this.depthBytes,
     };
-    this.relay = new KvRelay(env, wire, isClustered ? undefined : LONE_STANDING);
+    this.relay = new KvRelay(env, wire, isClustered ? undefined : STANDALONE_STATUS);
     opened.push(this.relay);
     if (!isClustered) return;
     this.node = world.addNode();

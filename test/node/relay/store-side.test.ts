@@ -54,10 +54,12 @@ describe('a store thread by itself', () => {
     run(100);
     const own = [...node.ranges.raft.replicas][0]!;
     expect(decodeStore(told.get(storeKey(node.storeId))!)).toMatchObject({
-      ...{ host: 101, name: 'apply-0@n0', services: [] },
+      host: 101,
+      name: 'apply-0@n0',
+      services: [],
     });
     expect(decodeReplica(told.get(replicaKey(node.storeId, own.rangeId))!)).toMatchObject({
-      ...{ leads: true },
+      leads: true,
     });
   });
 
@@ -110,7 +112,8 @@ describe('a store thread by itself', () => {
       return decodeAnswer(new Uint8Array(body.subarray(1)));
     };
     expect(answer(encodeOrder({ kind: 'split', range: own.rangeId, key: undefined }))).toMatchObject({
-      ...{ kind: 'refused', why: expect.stringContaining('holds too little') },
+      kind: 'refused',
+      why: expect.stringContaining('holds too little'),
     });
     expect(answer(encodeOrder({ kind: 'drain' }))).toEqual({ kind: 'done' });
     expect(answer(Buffer.from('noise'))).toMatchObject({ kind: 'refused' });

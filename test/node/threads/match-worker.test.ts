@@ -34,9 +34,19 @@ function start() {
   });
   const { port1, port2 } = new MessageChannel();
   const run = runMatchWorker({
-    ...{ config: defaultConfig(), role: 'match', index: 0, mqttPeers: [MQTT], hashSeed: 1, cpu: -1 },
-    ...{ matchPeer: MATCH, storePeers: [STORE], hasWork: true, metrics: new CounterBlock().memory },
-    ...{ origin: originOf(Date.now()), port: port2, part: memory.part(MATCH) },
+    config: defaultConfig(),
+    role: 'match',
+    index: 0,
+    mqttPeers: [MQTT],
+    hashSeed: 1,
+    cpu: -1,
+    matchPeer: MATCH,
+    storePeers: [STORE],
+    hasWork: true,
+    metrics: new CounterBlock().memory,
+    origin: originOf(Date.now()),
+    port: port2,
+    part: memory.part(MATCH),
   });
   let callId = 0;
   const tell = (from: number, op: number, fill: (writer: ByteWriter) => void) => {

@@ -17,7 +17,9 @@ describe('the client ids of the only mqtt thread', () => {
       own.send(MAIN, writer.bytes, 0, writer.length);
     };
     const own = new OwnClients({
-      ...{ main: MAIN, self: SELF, schedule: () => scheduled++ },
+      main: MAIN,
+      self: SELF,
+      schedule: () => scheduled++,
       wire: { congested: false, send: peer => sent.push(peer) > 0 },
       onFrame: (peer, bytes, start) => {
         expect(peer).toBe(MAIN);

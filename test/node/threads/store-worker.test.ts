@@ -50,18 +50,17 @@ function inputOf(
   config.node.dataDir = dataDir;
   config.node.name = 'node-a';
   return {
-    ...{
-      config,
-      role,
-      index: 0,
-      mqttPeers: [0],
-      matchPeer: MATCH,
-      storePeers: [APPLY],
-      hasWork: true,
-      hashSeed: 1,
-      cpu: -1,
-    },
-    ...{ metrics: new CounterBlock().memory, origin: originOf(Date.now()) },
+    config,
+    role,
+    index: 0,
+    mqttPeers: [0],
+    matchPeer: MATCH,
+    storePeers: [APPLY],
+    hasWork: true,
+    hashSeed: 1,
+    cpu: -1,
+    metrics: new CounterBlock().memory,
+    origin: originOf(Date.now()),
     ...more,
   };
 }
@@ -93,7 +92,9 @@ class Node {
       const { port1, port2 } = new MessageChannel();
       this.ports.push(port1);
       const input = inputOf(role, dataDir, {
-        ...{ port: port2, part: this.memory.part(1 + i), metrics: this.counters[i]!.memory },
+        port: port2,
+        part: this.memory.part(1 + i),
+        metrics: this.counters[i]!.memory,
       });
       this.runs.push(role === 'match' ? runMatchWorker(input) : runStoreWorker(input));
     }

@@ -22,7 +22,7 @@ it('gives up a thread that is not ready in time, and can start it again', async 
     `thread apply-0 was not ready within ${LIMIT_MS} ms`,
   );
   await expect(thread.ended).rejects.toThrow();
-  thread.bury();
+  thread.closePort();
   await thread.start({ isReady: true });
   await thread.stop(LIMIT_MS);
 });

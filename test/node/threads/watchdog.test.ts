@@ -2,16 +2,16 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { describe, expect, it } from 'vitest';
 import { CounterBlock, KERNEL_THREAD } from '../../../src/base/metrics.js';
-import { readSign, type ThreadSign, ThreadWatch } from '../../../src/node/threads/watchdog.js';
+import { readSchedulerState, type SchedulerState, Watchdog } from '../../../src/node/threads/watchdog.js';
 import { kernelThreadId } from '../../../src/shard/io/pin.js';
 
 const LOOKS = 5;
 
 function watched() {
   const thread = { name: 'apply-0', block: new CounterBlock() };
-  const signs = new Map<number, ThreadSign>();
+  const signs = new Map<number, SchedulerState>();
   const hung: string[] = [];
-  const watch = new ThreadWatch(
+  const watch = new Watchdog(
     () => [thread],
     name => hung.push(name),
     id => signs.get(id),
@@ -20,7 +20,7 @@ function watched() {
   const look = (times: number, id: number, isAsleep: boolean, wakes: number) => {
     for (let i = 0; i < times; i++) {
       signs.set(id, { isAsleep, switches: (signs.get(id)?.switches ?? 0) + wakes });
-      watch.look();
+      watch.check();
     }
   };
   thread.block.values[KERNEL_THREAD] = 7;
@@ -56,13 +56,13 @@ describe('ThreadWatch', () => {
 
   it('watches one that has died until the kernel knows it no more, beside its successor', () => {
     const { thread, signs, hung, watch, look } = watched();
-    watch.buried(thread);
+    watch.threadDied(thread);
     thread.block.values[KERNEL_THREAD] = 8;
     look(3, 7, true, 0);
     signs.delete(7);
     look(3 * LOOKS, 8, true, 1);
     expect(hung).toEqual([]);
-    watch.buried(thread);
+    watch.threadDied(thread);
     thread.block.values[KERNEL_THREAD] = 9;
     look(LOOKS + 1, 8, true, 0);
     expect(hung).toEqual(['apply-0']);
@@ -70,8 +70,8 @@ describe('ThreadWatch', () => {
 });
 
 it('the kernel tells a thread that sleeps from one that lives', async () => {
-  expect(readSign(kernelThreadId())?.isAsleep).toBe(false);
-  expect(readSign(2 ** 30)).toBeUndefined();
+  expect(readSchedulerState(kernelThreadId())?.isAsleep).toBe(false);
+  expect(readSchedulerState(2 ** 30)).toBeUndefined();
   const source = `const { parentPort } = require('node:worker_threads');
     const { readlinkSync } = require('node:fs');
     const word = new Int32Array(new SharedArrayBuffer(4));
@@ -81,12 +81,12 @@ it('the kernel tells a thread that sleeps from one that lives', async () => {
   const worker = new Worker(source, { eval: true });
   const [{ word, id }] = (await once(worker, 'message')) as [{ word: Int32Array; id: number }];
   const twice = async () => {
-    const first = readSign(id)!;
+    const first = readSchedulerState(id)!;
     await new Promise(resolve => setTimeout(resolve, 100));
-    return readSign(id)!.switches - first.switches;
+    return readSchedulerState(id)!.switches - first.switches;
   };
   await twice();
-  expect(readSign(id)?.isAsleep).toBe(true);
+  expect(readSchedulerState(id)?.isAsleep).toBe(true);
   expect(await twice()).toBe(0);
   Atomics.store(word, 0, 1);
   Atomics.notify(word, 0);

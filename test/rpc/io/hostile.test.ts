@@ -9,7 +9,7 @@ import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
 import { GrpcTls } from '../../../src/rpc/io/grpc-tls.js';
 import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
 import { STREAM_PATH, UNARY_PATH } from '../../../src/rpc/io/grpc-wire.js';
-import { HELD_LOOK_MS } from '../../../src/rpc/io/held-bytes.js';
+import { HELD_CHECK_MS } from '../../../src/rpc/io/held-bytes.js';
 import type { RpcChannel, StreamCall } from '../../../src/rpc/transport.js';
 import { authority } from '../../underlay/io/certificates.js';
 import {
@@ -377,7 +377,7 @@ describe('a server bounds what it holds for slow readers', () => {
     const stranger = dialHttp2(0);
     openFloods(stranger, 40);
     await until(() => ears.filter(ear => ear.isPaused).length === 40, 'all wait');
-    await pause(2 * HELD_LOOK_MS);
+    await pause(2 * HELD_CHECK_MS);
     await isWell();
     isFrugal();
     expect([stranger.destroyed, world.server.counters.crowdedOut]).toEqual([false, 0]);

@@ -1,10 +1,10 @@
 import type { EventEmitter } from 'node:events';
 
-/** Everything that a program with a broker within itself can say to it and hear from it. */
+/** The public types of a broker that is embedded in another program. */
 
 /** A client of the broker. */
 export interface ClientInfo {
-  /** As it gave it; one that gave none has it when it is connected. */
+  /** The client id as the client sent it. If it sent none, this is the assigned id once the client is connected. */
   readonly id: string;
   readonly username: string | undefined;
   /** 3 is MQTT 3.1, 4 is 3.1.1, 5 is 5. */
@@ -15,10 +15,10 @@ export interface ClientInfo {
 
 export type QoS = 0 | 1 | 2;
 
-/** Of MQTT 5, under the names that MQTT.js has for them. */
+/** The MQTT 5 properties of a message, under the names that MQTT.js uses. */
 export interface MessageProperties {
   readonly payloadFormatIndicator?: boolean;
-  /** Seconds. */
+  /** The message's lifetime in seconds. */
   readonly messageExpiryInterval?: number;
   readonly contentType?: string;
   readonly responseTopic?: string;
@@ -38,30 +38,42 @@ export interface ReceivedMessage extends Message {
 }
 
 export interface PublishOptions {
-  /** 1 unless told otherwise. */
+  /** The default is 1. */
   readonly qos?: QoS;
   readonly retain?: boolean;
   readonly properties?: MessageProperties;
 }
 
 export interface BrokerOptions {
-  /** Of the TCP listener; 0, the default, takes any free one. */
+  /** The port of the TCP listener. The default, 0, takes any free port. */
   readonly port?: number;
-  /** Address to listen on; 127.0.0.1 when left out. Others want `authenticate`, or the setting `auth.anonymous`. */
+  /**
+   * The address to listen on, by default 127.0.0.1. Other addresses need `authenticate` or the setting
+   * `auth.anonymous`.
+   */
   readonly host?: string;
   /** Opens a WebSocket listener as well; 0 takes any free port. */
   readonly webSocketPort?: number;
-  /** `memory`, the default, writes nothing and keeps nothing beyond `close`; `disk` keeps all in `dataDir`, ./data. */
+  /**
+   * `memory`, the default, writes nothing and keeps nothing after `close`. `disk` stores everything in `dataDir`
+   * (default ./data).
+   */
   readonly storage?: 'memory' | 'disk';
   readonly dataDir?: string;
-  /** 1: all in the calling thread. 3: routes and storage have threads of their own, so that a disk holds up nobody. */
+  /**
+   * With 1, everything runs in the calling thread. With 3, routing and storage get their own threads, so that the disk
+   * blocks no client.
+   */
   readonly threads?: 1 | 3;
-  /** Whether the client may come in; left out, the settings decide, and without any all may. To throw or to reject is to refuse. */
+  /**
+   * Decides whether a client may connect. A throw or a rejected promise is a refusal. If it is left out, the settings
+   * decide, and by default every client is accepted.
+   */
   readonly authenticate?: (client: ClientInfo, password: Buffer | undefined) => boolean | Promise<boolean>;
   /**
-   * Whether it may publish to the topic, or subscribe to the filter (without `$share/group/`). Asked each time, also about
-   * a will, and about subscriptions to which a client comes back. What the client sends next waits for the answer. To throw
-   * or to reject is to refuse.
+   * Decides whether a client may publish to a topic, or subscribe to a filter (given without `$share/group/`). It is
+   * called every time, also for a will and for the subscriptions of a resumed session. The client's next packets wait
+   * for the answer. A throw or a rejected promise is a refusal.
    */
   readonly authorize?: (
     client: ClientInfo,
@@ -72,10 +84,10 @@ export interface BrokerOptions {
   readonly settings?: Readonly<Record<string, string | number | boolean | readonly string[]>>;
 }
 
-/** Events of a broker, with their arguments. They tell of clients only, not of what the program itself does. */
+/** The events of a broker, with their arguments. They report only clients' actions, not the program's own. */
 export interface BrokerEvents {
   connect: [client: ClientInfo];
-  /** The connection is over, whoever ended it. */
+  /** The connection has ended, whichever side closed it. */
   disconnect: [client: ClientInfo];
   /** The filters that were granted. */
   subscribe: [client: ClientInfo, filters: readonly string[]];
@@ -89,13 +101,13 @@ export interface Broker extends EventEmitter<BrokerEvents> {
   readonly port: number;
   /** Undefined without a WebSocket listener. */
   readonly webSocketPort: number | undefined;
-  /** Those that are connected now. */
+  /** The clients that are connected now. */
   readonly clients: readonly ClientInfo[];
   /** Resolves when the broker has taken the message, as it would acknowledge it to a client; rejects when it refuses it. */
   publish(topic: string, payload: string | Uint8Array, options?: PublishOptions): Promise<void>;
   /**
-   * Hands every message that matches the filter to `listener`, retained ones first. Resolves to what ends it, when the
-   * subscription stands.
+   * Passes every message that matches the filter to `listener`, retained ones first. Once the subscription is in
+   * effect, it resolves to a function that unsubscribes.
    */
   subscribe(
     filter: string,
@@ -104,6 +116,6 @@ export interface Broker extends EventEmitter<BrokerEvents> {
   ): Promise<() => void>;
   /** Ends the client's connection; its session and will are treated as the client has asked for. False if there is none. */
   kick(clientId: string): boolean;
-  /** Sends all clients away and closes everything; safe to call again. */
+  /** Disconnects all clients and closes everything. It is safe to call again. */
   close(): Promise<void>;
 }

@@ -1,22 +1,25 @@
 /**
- * Room `embed`: a whole broker within another Node.js program, for its tests, its gateway, its desktop application. This
- * file is what `import { startBroker } from 'shoalmq'` loads, in the form that `node/bundle.js` gives it.
+ * The `embed` component runs a whole broker inside another Node.js program, such as a test, a gateway or a desktop
+ * application. `import { startBroker } from 'shoalmq'` loads the bundled form of this file.
  *
- *   broker.ts          everything the program can say and hear; types alone
- *   embedded-broker.ts what answers it
- *   program-hooks.ts   the program's functions in the place of a plugin
- *   program-client.ts  the program itself as a client, without a socket
- *   inline-tasks.ts    what the server runs in worker threads, run in this one
+ * | file | holds |
+ * | --- | --- |
+ * | broker.ts | the public types |
+ * | embedded-broker.ts | the implementation of `Broker` |
+ * | program-hooks.ts | the adapter from the program's callbacks to the plugin hooks |
+ * | program-client.ts | the program's own MQTT client, which needs no socket |
+ * | inline-tasks.ts | the pools that run the server's workers in the calling thread |
  *
- * It is the server's own node (`node/node.ts`) with its stores, limits and settings. Its threads are tasks of the calling
- * thread, which talk through the same rings, so the program's functions can be called as they are.
+ * The broker is the server's own node (`node/node.ts`) with its stores, limits and settings. Its workers are tasks of
+ * the calling thread that communicate through the same rings, so they can call the program's functions directly.
  *
- * Invariants
- * - Nothing is left when `close` has resolved: no timer, socket or file. A program that has nothing else to do ends then.
- * - Nothing is written anywhere with `storage: 'memory'`.
- * - The program is called between the broker's own steps, never within one: what it throws is its own error.
- * - The program may do everything on its broker, and is in no list and no event.
- * - An invariant of the broker that breaks is an uncaught error of the program. The server would start the thread again.
+ * Invariants:
+ * - After `close` has resolved, no timer, socket or file is left, so a program with nothing else to do exits.
+ * - With `storage: 'memory'`, nothing is written to disk.
+ * - The program's listeners run between the broker's steps, never within one, so an error that they throw is the
+ *   program's own.
+ * - The program may do everything on its broker, and appears in no list of clients and no event.
+ * - A broken invariant of the broker is an uncaught error of the program. The server would restart the thread instead.
  */
 import { assertSecureCluster, assertSecureRpc } from '../config/cluster.js';
 import { loadConfig } from '../config/config.js';

@@ -27,7 +27,7 @@ export class EmbeddedBroker extends EventEmitter<BrokerEvents> implements Broker
     return this.sessions.map(({ identity }) => this.hooks.infoOf(identity)!);
   }
 
-  /** But for the program's own. */
+  /** Returns the connected sessions, except the program's own. */
   private get sessions(): Session[] {
     const tenants = [...(this.hooks.shard?.router.allTenants ?? [])];
     const sessions = tenants.flatMap(tenant => [...tenant.sessions.values()]);
@@ -59,12 +59,12 @@ export class EmbeddedBroker extends EventEmitter<BrokerEvents> implements Broker
   }
 
   private async connect(): Promise<ProgramClient> {
-    // Loaded when the program has something to say: many only serve clients.
+    // The client is loaded on first use, because many programs never publish or subscribe themselves.
     const { ProgramClient } = await import('./program-client.js');
-    const { shard, pass } = this.hooks;
+    const { shard, secretUserName } = this.hooks;
     if (shard === undefined || this.closing !== undefined) throw new Error('the broker is closed');
     const client = new ProgramClient(shard.accept);
-    await client.open(pass);
+    await client.open(secretUserName);
     return client;
   }
 

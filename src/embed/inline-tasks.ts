@@ -5,7 +5,7 @@ import { runStoreWorker } from '../node/threads/store-worker.js';
 import { asTask } from '../node/threads/task.js';
 import type { OpenPool, TaskPool } from '../node/threads/threads.js';
 
-/** Runs the node's threads as tasks of this one; with 3 threads, only the one that owns the connections. */
+/** Runs the node's workers as tasks of this thread. With 3 threads, only the mqtt worker runs here. */
 export async function poolsFor(embedder: Embedder, threads: 1 | 3): Promise<OpenPool> {
   const clients = inline((input: MqttWorkerInput) => runMqttWorker(input, embedder));
   if (threads === 1) {
@@ -23,7 +23,7 @@ function inline<T extends MqttWorkerInput | StoreWorkerInput>(run: (input: T) =>
       try {
         return await task(input as T);
       } catch (error) {
-        // A broken invariant: in one thread there is nobody who could go on without it.
+        // An invariant is broken. The error is rethrown as uncaught, because no other thread could restart the worker.
         setImmediate(() => {
           throw error;
         });

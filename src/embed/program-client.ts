@@ -17,7 +17,7 @@ const VERSION = { protocolVersion: 5 } as const;
 /** The first reason code that is a refusal. */
 const REFUSED = 0x80;
 
-/** Takes the broker's answer; undefined when the broker is closed. */
+/** Receives the broker's answer, or undefined if the broker is closed. */
 type Answered = (packet: Packet | undefined) => void;
 
 /** The program as a client of its own broker: MQTT 5, without a socket. */
@@ -30,11 +30,11 @@ export class ProgramClient implements Peer {
   readonly pendingBytes = 0;
   private readonly handler: PeerHandler;
   private readonly parser = parser(VERSION);
-  /** By packet id; 0 waits for CONNACK. */
+  /** The callbacks that await an answer, by packet id. Id 0 awaits the CONNACK. */
   private readonly answers = new Map<number, Answered>();
-  /** To be published when the broker takes more. */
+  /** The messages that wait until the broker's Receive Maximum allows more. */
   private readonly messages = new Fifo<{ readonly packet: IPublishPacket; readonly answered: Answered }>();
-  /** Messages of QoS 1 and 2 that are not answered, and how many may be. */
+  /** The number of unacknowledged QoS 1 and 2 messages. `unansweredMax` is its limit. */
   private unanswered = 0;
   private unansweredMax = 0;
   private listener: (message: ReceivedMessage) => void = () => undefined;
@@ -43,7 +43,7 @@ export class ProgramClient implements Peer {
   private isFlushDue = false;
   private isClosed = false;
   private whyClosed = 'the broker is closed';
-  /** Called when the broker has ended the connection, or the program. */
+  /** Called when the broker or the program has ended the connection. */
   onEnd: () => void = () => undefined;
   private lastId = 0;
 
@@ -80,7 +80,7 @@ export class ProgramClient implements Peer {
       throw new Error(`the message to ${message.topic} is refused (reason code ${reasonCode})`);
   }
 
-  /** To be called once. */
+  /** Subscribes to one filter. It may be called only once per client. */
   async subscribe(topic: string, qos: QoS, listener: (message: ReceivedMessage) => void): Promise<void> {
     this.listener = listener;
     const messageId = this.takeId();
@@ -132,7 +132,7 @@ export class ProgramClient implements Peer {
     this.flushSoon();
   }
 
-  /** The broker is never called from within a call of its own. */
+  /** Passes the output to the broker in a later turn, so that the broker is never re-entered. */
   private flushSoon(): void {
     if (this.isFlushDue || this.isPaused) return;
     this.isFlushDue = true;
@@ -172,7 +172,7 @@ export class ProgramClient implements Peer {
   }
 
   write(bytes: Buffer): number {
-    // A copy: the parser keeps parts of it, and the broker writes into its memory again.
+    // The bytes are copied, because the parser keeps parts of them and the broker reuses its memory.
     if (!this.isClosed) this.parser.parse(Buffer.from(bytes));
     return 0;
   }

@@ -17,7 +17,7 @@ import {
 } from '../plugin/plugin.js';
 import type { BrokerEvents, BrokerOptions, ClientInfo, QoS } from './broker.js';
 
-/** Attributes of the program's own clients: this very object. */
+/** The program's own clients are recognized by having this very object as their attributes. */
 const PROGRAM = {};
 
 /** An exchange of the configured authenticator, with the CONNECT that began it. */
@@ -26,11 +26,11 @@ interface Exchange {
   readonly request: AuthRequest;
 }
 
-/** The program's functions over the hooks that its settings name. What an observer of theirs would hear, the program does. */
+/** Layers the program's callbacks over the configured hooks. The program's events replace any configured observer. */
 export class ProgramHooks implements Embedder {
   shard: Shard | undefined;
-  /** By this user name the program's own clients are known. */
-  readonly pass = randomUUID();
+  /** The secret user name with which the program's own clients connect. */
+  readonly secretUserName = randomUUID();
   events: EventEmitter<BrokerEvents> | undefined;
   private readonly options: BrokerOptions;
   private readonly infos = new WeakMap<object, ClientInfo>();
@@ -52,7 +52,7 @@ export class ProgramHooks implements Embedder {
     };
   }
 
-  /** Undefined for the program itself. */
+  /** Returns the public description of a client, or undefined for the program's own clients. */
   infoOf({ attributes, clientId }: Identity): ClientInfo | undefined {
     const info = this.infos.get(attributes);
     if (info === undefined || info.id === clientId) return info;
@@ -61,7 +61,7 @@ export class ProgramHooks implements Embedder {
     return named;
   }
 
-  // -- who may come in -------------------------------------------------------------------------------------------
+  // -- authentication --------------------------------------------------------------------------------------------
 
   private authenticatorOver(configured: Authenticator): Authenticator {
     const { authenticate } = this.options;
@@ -69,7 +69,7 @@ export class ProgramHooks implements Embedder {
       authenticate === undefined ? configured.authenticate(request) : this.ask(authenticate, request);
     return {
       authenticate: request => {
-        if (request.userName === this.pass)
+        if (request.userName === this.secretUserName)
           return { kind: 'accept', tenant: DEFAULT_TENANT, user: '', attributes: PROGRAM };
         return this.known(ask(request), request);
       },
@@ -93,13 +93,13 @@ export class ProgramHooks implements Embedder {
     try {
       isIn = await authenticate(infoFrom(request), password && Buffer.from(password));
     } catch {
-      // As good as a no.
+      // A throw is a refusal.
     }
     if (!isIn) return refuse(REFUSE.NOT_AUTHORIZED, 'the program does not let this client in');
     return { kind: 'accept', tenant: DEFAULT_TENANT, user };
   }
 
-  /** Remembers who is let in, by an object that its identity will have. */
+  /** Records an accepted client's `ClientInfo` under the attributes object that its identity will have. */
   private async known(
     answer: AuthDecision | Promise<AuthDecision>,
     request: AuthRequest,
@@ -113,7 +113,7 @@ export class ProgramHooks implements Embedder {
     return { ...decision, attributes };
   }
 
-  // -- what they may do ------------------------------------------------------------------------------------------
+  // -- authorization ---------------------------------------------------------------------------------------------
 
   private authorizerOver(configured: Authorizer): Authorizer {
     const { authorize } = this.options;
@@ -138,20 +138,20 @@ export class ProgramHooks implements Embedder {
     };
   }
 
-  // -- what they do ----------------------------------------------------------------------------------------------
+  // -- events ----------------------------------------------------------------------------------------------------
 
   private get observer(): Observer {
-    const told =
+    const emitter =
       (event: 'connect' | 'disconnect' | 'subscribe' | 'unsubscribe') =>
       (identity: Identity, ...filters: [] | [readonly string[]]) => {
         const info = this.infoOf(identity);
         if (info !== undefined) queueMicrotask(() => this.events?.emit(event, info, ...(filters as [])));
       };
     return {
-      connected: told('connect'),
-      disconnected: told('disconnect'),
-      subscribed: told('subscribe'),
-      unsubscribed: told('unsubscribe'),
+      connected: emitter('connect'),
+      disconnected: emitter('disconnect'),
+      subscribed: emitter('subscribe'),
+      unsubscribed: emitter('unsubscribe'),
       published: (identity, topic, payload, qos, retain) => {
         if (!this.events?.listenerCount('publish')) return;
         const info = this.infoOf(identity);

@@ -1,67 +1,78 @@
 /**
- * Room `mqtt`: from a client's bytes to what they mean, and back. One `Shard` per mqtt thread owns its connections
- * and sessions whole; nothing here is shared between threads, they talk in frames (contract/contract.ts).
+ * The `mqtt` component turns a client's bytes into sessions and messages, and messages back into bytes. One `Shard` per
+ * mqtt thread owns its connections and sessions entirely. Threads share nothing here; they exchange frames
+ * (contract/contract.ts).
  *
- * From the socket inwards: connection/transport.ts, io/ (bytes), connection/receive-memory.ts (where they lie, for a turn), connection/admission.ts (how
- * many) · connection/connection.ts (order, time, holds) with codec/ · session/connect.ts, session/disconnect.ts, auth/reauthentication.ts (how a session
- * begins and ends) · session/session.ts with session/inflight-out.ts, session/inbox-consumer.ts, session/retained-feed.ts (what is owed to a client) · publish/publisher.ts
- * (the order of one source) · routing/router.ts, routing/deliver.ts, routing/local-routes.ts, routing/shared-router.ts, routing/shared-group.ts, session/subscribe.ts (who
- * receives) · connection/sender.ts, connection/outbox.ts (packets, one write a turn).
+ * | path | holds |
+ * | --- | --- |
+ * | shard.ts, tenant.ts | the state of one thread, and of one tenant on that thread |
+ * | io/ | the TCP, TLS and WebSocket transports |
+ * | codec/ | decoding and encoding of packets |
+ * | connection/ | admission, one connection's packet order, time-outs and pauses, and output (one write per turn) |
+ * | auth/ | authentication and ACL checks |
+ * | session/ | CONNECT and DISCONNECT, subscriptions, both directions of PUBLISH, retained messages and wills |
+ * | publish/ | a message inside the shard, and the order of one source's messages |
+ * | routing/ | the receivers of a topic, their cache, and shared groups |
+ * | peers/ | calls and messages to and from other threads and nodes |
  *
- * The way of a PUBLISH. `Session.onPublish` fills the shard's one `Publication` and submits it. Is nothing of this
- * publisher pending and the topic routed, it is dispatched and acknowledged in this call, and the object is filled
- * anew. Else it is kept: `Publisher` dispatches its messages in order as topics become routed, and acknowledges them
- * in order as their `waits` become 0. A wait is a frame whose answer must come first: INBOX_INSERT, RETAIN_SET of
- * QoS 1 and 2, an offer to a shared group on another shard. SHARD_PUBLISH is not waited for: it is on the ring,
- * in order, and only transient sessions depend on it. Packets to one topic that came together go this way as one (publish/burst.ts).
+ * **The path of a PUBLISH.** `receivePublish` fills the shard's reusable `Publication` and submits it. If the publisher
+ * has nothing pending and the topic is routed, the message is dispatched and acknowledged within that call, and the
+ * object is reused. Otherwise it is kept: `Publisher` dispatches its messages in order as their topics become routed,
+ * and acknowledges them in order as their `waits` reach 0. A wait is a frame whose reply must come first: INBOX_INSERT,
+ * RETAIN_SET at QoS 1 and 2, or an offer to a shared group on another shard. SHARD_PUBLISH is awaited only if the
+ * publisher could be told of a full queue; otherwise it is enough that the frame is on the ring, in order, because only
+ * transient sessions depend on it. Consecutive packets to one topic take this path as one burst (publish/burst.ts).
  *
- * Order. SUBSCRIBE and UNSUBSCRIBE are steps in the queue of the same `Publisher`: one begins when the messages before it
- * are dispatched, and those behind it wait for its end, which is its SUBACK. So does a will. While nothing of the kind
- * is under way a message passes by an empty queue, as it did without them.
+ * **Order.** SUBSCRIBE and UNSUBSCRIBE are steps in the queue of the same `Publisher`. A step begins when the messages
+ * before it are dispatched, and later messages wait until it ends with its SUBACK. A will waits in the same way. While
+ * no step is in progress, a message bypasses the empty queue.
  *
- * Acknowledgement. No PUBACK or PUBREC before everything waited for has answered OK. A store that died with a message
- * leaves unknown whether it has it, so the publisher's connection is closed instead, and it sends again. QoS 2 of a
- * publisher whose session persists is marked received together with the inserts, and after those have it who keep nothing: a
- * crash in between can repeat it for them, never lose it. All messages of such a publisher but its will count only while it has
- * its session, which it leaves behind the last; and when one fails, so do those that are held back: what it sends again is not
- * overtaken.
+ * **Acknowledgement.** PUBACK or PUBREC is sent only after every awaited reply was OK. If a store dies with a message,
+ * it is unknown whether the message was stored, so the publisher's connection is closed and the client resends. A QoS 2
+ * message of a persistent session is marked as received in the same transaction as its inserts, and only after the
+ * transient receivers have it: a crash in between can duplicate it for them, but never lose it. The store accepts such
+ * a publisher's messages, except its will, only while the publisher is attached, so the session detaches after its last
+ * message. When one message fails, the deferred messages behind it fail too, so that they cannot overtake the resent
+ * one.
  *
- * Receivers. `Topic` remembers what dist answered (`routed`) and this shard's own subscriptions (`resolved`).
- * ROUTES_INVALIDATE clears `routed`; answers and invalidations share one ring, so an answer that is older than a change
- * is always followed by its invalidation. SUBACK waits for ROUTES_ADD, whose reply waits for every shard's word that it
- * has forgotten: a PUBLISH sent after a SUBACK finds the subscription, on whatever shard. An evicted `Topic` hears of
- * no change, so it is looked up anew for each message.
+ * **Receivers.** `Topic` caches the match thread's reply (`routed`) and this shard's own subscriptions (`resolved`).
+ * ROUTES_INVALIDATE clears `routed`. Replies and invalidations share one ring, so a reply that is older than a change
+ * is always followed by that change's invalidation. SUBACK waits for the reply to ROUTES_ADD, which waits until every
+ * shard has confirmed the invalidation: a PUBLISH sent after a SUBACK finds the subscription on any shard. An evicted
+ * `Topic` receives no invalidations, so it is looked up again for each message.
  *
- * Persistent sessions live in the inbox. QoS 1 and 2 reach them only through it, in the order of their sequence
- * numbers, by `InboxConsumer`; the packet id follows from the number, so what is sent again has its old id. QoS 0 comes by
- * the shard route that the session holds while it is connected; before CONNACK it is in no index.
+ * **Persistent sessions** are stored in the inbox. QoS 1 and 2 messages reach them only from there, in the order of
+ * their sequence numbers, through `InboxConsumer`. The packet id is derived from the sequence number, so a resent
+ * message keeps its id. QoS 0 messages follow the shard route that the session holds while it is connected. Before
+ * CONNACK the session is in no index.
  *
- * One owner. CONNECT claims the client id of session-dict before it attaches the inbox, and lets go of it only after
- * the DETACH was answered, also when the client goes in the middle of it (`Connect.abandon`). A kick for a connection
- * that is leaving is answered when it has left. So two connections never have a session at once.
+ * **One owner.** CONNECT claims the client id in session-dict before it attaches the inbox, and releases the id only
+ * after DETACH was answered, even if the client leaves in between (`SessionOpener.abandon`). A kick for a closing
+ * connection is answered when that connection is gone. Two connections therefore never have the same session at once.
  *
- * Shared groups. The origin draws a shard by its live members, there the next member with room takes the message; a
- * shard without says so and the next is asked; when none has room, the first queues. `$oshare` goes by the highest
- * random weight of source and member instead. What a transient member leaves unacknowledged goes to another, but not
- * QoS 2 that was sent already [MQTT-4.8.2-5].
+ * **Shared groups.** The publishing shard picks a shard, weighted by live members, and there the next member with
+ * capacity takes the message. A shard without such a member refuses, and the next is asked; if all refuse, the first
+ * queues the message. `$oshare` uses rendezvous hashing of source and member instead. Messages that a transient member
+ * leaves unacknowledged go to another member, except QoS 2 messages that were already sent [MQTT-4.8.2-5].
  *
- * When a thread dies its rings are fresh. Calls to it end in `onLost`; answers owed to it are dropped (`Caller.reply`
- * knows which life asked). Match: routes are told again, all topics matched again. Apply: persistent sessions and
- * publishers that wait are closed. Another shard: its members and routes go, offers move on.
+ * **Thread failures.** A replaced thread gets fresh rings. Calls to the dead thread end in `onLost`, and replies owed
+ * to it are dropped (`Caller.reply` checks the incarnation). When the match thread dies, all routes are resent and all
+ * topics are matched again. When a store thread dies, its persistent sessions and the publishers that wait for it are
+ * disconnected. When another shard dies, its members and routes are removed and open offers move on.
  *
- * Bounds. In: reading stops (holds of `Connection`) while a publisher has `pendingPublishMax`, a ring is full, 64
- * controls are under way, or the client does not read what its own packets cause. Out: `connectionBufferBytesMax` a
- * connection; above it QoS 0 is dropped and counted, QoS 1 and 2 wait in a queue of `queueMessagesMax`; retained
- * messages come page by page as the receiver takes them. `topicCacheEntriesMax` topics are remembered a
- * tenant, with their receivers in `topicCacheBytesMax` bytes for all tenants.
+ * **Bounds.** Reading from a client pauses while it has `pendingPublishMax` messages pending, a ring is full, 64
+ * control packets are in progress, or it does not read the replies to its own packets. A connection buffers
+ * `connectionBufferBytesMax` of output. Above that, QoS 0 messages are dropped and counted, and QoS 1 and 2 messages
+ * wait in a queue of `queueMessagesMax`. Retained messages are fetched page by page as the receiver takes them. The
+ * topic cache holds `topicCacheEntriesMax` topics per tenant and `topicCacheBytesMax` bytes for all tenants.
  *
- * Lenient on purpose. MQTT 3.1 ends client ids at 23 bytes and refuses longer ones with 0x02 (its section 3.1); here
- * they may have `clientIdBytesMax` in all versions, as later ones allow, for nothing is gained by sending such a client
- * away. What MQTT 3.1 calls unused in fixed headers and connect flags is not looked at, as it says.
+ * **Deliberate leniency.** MQTT 3.1 limits client ids to 23 bytes and refuses longer ones with 0x02 (its section 3.1).
+ * Here they may have `clientIdBytesMax` in every version, as later versions allow, because refusing such a client gains
+ * nothing. Bits that MQTT 3.1 calls unused in fixed headers and connect flags are ignored, as it prescribes.
  *
- * Differences from BifroMQ. Subscribing is never behind the SUBACK (there caches expire by time). No thread serves a
- * connection for another, and no queue lies between decode and delivery. One handler for all versions of MQTT instead
- * of one a version. A newcomer waits until the former owner of its client id has gone.
+ * **Differences from BifroMQ.** A subscription is in effect by the time of its SUBACK (BifroMQ's caches expire by
+ * time). No thread serves a connection for another, and no queue lies between decoding and delivery. One handler serves
+ * all versions of MQTT. A new connection waits until the previous owner of its client id is gone.
  */
 import type { Env } from '../base/env.js';
 import type { CounterBlock } from '../base/metrics.js';
@@ -101,7 +112,7 @@ export interface Limits {
   readonly topicCacheBytesMax: number;
 }
 
-/** What is served at all. */
+/** The protocol versions and optional features that are enabled. */
 export interface Features {
   readonly mqtt31: boolean;
   readonly mqtt311: boolean;
@@ -112,26 +123,26 @@ export interface Features {
   readonly subscriptionIdentifiers: boolean;
 }
 
-/** What a shard is given. */
+/** The settings and collaborators of a shard. */
 export interface ShardOptions {
   readonly env: Env;
   readonly limits: Limits;
   readonly features: Features;
-  /** Where clients are told to go that are sent away (MQTT 5, 3.14.2.2.5). */
+  /** The Server Reference given to clients that are redirected (MQTT 5, 3.14.2.2.5). */
   readonly serverReference?: string | undefined;
   readonly links: Links;
   readonly wire: Wire;
-  /** Other nodes; left out where there are none. */
+  /** The links to other nodes. Left out on a node that is not in a cluster. */
   readonly remote?: Remote | undefined;
-  /** Of whom nothing is stored; left out in a cluster, where that has to be asked. */
+  /** Tells which clients certainly have no stored session. Left out in a cluster, where the store must be asked. */
   readonly stored?: StoredClients | undefined;
   readonly counters: CounterBlock;
   readonly keys: HashKeys;
   readonly authenticator: Authenticator;
   readonly authorizer: Authorizer;
   readonly observer: Observer | null;
-  /** One CONNECT of this second's, in the whole node; false when they are used up. */
+  /** Counts a CONNECT against the node's rate limit. Returns false if the limit is reached. */
   readonly takeConnect: () => boolean;
-  /** Asks for `flushTurn` at the end of the turn; may be called often. */
+  /** Schedules `flushTurn` for the end of the turn. It may be called many times per turn. */
   readonly schedule: () => void;
 }

@@ -4,13 +4,13 @@ import type { StoredClients } from '../contract/stored-clients.js';
 import { type Authenticator, type Authorizer, type Observer, permitAll } from '../plugin/plugin.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import type { TopicLimits } from '../topic/topic.js';
-import { type Rights, rightsNow } from './auth/recheck.js';
+import { type AuthVersions, currentAuthVersions } from './auth/recheck.js';
 import { REASON } from './codec/packet.js';
 import { ClientLog } from './connection/client-log.js';
 import type { Connection } from './connection/connection.js';
 import { ConnectionTable, TICKS_PER_ROUND } from './connection/connection-table.js';
 import { Outbox } from './connection/outbox.js';
-import { HeldReaders } from './connection/paused-connections.js';
+import { PausedConnections } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
 import type { Gatherer, Peer, PeerHandler } from './connection/transport.js';
 import type { Features, Limits, ShardOptions } from './mqtt.js';
@@ -31,9 +31,9 @@ import { InboxConsumers } from './session/inbox-consumers.js';
 import { WillNumbers } from './session/will.js';
 
 /**
- * One mqtt shard: all connections and sessions of one thread, and what other threads tell it. It is driven from
- * outside: `accept` and the peers' bytes, `onFrame` for each frame, `flushTurn` at the end of each turn that asked
- * for it, `tick` ten times a second.
+ * The state of one mqtt thread: its connections, its sessions, and the objects that they share. The thread drives it by
+ * calling `accept` for each socket, `onFrame` for each frame, `flushTurn` at the end of each turn that scheduled it,
+ * and `tick` ten times a second.
  */
 export class Shard {
   readonly log: Log;
@@ -42,7 +42,7 @@ export class Shard {
   readonly topicLimits: TopicLimits;
   readonly features: Features;
   readonly serverReference: string | undefined;
-  /** The reason code with which newcomers are sent to another node; 0 while they are welcome. */
+  /** The reason code that redirects new clients to another node, or 0 while this node accepts them. */
   redirectReason = 0;
   readonly links: Links;
   readonly counters: CounterBlock;
@@ -51,19 +51,19 @@ export class Shard {
   readonly observer: Observer | null;
   readonly takeConnect: () => boolean;
   readonly stored: StoredClients | undefined;
-  /** Nobody needs to be asked. */
+  /** True if the authorizer allows everything, so that ACL checks can be skipped. */
   readonly permitsAll: boolean;
-  /** The authorizer is asked about each message. */
-  readonly decides: boolean;
-  /** As of the last tick. */
-  rights: Rights;
+  /** True if the authorizer has a `decide` hook, which is called for each message and may be asynchronous. */
+  readonly hasAsyncAcl: boolean;
+  /** The versions of the ACL rules and of the users at the last tick. */
+  authVersions: AuthVersions;
   readonly caller: Caller;
   readonly outbox: Outbox;
   readonly sender: Sender;
   readonly router: Router;
   readonly broker: BrokerPublisher;
-  /** Filled anew for each PUBLISH that need not wait. */
-  fast = new Publication();
+  /** The object that is refilled for each PUBLISH, as long as no message has to wait. */
+  reusablePublication = new Publication();
   private readonly env: Env;
   private readonly wire: Wire;
   private readonly keys: HashKeys;
@@ -72,8 +72,8 @@ export class Shard {
   readonly closingSessions = new ClosingSessions();
   readonly inboxConsumers = new InboxConsumers();
   private readonly frames: FrameDispatcher;
-  private readonly held = new HeldReaders();
-  /** Messages to and from other nodes; null where there are none. */
+  private readonly paused = new PausedConnections();
+  /** `egress` and `ingress` carry messages to and from other nodes. Both are null outside a cluster. */
   private readonly egress: Egress | null = null;
   private readonly ingress: Ingress | null = null;
   private finished: InboxConsumer[] = [];
@@ -105,8 +105,8 @@ export class Shard {
     this.takeConnect = options.takeConnect;
     this.stored = options.stored;
     this.permitsAll = options.authorizer === permitAll;
-    this.decides = options.authorizer.decide !== undefined;
-    this.rights = rightsNow(this.authorizer, this.authenticator);
+    this.hasAsyncAcl = options.authorizer.decide !== undefined;
+    this.authVersions = currentAuthVersions(this.authorizer, this.authenticator);
     this.schedule = options.schedule;
     this.caller = new Caller(this.wire, env.random.u32());
     this.outbox = new Outbox(this.schedule);
@@ -158,27 +158,30 @@ export class Shard {
     return this.env.clock.monotonicMs();
   }
 
-  /** Wall clock when the work at hand began; a clock reading per message would cost as much as its decoding. */
+  /**
+   * Returns the wall clock at the start of the current work. Reading the clock per message would cost as much as
+   * decoding it.
+   */
   wallMs(): number {
     return this.sender.nowMs;
   }
 
-  /** Work begins: bytes, frames or a tick. Monotonic milliseconds. */
+  /** Reads the clocks before bytes, frames or a tick are handled. Returns the monotonic time in milliseconds. */
   beginTurn(): number {
     this.sender.nowMs = this.env.clock.wallMs();
-    if (this.egress !== null) this.egress.isPressed = false;
+    if (this.egress !== null) this.egress.hitFullLink = false;
     return this.router.cacheLease.check(this.env.clock.monotonicMs());
   }
 
-  /** Keep-alive and connect time-outs: a part of the connections each time. Gauges. */
+  /** Checks the time-outs of a tenth of the connections, and updates the gauges once per round. */
   tick(): void {
     const nowMs = this.beginTurn();
-    this.rights = rightsNow(this.authorizer, this.authenticator, this.rights);
+    this.authVersions = currentAuthVersions(this.authorizer, this.authenticator, this.authVersions);
     const part = this.ticks++ % TICKS_PER_ROUND;
     this.connections.sweep(part, nowMs);
     if (part === 0) this.readGauges();
     this.egress?.tick();
-    this.held.tick();
+    this.paused.tick();
     this.endTurn();
   }
 
@@ -191,12 +194,12 @@ export class Shard {
 
   // -- turns -------------------------------------------------------------------------------------------------
 
-  /** Something was done whose output is to leave at the turn's end. */
+  /** Schedules the flush that writes this turn's output. */
   endTurn(): void {
     if (!this.isTurnEnding) this.schedule();
   }
 
-  /** A transport has bytes that belong to this turn and are handed over at its end. */
+  /** Registers a transport that hands over its gathered input at the end of this turn. */
   awaitGathered(gatherer: Gatherer): void {
     this.gatherers.push(gatherer);
     this.schedule();
@@ -220,42 +223,42 @@ export class Shard {
     this.outbox.flush();
   }
 
-  /** The outlet has finished messages that the inbox is to be told of at the turn's end. */
+  /** Registers a consumer whose finished messages are reported to the inbox at the end of this turn. */
   reportFinished(inboxConsumer: InboxConsumer): void {
     this.finished.push(inboxConsumer);
     this.schedule();
   }
 
-  /** The fast publication is kept by somebody: another takes its place. */
-  replaceFast(): void {
-    this.fast.holdIn(this.outbox.received);
-    this.fast = new Publication();
+  /** Allocates a new reusable publication, because a publisher has kept the current one. */
+  replaceReusable(): void {
+    this.reusablePublication.holdIn(this.outbox.received);
+    this.reusablePublication = new Publication();
   }
 
   // -- other threads -----------------------------------------------------------------------------------------
 
-  /** A ring to another thread is full, or a link to another node that the input at hand has gone to. */
+  /** True if a ring to another thread is full, or if the current input went to a full link to another node. */
   get congested(): boolean {
-    return this.wire.congested || this.egress?.isPressed === true;
+    return this.wire.congested || this.egress?.hitFullLink === true;
   }
 
-  /** Reading from this client stops until there is room. */
-  holdReader(connection: Connection): void {
-    const isHeld = this.held.hold(connection, this.wire.congested);
-    if (isHeld && this.egress !== null) this.egress.isPressed = false;
+  /** Stops reading from a client until the full ring or link has drained. */
+  pauseForBackpressure(connection: Connection): void {
+    const isHeld = this.paused.pause(connection, this.wire.congested);
+    if (isHeld && this.egress !== null) this.egress.hitFullLink = false;
   }
 
-  /** A ring that was full has room again. */
+  /** Resumes paused input after a full ring has drained. */
   onDrained(): void {
     if (this.wire.congested) return;
-    this.held.releaseFromRings();
+    this.paused.resumeAfterRings();
     this.ingress?.onDrained();
   }
 
-  /** A link to another node that was full has room again. */
+  /** Resumes paused input after a full link to another node has drained. */
   onLinkDrained(peer: number): void {
     this.egress?.onDrained(peer);
-    this.held.releaseFromLinks();
+    this.paused.resumeAfterLinks();
     this.endTurn();
   }
 
@@ -264,31 +267,31 @@ export class Shard {
     this.frames.onFrame(peer, bytes, start, end);
   }
 
-  /** The thread behind a mesh peer died; its successor is in place already. */
+  /** Handles the death of another thread of this node, whose replacement is already running. */
   peerLost(peer: number): void {
     if (peer === this.links.routesPeer) this.router.routesReplaced();
     this.caller.peerLost(peer);
-    this.inboxConsumers.lose(({ store }) => store === peer);
+    this.inboxConsumers.disconnectWhere(({ store }) => store === peer);
     if (peer === this.links.main) this.connections.closeAll();
     this.onDrained();
     this.endTurn();
   }
 
-  /** Some tenants are kept elsewhere now. */
+  /** Applies a new assignment of tenants to store threads, and disconnects the persistent sessions that moved. */
   onTenantsMoved(places: StorePeers): void {
-    this.router.place(places);
-    this.inboxConsumers.lose(({ store, session }) => store !== session.tenant.store);
+    this.router.onTenantsMoved(places);
+    this.inboxConsumers.disconnectWhere(({ store, session }) => store !== session.tenant.store);
     this.endTurn();
   }
 
-  /** The thread at the other end of a link was replaced: what was not answered there may be lost. */
+  /** Handles the replacement of the thread at the other end of a link. Unanswered frames may have been lost. */
   linkReset(peer: number): void {
     this.caller.peerLost(peer);
     this.ingress?.lose(peer);
     this.onLinkDrained(peer);
   }
 
-  /** Another node has left the view, or a thread of it that called this one. */
+  /** Handles the loss of another node, or of one of its threads that had called this one. */
   hostLost(peer: number): void {
     this.caller.peerLost(peer);
     this.egress?.lose(peer);
@@ -296,32 +299,31 @@ export class Shard {
     this.onLinkDrained(peer);
   }
 
-  // -- the end -----------------------------------------------------------------------------------------------
+  // -- shutdown ----------------------------------------------------------------------------------------------
 
-  /** Ends all connections: MQTT 5 clients are told 0x8B, or where to go; wills are published as the setting says. */
-  drain(farewell: WillPolicy): void {
+  /**
+   * Closes all connections. MQTT 5 clients get reason code 0x8B, or a redirection if a Server Reference is configured.
+   */
+  drain(willPolicy: WillPolicy): void {
     if (this.draining) return;
     this.draining = true;
     const isPointed = this.serverReference !== undefined;
     const reason = isPointed ? REASON.useAnotherServer : REASON.serverShuttingDown;
-    this.sendAway(reason, 'the server shuts down', farewell);
+    this.sendAway(reason, 'the server shuts down', willPolicy);
   }
 
-  /**
-   * Has clients go, those first who have been here longest: who has just come back is not sent off again. `countMax`: of
-   * those that have a session; all connections if it is left out.
-   */
-  sendAway(reasonCode: number, why: string, farewell: WillPolicy, countMax?: number): void {
-    this.connections.disconnectOldest(reasonCode, why, farewell, countMax);
+  /** Disconnects the `countMax` oldest clients that have a session, or every connection if `countMax` is left out. */
+  sendAway(reasonCode: number, why: string, willPolicy: WillPolicy, countMax?: number): void {
+    this.connections.disconnectOldest(reasonCode, why, willPolicy, countMax);
     this.endTurn();
   }
 
-  /** An invariant broke: nothing of this shard may be trusted, so its sockets close without a word to it. */
+  /** Stops handling all sockets after a broken invariant, because the shard's state can no longer be trusted. */
   halt(): void {
     this.connections.haltAll();
   }
 
-  /** Nothing is under way any more. */
+  /** True when no connection, call or message of the broker is left. */
   get idle(): boolean {
     return this.connections.size === 0 && this.caller.waitingCount === 0 && this.broker.pendingCount === 0;
   }

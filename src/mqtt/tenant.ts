@@ -7,14 +7,14 @@ import { TopicTrie } from '../topic/trie.js';
 import type { Publisher } from './publish/publisher.js';
 import type { LocalRoute } from './routing/local-routes.js';
 import type { LocalGroup, TopicGroup } from './routing/shared-group.js';
-import { type Answer, type LocalList, NONE, TopicMemory } from './routing/topic-cache.js';
+import { NONE, type SharedMatch, type SharedSubscribers, TopicCache } from './routing/topic-cache.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import type { Session } from './session/session.js';
 
-/** One filter of one live session; or, with `parts`, several filters of it that match the same topic. */
+/** One filter of a connected session or, if `parts` is set, several of its filters that match the same topic. */
 export class Subscription {
   readonly session: Session;
-  /** As subscribed, with `$share/…`. */
+  /** The filter as the client sent it, including any `$share/group/` prefix. */
   readonly filter: string;
   readonly qos: number;
   readonly noLocal: boolean;
@@ -42,15 +42,15 @@ export class Subscription {
     this.parts = parts;
   }
 
-  /** The options byte as SUBSCRIBE has it, less retain handling. */
+  /** Returns the options byte in the format of SUBSCRIBE, without Retain Handling. */
   get options(): number {
     return this.qos | (this.noLocal ? 4 : 0) | (this.retainAsPublished ? 8 : 0);
   }
 }
 
 /**
- * Several subscriptions of one session that match one message, as one: the highest QoS, all identifiers
- * [MQTT-3.3.4-2], [MQTT-3.3.4-4]. No local holds only if it holds for all of them.
+ * Merges the subscriptions of one session that match the same message. The result has the highest QoS and all
+ * identifiers [MQTT-3.3.4-2], [MQTT-3.3.4-4]. It has No Local only if all of them do.
  */
 export function merge(parts: readonly Subscription[]): Subscription {
   let qos = 0;
@@ -67,16 +67,16 @@ export function merge(parts: readonly Subscription[]): Subscription {
   return new Subscription(parts[0]!.session, '', options, ids.length > 0 ? ids : null, null, parts);
 }
 
-/** A persistent session that is to get a message by name: for one of its subscriptions, whoever else gets it. */
+/** A persistent session that is addressed by name for one of its subscriptions, regardless of other receivers. */
 export interface InboxTarget extends Addressee {
-  /** Of the member that was chosen for its room, which the message takes from now on. */
+  /** The consumer of a group member that was chosen for its free capacity, against which the message now counts. */
   readonly inboxConsumer?: InboxConsumer;
 }
 
-/** Another node with subscribers of a topic; topics may share it. */
+/** Another node that has subscribers of a topic. Several topics may share one instance. */
 export class HostTarget {
   readonly peer: number;
-  /** Bits of what it wants (contract/routes.ts). */
+  /** The node's WANTS bits (contract/interest.ts). */
   readonly wants: number;
 
   constructor(peer: number, wants: number) {
@@ -85,36 +85,39 @@ export class HostTarget {
   }
 }
 
-/** A topic and who receives it: what dist answered, and this shard's own sessions. */
+/** A cached topic with its receivers: the routes that the match thread returned, and this shard's own subscribers. */
 export class Topic extends TopicEntry {
   readonly tenant: Tenant;
   readonly name: string;
-  /** Only the broker itself publishes there. */
+  /** True if only the broker itself may publish to the topic. */
   readonly isReserved: boolean;
-  /** What dist answered is still in force. */
+  /** True while the match thread's reply is still valid. */
   routed = false;
-  /** Dist has been asked. */
+  /** True while a request to the match thread is unanswered. */
   matching = false;
-  /** Where its name was last seen in the shard's receive memory, and on which page of it. */
+  /** The offset and the page of the shard's receive memory at which the topic's name last appeared. */
   seenAt = 0;
   seenPage = -1;
-  /** Publishers that wait for the answer. */
+  /** The publishers that wait for the match thread's reply. */
   waiting: Publisher[] = [];
   /** Other shards of this node with live subscribers, as mesh peers. */
   shards: readonly number[] = NONE;
-  /** Other nodes that want it: each finds its own subscribers. */
+  /** The other nodes with subscribers. Each node finds its own subscribers. */
   hosts: readonly HostTarget[] = NONE;
-  /** Stored sessions may want it: QoS 1 and 2 go into the cluster's range, which finds them. */
+  /**
+   * True if stored sessions may subscribe. QoS 1 and 2 messages then go to the inbox's range, which finds those
+   * sessions.
+   */
   isStored = false;
   groups: readonly TopicGroup[] = NONE;
-  /** Of the three lists above: that others share them, or what they cost. */
-  answer: Answer | null = null;
+  /** Set if `shards`, `hosts` and `groups` are shared with other topics. Otherwise `answerBytes` is their cost. */
+  answer: SharedMatch | null = null;
   answerBytes = 0;
-  /** `locals` is still in force. */
+  /** True while `localSubscribers` is still valid. */
   resolved = false;
   /** This shard's ordinary subscriptions that match, one per session. */
-  locals: readonly Subscription[] = NONE;
-  localList: LocalList | null = null;
+  localSubscribers: readonly Subscription[] = NONE;
+  localList: SharedSubscribers | null = null;
   localBytes = 0;
 
   constructor(tenant: Tenant, name: string) {
@@ -125,29 +128,29 @@ export class Topic extends TopicEntry {
   }
 }
 
-/** All that a shard knows of one tenant. Nothing is shared between tenants. */
+/** A shard's state for one tenant. Tenants share nothing. */
 export class Tenant {
   readonly name: string;
   readonly nameBytes: Buffer;
-  /** The thread that keeps what it stores. */
+  /** The mesh peer of the store thread that holds this tenant's data. */
   store = 0;
   readonly topics: TopicTable<Topic>;
-  readonly memory: TopicMemory;
+  readonly cache: TopicCache;
   /** Ordinary subscriptions of this shard's sessions, by filter. */
   readonly index: TopicTrie<Subscription>;
-  /** What this shard has told dist, by filter (and group). */
+  /** The routes that this shard has registered with the match thread, by filter or group key. */
   readonly routes = new Map<string, LocalRoute>();
   /** Shared groups with members on this shard. */
   readonly groups = new Map<string, LocalGroup>();
   /** Connected sessions by client id. */
   readonly sessions = new Map<string, Session>();
 
-  /** `remembered` counts what the topics of all tenants cost. */
-  constructor(name: string, keys: HashKeys, topicCacheEntriesMax: number, remembered: { bytes: number }) {
+  /** `totalCost` sums the memory of the cached topics of all tenants. */
+  constructor(name: string, keys: HashKeys, topicCacheEntriesMax: number, totalCost: { bytes: number }) {
     this.name = name;
     this.nameBytes = Buffer.from(name, 'utf8');
     this.topics = new TopicTable(keys, topicCacheEntriesMax);
-    this.memory = new TopicMemory(keys, remembered);
+    this.cache = new TopicCache(keys, totalCost);
     this.index = new TopicTrie(keys);
   }
 }

@@ -45,7 +45,7 @@ export interface Rule {
   readonly levels: readonly string[];
 }
 
-/** A file, read. */
+/** A parsed ACL file. */
 export interface Acl {
   readonly anonymous: readonly Rule[];
   readonly users: ReadonlyMap<string, readonly Rule[]>;
@@ -88,7 +88,7 @@ type Line =
       readonly note?: string | undefined;
     };
 
-/** The line's meaning, or its fault. */
+/** Returns the parsed line, or a description of its fault. */
 function parseLine(line: string): Line | string {
   const [word, rest] = firstWord(line);
   const kind = word.toLowerCase();
@@ -115,15 +115,15 @@ function sectionOf(users: Map<string, Rule[]>, names: readonly string[]): Rule[]
   return section;
 }
 
-/** As it stands, and with composed accents where it has decomposed ones. */
+/** Returns the text and, if it has decomposed accents, also its composed form. */
 function spellings(text: string): string[] {
   const composed = text.normalize('NFC');
   return composed === text ? [text] : [text, composed];
 }
 
 /**
- * A name is all that follows, since it may have blanks in it, and even a `#`. Where quotes or a comment are left out, the
- * section is also that of the user whose name has them.
+ * Parses a `user` line. The name is the whole rest of the line, since it may contain blanks and even `#`. If quotes or
+ * a comment are stripped, the section also applies to a user whose name includes them.
  */
 function parseUser(text: string): Line | string {
   const bare = text.replace(/\s+#(?:\s.*)?$/s, '');

@@ -6,7 +6,7 @@
 
 const ACCESS_WORDS = ['read', 'write', 'readwrite', 'deny'];
 
-/** What other programs and people say for the four words. */
+/** Words that other programs and people use for the four access words. */
 const OTHER_NAMES: ReadonlySet<string> = new Set(
   (
     'r w rw wr ro wo rwx readonly writeonly writeread allow allowed permit permitted grant granted ' +
@@ -14,20 +14,22 @@ const OTHER_NAMES: ReadonlySet<string> = new Set(
   ).split(' '),
 );
 
-/** Words of rooms and things that are a letter away from an access word. */
-const PLACES: ReadonlySet<string> = new Set(
+/** Ordinary words, plausible in a topic, that differ from an access word by a letter. */
+const LOOKALIKES: ReadonlySet<string> = new Set(
   'red road head dead lead bread tread ready reed real rear white den dent reader writer'.split(' '),
 );
 
 /** Whether `word`, which is no access word, was meant to be one. */
 export function isMisspelt(word: string): boolean {
   const plain = word.toLowerCase().replace(/[^a-z]/g, '');
-  if (plain === '' || PLACES.has(word.toLowerCase())) return false;
-  return OTHER_NAMES.has(plain) || ACCESS_WORDS.some(meant => isSlip(plain, meant));
+  if (plain === '' || LOOKALIKES.has(word.toLowerCase())) return false;
+  return OTHER_NAMES.has(plain) || ACCESS_WORDS.some(meant => isTypo(plain, meant));
 }
 
-/** True for one letter too many, too few or wrong, and for two neighbours that changed places; and for none. */
-function isSlip(word: string, meant: string): boolean {
+/**
+ * Returns true if `word` equals `meant`, or differs by one extra, missing or wrong letter or by two swapped neighbours.
+ */
+function isTypo(word: string, meant: string): boolean {
   let start = 0;
   while (start < word.length && word[start] === meant[start]) start += 1;
   let left = word.length;

@@ -3,14 +3,14 @@ import { joinLogin } from './credentials.js';
 import type { Authorizer, Identity } from './plugin.js';
 
 /**
- * Answers from an ACL file (`acl-file.ts`): what no line allows is forbidden, and `deny` wins over everything. Rules
- * never reach into another tenant: topics are the tenant's own.
+ * Authorizes by an ACL file (`acl-file.ts`). Anything that no line allows is forbidden, and `deny` overrides
+ * everything. Rules apply only to the topics of the client's own tenant.
  *
- * A subscription is allowed only when a single `read` line covers its whole filter and no `deny` line touches it, so
- * deliveries need no check of their own. mosquitto lets one subscribe to `#` and filters what is delivered, which
- * `takesWider` does as well. Otherwise than there, a name with `/`, `+` or `#` in it cannot reach beyond its place
- * through `%u` or `%c`: for such a client an allowing pattern that names it is left out, and a denying one is widened
- * to everything from there on.
+ * A subscription is allowed only if a single `read` line covers its whole filter and no `deny` line overlaps it, so
+ * deliveries need no check of their own. mosquitto instead allows a subscription to `#` and filters the deliveries, as
+ * `takesWider` does. Unlike in mosquitto, a name that contains `/`, `+` or `#` cannot reach other topics through `%u`
+ * or `%c`: for such a client an allowing pattern that uses the name is ignored, and a denying pattern is widened to
+ * everything from that level on.
  */
 
 /** The rules of one client: literal topics by look-up, the rest one by one. */
@@ -25,7 +25,7 @@ export class AclAuthorizer implements Authorizer {
   version = 0;
   readonly takesWider: boolean;
   private acl: Acl;
-  /** When the rules of each user, and those of everybody, last changed. */
+  /** The version at which each user's rules last changed. `changedForAll` is the same for the patterns. */
   private readonly changes = new Map<string, number>();
   private changedForAll = 0;
   private compiled = new WeakMap<Identity, RuleSet>();

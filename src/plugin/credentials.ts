@@ -16,7 +16,7 @@ import { DEFAULT_TENANT } from './plugin.js';
  * none, unless another line has it.
  */
 
-/** What RFC 5802 keeps of a password. */
+/** The keys that a SCRAM server stores in place of a password (RFC 5802). */
 export interface ScramKeys {
   readonly iterations: number;
   readonly salt: Buffer;
@@ -37,7 +37,7 @@ export const LOGIN_BYTES_MAX = 65_535;
 
 const REMEDY = 'Delete the line, and set the password anew by "shoalmq passwd FILE USER".';
 
-/** Iterations above this would let one client's computation be made absurd by a typing error. */
+/** Limits the iterations, so that a typing error cannot make a client's computation absurdly long. */
 const SCRAM_ITERATIONS_MAX = 10_000_000;
 const SHA256_BYTES = 32;
 

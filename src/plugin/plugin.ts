@@ -1,41 +1,40 @@
 /**
- * Hooks: what a site may replace without touching the broker. Each has a default, so a broker without any
- * plugin is complete.
+ * Hooks that a site may replace without changing the broker. Each has a default, so a broker needs no plugin.
  *
- * | hook | asks | default | built in |
+ * | hook | question | default | built in |
  * | --- | --- | --- | --- |
- * | `Authenticator` | who is this client, and which tenant's? | {@link acceptAll} | password file, SCRAM-SHA-256 |
+ * | `Authenticator` | who is this client, and to which tenant does it belong? | {@link acceptAll} | password file, SCRAM-SHA-256 |
  * | `Authorizer` | may this client publish or subscribe there? | {@link permitAll} | ACL file |
- * | `Observer` | nothing: it is told what clients do | nobody | |
+ * | `Observer` | none: it is notified of what clients do | none | |
  *
  * Hooks run inside the mqtt worker threads, one instance in each, opened by `io/auth.ts`.
  *
- * - **Authentication may take its time** (it can return a promise), since it happens once per connection and
- *   the connection waits for it under `limits.connectTimeoutMs`. A rejected promise refuses the client with
- *   0x83 (implementation specific error); it never stops the shard.
- * - **Authorisation is synchronous**: it is asked on the data path. Callers remember answers per session until
- *   `version` changes, so an implementation that changes its mind must raise `version`, and one whose answer
- *   depends on anything but the arguments and its rules has to be given by `decide` instead, which may take its time: it
- *   is asked each time, and the client's next packets wait for it.
- * - **Rights and users change while clients are connected.** Within a second after either `version` has changed, each
- *   client that it may concern (`changedFor`) is looked at again: one that `isKnown` no more is disconnected, and a
- *   subscription of which not everything may be read any more brings what may be. So does one that a client finds when
- *   it comes back to its session, perhaps as another user.
+ * - **Authentication may be asynchronous** (it can return a promise), since it happens once per connection and the
+ *   connection waits for it under `limits.connectTimeoutMs`. A rejected promise refuses the client with 0x83
+ *   (implementation specific error); it never stops the shard.
+ * - **Authorisation is synchronous**, because it runs on the data path. Callers cache answers per session until
+ *   `version` changes, so an implementation must raise `version` when its rules change. An answer that depends on
+ *   anything but the arguments and the rules must come from `decide`, which may be asynchronous: it is called every
+ *   time, and the client's next packets wait for it.
+ * - **Permissions and users may change while clients are connected.** Within a second after either `version` has
+ *   changed, each client that may be affected (`changedFor`) is checked again. A client for which `isKnown` is false is
+ *   disconnected. A subscription that has become wider than the permissions delivers only the permitted topics. The
+ *   same holds for the stored subscriptions of a client that resumes its session, perhaps as another user.
  * - **Enhanced authentication** (MQTT 5, 4.12): for a request with `authMethod` the authenticator may answer
- *   `continue`; the connection sends AUTH 0x18 with `data`, and hands the client's AUTH data with the same
- *   `exchange` to `continue()`. At most {@link EXCHANGE_STEPS_MAX} rounds. An exchange that the client abandons
- *   is simply forgotten, so it must hold nothing that needs closing.
- * - **Re-authentication** (AUTH 0x19) is an ordinary request whose `established` is the identity that the
- *   connection has. A refusal closes the connection; an acceptance must name the same tenant and user, which
- *   the connection checks, because session, subscriptions and quota belong to them.
+ *   `continue`. The connection then sends AUTH 0x18 with `data`, and passes the client's AUTH data with the same
+ *   `exchange` to `continue()`, for at most {@link EXCHANGE_STEPS_MAX} rounds. An exchange that the client abandons is
+ *   simply forgotten, so it must hold nothing that needs closing.
+ * - **Re-authentication** (AUTH 0x19) is an ordinary request whose `established` is the connection's identity. A
+ *   refusal closes the connection. An acceptance must name the same tenant and user, which the connection checks,
+ *   because session, subscriptions and quota belong to them.
  * - **An unknown method** is refused with 0x8C [MQTT-4.12.0-1].
  *
- * A tenant separates everything: topics, sessions, retained messages, client ids. Whoever has one tenant name
- * can never see another tenant's traffic, whatever the authorizer says. Without a plugin, a user name of the
- * form `tenant/user` known to the password file belongs to that tenant, every other to {@link DEFAULT_TENANT}.
+ * Tenants have separate topics, sessions, retained messages and client ids. A client can never see another tenant's
+ * traffic, whatever the authorizer says. Without a plugin, a user name of the form `tenant/user` in the password file
+ * belongs to that tenant, and every other user to {@link DEFAULT_TENANT}.
  */
 
-/** The tenant of clients that nobody has put elsewhere. */
+/** The tenant of every client that the authenticator does not assign to another. */
 export const DEFAULT_TENANT = 'default';
 
 /** Rounds of AUTH packets before an exchange is given up with 0x87. */
@@ -58,7 +57,7 @@ export interface CertificateInfo {
   readonly serialNumber: string;
 }
 
-/** What a client has shown in CONNECT (or, to re-authenticate, in AUTH). */
+/** The credentials and connection details from a CONNECT or, for re-authentication, from an AUTH. */
 export interface AuthRequest {
   /** As sent; empty when the broker is to assign one. */
   readonly clientId: string;
@@ -77,13 +76,13 @@ export interface AuthRequest {
   readonly established: Identity | undefined;
 }
 
-/** Who a connection is, for as long as it lasts. */
+/** The authenticated identity of a connection. */
 export interface Identity {
   readonly tenant: string;
   /** Empty for an anonymous client. */
   readonly user: string;
   readonly clientId: string;
-  /** Whatever the authenticator wants the authorizer to know. */
+  /** Data that the authenticator passes to the authorizer. */
   readonly attributes: Readonly<Record<string, string>>;
 }
 
@@ -95,7 +94,7 @@ export type AuthDecision =
       readonly attributes?: Readonly<Record<string, string>>;
       /** Sent in CONNACK when the client asked for it [MQTT-3.1.2-28]. */
       readonly responseInformation?: string;
-      /** Last word of an enhanced exchange, sent in CONNACK or AUTH 0x00. */
+      /** The final data of an enhanced exchange, sent in CONNACK or AUTH 0x00. */
       readonly data?: Uint8Array;
     }
   | { readonly kind: 'continue'; readonly data: Uint8Array; readonly exchange: object }
@@ -106,9 +105,9 @@ export interface Authenticator {
   authenticate(request: AuthRequest): AuthDecision | Promise<AuthDecision>;
   /** The client's answer to an earlier `continue`; `exchange` is the object from that decision. */
   continue(exchange: object, data: Uint8Array | undefined): AuthDecision | Promise<AuthDecision>;
-  /** Changes whenever somebody who was let in may have to go. Left out: nobody has to. */
+  /** Changes whenever a connected user may have been removed. If it is left out, clients are never checked again. */
   readonly version?: number;
-  /** Whether there still is such a user; asked of connected clients. */
+  /** Returns whether the user of a connected client still exists. */
   isKnown?(identity: Identity): boolean;
 }
 
@@ -117,38 +116,47 @@ export interface Authorizer {
   readonly version: number;
   mayPublish(identity: Identity, topic: string, qos: number, retain: boolean): boolean;
   /**
-   * `filter` is without its `$share/group/` part. True only when everything that the filter can match may be
-   * read, because then deliveries are not asked about one by one. Of a subscription that is wider than the rights it is
-   * asked for each topic, as a filter.
+   * Returns true only if every topic that the filter can match may be read, because deliveries are then not checked one
+   * by one. `filter` has no `$share/group/` prefix. For a subscription that is wider than the permissions, this is
+   * called with each topic as the filter.
    */
   maySubscribe(identity: Identity, filter: string, qos: number): boolean;
-  /** A subscription that is wider than the rights is let in, and brings what may be read. Left out: it is refused. */
+  /**
+   * If true, a subscription that is wider than the permissions is granted and delivers the permitted topics. Otherwise
+   * it is refused.
+   */
   readonly takesWider?: boolean;
-  /** Whether answers about this client may have changed since `version` was `since`. Left out: they may. */
+  /**
+   * Returns whether answers for this client may have changed since version `since`. If it is left out, they are assumed
+   * to have.
+   */
   changedFor?(identity: Identity, since: number): boolean;
   /**
-   * Asked about each PUBLISH, each will, each filter of a SUBSCRIBE, and each filter of a session to which its client comes
-   * back; what it allows, the questions above have to allow as well. To throw or to reject is to refuse.
+   * Called for each PUBLISH, each will, each filter of a SUBSCRIBE, and each stored filter of a resumed session.
+   * `mayPublish` or `maySubscribe` must allow the action as well. A throw or a rejected promise is a refusal.
    */
   decide?(identity: Identity, action: Action, topic: string, qos: number): boolean | Promise<boolean>;
 }
 
 export type Action = 'publish' | 'subscribe';
 
-/** Called in the order of events, from the middle of the broker's work: to be short, and to keep no bytes. */
+/**
+ * Is notified of events in order, in the middle of the broker's work. Its methods must be quick and must not keep the
+ * payload.
+ */
 export interface Observer {
-  /** The session is open; CONNACK leaves now. */
+  /** Called when the session is open, just before CONNACK is sent. */
   connected?(identity: Identity): void;
-  /** The connection has ended, by whomever. */
+  /** Called when the connection has ended, whichever side closed it. */
   disconnected?(identity: Identity): void;
-  /** SUBACK has left; the filters that were granted, `$share/group/` included. */
+  /** Called after SUBACK with the granted filters, including any `$share/group/` prefix. */
   subscribed?(identity: Identity, filters: readonly string[]): void;
   unsubscribed?(identity: Identity, filters: readonly string[]): void;
-  /** A message was taken; `payload` is valid during the call only. */
+  /** Called for each accepted message. `payload` is valid during the call only. */
   published?(identity: Identity, topic: string, payload: Uint8Array, qos: number, retain: boolean): void;
 }
 
-/** What a plugin module exports under the name `hooks`; any may be left out. */
+/** The object that a plugin module exports as `hooks`. Every member is optional. */
 export interface Hooks {
   readonly authenticator?: Authenticator;
   readonly authorizer?: Authorizer;
@@ -157,7 +165,7 @@ export interface Hooks {
   close?(): void | Promise<void>;
 }
 
-/** Lets everybody in, as who they say they are, unless a certificate proves better. */
+/** Accepts every client, under its certificate's common name if it has one, otherwise under the user name it gave. */
 export const acceptAll: Authenticator = {
   authenticate(request) {
     if (request.authMethod !== undefined) return unknownMethod(request.authMethod);
@@ -169,7 +177,7 @@ export const acceptAll: Authenticator = {
   },
 };
 
-/** Lets in whoever shows a verified certificate, under its common name. */
+/** Accepts only clients with a verified certificate, under its common name. */
 export const acceptCertificates: Authenticator = {
   authenticate(request) {
     if (request.certificate?.commonName) return acceptAll.authenticate(request);

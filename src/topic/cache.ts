@@ -3,7 +3,7 @@ import { NO_BYTES } from '../base/bytes.js';
 import { type HashKeys, hashBytes, mix } from './hash.js';
 import { NameIndex } from './name-index.js';
 
-/** What a `TopicTable` holds; extend it with what is known of the topic. Only the table writes these fields. */
+/** An entry of a `TopicTable`. Subclasses add their own data about the topic; only the table writes these fields. */
 export class TopicEntry {
   /** The table's own copy of the topic, UTF-8. */
   topicBytes: Buffer = NO_BYTES;
@@ -98,7 +98,7 @@ export class TopicTable<E extends TopicEntry> {
     return gone;
   }
 
-  /** Removes and returns an entry that was not used lately; there is one beside `kept`, which stays. */
+  /** Removes and returns an entry that was not used lately, but never `kept`. The table must hold another entry. */
   evict(kept: E): E {
     const gone = this.victim(kept);
     this.delete(gone);

@@ -3,7 +3,7 @@ import type { LevelKey } from './level-key.js';
 
 const UNIT_SHIFT = 3;
 const UNIT_BYTES = 1 << UNIT_SHIFT;
-/** 128 KiB: room for the longest level there is. */
+/** A page has 128 KiB, enough for the longest possible level. */
 const PAGE_UNITS_SHIFT = 14;
 const PAGE_UNITS = 1 << PAGE_UNITS_SHIFT;
 const FIRST_PAGE_UNITS = 32;

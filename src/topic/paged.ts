@@ -63,7 +63,7 @@ export class HeldValues<T> {
   private free: number[] = [];
   private end = 1;
 
-  /** The number of `value` from now on; never 0. */
+  /** Stores `value` and returns its number, which is never 0. */
   hold(value: T): number {
     if (typeof value === 'number' && value > 0 && (value | 0) === value) return -value;
     const free = this.free.pop();
@@ -82,7 +82,7 @@ export class HeldValues<T> {
     return this.pages[index >> HELD_SHIFT]![index & HELD_MASK] as T;
   }
 
-  /** Another value in place of that one; the number may be another. */
+  /** Replaces the value stored under `index`. Returns the new value's number, which may differ. */
   replace(index: number, value: T): number {
     this.release(index);
     return this.hold(value);

@@ -2,10 +2,10 @@ import { isValidMqttUtf8 } from '../base/utf8.js';
 import { DOLLAR, PLUS, POUND, SEPARATOR } from './level-key.js';
 
 /**
- * # Room `topic`: topic names, topic filters, and finding one by the other
+ * # The `topic` component: topic names, topic filters, and finding one by the other
  *
  * A topic name is what is published to; a topic filter is what is subscribed to, and may hold wildcards. Both are
- * cut into levels by `/`; levels may be empty (`a//b` has three, `/` has two). This room knows nothing of
+ * cut into levels by `/`; levels may be empty (`a//b` has three, `/` has two). This component knows nothing of
  * sessions, tenants or packets: one structure serves one tenant, its owner keeps tenants apart.
  *
  * | file | abstraction |
@@ -70,7 +70,7 @@ export const PROTOCOL_TOPIC_LIMITS: TopicLimits = {
 
 const PROTOCOL_BYTES_MAX = 65_535;
 
-/** What is wrong with a name or filter; 0 is nothing. Numbers, since names are checked on the data path. */
+/** The faults of a name or filter, where 0 means none. They are numbers because names are checked on the data path. */
 export const TOPIC_FAULT = {
   none: 0,
   empty: 1,
@@ -87,7 +87,7 @@ export const TOPIC_FAULT = {
 
 export type TopicFault = (typeof TOPIC_FAULT)[keyof typeof TOPIC_FAULT];
 
-/** Reasons for people, by fault. */
+/** A readable description of each fault. */
 export const TOPIC_FAULT_TEXT: readonly string[] = [
   'valid',
   'is empty [MQTT-4.7.3-1]',
@@ -248,8 +248,9 @@ export function matches(filter: string, topic: string): boolean {
 }
 
 /**
- * What each node says of itself, and no client. But where a mosquitto bridge says whether it is connected, by a message
- * and by its will, it may write: whoever watches bridges looks there.
+ * Returns whether only the broker may publish to a topic, which holds for a node's own status topics. The exception is
+ * the topic on which a mosquitto bridge reports its connection state, by a message and by its will, because monitoring
+ * tools expect it there.
  */
 export function isReserved(topic: string): boolean {
   return (

@@ -224,7 +224,7 @@ class Frontiers {
   near: Int32Array = new Int32Array(64);
   private far: Int32Array = new Int32Array(64);
 
-  /** The array that `current` is not, with room for `count`. */
+  /** The array that `current` is not, with capacity for `count`. */
   other(current: Int32Array, count: number): Int32Array {
     if (current === this.near) {
       if (this.far.length < count) this.far = new Int32Array(count * 2);

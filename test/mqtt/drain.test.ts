@@ -7,8 +7,8 @@ afterEach(() => broker.close());
 const WILL = { topic: 'will', payload: 'gone', qos: 1 };
 
 describe('drain', () => {
-  for (const farewell of ['keep-will', 'drop-will'] as const) {
-    it(`sends all away, stores what is under way, and with ${farewell} treats wills so`, () => {
+  for (const willPolicy of ['keep-will', 'drop-will'] as const) {
+    it(`sends all away, stores what is under way, and with ${willPolicy} treats wills so`, () => {
       broker = new Broker({ shards: 2 });
       const keeper = broker.connect({ clientId: 'keeper', expiry: 100, clean: false });
       keeper.subscribe(['will', 't'], { qos: 1 });
@@ -18,14 +18,14 @@ describe('drain', () => {
       const silent = broker.socket();
       young.sendPublish('t', 'last', { qos: 1 });
       const [shard] = broker.shards;
-      shard!.drain(farewell);
-      shard!.drain(farewell);
+      shard!.drain(willPolicy);
+      shard!.drain(willPolicy);
       broker.pump();
       young.take('disconnect', { reasonCode: 0x8b });
       expect([young.closed, old.closed, silent.closed]).toEqual([true, true, true]);
       expect(shard!.idle).toBe(true);
       const again = broker.connect({ clientId: 'keeper', expiry: 100, clean: false, shard: 1 });
-      expect(again.receive()).toEqual(farewell === 'keep-will' ? ['last', 'gone'] : ['last']);
+      expect(again.receive()).toEqual(willPolicy === 'keep-will' ? ['last', 'gone'] : ['last']);
     });
   }
 

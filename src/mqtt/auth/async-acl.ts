@@ -5,9 +5,11 @@ import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import type { Topic } from '../tenant.js';
 
-/** `Authorizer.decide`, which may take its time, and `Observer.published`: what a PUBLISH of other brokers never meets. */
+/** Calls the optional hooks `Authorizer.decide`, which may be asynchronous, and `Observer.published`. */
 
-/** What the authorizer decides about a topic or filter; true where it decides nothing. */
+/**
+ * Returns the authorizer's decision on a topic or filter, or true if it has no `decide` hook. An error is a refusal.
+ */
 export function decide(
   { authorizer, log }: Shard,
   identity: Identity,
@@ -27,13 +29,15 @@ export function decide(
   }
 }
 
-/** The same about filters as a client gives them. Those that are none are let through, to be refused as such. */
+/**
+ * Returns the authorizer's decision on each filter. Invalid filters pass, because the caller refuses them as invalid.
+ */
 export function decideFilters(
   shard: Shard,
   identity: Identity,
   requests: readonly { readonly filter: string; readonly qos: number }[],
 ): readonly boolean[] | Promise<readonly boolean[]> {
-  if (!shard.decides) return [];
+  if (!shard.hasAsyncAcl) return [];
   const answers = requests.map(({ filter: text, qos }) => {
     const parsed = parseFilter(text, shard.topicLimits);
     return parsed.kind === 'invalid' || decide(shard, identity, 'subscribe', parsed.filter, qos);
@@ -42,17 +46,20 @@ export function decideFilters(
   return isOpen ? Promise.all(answers) : (answers as boolean[]);
 }
 
-/** Goes on with the answer: now if it is there, else in a turn of its own. */
-export function whenDecided<T>(shard: Shard, answer: T | Promise<T>, goOn: (answer: T) => void): void {
-  if (!(answer instanceof Promise)) return goOn(answer);
+/**
+ * Calls `proceed` with the answer: at once if it is available, otherwise in a turn of its own when the promise
+ * resolves.
+ */
+export function whenDecided<T>(shard: Shard, answer: T | Promise<T>, proceed: (answer: T) => void): void {
+  if (!(answer instanceof Promise)) return proceed(answer);
   answer.then(decided => {
     shard.beginTurn();
-    goOn(decided);
+    proceed(decided);
     shard.endTurn();
   });
 }
 
-export function tellPublished({ shard, identity }: Session, view: PublishView, topic: Topic): void {
+export function notifyPublished({ shard, identity }: Session, view: PublishView, topic: Topic): void {
   const { buffer, payloadStart, payloadEnd, qos, retain } = view;
   const payload = buffer.subarray(payloadStart, payloadEnd);
   shard.observer!.published?.(identity, topic.name, payload, qos, retain === 1);

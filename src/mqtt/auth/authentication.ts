@@ -42,7 +42,7 @@ export function continueAuthentication(handshake: AuthHandshake, packet: AuthPac
       'AUTH does not continue an exchange [MQTT-4.12.0-3], [MQTT-4.12.0-5]',
     );
   handshake.exchange = null;
-  connection.holdConnecting();
+  connection.pauseForConnect();
   const { authenticator } = connection.shard;
   callAuthenticator(handshake, () =>
     authenticator.continue(exchange, packet.authenticationData ?? undefined),
@@ -111,7 +111,7 @@ function onDecision(handshake: AuthHandshake, decision: AuthDecision): void {
       authenticationMethod: handshake.authMethod!,
       authenticationData: Buffer.from(decision.data),
     });
-    return connection.releaseConnecting();
+    return connection.resumeAfterConnect();
   }
   counters.values[AUTH_RESULTS + AUTH_RESULT.ACCEPTED]! += 1;
   handshake.onAuthenticated(decision);

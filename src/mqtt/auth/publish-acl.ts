@@ -1,15 +1,17 @@
 import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import type { Topic } from '../tenant.js';
 
-/** Topics whose permission a session remembers. */
+/** The most topics whose decisions one session caches. */
 const DECISIONS_MAX = 1024;
-/** QoS 0 to 2, with and without RETAIN: an authorizer may tell them apart. */
+/** An authorizer may decide differently for each combination of QoS (0 to 2) and RETAIN. */
 const VARIANTS = 6;
 
-/** Where one client may publish, as the authorizer said; asked again whenever its `version` changes. */
+/** Caches the authorizer's decisions on where one client may publish, until the authorizer's `version` changes. */
 export class PublishAcl {
   private version = -1;
-  /** By topic: a bit for each variant that is known, and above them one for each that is allowed. */
+  /**
+   * Maps a topic to a bit mask: the low bits mark the variants that were decided, the high bits those that are allowed.
+   */
   private known = new Map<Topic, number>();
   private lastTopic: Topic | null = null;
   private lastVariant = 0;
@@ -37,7 +39,7 @@ export class PublishAcl {
     return true;
   }
 
-  /** Nothing is remembered: the rules have changed, or the identity has. */
+  /** Clears the cache, because the rules or the client's identity have changed. */
   forget(version = -1): void {
     this.version = version;
     this.known = new Map();

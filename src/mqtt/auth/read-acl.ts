@@ -1,13 +1,13 @@
 import type { Session } from '../session/session.js';
 
-/** Topics whose answer a session remembers. */
+/** The most topics whose decisions one session caches. */
 const TOPICS_MAX = 1024;
 
 /**
- * What one client may read of what it is subscribed to. Only a session has one that has a subscription wider than its
- * rights: one that was granted under other rules, or to another user, or that the authorizer lets in all the same. What
- * it may not read is left out where the receivers of a topic are looked up (`Router.resolve`), so that a message costs
- * nothing more, and where messages wait for it.
+ * Decides topic by topic what a client may read. A session has a `ReadAcl` only if one of its subscriptions is wider
+ * than its permissions: it was granted under other rules or to another user, or the authorizer accepts wider filters.
+ * Forbidden topics are filtered out when a topic's receivers are resolved (`Router.resolve`), which adds no cost per
+ * message, and when queued messages are sent.
  */
 export class ReadAcl {
   private readonly session: Session;

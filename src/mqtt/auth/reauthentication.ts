@@ -3,7 +3,7 @@ import { type AuthPacket, REASON } from '../codec/packet.js';
 import type { Session } from '../session/session.js';
 import { reidentify } from './recheck.js';
 
-/** An exchange under way on an open connection. */
+/** An AUTH exchange in progress on an open connection. */
 interface Exchange {
   readonly exchange: object;
   readonly steps: number;
@@ -12,8 +12,8 @@ interface Exchange {
 const exchanges = new WeakMap<Session, Exchange>();
 
 /**
- * AUTH on an open connection: re-authentication (MQTT 5, 4.12.1). Messages flow on meanwhile. Only the identity that
- * the connection has may come out of it: its session, subscriptions and permissions belong to that one.
+ * Handles AUTH on an open connection, which is re-authentication (MQTT 5, 4.12.1). Messages keep flowing meanwhile. The
+ * result must be the connection's present identity, because the session, subscriptions and permissions belong to it.
  */
 export function reauthenticate(session: Session, packet: AuthPacket): void {
   const { connection, shard, authMethod } = session;
@@ -43,11 +43,11 @@ export function reauthenticate(session: Session, packet: AuthPacket): void {
     };
     return decide(session, () => shard.authenticator.authenticate(request), 0);
   }
-  const under = exchanges.get(session);
-  if (under === undefined)
+  const pending = exchanges.get(session);
+  if (pending === undefined)
     return connection.fail(REASON.protocolError, 'MQTT-4.12.0-3', 'AUTH continues no exchange');
   exchanges.delete(session);
-  decide(session, () => shard.authenticator.continue(under.exchange, data), under.steps);
+  decide(session, () => shard.authenticator.continue(pending.exchange, data), pending.steps);
 }
 
 function decide(session: Session, ask: () => AuthDecision | Promise<AuthDecision>, steps: number): void {
@@ -57,7 +57,7 @@ function decide(session: Session, ask: () => AuthDecision | Promise<AuthDecision
     connection.fail(REASON.implementationSpecificError, '4.12.1', 'authentication is not possible now');
   };
   connection.controlBegan();
-  // Through a promise always: one shape, and a hook that throws is a hook that rejects.
+  // The hook always runs inside a promise, so that a throw and a rejection take the same path.
   Promise.resolve()
     .then(ask)
     .then(decision => onDecision(session, decision, steps))
@@ -89,7 +89,7 @@ function onDecision(session: Session, decision: AuthDecision, steps: number): vo
   connection.sendAuth({ reasonCode: REASON.success, authenticationMethod, authenticationData });
 }
 
-/** Some reasons of a hook are for CONNACK alone (MQTT 5, table 2-6). */
+/** Replaces the reason codes that are valid only in CONNACK by "not authorized" (MQTT 5, table 2-6). */
 function disconnectReason(reasonCode: number): number {
   const isForBoth = reasonCode === REASON.badAuthenticationMethod || reasonCode === REASON.serverBusy;
   return isForBoth || reasonCode === REASON.implementationSpecificError ? reasonCode : REASON.notAuthorized;

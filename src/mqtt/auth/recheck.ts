@@ -6,53 +6,57 @@ import type { Session } from '../session/session.js';
 import { drop } from '../session/subscribe.js';
 import { ReadAcl } from './read-acl.js';
 
-/** Rules and users as they were at some time. The same object as long as neither has changed. */
-export interface Rights {
+/** The versions of the ACL rules and of the users. The object is replaced only when one of them changes. */
+export interface AuthVersions {
   readonly rules: number;
   readonly users: number;
 }
 
-/** Now, in place of `before`. */
-export function rightsNow(authorizer: Authorizer, authenticator: Authenticator, before?: Rights): Rights {
+/** Returns the current versions, or `before` itself if they are unchanged. */
+export function currentAuthVersions(
+  authorizer: Authorizer,
+  authenticator: Authenticator,
+  before?: AuthVersions,
+): AuthVersions {
   const rules = authorizer.version;
   const users = authenticator.version ?? 0;
   return before?.rules === rules && before.users === users ? before : { rules, users };
 }
 
-/** Rules or users have changed since the session was last looked at. */
-export function recheck(session: Session, now: Rights): void {
-  const { shard, identity, rights: before } = session;
+/** Checks a session again after the rules or users have changed. The client is disconnected if its user was deleted. */
+export function recheck(session: Session, now: AuthVersions): void {
+  const { shard, identity, authVersions: before } = session;
   const { authorizer, authenticator } = shard;
-  session.rights = now;
+  session.authVersions = now;
   if (before.users !== now.users && authenticator.isKnown?.(identity) === false)
     return session.connection.fail(REASON.notAuthorized, 'rights', 'the user is gone');
   if (before.rules === now.rules || authorizer.changedFor?.(identity, before.rules) === false) return;
-  narrow(session);
+  recheckSubscriptions(session);
 }
 
-/** The same user with other attributes: permissions may differ. */
+/** Gives a session a new identity of the same user, whose other attributes may grant other permissions. */
 export function reidentify(session: Session, identity: Identity): void {
   session.identity = identity;
   session.publishAcl?.forget();
-  if (!session.shard.permitsAll) narrow(session);
+  if (!session.shard.permitsAll) recheckSubscriptions(session);
 }
 
 /**
- * Finds out whether the session may read all that it is subscribed to. A shared subscription that is wider than the rights
- * ends: what this member left out, no other would get.
+ * Gives the session a `ReadAcl` if a subscription is wider than its permissions. A shared subscription that is too wide
+ * is removed, because no other member would receive the messages that this one skips.
  */
-export function narrow(session: Session): void {
+export function recheckSubscriptions(session: Session): void {
   const { shard, identity, subscriptions, tenant, router } = session;
-  const wasNarrow = session.reads !== null;
+  const wasRestricted = session.readAcl !== null;
   const ordinary: string[] = [];
-  let isNarrow = false;
+  let isRestricted = false;
   for (const text of subscriptions.filters()) {
     const filter = parseFilter(text, shard.topicLimits) as Filter;
     const isWider = !shard.authorizer.maySubscribe(identity, filter.filter, subscriptions.get(text)!.qos);
-    isNarrow ||= isWider;
+    isRestricted ||= isWider;
     if (filter.kind !== 'shared') ordinary.push(filter.filter);
     else if (isWider) drop(session, text);
   }
-  session.reads = isNarrow ? new ReadAcl(session) : null;
-  if (isNarrow || wasNarrow) for (const filter of ordinary) router.invalidateLocals(tenant, filter);
+  session.readAcl = isRestricted ? new ReadAcl(session) : null;
+  if (isRestricted || wasRestricted) for (const filter of ordinary) router.invalidateLocals(tenant, filter);
 }

@@ -18,19 +18,19 @@ import {
 import { PublishView } from './publish-view.js';
 
 /**
- * From the bytes of one connection to calls on its sink.
+ * Decodes the bytes of one connection into calls on its sink.
  *
- * - PUBLISH, the acknowledgements and PINGREQ are read in place: no object, closure or copy per packet. The rest,
- *   which is rare, becomes typed data (control.ts).
- * - Bytes given to `receive` lie in memory that is used again unless somebody says that it keeps some of it
- *   (connection/receive-memory.ts): the sink does so for what it holds on to, and for the decoder while that `holds` any.
- * - Only a packet that does not end in its chunk is copied, into memory of its own, which grows with what has
- *   arrived and not with what the header claims; each byte is copied a bounded number of times.
- * - After a violation, or after a CONNECT of an unknown version, nothing more is decoded, ever.
- * - While the sink is stopped nothing is decoded; what is there or still arrives is kept for `resume`. The transport
- *   is to stop reading then; `bufferedBytes` shows whether it did.
- * - Before CONNECT only CONNECT is accepted [MQTT-3.1.0-1], no longer than `connectBytesMax`, and later no second
- *   one [MQTT-3.1.0-2].
+ * - PUBLISH, the acknowledgements and PINGREQ are read in place, without an object, closure or copy per packet. The
+ *   other packets are rare and become typed data (control.ts).
+ * - Bytes given to `receive` lie in memory that is reused unless it is kept (connection/receive-memory.ts). The sink
+ *   must keep it for the bytes that it holds on to, and also while the decoder's `holds` is true.
+ * - Only a packet that does not end in its chunk is copied. Its buffer grows with the bytes that have arrived, not with
+ *   the length that the header claims, and each byte is copied a bounded number of times.
+ * - After a violation, or after a CONNECT of an unknown version, nothing more is ever decoded.
+ * - While the sink is stopped, nothing is decoded, and all input is kept for `resume`. The transport should stop
+ *   reading then; `bufferedBytes` shows whether it did.
+ * - The first packet must be a CONNECT [MQTT-3.1.0-1] of at most `connectBytesMax`, and no second CONNECT is accepted
+ *   [MQTT-3.1.0-2].
  *
  * Clauses are MQTT 5's unless marked; the rules that 3.1.1 shares are cited by MQTT 5's number.
  */
@@ -42,20 +42,23 @@ export interface PacketSink {
   onAck(type: number, packetId: number, reasonCode: number): void;
   onPingreq(): void;
   onPacket(packet: ControlPacket): void;
-  /** At most once, and nothing after it. */
+  /** Called at most once, and no call follows it. */
   onViolation(violation: Violation): void;
-  /** Looked at before every packet: true keeps the rest for `resume` (reading is paused, or the session ended). */
+  /**
+   * Checked before every packet. True keeps the remaining input for `resume`, because reading is paused or the session
+   * has ended.
+   */
   readonly stopped: boolean;
 }
 
 export interface DecoderLimits {
-  /** Of a whole packet with its fixed header, in bytes; longer ones are refused with 0x95. */
+  /** The largest packet in bytes, including its fixed header. Longer ones are refused with 0x95. */
   readonly packetBytesMax: number;
-  /** Of a CONNECT, in bytes, since its sender is not known yet. */
+  /** The largest CONNECT in bytes. It has its own limit because its sender is not authenticated yet. */
   readonly connectBytesMax: number;
 }
 
-/** What is reserved at first for a packet that arrives in parts, unless it is smaller. Bytes. */
+/** The initial buffer size for a packet that arrives in parts, unless the packet is smaller. */
 const PARTIAL_BYTES_FIRST = 16 * 1024;
 /** A fixed header has at most one type byte and four length bytes (MQTT 5, 2.1.4). */
 const HEADER_BYTES_MAX = 5;
@@ -70,28 +73,28 @@ export class Decoder {
   /** The beginning of a packet whose end has not arrived. */
   private partial: Buffer | null = null;
   private partialBytes = 0;
-  /** Its whole length; 0 while its fixed header is not complete. */
+  /** The full length of the partial packet, or 0 while its fixed header is incomplete. */
   private partialTotal = 0;
-  /** What waits for `resume`. */
+  /** The input that waits for `resume`. */
   private held: Buffer[] | null = null;
   private heldBytes = 0;
   private ended = false;
   private running = false;
   /** Set by `readHeader`: where the variable header begins. */
   private bodyStart = 0;
-  /** The CONNECT at hand is larger than may be. */
+  /** True if the current CONNECT exceeds the size limit. */
   private isOversize = false;
 
   constructor(limits: DecoderLimits) {
     this.limits = limits;
   }
 
-  /** Bytes that wait: of an unfinished packet, or for `resume`. */
+  /** Returns the bytes that are buffered for an unfinished packet or for `resume`. */
   get bufferedBytes(): number {
     return this.partialBytes + this.heldBytes;
   }
 
-  /** Some of what was given to `receive` waits for `resume`, in the memory in which it came. */
+  /** True if some input waits for `resume` in the memory in which it arrived. */
   get holds(): boolean {
     return this.held !== null;
   }
@@ -111,7 +114,9 @@ export class Decoder {
     if (this.held !== null) this.resume(sink);
   }
 
-  /** Goes on with what was kept while the sink was stopped. From within a call to the sink it changes nothing. */
+  /**
+   * Decodes the input that was kept while the sink was stopped. It does nothing if the sink calls it during decoding.
+   */
   resume(sink: PacketSink): void {
     if (this.running) return;
     this.running = true;
@@ -156,7 +161,10 @@ export class Decoder {
     this.partialBytes = have;
   }
 
-  /** Adds to the unfinished packet what `chunk` has of it, and decodes it when whole; returns where the rest begins. */
+  /**
+   * Appends bytes of `chunk` to the partial packet, and decodes it once it is complete. Returns the offset of the
+   * unused rest.
+   */
   private completePartial(
     partial: Buffer,
     chunk: Buffer,
@@ -186,7 +194,10 @@ export class Decoder {
     return at + count;
   }
 
-  /** Doubles, up to the packet's length: linear work, and never much more memory than bytes that came. */
+  /**
+   * Doubles the buffer, up to the packet's length. The work is linear, and the memory stays proportional to the bytes
+   * received.
+   */
   private growPartial(partial: Buffer, have: number, total: number): Buffer {
     const grown = Buffer.allocUnsafe(
       Math.min(total, Math.max(have, PARTIAL_BYTES_FIRST, partial.length * 2)),
@@ -219,7 +230,7 @@ export class Decoder {
   }
 
   /**
-   * ReadAcl the fixed header at `at`. Returns where its packet ends, which may be past `end`; 0 if the header is not
+   * Reads the fixed header at `at`. Returns where its packet ends, which may be past `end`; 0 if the header is not
    * complete or was refused.
    */
   private readHeader(buffer: Buffer, at: number, end: number, sink: PacketSink): number {
@@ -246,12 +257,12 @@ export class Decoder {
     this.bodyStart = next;
     if (packetEnd - at <= bytesMax) return packetEnd;
     if (version !== 0) return this.violate(TOO_LARGE, sink);
-    // Its first bytes say in which version it is to be refused.
+    // The first bytes of the packet are still read, to learn in which version to refuse it.
     this.isOversize = true;
     return next + PROTOCOL_BYTES;
   }
 
-  /** Returns where that ends which the sink has taken. */
+  /** Decodes a PUBLISH. Returns the end of the bytes that the sink consumed, which may be a whole burst. */
   private decodePublish(
     buffer: Buffer,
     packetStart: number,
@@ -263,7 +274,7 @@ export class Decoder {
     assert(version !== 0, 'readHeader lets only CONNECT through before CONNECT');
     this.publish ??= new PublishView();
     const violation = this.publish.read(version, buffer, packetStart, this.bodyStart, packetEnd);
-    this.publish.runLimit = Math.min(end, packetStart + this.limits.packetBytesMax);
+    this.publish.burstLimit = Math.min(end, packetStart + this.limits.packetBytesMax);
     if (violation === null) sink.onPublish(this.publish);
     else this.violate(violation, sink);
     return this.publish.packetEnd;
@@ -327,10 +338,10 @@ export class Decoder {
   }
 }
 
-/** Of the longer one of both protocol names and the level behind it. */
+/** The bytes of the longer protocol name and the protocol level after it. */
 const PROTOCOL_BYTES = 9;
 
-/** What a CONNECT is of that is not read any further; 0 when that cannot be told. */
+/** Returns the version of a CONNECT that is not parsed any further, or 0 if it cannot be determined. */
 function versionOf(buffer: Buffer, start: number): ProtocolVersion | 0 {
   const level = buffer[start + 2 + buffer.readUInt16BE(start)];
   return level === 3 || level === 4 || level === 5 ? level : 0;

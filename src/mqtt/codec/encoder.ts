@@ -51,7 +51,7 @@ export function encodeAck(
   return 5;
 }
 
-/** What CONNACK says; MQTT 5's properties by their meaning, each optional. */
+/** The fields of a CONNACK. Each MQTT 5 property is optional. */
 export interface Connack {
   readonly reasonCode: number;
   /** Sent as 0 with every reason but success [MQTT-3.2.2-6]. */
@@ -77,8 +77,8 @@ export interface Connack {
 }
 
 /**
- * CONNACK, with the old versions' return code where it is for them. `bytesMax` is the client's Maximum Packet Size.
- * Null where nothing may be sent: MQTT 3 has no code for the reason, or it does not fit.
+ * Encodes a CONNACK, with the return code of MQTT 3 for such clients. `bytesMax` is the client's Maximum Packet Size.
+ * Returns null if MQTT 3 has no code for the reason, or if the packet does not fit.
  */
 export function encodeConnack(
   version: ProtocolVersion,
@@ -127,7 +127,10 @@ export function encodeUnsupportedVersion(protocolLevel: number): Buffer {
   return encodeConnack(isLikeV5 ? 5 : 4, connack)!;
 }
 
-/** SUBACK: a reason code for each filter, in order; before MQTT 5 every failure becomes 0x80, without a word. */
+/**
+ * Encodes a SUBACK with a reason code per filter, in order. Before MQTT 5 every failure becomes 0x80, without a Reason
+ * String.
+ */
 export function encodeSuback(
   version: ProtocolVersion,
   packetId: number,
@@ -157,7 +160,9 @@ export function encodeUnsuback(
   return bytes.length <= bytesMax ? bytes : null;
 }
 
-/** All but the reason codes, for which it leaves room; without the reason string where it would be too long with it. */
+/**
+ * Encodes a SUBACK or UNSUBACK with space left for the reason codes. The Reason String is omitted if it does not fit.
+ */
 function acknowledgeFilters(
   type: number,
   version: ProtocolVersion,
@@ -285,5 +290,5 @@ export function writeVariableInteger(into: Buffer, at: number, value: number): n
   return next;
 }
 
-/** Before MQTT 5 there are only a few. */
+/** Caches the few possible CONNACK packets of MQTT 3. */
 const CONNACKS: Buffer[] = [];

@@ -3,7 +3,7 @@ import { isValidMqttUtf8 } from '../../base/utf8.js';
 import { REASON, type Violation } from './packet.js';
 
 /**
- * ReadAcl the fields of one control packet, which lies whole in `buffer` from `at` to `end`. The first thing wrong is
+ * Reads the fields of one control packet, which lies whole in `buffer` from `at` to `end`. The first thing wrong is
  * kept in `violation`; after that every read returns nothing (0, '' or no bytes) and moves to the end, so a parser
  * reads straight through and looks once. Loops must run while `more` is true.
  */

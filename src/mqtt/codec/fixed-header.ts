@@ -28,7 +28,7 @@ const FROM_SERVER = illegal('MQTT-2.1.2', 'a packet type came that only servers 
 const QOS_3 = malformed('MQTT-3.3.1-4', 'a PUBLISH has QoS 3');
 const DUP_QOS_0 = malformed('MQTT-3.3.1-2', 'a PUBLISH has DUP at QoS 0');
 
-/** Why a first byte is refused; null when it is not. */
+/** Returns the violation in a packet's first byte, or null if it is valid. */
 export function headerViolation(headerByte: number, version: ProtocolVersion | 0): Violation | null {
   const type = headerByte >> 4;
   const flags = headerByte & 0x0f;
@@ -65,7 +65,9 @@ function requiredFlags(type: number): number {
   return type === PUBREL || type === SUBSCRIBE || type === UNSUBSCRIBE ? 2 : 0;
 }
 
-/** 1 for each first byte that is right after CONNECT in every version, to which `headerViolation` need not look. */
+/**
+ * Holds 1 for each first byte that is valid after CONNECT in every version, so that `headerViolation` can be skipped.
+ */
 export const HEADER_ACCEPTED: Uint8Array = new Uint8Array(256);
 for (let flags = 0; flags < 16; flags++) {
   const headerByte = (PUBLISH << 4) | flags;

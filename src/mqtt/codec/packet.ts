@@ -72,7 +72,7 @@ export const REASON = {
   wildcardSubscriptionsNotSupported: 0xa2,
 } as const;
 
-/** Whether a Server Reference may go with it (MQTT 5, 4.11). */
+/** Returns whether a Server Reference may accompany this reason code (MQTT 5, 4.11). */
 export function pointsElsewhere(reasonCode: number): boolean {
   return reasonCode === REASON.useAnotherServer || reasonCode === REASON.serverMoved;
 }
@@ -133,7 +133,7 @@ export interface WillMessage {
   readonly delaySeconds: number;
   /** Seconds, -1 for none. */
   readonly messageExpirySeconds: number;
-  /** -1 unsaid, 0 bytes, 1 UTF-8. */
+  /** The Payload Format Indicator: -1 if absent, 0 for bytes, 1 for UTF-8. */
   readonly payloadFormat: number;
   readonly contentType: string | null;
   readonly responseTopic: string | null;
@@ -153,14 +153,14 @@ export interface ConnectPacket {
   /** May be empty: the server then assigns one [MQTT-3.1.3-6]. */
   readonly clientId: string;
   readonly userName: string | null;
-  /** A copy of its own. */
+  /** The password, copied out of the received bytes. */
   readonly password: Buffer | null;
   readonly will: WillMessage | null;
   /** Seconds; before MQTT 5, 0 for a clean session and {@link SESSION_EXPIRY_NEVER} for any other. */
   readonly sessionExpirySeconds: number;
-  /** How many QoS 1 and 2 messages may await the client's acknowledgement; 65,535 where unsaid. */
+  /** How many QoS 1 and 2 messages may await the client's acknowledgement; 65,535 if absent. */
   readonly receiveMax: number;
-  /** The largest packet that the client takes, in bytes; 0xffff_ffff where unsaid. */
+  /** The largest packet that the client takes, in bytes; 0xffff_ffff if absent. */
   readonly packetBytesMax: number;
   /** The highest topic alias that may be sent to the client; 0 for none. */
   readonly topicAliasMax: number;
@@ -212,7 +212,7 @@ export interface DisconnectPacket {
   readonly kind: 'disconnect';
   /** 0 before MQTT 5. */
   readonly reasonCode: number;
-  /** Seconds; -1 where unsaid. */
+  /** The Session Expiry Interval in seconds, or -1 if absent. */
   readonly sessionExpirySeconds: number;
   readonly reasonString: string | null;
   readonly userProperties: readonly UserProperty[];
@@ -228,7 +228,7 @@ export interface AuthPacket {
   readonly userProperties: readonly UserProperty[];
 }
 
-/** What a client sends besides PUBLISH, the acknowledgements and PINGREQ. */
+/** A packet from a client other than PUBLISH, the acknowledgements and PINGREQ. */
 export type ControlPacket =
   | ConnectPacket
   | UnsupportedVersionPacket

@@ -76,7 +76,7 @@ export const AUTH_PROPERTIES: PropertySet = propertySet(
 
 const NO_USER_PROPERTIES: readonly UserProperty[] = [];
 
-/** What a property block said; an absent property has the value that the specification gives it. */
+/** The values of a property block. An absent property has the default that the specification gives it. */
 export class Properties {
   payloadFormat = -1;
   messageExpirySeconds = -1;
@@ -99,7 +99,7 @@ export class Properties {
   forwarded: Buffer = NO_BYTES;
 }
 
-/** ReadAcl a Property Length and the properties that it measures; what is wrong is left in `reader.violation`. */
+/** Reads a Property Length and the properties that it measures; what is wrong is left in `reader.violation`. */
 export function readProperties(reader: FieldReader, allowed: PropertySet): Properties {
   const into = new Properties();
   const length = reader.variableInteger();

@@ -24,7 +24,7 @@ export class OutgoingPublish {
   properties: Uint8Array = NO_BYTES;
   propertiesStart = 0;
   propertiesEnd = 0;
-  /** What is left of the message expiry interval, seconds; -1 for none [MQTT-3.3.2-6]. MQTT 5 only. */
+  /** The remaining message expiry interval in seconds, or -1 for none [MQTT-3.3.2-6]. MQTT 5 only. */
   expirySeconds = -1;
   /** One for each matching subscription that has one, 1 to 268,435,455 [MQTT-3.3.4-3]. MQTT 5 only. */
   subscriptionIds: readonly number[] = NO_IDS;
@@ -71,7 +71,7 @@ function remainingLength(publish: OutgoingPublish, propertyBytes: number): numbe
   return publish.version === 5 ? bytes + variableIntegerBytes(propertyBytes) + propertyBytes : bytes;
 }
 
-/** Of the property block without its length; 0 before MQTT 5. */
+/** Returns the size of the property block without its length field, or 0 before MQTT 5. */
 function propertyBlockBytes(publish: OutgoingPublish): number {
   if (publish.version !== 5) return 0;
   let bytes = publish.propertiesEnd - publish.propertiesStart;

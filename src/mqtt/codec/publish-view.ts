@@ -18,8 +18,8 @@ export class PublishView {
   /** The whole packet, fixed header included, is [packetStart, packetEnd). */
   packetStart = 0;
   packetEnd = 0;
-  /** The sink may take packets that follow, up to here, together with this one: it moves `packetEnd` behind them. */
-  runLimit = 0;
+  /** The offset up to which the sink may consume further packets as a burst. It then moves `packetEnd` past them. */
+  burstLimit = 0;
   headerByte = 0;
   qos = 0;
   dup = 0;
@@ -39,7 +39,7 @@ export class PublishView {
   messageExpirySeconds = -1;
   /** Where the expiry's four bytes lie (big-endian); -1 for none. */
   messageExpiryAt = -1;
-  /** -1 unsaid, 0 bytes, 1 UTF-8 [MQTT-3.3.2-4]. */
+  /** The Payload Format Indicator: -1 if absent, 0 for bytes, 1 for UTF-8 [MQTT-3.3.2-4]. */
   payloadFormat = -1;
   /** Both 0 where there is none; valid UTF-8 without wildcards. */
   responseTopicStart = 0;
@@ -54,7 +54,7 @@ export class PublishView {
   private topicAliasAt = -1;
 
   /**
-   * ReadAcl the PUBLISH at [packetStart, packetEnd), whose fixed header is right and whose variable header begins at
+   * Reads the PUBLISH at [packetStart, packetEnd), whose fixed header is right and whose variable header begins at
    * `bodyStart`. Returns what is wrong with it, or null.
    */
   read(
@@ -195,7 +195,8 @@ export class PublishView {
     const expiry = this.messageExpiryAt - 1;
     let from = start;
     let to = end;
-    // Each round takes off the end it lies at; two rounds, since taking one may uncover the other.
+    // Each round trims a property that lies at either end. Two rounds are needed, since trimming one may expose the
+    // other.
     for (let round = 0; round < 2; round++) {
       if (alias === from) from += ALIAS_BYTES;
       if (expiry === from) from += EXPIRY_BYTES;
@@ -251,7 +252,10 @@ const EXPIRY_BYTES = 5;
 const OUT_OF_BOUNDS = -1;
 const BAD_UTF8 = -2;
 
-/** Where the string whose length stands at `at` ends; negative when it has no end or is not UTF-8, or `at` is negative. */
+/**
+ * Returns the end of the string whose length field is at `at`. The result is negative if the string is truncated or not
+ * UTF-8, or if `at` is negative.
+ */
 function stringEnd(buffer: Buffer, at: number, end: number): number {
   if (at < 0) return at;
   if (at + 2 > end) return OUT_OF_BOUNDS;

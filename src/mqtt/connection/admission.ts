@@ -1,29 +1,29 @@
 /**
- * What the whole node admits, in memory that all its mqtt threads share: how many connections at once, and how many
- * CONNECT packets a second. A limit that is divided by the threads would not do: the kernel hands connections to
- * whichever thread is free, so one thread may get all of them, and a small limit's share may be less than one.
+ * Limits the connections and the CONNECT rate of the whole node, in memory that all mqtt threads share. Dividing a
+ * limit among the threads would not work: the kernel gives connections to whichever thread is free, so one thread may
+ * get all of them, and a thread's share of a small limit may be less than one.
  *
- * Connections. Each thread counts its own in a word of its own; a newcomer counts itself first, and withdraws when the
- * sum of all words is above the limit then. So the limit is never passed, whatever the threads do at once; of two that
- * ask for the last place in the same instant both may be refused. A thread that dies leaves its word behind: `vacate`
- * clears it.
+ * **Connections.** Each thread counts its connections in its own word. A new connection is counted first, and withdrawn
+ * if the sum of all words then exceeds the limit. The limit is therefore never exceeded, though two connections that
+ * race for the last slot may both be refused. `releaseThreadSlots` clears the word of a thread that has died.
  *
- * A client above the limit is told why, as MQTT has a way to: it may send its CONNECT, is answered 0x97 (quota
- * exceeded; MQTT 3: return code 3, server unavailable), and closed [MQTT-3.1.4-2], 3.2.2.2. Since such a connection
- * costs as much as any other for a moment, only `refusalsMax` of them exist in a thread; more are closed unheard.
+ * A client above the limit is told why: it may send its CONNECT, gets 0x97 (quota exceeded; in MQTT 3 return code 3,
+ * server unavailable), and is closed [MQTT-3.1.4-2], 3.2.2.2. Such a connection briefly costs as much as any other, so
+ * a thread has at most `refusalsMax` of them. Further ones are closed without being read.
  *
- * CONNECTs. One instant holds the rate: when the next CONNECT would be due if they came evenly. It is pushed on by
- * each, and one is let in while it is less than a second ahead; so a second's worth may come at once.
+ * **CONNECT rate.** One shared timestamp says when the next CONNECT would be due at an even rate. Each CONNECT advances
+ * it, and is admitted while it lies less than a second ahead. A second's worth of CONNECTs may therefore arrive at
+ * once.
  */
-import { PLACE, type Place, type Places } from './transport.js';
+import { type ConnectionSlots, SLOT, type Slot } from './transport.js';
 
-/** Clients of a thread that are being told that there is no place for them. */
+/** The most connections per thread that are kept open only to be told that the broker is full. */
 const REFUSALS_MAX = 64;
-/** A word of its own for each thread, on a cache line of its own. */
+/** Each thread's counter has a cache line to itself. */
 const LINE_BYTES = 64;
 const LINE_WORDS = LINE_BYTES / 4;
 const NANOSECONDS = 1_000_000_000;
-/** Each failure means that another thread's CONNECT was let in meanwhile. */
+/** Bounds the compare-and-swap loop. An attempt fails only if another thread has admitted a CONNECT meanwhile. */
 const RATE_ATTEMPTS_MAX = 1000;
 
 export interface AdmissionLimits {
@@ -31,19 +31,19 @@ export interface AdmissionLimits {
   readonly connectRatePerSecondMax: number;
 }
 
-/** Zeroed memory for so many mqtt threads. */
+/** Allocates the shared memory for `threads` mqtt threads. */
 export function admissionMemory(threads: number): SharedArrayBuffer {
   return new SharedArrayBuffer((1 + threads) * LINE_BYTES);
 }
 
-/** Gives back the places of a thread that has ended. */
+/** Releases the connection slots of a thread that has ended. */
 export function releaseThreadSlots(memory: SharedArrayBuffer, thread: number): void {
   Atomics.store(new Int32Array(memory), (1 + thread) * LINE_WORDS, 0);
 }
 
 /** One thread's view of the shared memory. */
 export class Admission implements ConnectionSlots {
-  /** Connections of this thread that got no place. */
+  /** The number of connections that this thread has refused at the limit. */
   refused = 0;
   private readonly limits: AdmissionLimits;
   private readonly nowNs: () => bigint;
@@ -54,7 +54,7 @@ export class Admission implements ConnectionSlots {
   private readonly intervalNs: bigint;
   private refusals = 0;
 
-  /** `nowNs`: a clock that all threads share and nobody sets, in nanoseconds. */
+  /** `nowNs` is a monotonic clock in nanoseconds that all threads share. */
   constructor(
     memory: SharedArrayBuffer,
     thread: number,
@@ -71,29 +71,29 @@ export class Admission implements ConnectionSlots {
     this.intervalNs = BigInt(Math.floor(NANOSECONDS / limits.connectRatePerSecondMax));
   }
 
-  take(): Place {
+  take(): Slot {
     Atomics.add(this.words, this.own, 1);
-    if (this.taken <= this.limits.connectionsMax) return PLACE.SEAT;
+    if (this.taken <= this.limits.connectionsMax) return SLOT.ADMITTED;
     Atomics.sub(this.words, this.own, 1);
     this.refused++;
-    if (this.refusals >= this.refusalsMax) return PLACE.NONE;
+    if (this.refusals >= this.refusalsMax) return SLOT.NONE;
     this.refusals++;
-    return PLACE.REFUSAL;
+    return SLOT.REFUSAL;
   }
 
-  giveBack(place: Place): void {
-    if (place === PLACE.SEAT) Atomics.sub(this.words, this.own, 1);
-    else if (place === PLACE.REFUSAL) this.refusals--;
+  release(slot: Slot): void {
+    if (slot === SLOT.ADMITTED) Atomics.sub(this.words, this.own, 1);
+    else if (slot === SLOT.REFUSAL) this.refusals--;
   }
 
-  /** Places taken in the whole node. */
+  /** Returns the number of slots in use on the whole node. */
   get taken(): number {
     let sum = 0;
     for (let at = LINE_WORDS; at < this.words.length; at += LINE_WORDS) sum += Atomics.load(this.words, at);
     return sum;
   }
 
-  /** One CONNECT of this second's; false when they are used up. */
+  /** Counts a CONNECT against the rate limit. Returns false if the limit is reached. */
   readonly takeConnect = (): boolean => {
     const { due, intervalNs } = this;
     const nowNs = this.nowNs();

@@ -2,18 +2,18 @@ import type { Log } from '../../base/env.js';
 import type { Connection } from './connection.js';
 import type { OnRejected } from './transport.js';
 
-/** Lines at level info that a thread writes a second; what comes beyond is counted in the next one. */
+/** The most info lines that a thread writes per second. The next line that is written counts the omitted ones. */
 const LINES_A_SECOND_MAX = 50;
 
-/** Who that is, for people who read the log. */
+/** Identifies a client in the log. */
 export interface ClientName {
   readonly clientId: string | undefined;
   readonly user: string | undefined;
 }
 
 /**
- * What the log tells of clients: at level info who is turned away or thrown out and why, at debug who comes and goes.
- * Thousands that try again and again do not fill the disk.
+ * Logs refused and disconnected clients with the reason at level info, and ordinary connects and disconnects at level
+ * debug. Info lines are rate-limited, so that thousands of retrying clients cannot fill the disk.
  */
 export class ClientLog {
   private readonly log: Log;
@@ -27,12 +27,12 @@ export class ClientLog {
     this.nowMs = nowMs;
   }
 
-  /** `fields`: a reason code of MQTT 5, and the clause where a rule was broken. */
-  turnedAway(connection: Connection, fields: object, why: string): void {
+  /** Logs a refused or disconnected client. `fields` holds the MQTT 5 reason code and, for a violation, the clause. */
+  rejected(connection: Connection, fields: object, why: string): void {
     this.info({ ...fields, ...nameOf(connection) }, why);
   }
 
-  /** Before anything of MQTT was said. */
+  /** Logs a connection that a listener rejected before any MQTT packet was read. */
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) =>
     this.info({ remoteAddress, remotePort }, why);
 
@@ -51,7 +51,7 @@ export class ClientLog {
     this.log.info(omitted === 0 ? fields : { ...fields, omitted }, why);
   }
 
-  comesOrGoes(connection: Connection, what: string): void {
+  lifecycle(connection: Connection, what: string): void {
     this.log.debug(nameOf(connection), what);
   }
 }

@@ -34,7 +34,7 @@ export class ConnectionTable {
   add(peer: Peer): Connection {
     this.lastId = (this.lastId % 0xffff_ffff) + 1;
     const connection = new Connection(this.shard, peer, this.lastId);
-    connection.place = this.list.push(connection) - 1;
+    connection.index = this.list.push(connection) - 1;
     this.byId.set(connection.id, connection);
     this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[peer.transport]]! += 1;
     return connection;
@@ -43,8 +43,8 @@ export class ConnectionTable {
   remove(connection: Connection): void {
     const last = this.list.pop()!;
     if (last !== connection) {
-      this.list[connection.place] = last;
-      last.place = connection.place;
+      this.list[connection.index] = last;
+      last.index = connection.index;
     }
     this.byId.delete(connection.id);
     this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.remote.transport]]! -= 1;
@@ -53,18 +53,18 @@ export class ConnectionTable {
   /** Checks the time-outs and permissions of the connections whose id modulo `TICKS_PER_ROUND` is `part`. */
   sweep(part: number, nowMs: number): void {
     const { list } = this;
-    const { rights, limits } = this.shard;
-    // Backwards, since a connection that is closed is replaced by the last one.
+    const { authVersions, limits } = this.shard;
+    // The loop runs backwards, because closing a connection moves the last one into its position.
     for (let i = list.length - 1; i >= 0; i--) {
       const connection = list[i];
       if (connection === undefined || connection.id % TICKS_PER_ROUND !== part) continue;
-      const silentMs = nowMs - connection.heardMs;
+      const silentMs = nowMs - connection.lastReceivedMs;
       const { session } = connection;
-      if (session !== null && session.rights !== rights) recheck(session, rights);
+      if (session !== null && session.authVersions !== authVersions) recheck(session, authVersions);
       if (session === null) {
         if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
-      } else if (connection.isHeld) {
-        connection.heardMs = nowMs; // we do not listen, so silence says nothing
+      } else if (connection.isPaused) {
+        connection.lastReceivedMs = nowMs; // Silence means nothing while reading is paused.
       } else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax) {
         connection.fail(
           REASON.keepAliveTimeout,
@@ -86,12 +86,12 @@ export class ConnectionTable {
    * Disconnects up to `countMax` clients that have a session, or every connection if `countMax` is left out. The oldest
    * go first, so that a client that has just reconnected is not sent away again.
    */
-  disconnectOldest(reasonCode: number, why: string, farewell: WillPolicy, countMax?: number): void {
+  disconnectOldest(reasonCode: number, why: string, willPolicy: WillPolicy, countMax?: number): void {
     let left = countMax ?? Number.POSITIVE_INFINITY;
     for (const connection of this.byId.values()) {
       if (countMax !== undefined && connection.session === null) continue;
       if (left-- <= 0) break;
-      connection.disconnect(reasonCode, why, farewell);
+      connection.disconnect(reasonCode, why, willPolicy);
     }
   }
 

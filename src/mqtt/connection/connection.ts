@@ -34,7 +34,7 @@ import {
 import type { PublishView } from '../codec/publish-view.js';
 import type { Publication } from '../publish/publication.js';
 import { Connect } from '../session/connect.js';
-import { endSession, type WillPolicy, onDisconnect } from '../session/disconnect.js';
+import { endSession, onDisconnect, type WillPolicy } from '../session/disconnect.js';
 import { decidePublish, receivePublish, receivePubrel } from '../session/publish-in.js';
 import { receiveAck, resumeSending } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
@@ -46,22 +46,22 @@ import type { ReceiveMemory } from './receive-memory.js';
 import type { Receiver } from './sender.js';
 import type { CloseCause, Gatherer, Peer, PeerHandler } from './transport.js';
 
-/** Why a client's bytes are not read for now; reading goes on when none holds. */
-const HOLD = { PUBLISHING: 1, RING: 2, CONNECTING: 4, CONTROL: 8, OUTPUT: 16, DECIDING: 32 } as const;
+/** The reasons for which reading from a client is paused. Reading resumes when no bit is set. */
+const PAUSE = { PUBLISHING: 1, RING: 2, CONNECTING: 4, CONTROL: 8, OUTPUT: 16, DECIDING: 32 } as const;
 /** SUBSCRIBE and UNSUBSCRIBE packets that may wait for their routes before reading stops. */
 const CONTROLS_MAX = 64;
 /** Deliveries stop at connectionBufferBytesMax; answers to the client's own packets may add as much again. */
 const BUFFERS_MAX = 2;
 
 /**
- * One client's bytes: in through the decoder, out through the outbox. It keeps time and order (first CONNECT, then
- * the session), and knows nothing of what messages mean.
+ * One client's connection: input passes through the decoder, and output through the outbox. It enforces the order of
+ * packets (CONNECT first) and records activity for the time-outs, but does not interpret messages.
  */
 export class Connection implements PeerHandler, PacketSink, Receiver {
   readonly shard: Shard;
   peer: Peer | null;
   readonly remote: Peer;
-  /** Unique within the shard; by it other threads name this connection. */
+  /** Identifies this connection to other threads. It is unique within the shard. */
   readonly id: number;
   tail: Extent | null = null;
   version: ProtocolVersion = 4;
@@ -71,34 +71,34 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   wantsProblems = true;
   session: Session | null = null;
   connect: Connect | null = null;
-  /** Place in the shard's list. */
-  place = -1;
-  /** Monotonic milliseconds of the last bytes received; of the acceptance at first. */
-  heardMs: number;
-  /** Silence after which the client is taken for gone; 0 never. */
+  /** The connection's position in the list of the `ConnectionTable`. */
+  index = -1;
+  /** The monotonic time of the last input or, before CONNACK, of the socket's acceptance. */
+  lastReceivedMs: number;
+  /** The keep-alive time-out, or 0 if there is none. */
   silenceMsMax = 0;
-  /** The socket has not taken everything; `onDrain` will come. */
+  /** True while the socket has unwritten output. `onDrain` follows. */
   blocked = false;
-  /** Something waits for this connection to take more. */
+  /** True if a sender waits for this connection's output to drain. */
   starved = false;
   stopped = false;
   private readonly decoder: Decoder;
-  private holds = 0;
+  private pauseReasons = 0;
   private controls = 0;
-  /** The client has said DISCONNECT. */
-  hasLeft = false;
+  /** True once the client has sent DISCONNECT. */
+  sentDisconnect = false;
 
   constructor(shard: Shard, peer: Peer, id: number) {
     this.shard = shard;
     this.peer = this.remote = peer;
     this.id = id;
     this.decoder = new Decoder(shard.limits);
-    this.heardMs = shard.monotonicMs();
+    this.lastReceivedMs = shard.monotonicMs();
   }
 
   // -- bytes in ----------------------------------------------------------------------------------------------
 
-  /** Who is at the other end, as far as it has said. */
+  /** Returns the client id and user name for the log, as far as they are known. */
   get client(): ClientName {
     const { session, connect } = this;
     if (session !== null) return { clientId: session.clientId, user: session.identity.user };
@@ -112,8 +112,8 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   onData(bytes: Buffer, start: number, end: number): void {
     if (this.peer === null) return;
     const nowMs = this.shard.beginTurn();
-    // Before CONNACK the time runs from the acceptance, however busily the client sends.
-    if (this.session !== null) this.heardMs = nowMs;
+    // Before CONNACK the time-out counts from the acceptance, however much the client sends.
+    if (this.session !== null) this.lastReceivedMs = nowMs;
     this.decoder.receive(bytes, this, start, end);
     if (this.decoder.holds) this.memory.keep();
     this.afterInput();
@@ -123,13 +123,13 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     this.shard.awaitGathered(gatherer);
   }
 
-  /** What was read may have filled a ring, or the way back to a client that does not read. */
+  /** Pauses reading if the input has filled a ring, or has filled the output of a client that does not read. */
   private afterInput(): void {
     const { shard } = this;
-    if (shard.congested) shard.holdReader(this);
+    if (shard.congested) shard.pauseForBackpressure(this);
     if (this.waitingBytes >= BUFFERS_MAX * shard.limits.connectionBufferBytesMax) {
       this.starved = true;
-      this.hold(HOLD.OUTPUT);
+      this.pause(PAUSE.OUTPUT);
     }
     shard.endTurn();
   }
@@ -138,7 +138,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     this.countReceived(PUBLISH);
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
-    if (this.shard.decides) decidePublish(this.session, view);
+    if (this.shard.hasAsyncAcl) decidePublish(this.session, view);
     else receivePublish(this.session, view);
   }
 
@@ -163,7 +163,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     this.countReceived(typeOf(packet));
     if (packet.kind === 'connect' || packet.kind === 'unsupported-version') {
       this.connect = new Connect(this);
-      this.hold(HOLD.CONNECTING);
+      this.pause(PAUSE.CONNECTING);
       this.connect.begin(packet);
     } else if (session === null) {
       if (packet.kind === 'auth' && this.connect !== null) continueAuthentication(this.connect, packet);
@@ -180,7 +180,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   onViolation(violation: Violation): void {
     const { version } = this.decoder;
     if (this.session === null && this.connect === null && version !== 0) {
-      // A CONNECT that was read just far enough to be answered.
+      // The decoder has read enough of a CONNECT to know the version, so the refusal can be a CONNACK.
       this.version = version;
       this.connect = new Connect(this);
     }
@@ -199,106 +199,111 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     values[BYTES_SENT + type]! += bytes;
   }
 
-  // -- reading held and released -----------------------------------------------------------------------------
+  // -- pausing and resuming input ----------------------------------------------------------------------------
 
-  private hold(reason: number): void {
+  private pause(reason: number): void {
     if (this.peer === null) return;
-    if (this.holds === 0) {
-      this.shard.counters.values[READ_PAUSES]! += reason === HOLD.CONNECTING ? 0 : 1;
+    if (this.pauseReasons === 0) {
+      this.shard.counters.values[READ_PAUSES]! += reason === PAUSE.CONNECTING ? 0 : 1;
       this.stopped = true;
       this.peer.pause();
     }
-    this.holds |= reason;
+    this.pauseReasons |= reason;
   }
 
-  private release(reason: number): void {
-    if ((this.holds & reason) === 0) return;
-    this.holds &= ~reason;
-    if (this.holds !== 0 || this.peer === null) return;
+  private resume(reason: number): void {
+    if ((this.pauseReasons & reason) === 0) return;
+    this.pauseReasons &= ~reason;
+    if (this.pauseReasons !== 0 || this.peer === null) return;
     this.stopped = false;
     this.peer.resume();
     this.decoder.resume(this);
     this.afterInput();
   }
 
-  /** The publisher has too much under way. */
-  holdReading(): void {
-    this.hold(HOLD.PUBLISHING);
+  /** Pauses reading because the client has too many messages pending. */
+  pausePublishing(): void {
+    this.pause(PAUSE.PUBLISHING);
   }
 
-  releaseReading(): void {
-    this.release(HOLD.PUBLISHING);
+  resumePublishing(): void {
+    this.resume(PAUSE.PUBLISHING);
   }
 
-  /** The authorizer takes its time. */
-  holdDeciding(): void {
-    this.hold(HOLD.DECIDING);
+  /** Pauses reading until the authorizer has answered. */
+  pauseForAuthorizer(): void {
+    this.pause(PAUSE.DECIDING);
   }
 
-  releaseDeciding(): void {
-    this.release(HOLD.DECIDING);
+  resumeAfterAuthorizer(): void {
+    this.resume(PAUSE.DECIDING);
   }
 
-  /** A ring to another thread is full. False when it is held for that already, or closed. */
-  holdForRing(): boolean {
-    if (this.peer === null || (this.holds & HOLD.RING) !== 0) return false;
-    this.hold(HOLD.RING);
+  /** Pauses reading because a ring or link is full. Returns false if it is already paused for that, or closed. */
+  pauseForBackpressure(): boolean {
+    if (this.peer === null || (this.pauseReasons & PAUSE.RING) !== 0) return false;
+    this.pause(PAUSE.RING);
     return true;
   }
 
-  /** Reading is stopped, and not because the client itself does not read. */
-  get isHeld(): boolean {
-    return (this.holds & ~HOLD.OUTPUT) !== 0;
+  /** True if reading is paused for a reason other than the client's own failure to read its output. */
+  get isPaused(): boolean {
+    return (this.pauseReasons & ~PAUSE.OUTPUT) !== 0;
   }
 
-  releaseFromRing(): void {
-    this.release(HOLD.RING);
+  resumeAfterBackpressure(): void {
+    this.resume(PAUSE.RING);
   }
 
-  /** CONNECT is answered, or wants an AUTH from the client. */
-  releaseConnecting(): void {
-    this.release(HOLD.CONNECTING);
+  /** Resumes reading after CONNACK or an AUTH challenge was sent. */
+  resumeAfterConnect(): void {
+    this.resume(PAUSE.CONNECTING);
   }
 
-  holdConnecting(): void {
-    this.hold(HOLD.CONNECTING);
+  pauseForConnect(): void {
+    this.pause(PAUSE.CONNECTING);
   }
 
-  /** A SUBSCRIBE or UNSUBSCRIBE is under way until `controlEnded`. */
+  /** Counts a SUBSCRIBE, UNSUBSCRIBE or AUTH as in progress until `controlEnded`. */
   controlBegan(): void {
-    if (++this.controls >= CONTROLS_MAX) this.hold(HOLD.CONTROL);
+    if (++this.controls >= CONTROLS_MAX) this.pause(PAUSE.CONTROL);
   }
 
   controlEnded(): void {
-    if (--this.controls < CONTROLS_MAX) this.release(HOLD.CONTROL);
+    if (--this.controls < CONTROLS_MAX) this.resume(PAUSE.CONTROL);
   }
 
   // -- bytes out ---------------------------------------------------------------------------------------------
 
-  /** So much waits for this socket that nothing more should be added. */
+  /** True if the connection is closed or its buffered output has reached the limit. */
   get isFull(): boolean {
     return this.peer === null || this.waitingBytes >= this.shard.limits.connectionBufferBytesMax;
   }
 
-  /** Sends a run in the bytes in which it came. False: this client needs other bytes, or has no room for all. */
-  passRun(run: Publication, ids: readonly number[] | null): boolean {
+  /**
+   * Sends a burst in its received bytes. Returns false if this client needs another encoding or lacks buffer space for
+   * all of it.
+   */
+  sendBurst(burst: Publication, ids: readonly number[] | null): boolean {
     const { limits, sender } = this.shard;
-    const hasRoom =
+    const hasCapacity =
       this.peer !== null &&
-      this.waitingBytes + run.passEnd - run.passStart <= limits.connectionBufferBytesMax;
-    return hasRoom && sender.passThrough(run, this, this.version === 5, 0, ids);
+      this.waitingBytes + burst.passEnd - burst.passStart <= limits.connectionBufferBytesMax;
+    return hasCapacity && sender.passThrough(burst, this, this.version === 5, 0, ids);
   }
 
-  /** Whether `passRun` will take so many bytes of packets like this one. */
-  takesRun({ passIsV5 }: Publication, bytes: number): boolean {
-    const room = Math.min(
+  /** Returns whether `sendBurst` would accept `bytes` bytes of packets like the given one. */
+  acceptsBurst({ passIsV5 }: Publication, bytes: number): boolean {
+    const capacity = Math.min(
       this.packetBytesMax,
       this.shard.limits.connectionBufferBytesMax - this.waitingBytes,
     );
-    return this.peer !== null && bytes <= room && passIsV5 === (this.version === 5) && this.aliases === null;
+    return (
+      this.peer !== null && bytes <= capacity && passIsV5 === (this.version === 5) && this.aliases === null
+    );
   }
 
-  /** Output that the kernel has not taken. */
+  /** Returns the bytes of output that the kernel has not taken. */
   private get waitingBytes(): number {
     const pending = this.blocked && this.peer !== null ? this.peer.pendingBytes : 0;
     return pending + (this.tail === null ? 0 : this.tail.total);
@@ -310,14 +315,14 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
 
   onDrain(): void {
     this.blocked = false;
-    this.onRoom();
+    this.onWritable();
   }
 
-  /** Everything is written: whoever was refused for want of room can go on. */
-  onRoom(): void {
+  /** Resumes the senders that were waiting, now that all output is written. */
+  onWritable(): void {
     this.starved = false;
     if (this.session !== null) resumeSending(this.session);
-    this.release(HOLD.OUTPUT);
+    this.resume(PAUSE.OUTPUT);
     this.shard.endTurn();
   }
 
@@ -332,14 +337,14 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     this.countSent(type, length);
   }
 
-  /** A whole packet of any other kind; null (too large for the client) sends nothing. */
+  /** Sends an encoded packet. Null, which stands for a packet too large for the client, sends nothing. */
   sendPacket(type: number, bytes: Buffer | null): void {
     if (bytes === null || this.peer === null) return;
     this.shard.outbox.append(this, bytes, 0, bytes.length);
     this.countSent(type, bytes.length);
   }
 
-  /** AUTH; one that is larger than the client takes ends the connection instead [MQTT-3.1.2-24]. */
+  /** Sends AUTH, or closes the connection if the packet exceeds the client's Maximum Packet Size [MQTT-3.1.2-24]. */
   sendAuth(auth: Auth): void {
     const bytes = encodeAuth(auth, this.packetBytesMax);
     const why = 'a step of the authentication is larger than the client takes';
@@ -347,19 +352,22 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     else this.sendPacket(AUTH, bytes);
   }
 
-  // -- the end -----------------------------------------------------------------------------------------------
+  // -- closing -----------------------------------------------------------------------------------------------
 
-  /** The client broke a rule, or we cannot go on with it: it is told why where its version can be, and closed. */
-  fail(reasonCode: number, clause: string, why: string, farewell: WillPolicy = 'keep-will'): void {
+  /**
+   * Closes the connection after a violation or a failure of the broker. The client is told the reason if its version
+   * allows.
+   */
+  fail(reasonCode: number, clause: string, why: string, willPolicy: WillPolicy = 'keep-will'): void {
     if (this.peer === null) return;
     this.shard.counters.values[VIOLATIONS + violationOf(reasonCode)]! += 1;
     if (this.session === null && this.connect !== null) return this.connect.refuse(reasonCode, why, clause);
-    this.shard.clientLog.turnedAway(this, { reasonCode, clause }, why);
-    this.disconnect(reasonCode, why, farewell);
+    this.shard.clientLog.rejected(this, { reasonCode, clause }, why);
+    this.disconnect(reasonCode, why, willPolicy);
   }
 
-  /** DISCONNECT from us where the version has it, then the end. */
-  disconnect(reasonCode: number, why: string, farewell: WillPolicy, by: number = ENDED_BY.SERVER): void {
+  /** Sends DISCONNECT to an MQTT 5 client that has a session, and closes the connection. */
+  disconnect(reasonCode: number, why: string, willPolicy: WillPolicy, by: number = ENDED_BY.SERVER): void {
     if (this.peer === null) return;
     if (this.version === 5 && this.session !== null) {
       const reasonString = this.wantsProblems ? why : undefined;
@@ -368,45 +376,48 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
       this.sendPacket(14, encodeDisconnect(5, disconnect, this.packetBytesMax));
     }
     this.shard.counters.values[DISCONNECTS + by]! += 1;
-    this.close(farewell);
+    this.close(willPolicy);
   }
 
-  /** Writes out what is queued and closes; `whenLeft`: the client sees it only when its session has been left. */
-  close(farewell: Farewell = 'keep-will', whenLeft = false): void {
+  /** Flushes the output and closes. With `afterDetach`, the socket stays open until the session has left the shard. */
+  close(willPolicy: WillPolicy = 'keep-will', afterDetach = false): void {
     const { peer } = this;
     if (peer === null) return;
     this.shard.outbox.flushOne(this);
-    this.gone(farewell);
-    if (whenLeft) this.shard.closingSessions.whenGone(this.id, () => peer.end(this.hasLeft));
-    else peer.end(this.hasLeft);
+    this.onClosed(willPolicy);
+    if (afterDetach) this.shard.closingSessions.whenGone(this.id, () => peer.end(this.sentDisconnect));
+    else peer.end(this.sentDisconnect);
   }
 
-  /** Another connection has claimed the client id [MQTT-3.1.4-3]. */
+  /** Disconnects the client because another connection has claimed its client id [MQTT-3.1.4-3]. */
   takenOver(): void {
     const why = 'another connection has this client identifier';
-    this.shard.clientLog.turnedAway(this, { reasonCode: REASON.sessionTakenOver }, why);
+    this.shard.clientLog.rejected(this, { reasonCode: REASON.sessionTakenOver }, why);
     this.disconnect(REASON.sessionTakenOver, why, 'keep-will', ENDED_BY.TAKEOVER);
   }
 
-  /** Other nodes did not reach this one, and have published the will: the client has to notice, and to come back. */
-  heldForDead(): void {
+  /**
+   * Disconnects the client so that it reconnects, because other nodes declared this node dead and have published its
+   * will.
+   */
+  declaredDead(): void {
     this.disconnect(REASON.serverBusy, 'this node was cut off from the others', 'drop-will');
   }
 
-  /** Somebody who may do so sends the client away. */
+  /** Disconnects the client at an operator's request. */
   kick(): void {
     this.disconnect(REASON.administrativeAction, 'the connection is ended by the operator', 'keep-will');
     this.shard.endTurn();
   }
 
-  /** No session within limits.connectTimeoutMs. */
+  /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */
   onConnectTimeout(): void {
     this.shard.counters.values[VIOLATIONS + VIOLATION.CONNECT_TIMEOUT]! += 1;
-    this.shard.clientLog.turnedAway(this, {}, 'no session was opened within limits.connectTimeoutMs');
+    this.shard.clientLog.rejected(this, {}, 'no session was opened within limits.connectTimeoutMs');
     this.close();
   }
 
-  /** The shard is broken: whatever the socket still says is not heard. */
+  /** Ignores all further events of the socket, because the shard has failed. */
   halt(): void {
     this.peer = null;
     this.stopped = true;
@@ -415,23 +426,23 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   onClose(_cause: CloseCause | undefined): void {
     if (this.peer === null) return;
     this.shard.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;
-    this.gone('keep-will');
+    this.onClosed('keep-will');
     this.shard.endTurn();
   }
 
-  private gone(farewell: Farewell): void {
+  private onClosed(willPolicy: WillPolicy): void {
     this.peer = null;
     this.stopped = true;
     this.decoder.close();
     const { session, connect } = this;
-    if (session !== null) this.shard.clientLog.comesOrGoes(this, 'a client has gone');
+    if (session !== null) this.shard.clientLog.lifecycle(this, 'a client has gone');
     this.session = null;
     this.connect = null;
     this.shard.connections.remove(this);
     if (session !== null) {
-      // What a session that persists had subscribed to is to be stored before it is left.
+      // A persistent session's pending SUBSCRIBE packets must reach the inbox before the detach.
       if (session.inboxConsumer !== null) session.beginSteps();
-      endSession(session, farewell);
+      endSession(session, willPolicy);
       this.shard.observer?.disconnected?.(session.identity);
     } else connect?.abandon();
   }

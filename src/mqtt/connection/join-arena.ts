@@ -1,15 +1,15 @@
-/** Room for the joins of one turn; what does not fit gets memory of its own. */
+/** The space for one turn's joined output. Output that does not fit gets its own buffer. */
 const ARENA_BYTES = 1024 * 1024;
-/** Arenas that unfinished writes keep alive; above this there is none until some are free. */
+/** The most arenas that unfinished writes may keep alive. At this limit no arena is used until some are collected. */
 const PINNED_MAX = 8;
 
 /**
- * Memory for bytes that are joined and written in one turn, used again in the next.
+ * Memory for output that is joined and written within one turn. The next turn reuses it.
  *
- * A fan-in of 4 million messages a second joins 300 MB a second. As buffers of their own these are garbage outside
- * of the heap, which the collector answers with full collections: 0.25 µs a message fell to 0.20 with this arena
- * (200 publishers to one subscriber, 2-core AMD EPYC, Node.js 20.20). When the kernel has not taken all of a write,
- * its bytes must stay: that arena is left to the collector, and another takes its place.
+ * A fan-in of 4 million messages a second joins 300 MB a second. As separate buffers this is off-heap garbage, which
+ * triggers full collections: the arena reduced the CPU per message from 0.25 to 0.20 µs (200 publishers to one
+ * subscriber, 2-core AMD EPYC, Node.js 20.20). If the kernel does not take a whole write, its bytes must stay, so that
+ * arena is left to the garbage collector and a new one replaces it.
  */
 export class JoinArena {
   private arena: Buffer | null = null;
@@ -17,7 +17,7 @@ export class JoinArena {
   private isPinned = false;
   private pinned: WeakRef<ArrayBufferLike>[] = [];
 
-  /** `length` bytes that are good until `endTurn`, or for as long as they are held after `pin`. */
+  /** Returns `length` bytes that are valid until `endTurn`, or indefinitely after `pin`. */
   take(length: number): Buffer {
     const { arena } = this;
     if (arena === null || this.used + length > ARENA_BYTES) return Buffer.allocUnsafeSlow(length);
@@ -26,12 +26,12 @@ export class JoinArena {
     return arena.subarray(start, this.used);
   }
 
-  /** These bytes are still needed after the turn; they may be from elsewhere. */
+  /** Keeps `bytes` valid beyond this turn. It does nothing if they are not in the arena. */
   pin(bytes: Buffer): void {
     if (bytes.buffer === this.arena?.buffer) this.isPinned = true;
   }
 
-  /** Nothing that was taken is needed any more, but for what was pinned. */
+  /** Makes the arena reusable, or replaces it if some of its bytes are pinned. */
   endTurn(): void {
     this.used = 0;
     if (this.arena !== null && !this.isPinned) return;

@@ -4,15 +4,14 @@ import { ReceiveMemory } from './receive-memory.js';
 import type { Peer } from './transport.js';
 
 /**
- * What one event-loop turn has for a connection, written once at the turn's end.
+ * A range of bytes in a connection's output. The output of one turn is written once, at the end of the turn.
  *
- * A queue of output is a path in a tree: each node holds one extent of bytes, and the last child is remembered.
- * A thousand subscribers of one topic walk the same path, so each append is two comparisons, and the bytes of
- * the whole path are joined once and shared by all of them. Extents that touch each other in one buffer grow
- * together, so messages passed through unchanged are never copied; one that a single writer walks grows in place.
- * The tree lives for one turn.
+ * A connection's output is a path in a tree: each node holds one extent and remembers its latest child. A thousand
+ * subscribers of one topic walk the same path, so each append is two comparisons, and the bytes of the whole path are
+ * joined once and shared by all of them. Adjacent extents of one buffer are merged, so messages that pass through
+ * unchanged are never copied. An extent with a single writer grows in place. The tree lasts for one turn.
  *
- * Why so: the kernel's send is the dear thing (DESIGN.md), and a private queue per connection costs an
+ * The reason is that the kernel's send is the most expensive step, and a private queue per connection would cost an
  * allocation and a copy per message and subscriber.
  */
 export class Extent {
@@ -22,7 +21,7 @@ export class Extent {
   end: number;
   /** Bytes from the root to here. */
   total: number;
-  /** More than one writer's path has come here, so it must stay as it is. */
+  /** True if more than one writer's path includes this extent, which then must not grow. */
   shared = false;
   joined: Buffer | null = null;
   nextBuffer: Buffer | null = null;
@@ -38,19 +37,19 @@ export class Extent {
   }
 }
 
-/** A connection's output. `peer` is null once it is closed: what is appended then goes nowhere. */
+/** A connection's output. `peer` is null once the connection is closed, and appended bytes are then discarded. */
 export interface Writer {
   peer: Peer | null;
   /** Output of this turn; null when there is none. */
   tail: Extent | null;
-  /** The kernel has not taken all that was written before. */
+  /** True while the kernel has not taken all earlier writes. */
   readonly blocked: boolean;
   /** Called when a write left bytes waiting for the kernel. */
   onBlocked(pendingBytes: number): void;
-  /** Somebody waits until all is written. */
+  /** True if a sender waits for the output to drain. */
   readonly starved: boolean;
-  /** Called when a write left nothing waiting and somebody waits for that. */
-  onRoom(): void;
+  /** Called when the kernel has taken a whole write while `starved` is set. */
+  onWritable(): void;
 }
 
 export class Outbox {
@@ -59,7 +58,7 @@ export class Outbox {
   private spare: Writer[] = [];
   private readonly schedule: () => void;
   private readonly arena = new JoinArena();
-  /** What came in this turn; most of what goes out lies there. */
+  /** Holds this turn's input, which most of the output refers to. */
   readonly received = new ReceiveMemory();
   /** Writes handed to the transports and bytes in them, since the start. */
   writes = 0;
@@ -98,17 +97,17 @@ export class Outbox {
     writer.tail = next;
   }
 
-  /** Writes out one connection now, ahead of the turn's end: before it is closed. */
+  /** Writes one connection's output now instead of at the end of the turn, because it is about to be closed. */
   flushOne(writer: Writer): void {
     const tail = writer.tail;
     if (tail === null || tail === this.root || writer.peer === null) return;
     writer.tail = this.root; // stays on the dirty list
-    // Of the arena nothing may be taken here: this tree may outlive the flush that is under way.
+    // The arena must not be used here, because this tree may outlive a flush that is in progress.
     if (tail.joined === null) tail.joined = join(tail, null);
     this.write(writer, writer.peer, tail.joined);
   }
 
-  /** The turn's end: one write per connection that has output. */
+  /** Ends the turn with one write per connection that has output. */
   flush(): void {
     const { dirty } = this;
     this.dirty = this.spare;
@@ -118,7 +117,7 @@ export class Outbox {
       const tail = writer.tail!;
       writer.tail = null;
       if (tail.previous === null || writer.peer === null) continue;
-      // What waits behind earlier bytes would hold a whole arena.
+      // Output for a blocked socket gets its own buffer, because it would pin a whole arena.
       if (tail.joined === null) tail.joined = join(tail, writer.blocked ? null : this.arena);
       this.write(writer, writer.peer, tail.joined);
     }
@@ -136,7 +135,7 @@ export class Outbox {
       this.arena.pin(bytes);
       this.received.pin(bytes);
       writer.onBlocked(pending);
-    } else if (writer.starved) writer.onRoom();
+    } else if (writer.starved) writer.onWritable();
   }
 }
 
@@ -145,7 +144,7 @@ function join(tail: Extent, arena: JoinArena | null): Buffer {
   const joined = arena === null ? Buffer.allocUnsafeSlow(tail.total) : arena.take(tail.total);
   for (let extent = tail; extent.previous !== null; extent = extent.previous) {
     const at = extent.previous.total;
-    // Whoever has a joined prefix already saves the walk.
+    // A prefix that is already joined is copied whole, which ends the walk.
     if (extent.joined !== null) {
       joined.set(extent.joined, 0);
       break;

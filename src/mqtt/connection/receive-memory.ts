@@ -3,60 +3,62 @@ import { viewOf, WordCopy } from '../../base/word-copy.js';
 
 /** Bytes of one slab. */
 const SLAB_BYTES = 256 * 1024;
-/** Slabs that wait to be used again; with the one in use 2 MiB a thread. */
+/** The most spare slabs. Together with the slab in use they take 2 MiB per thread. */
 const SPARE_MAX = 7;
-/** Below this a loop beats the call into the engine's copy. Bytes. */
+/** Up to this many bytes, a loop is faster than the engine's copy. */
 const LOOP_BYTES_MAX = 32;
 
-/** Slabs that wait for their loans to end; more are left to the collector. */
+/** The most full slabs that wait for their loans to end. Further ones are left to the garbage collector. */
 const LENT_MAX = 16;
-/** Far more loans than a slab can have. */
+/** A loan count that never falls to 0. It marks a slab that must not be reused. */
 const FOR_EVER = 2 ** 29;
 
-/** Who still reads in a slab. */
+/** Counts the borrowers that still read from a slab. */
 export interface Loans {
   open: number;
 }
 
 /**
- * Memory for what clients send, used again in each turn.
+ * The memory into which input is copied. Each turn reuses it.
  *
- * A message is nearly always decoded, routed and written within the turn in which it came, so the bytes need not
- * outlive it. Whoever does hold on to some of them says `keep`: a publication that waits, bytes that are not decoded yet,
- * a write that the kernel has not taken whole. (What control packets say is copied.) What came in that turn
- * is then left to the collector, and the slab goes on behind it. Left to the collector each time, as it was before,
- * 300 MB a second meant eight full collections a second. So whoever can say when it is done says `lend` instead.
+ * A message is nearly always decoded, routed and written within the turn in which it arrived, so its bytes need not
+ * outlive the turn. Code that holds on to them calls `keep`: for a publication that waits, for bytes that are not
+ * decoded yet, or for a write that the kernel has not taken whole. (The fields of control packets are copied.) That
+ * turn's input is then left to the garbage collector, and the slab continues after it. Doing so in every turn costs
+ * eight full collections a second at 300 MB a second, so code that can report when it is done calls `lend` instead.
  *
- * All connections share the slab, so what many publishers send to one subscriber lies there in one piece, and leaves
- * without being joined.
+ * All connections share the slab, so the messages of many publishers to one subscriber are contiguous and need no
+ * joining.
  *
- * CPU a message before and with it, medians of alternating runs (2-core AMD EPYC, Node.js 20.20): 200 publishers to one
- * subscriber 0.28 and 0.20 µs, 200 pairs at QoS 0 0.32 and 0.26.
+ * CPU per message without and with this class, in medians of alternating runs (2-core AMD EPYC, Node.js 20.20): 0.28
+ * and 0.20 µs for 200 publishers to one subscriber, and 0.32 and 0.26 µs for 200 pairs at QoS 0.
  */
 export class ReceiveMemory {
-  /** Where the last `take` put its bytes. */
+  /** The slab into which the last `take` copied its bytes. */
   bytes: Buffer = Buffer.allocUnsafeSlow(SLAB_BYTES);
-  /** The same, for reading words at any place. */
+  /** A view of `bytes` for reading words at any offset. */
   words = viewOf(this.bytes);
-  /** Another number whenever `bytes` is another slab, or may be written over: what lay where holds for one page. */
+  /**
+   * Changes whenever `bytes` is replaced or may be overwritten. A remembered offset is valid only for the same page.
+   */
   page = 0;
   private used = 0;
-  /** Where this turn began, and whatever it filled besides. */
+  /** The slab and offset at which this turn began. `filled` lists the other slabs that the turn has filled. */
   private first: Buffer = this.bytes;
   private firstUsed = 0;
   private filled: Buffer[] = [];
   private spare: Buffer[] = [];
   private isKept = false;
   private isLent = false;
-  /** Without end where something is kept. */
+  /** The loans of each slab. The count is FOR_EVER if some of the slab's bytes are kept. */
   private readonly loans = new WeakMap<Buffer, Loans>();
-  /** Full, the oldest first. */
+  /** The full slabs that wait for their loans to end, oldest first. */
   private readonly lent: Buffer[] = [];
   private readonly copier = new WordCopy();
 
   /**
-   * Copies the first `length` bytes of `source` (256 KiB at most) to `bytes`, good for this turn; returns where they
-   * begin there.
+   * Copies the first `length` bytes of `source` (at most 256 KiB) into `bytes` and returns their offset. They are valid
+   * for this turn.
    */
   take(source: Uint8Array, length: number): number {
     const used = this.reserve(length);
@@ -66,7 +68,7 @@ export class ReceiveMemory {
     return used;
   }
 
-  /** The same for a part of `source`. */
+  /** Like `take`, but copies the range [start, end) of `source`. */
   takePart(source: Uint8Array, start: number, end: number): number {
     const used = this.reserve(end - start);
     this.copier.copy(source, start, end, this.bytes, this.words, used);
@@ -75,18 +77,20 @@ export class ReceiveMemory {
 
   private reserve(length: number): number {
     assert(length <= SLAB_BYTES, 'a read is smaller than a slab');
-    if (this.used + length > SLAB_BYTES) this.turnPage();
+    if (this.used + length > SLAB_BYTES) this.nextSlab();
     const { used } = this;
     this.used = used + length;
     return used;
   }
 
-  /** Somebody refers to what came in this turn for longer than it lasts. */
+  /** Prevents this turn's input from ever being overwritten. */
   keep(): void {
     this.isKept = true;
   }
 
-  /** As `keep`, until the borrower counts `open` down; for ever if this gives null. */
+  /**
+   * Protects this turn's input until the borrower decrements `open`. If this returns null, the input is kept for good.
+   */
   lend(slab: Buffer): Loans | null {
     if (slab !== this.bytes) {
       this.keep();
@@ -104,29 +108,29 @@ export class ReceiveMemory {
     return loans;
   }
 
-  /** Something of this turn stays in the slab. */
-  private leave(slab: Buffer): void {
+  /** Records that a slab holds kept or lent bytes of this turn, so that it is not reused too early. */
+  private retire(slab: Buffer): void {
     const loans = this.loansOf(slab);
     if (this.isKept) loans.open = FOR_EVER;
     if (slab !== this.bytes && loans.open < FOR_EVER / 2 && this.lent.push(slab) > LENT_MAX)
       this.lent.shift();
   }
 
-  /** `keep`, if these bytes are any that came in this turn. */
+  /** Keeps this turn's input if `bytes` lies in one of this turn's slabs. */
   pin(bytes: Buffer): void {
     const { buffer } = bytes;
     if (this.bytes.buffer === buffer || this.first.buffer === buffer) this.isKept = true;
     else for (const slab of this.filled) if (slab.buffer === buffer) this.isKept = true;
   }
 
-  /** All that came is written, or kept. */
+  /** Frees this turn's input for reuse, unless it is kept or lent. All output must have been written. */
   endTurn(): void {
     const { filled, spare } = this;
     this.page++;
     if (this.isKept || this.isLent) {
-      this.leave(this.first);
-      for (const slab of filled) this.leave(slab);
-      this.leave(this.bytes);
+      this.retire(this.first);
+      for (const slab of filled) this.retire(slab);
+      this.retire(this.bytes);
       this.isKept = this.isLent = false;
       this.first = this.bytes;
       this.firstUsed = this.used;
@@ -142,7 +146,7 @@ export class ReceiveMemory {
     filled.length = 0;
   }
 
-  private turnPage(): void {
+  private nextSlab(): void {
     if (this.bytes !== this.first) this.filled.push(this.bytes);
     const repaid = this.lent.findIndex(slab => this.loansOf(slab).open === 0);
     this.bytes =
@@ -153,7 +157,10 @@ export class ReceiveMemory {
   }
 }
 
-/** Whether the `length` bytes at `a` and at `b` are the same; 4 at least, so that words can overlap at the end. */
+/**
+ * Compares `length` bytes at offsets `a` and `b`. The length must be at least 4, because the last word may overlap the
+ * one before.
+ */
 export function sameWords(words: DataView, a: number, b: number, length: number): boolean {
   const last = length - 4;
   for (let i = 0; i < last; i += 4) if (words.getInt32(a + i) !== words.getInt32(b + i)) return false;

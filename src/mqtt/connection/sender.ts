@@ -18,7 +18,7 @@ const NO_IDS: readonly number[] = [];
 const SLAB_BYTES = 256 * 1024;
 const ACK_SLAB_BYTES = 16 * 1024;
 
-/** What a receiver's connection settled at CONNECT, and its topic aliases. */
+/** The settings that a connection negotiated at CONNECT, and its outgoing topic aliases. */
 export interface Receiver extends Writer {
   readonly version: ProtocolVersion;
   /** The client's Maximum Packet Size in bytes. */
@@ -29,19 +29,24 @@ export interface Receiver extends Writer {
 }
 
 /**
- * Turns publications into packets on connections. The last encoding of a publication is remembered, so receivers
- * with the same wants (version, QoS, RETAIN, packet id, alias, identifiers) share bytes; subscribers that began
- * together even share packet ids. A QoS 0 PUBLISH goes out in the very bytes in which it came. One of QoS 1 or 2 does
- * so too, once: its first receiver's flags and packet id are written over those that it came with. So what one client
- * sends to another is not copied at any QoS, and leaves in one piece: 200 pairs at QoS 1 took 0.53 µs of CPU a message
- * instead of 0.68 (medians of alternating runs, 2-core AMD EPYC, Node.js 20.20).
+ * Encodes publications as PUBLISH packets and appends them to connections. A publication remembers its last encoding,
+ * so receivers that need the same one (version, QoS, RETAIN, packet id, alias, identifiers) share the bytes.
+ * Subscribers that started together even share packet ids.
+ *
+ * A QoS 0 PUBLISH is sent in the bytes in which it arrived. So is a QoS 1 or 2 PUBLISH for its first receiver, whose
+ * flags and packet id overwrite the publisher's. A message from one client to another is therefore not copied at any
+ * QoS, and leaves in one piece: 200 pairs at QoS 1 took 0.53 µs of CPU per message instead of 0.68 (medians of
+ * alternating runs, 2-core AMD EPYC, Node.js 20.20).
  */
 export class Sender {
   private readonly outbox: Outbox;
   private readonly counters: CounterBlock;
   private readonly outgoing = new OutgoingPublish();
   private readonly slab = new Slab(SLAB_BYTES);
-  /** Acknowledgements lie apart, so that the messages of one receiver touch each other and leave without a copy. */
+  /**
+   * Acknowledgements have their own slab, so that one receiver's messages stay adjacent and can be written without a
+   * copy.
+   */
   readonly acks = new Slab(ACK_SLAB_BYTES);
   /** Wall clock of this turn, milliseconds. */
   nowMs = 0;
@@ -52,8 +57,9 @@ export class Sender {
   }
 
   /**
-   * Appends the message to the receiver's output. `retain` is the flag to send, `dup` likewise (0 or 1). False when
-   * it is larger than the client takes and so counts as delivered [MQTT-3.1.2-25], or has expired [MQTT-3.3.2-5].
+   * Appends the message to the receiver's output. `retain` and `dup` are the flags to send (0 or 1). Returns false if
+   * the message exceeds the client's Maximum Packet Size and so counts as delivered [MQTT-3.1.2-25], or has expired
+   * [MQTT-3.3.2-5].
    */
   send(
     publication: Publication,
@@ -65,7 +71,7 @@ export class Sender {
     ids: readonly number[] | null,
   ): boolean {
     const isV5 = receiver.version === 5;
-    // What was sent before is completed, expired or not [MQTT-4.3.3-7].
+    // A redelivery is sent even if the message has expired [MQTT-4.3.3-7].
     if (dup === 0 && publication.expirySeconds >= 0 && publication.remainingSeconds(this.nowMs) === 0) {
       this.counters.values[DROPS + DROP.EXPIRED]! += 1;
       return false;
@@ -97,7 +103,7 @@ export class Sender {
       this.counters.values[DROPS + DROP.TOO_LARGE]! += 1;
       return false;
     }
-    // An alias that is being set holds from here on, in the order of the bytes.
+    // A new alias is valid from this packet on.
     if (alias < 0) receiver.aliases!.set(publicationTopic(publication), -alias);
     this.outbox.append(receiver, publication.memoBuffer, memoStart, memoEnd);
     this.count(qos, memoEnd - memoStart, publication);
@@ -105,7 +111,7 @@ export class Sender {
     return true;
   }
 
-  /** QoS 0, or a run, in the bytes in which it came; false if the receiver needs others. */
+  /** Sends a QoS 0 message or a burst in its received bytes. Returns false if the receiver needs another encoding. */
   passThrough(
     publication: Publication,
     receiver: Receiver,
@@ -166,7 +172,10 @@ export class Sender {
   }
 }
 
-/** Makes the bytes in which a QoS 1 or 2 PUBLISH came those for one packet id; from here on they stay as they are. */
+/**
+ * Overwrites the flags and packet id in a received QoS 1 or 2 PUBLISH. The bytes cannot be rewritten for a second
+ * receiver.
+ */
 function rewrite(publication: Publication, qos: number, packetId: number, dup: number, retain: number): void {
   const { buffer, passStart, passEnd, passIdAt } = publication;
   buffer[passStart] = (PUBLISH << 4) | (dup << 3) | (qos << 1) | retain;
@@ -182,7 +191,7 @@ function publicationTopic(publication: Publication): string {
   return publication.topic?.name ?? publication.topicBytes.toString('utf8');
 }
 
-/** The alias to use: positive when it stands for the topic, negative when it is to be set, 0 when there is none. */
+/** Returns the topic's alias if it has one, the negated alias if this packet is to set it, or 0 if no alias is free. */
 function aliasOf(receiver: Receiver, publication: Publication): number {
   const aliases = receiver.aliases!;
   const known = aliases.get(publicationTopic(publication));

@@ -1,9 +1,9 @@
 /**
- * Memory that encoded packets are cut from, one after the other. A slab that is used up is left to those who still
- * refer to it, and a new one begun.
+ * A bump allocator for encoded packets. When a slab is full, a new one is started, and the old one lives while packets
+ * refer to it.
  */
 export class Slab {
-  /** Where the last `reserve` made room. */
+  /** The buffer in which the last `reserve` allocated. */
   buffer: Buffer;
   private current: Buffer;
   private used = 0;
@@ -12,7 +12,7 @@ export class Slab {
     this.buffer = this.current = Buffer.allocUnsafeSlow(bytes);
   }
 
-  /** Makes room for `length` bytes in `buffer`; returns where. A large packet gets memory of its own. */
+  /** Allocates `length` bytes in `buffer` and returns their offset. A large packet gets its own buffer. */
   reserve(length: number): number {
     const { current } = this;
     if (length > current.length >> 2) {
@@ -29,7 +29,7 @@ export class Slab {
     return at;
   }
 
-  /** Less was needed than reserved just now. */
+  /** Returns the last `count` bytes of the latest reservation, which were not needed. */
   giveBack(count: number): void {
     if (this.buffer === this.current) this.used -= count;
   }

@@ -1,35 +1,31 @@
 /**
- * What a connection sees of its socket: bytes in, bytes out, and no more. TCP, TLS, WS and WSS are
- * implementations under `io/`; one contract suite (`test/contract/transport.contract.ts`) holds them all to
- * what is said here.
+ * The interface between a connection and its socket: bytes in and bytes out. TCP, TLS, WS and WSS implement it under
+ * `io/`, and one contract suite (`test/contract/transport.contract.ts`) tests them all against these rules.
  *
- * Everything on the data path is a plain synchronous call. There are no events, promises or closures per
- * packet: an accepted socket is one `Peer`, what the acceptor returns for it is one `PeerHandler`, and each
- * side calls the other's methods.
+ * Everything on the data path is a plain synchronous call, without events, promises or closures per packet. An accepted
+ * socket is one `Peer`, the acceptor returns one `PeerHandler` for it, and each calls the other's methods.
  *
  * - **Ownership of bytes.** Bytes given to `onData` belong to the receiver: the transport has copied them into the
- *   receiver's own memory, or will never write into that buffer again. Either may hold other bytes as well. Bytes
- *   given to `write` must not change until they are written; a receiver may share one buffer between any number
- *   of peers.
- * - **Re-entrancy.** `write`, `pause`, `resume`, `end` and `destroy` may be called from within any of the
- *   handler's methods. `onData`, `onDrain` and `onClose` are never called from within `write`, `pause`,
- *   `resume`, `end` or `destroy`, and never from within the acceptor: they come in a later turn (microtask or
- *   event) of the loop.
- * - **The end.** `onClose` comes exactly once for each accepted peer, whoever closed it and for whatever
- *   reason; afterwards nothing more is called, and every method of the peer is a harmless no-op.
- * - **Half-close.** A client that shuts its sending side is treated as gone: what is pending is still
- *   flushed (within the time limit of `end`), then the socket is closed. MQTT has no half-open state.
- * - **Bounds.** A peer never drops bytes and never bounds `pendingBytes` by itself: the caller stops writing
- *   above its own limit. `end` and a half-closed peer are closed after `endTimeoutMs` whatever is pending.
+ *   receiver's memory, or will never write into that buffer again. The buffer may hold other bytes as well. Bytes given
+ *   to `write` must not change until they are written; one buffer may be shared between any number of peers.
+ * - **Re-entrancy.** `write`, `pause`, `resume`, `end` and `destroy` may be called from within any of the handler's
+ *   methods. `onData`, `onDrain` and `onClose` are never called from within those five or from within the acceptor:
+ *   they come in a later microtask or event of the loop.
+ * - **Closing.** `onClose` is called exactly once for each accepted peer, whichever side closed and for whatever
+ *   reason. Afterwards nothing more is called, and every method of the peer does nothing.
+ * - **Half-close.** A client that shuts down its sending side is treated as gone: pending output is still flushed
+ *   (within the time limit of `end`), and then the socket is closed. MQTT has no half-open state.
+ * - **Bounds.** A peer never drops bytes and does not limit `pendingBytes`; the caller stops writing above its own
+ *   limit. An ended or half-closed peer is closed after `endTimeoutMs`, even if output is pending.
  */
 
 import type { TlsFiles } from '../io/tls-files.js';
 import type { ReceiveMemory } from './receive-memory.js';
 
-/** Which way a connection came in; also the `transport` label of metrics. */
+/** The transport of a connection. It is also the `transport` label of metrics. */
 export type TransportName = 'tcp' | 'tls' | 'ws' | 'wss';
 
-/** What a client's own TLS certificate says, verified against the listener's authorities. */
+/** The fields of a client's TLS certificate, which was verified against the listener's authorities. */
 export interface PeerCertificate {
   /** Subject common name; empty when the certificate has none. */
   readonly commonName: string;
@@ -39,35 +35,35 @@ export interface PeerCertificate {
   readonly serialNumber: string;
 }
 
-/** One accepted connection, seen from above. */
+/** The socket of one accepted connection. */
 export interface Peer {
   readonly transport: TransportName;
-  /** The client's address in text, IPv4 inside IPv6 shown as IPv4; the real one behind a PROXY protocol. */
+  /** The client's address, from the PROXY header if there is one. An IPv4-mapped IPv6 address is shown as IPv4. */
   readonly remoteAddress: string;
   /** The client's port, or 0 where the transport does not tell (WS and WSS). */
   readonly remotePort: number;
   /** Present only on TLS, when the listener asked for a client certificate and a valid one came. */
   readonly certificate: PeerCertificate | undefined;
-  /** False for one above the limit ({@link PLACE}.REFUSAL): its CONNECT is to be refused. */
+  /** False for a connection above the limit ({@link SLOT}.REFUSAL), whose CONNECT must be refused. */
   readonly admitted: boolean;
   /** Bytes accepted by `write` that the kernel has not taken yet. */
   readonly pendingBytes: number;
   /**
-   * Hands bytes over, in order. Returns `pendingBytes` afterwards: 0 when the kernel has everything, and the memory
-   * may be written to again. TLS completes
-   * a write in the loop's next turn, so there it is never 0, and `onDrain` follows.
+   * Writes bytes in order, and returns `pendingBytes` afterwards. A result of 0 means that the kernel has everything
+   * and the memory may be reused. TLS completes a write in the loop's next turn, so it never returns 0, and `onDrain`
+   * follows.
    */
   write(bytes: Buffer): number;
   /**
-   * Stops reading: nothing is delivered until `resume`. TCP and TLS leave the rest to the kernel, so the client is
-   * slowed down. WS and WSS cannot: what arrives is held up to a bound, and beyond it the client is cut off
+   * Stops delivering input until `resume`. TCP and TLS leave further input in the kernel, which slows the client down.
+   * With uWebSockets.js that is impossible: input is buffered up to a limit, beyond which the client is disconnected
    * (`io/ws.ts`).
    */
   pause(): void;
   resume(): void;
   /**
-   * Flushes what is pending, then closes; gives up and destroys after the listener's `endTimeoutMs`. `hasLeft`: the client
-   * sends nothing more, so its end need not be waited for.
+   * Flushes pending output and closes, or destroys the socket after the listener's `endTimeoutMs`. With `hasLeft`, the
+   * client will send nothing more, so its FIN is not awaited.
    */
   end(hasLeft?: boolean): void;
   /** Closes at once; pending bytes are dropped. */
@@ -83,29 +79,29 @@ export type CloseCause =
   /** The client kept sending far beyond `pause`, or `end` could not flush in time. */
   | { readonly kind: 'limit'; readonly reason: string };
 
-/** A transport that puts together what comes in a turn, and hands it over when the turn ends. */
+/** A transport that gathers the input of a turn and hands it over when the turn ends. */
 export interface Gatherer {
   deliverGathered(): void;
 }
 
-/** What the connection implements; returned by the acceptor for each peer. */
+/** Receives the events of one peer. The acceptor returns one for each peer. */
 export interface PeerHandler {
-  /** Where the transport may put what it read, if it cannot give its own buffer away. */
+  /** The memory into which the transport copies input if it cannot give its own buffer away. */
   readonly memory: ReceiveMemory;
-  /** Bytes in the order sent, [start, end) of `bytes`, at least one; the receiver's from now on. */
+  /** Receives the non-empty range [start, end) of `bytes`, in the order sent. The bytes now belong to the handler. */
   onData(bytes: Buffer, start: number, end: number): void;
-  /** Bytes for this handler lie in its memory: `gatherer` is to be asked for them, once, before the turn ends. */
+  /** Announces gathered input. The handler must call `gatherer.deliverGathered` once before the turn ends. */
   onGathering(gatherer: Gatherer): void;
-  /** `pendingBytes` fell to 0 after a `write` had returned more than 0. Once per such fall. */
+  /** Called once each time `pendingBytes` falls to 0 after a `write` had returned more. */
   onDrain(): void;
-  /** Exactly once, the last call; the peer is dead. */
+  /** Called exactly once, as the last call, when the peer is closed. */
   onClose(cause: CloseCause | undefined): void;
 }
 
 /** Called for each connection that is ready for MQTT bytes (after TLS and WebSocket handshakes). */
 export type Accept = (peer: Peer) => PeerHandler;
 
-/** Something that accepts connections, in the thread that opened it. */
+/** Accepts connections in the thread that opened it. */
 export interface Listener {
   readonly transport: TransportName;
   readonly host: string;
@@ -120,8 +116,8 @@ export interface Listener {
   readonly connections: number;
   readonly counters: ListenerCounters;
   /**
-   * TLS and WSS: who connects from now on is shown this, and measured by it; connections live on. Throws
-   * SHOAL_TLS_CERTIFICATE, and goes on with what it had.
+   * Uses these certificate files for new TLS and WSS connections; open connections are unaffected. If it throws
+   * SHOAL_TLS_CERTIFICATE, the listener keeps its previous certificate.
    */
   renewTls?(files: TlsFiles): Promise<void>;
   /** Stops accepting; connections already accepted live on. Idempotent. */
@@ -133,34 +129,37 @@ export interface Listener {
 /** Running totals since the listener opened; read by metrics, never reset. */
 export interface ListenerCounters {
   accepted: number;
-  /** Closed unheard, as soon as they were accepted, because `places` had none. */
+  /** Connections that were closed on acceptance, without being read, because no slot was free. */
   refusedAtLimit: number;
-  /** Failed before they became peers: TLS or WebSocket handshake, PROXY header, time limits. */
+  /** Connections that failed in the TLS or WebSocket handshake or the PROXY header, or timed out there. */
   handshakeFailed: number;
   /**
-   * Failures of accept() that the library below tells of; accepting goes on, without a pause. Too many open files is
-   * not among them: libuv then accepts and closes what waits, silently, and uWebSockets.js spins until a descriptor
-   * is free. So `places` has to run out before descriptors do.
+   * Failures of accept() that the underlying library reports; accepting continues without a pause. "Too many open
+   * files" is not reported: libuv then silently accepts and closes the waiting connections, and uWebSockets.js spins
+   * until a descriptor is free. The connection slots must therefore run out before the descriptors do.
    */
   acceptErrors: number;
 }
 
-/** What a newcomer gets; see {@link ConnectionSlots}. */
-export const PLACE = {
-  /** None: it is closed at once. */
+/** The kinds of slot that a new connection can get from {@link ConnectionSlots}. */
+export const SLOT = {
+  /** No slot is free, so the connection is closed at once. */
   NONE: 0,
-  SEAT: 1,
-  /** It is above the limit: to be told so, then closed. */
+  ADMITTED: 1,
+  /** The connection is above the limit. Its CONNECT is read and refused. */
   REFUSAL: 2,
 } as const;
 
-export type Place = (typeof PLACE)[keyof typeof PLACE];
+export type Slot = (typeof SLOT)[keyof typeof SLOT];
 
-/** Room for connections. Asked when a socket is accepted, on every transport, before anything is made for it. */
+/**
+ * Limits the number of connections. Every transport takes a slot for an accepted socket before it allocates anything
+ * for it.
+ */
 export interface ConnectionSlots {
-  take(): Place;
-  /** The socket is closed; called once for each `take` but NONE. */
-  giveBack(place: Place): void;
+  take(): Slot;
+  /** Releases the slot of a closed socket. It is called once for each `take` that did not return NONE. */
+  release(slot: Slot): void;
 }
 
 /** Settings that every listener has. */
@@ -173,7 +172,7 @@ export interface ListenerOptions {
   readonly backlog: number;
   /** How long `end` may take to flush. */
   readonly endTimeoutMs: number;
-  /** Hears of who is turned away before it is a peer, and why. */
+  /** Called with the reason for each connection that is rejected before it becomes a peer. */
   readonly onRejected?: OnRejected | undefined;
 }
 

@@ -1,4 +1,4 @@
-/** A browser or a probe that asks an MQTT port by HTTP is told where it is. */
+/** Matches an HTTP request, which a browser or a health probe may send to an MQTT port by mistake. */
 const REQUEST = /^(?:GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS|CONNECT|TRACE) \S/;
 /** First byte of a CONNECT, with which every MQTT client begins. */
 const CONNECT = 0x10;
@@ -7,8 +7,8 @@ const ANSWER = Buffer.from(
   `HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: ${TEXT.length}\r\nConnection: close\r\n\r\n${TEXT}`,
 );
 
-/** The answer to what a client said first, if that is HTTP. */
-export function answerHttp(bytes: Buffer, start: number, end: number): Buffer | undefined {
+/** Returns an HTTP error response if a client's first bytes are an HTTP request, otherwise undefined. */
+export function httpErrorFor(bytes: Buffer, start: number, end: number): Buffer | undefined {
   if (bytes[start] === CONNECT) return undefined;
   return REQUEST.test(bytes.toString('latin1', start, Math.min(end, start + 16))) ? ANSWER : undefined;
 }

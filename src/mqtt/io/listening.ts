@@ -3,7 +3,7 @@ import { connect, createServer, isIP } from 'node:net';
 import { listenError } from '../../base/listen-error.js';
 import type { ListenerCounters } from '../connection/transport.js';
 
-const LOOK_TIMEOUT_MS = 1_000;
+const PROBE_TIMEOUT_MS = 1_000;
 
 /** The numeric address of a host name; addresses pass through. Throws SHOAL_LISTEN_FAILED for unknown names. */
 export async function resolveHost(what: string, host: string, port: number): Promise<string> {
@@ -25,11 +25,11 @@ export function plainAddress(address: string): string {
 }
 
 /**
- * Whether anybody accepts connections there. Sockets that share a port by SO_REUSEPORT are not refused by the
- * kernel when another program of the same user has it too, so whoever opens a shared port looks first. Asked by
- * connecting: a trial bind is also refused by what earlier connections left in the kernel for a minute.
+ * Returns whether a process accepts connections on the port. With SO_REUSEPORT the kernel lets another program of the
+ * same user share the port, so a listener must check before it opens. The check connects, because a trial bind would
+ * also fail for the sockets that earlier connections leave in the kernel for a minute.
  */
-export function somebodyListens(address: string, port: number): Promise<boolean> {
+export function isPortInUse(address: string, port: number): Promise<boolean> {
   const target = address === '0.0.0.0' ? '127.0.0.1' : address === '::' ? '::1' : address;
   return new Promise(resolve => {
     const socket = connect({ host: target, port });
@@ -37,27 +37,27 @@ export function somebodyListens(address: string, port: number): Promise<boolean>
       socket.destroy();
       resolve(listens);
     };
-    socket.setTimeout(LOOK_TIMEOUT_MS, () => finish(false));
+    socket.setTimeout(PROBE_TIMEOUT_MS, () => finish(false));
     socket.once('connect', () => finish(true));
     socket.on('error', () => finish(false));
   });
 }
 
-/** A port that is free now. */
+/** Returns a port that is free now. */
 export async function freePort(what: string, host: string, address: string): Promise<number> {
   const trial = await tryListening(address, 0);
   if (typeof trial === 'string') throw listenError(what, host, 0, trial);
   return trial;
 }
 
-/** The system's code for why a listener cannot be opened, for a library that keeps it to itself. */
+/** Returns the system's error code for a port that cannot be opened. uWebSockets.js does not report it. */
 export async function listenFailure(address: string, port: number): Promise<string> {
-  if (await somebodyListens(address, port)) return 'EADDRINUSE';
+  if (await isPortInUse(address, port)) return 'EADDRINUSE';
   const trial = await tryListening(address, port);
   return typeof trial === 'string' ? trial : 'EUNKNOWN';
 }
 
-/** Opens and closes a listener: its port, or the code of the failure. */
+/** Opens and closes a listener. Returns its port, or the error code if it failed. */
 function tryListening(address: string, port: number): Promise<number | string> {
   const server = createServer();
   return new Promise(resolve => {

@@ -1,21 +1,21 @@
 /** The part that `tcp-net.ts`, `tls.ts` and `ws-node.ts` share: a `net.Server`, its connections, and their bounds. */
 import { createServer, type Server, type Socket } from 'node:net';
 import { listenError } from '../../base/listen-error.js';
-import { type Listener, type ListenerCounters, PLACE, type TransportName } from '../connection/transport.js';
+import { type Listener, type ListenerCounters, SLOT, type TransportName } from '../connection/transport.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { NetPeer, NetPeerOwner } from './net-peer.js';
 import { ProxyHeaderParser, type ProxySource } from './proxy-protocol.js';
 import type { TcpListenOptions } from './tcp.js';
 
-/** What is known of a raw connection. */
+/** The facts about a connection that are known before any TLS or WebSocket handshake. */
 export interface Origin {
-  /** From a PROXY header. */
+  /** The client's address from the PROXY header, if there was one. */
   readonly source: ProxySource | undefined;
-  /** As in `Peer`. */
+  /** False if the connection is above the limit, like `Peer.admitted`. */
   readonly admitted: boolean;
 }
 
-/** Takes a raw connection from here on; must listen to its errors. */
+/** Takes over an accepted socket. The function must listen for the socket's errors. */
 export type TakeSocket = (socket: Socket, origin: Origin, listener: NetListener) => void;
 
 export class NetListener implements Listener, NetPeerOwner {
@@ -94,7 +94,7 @@ export class NetListener implements Listener, NetPeerOwner {
   async #destroyAll(): Promise<void> {
     this.destroying = true;
     for (const peer of this.closeHeld) peer.destroy();
-    // Longer than what is due in this turn: the peers above tell their handlers there.
+    // `close` resolves after the immediates in which the peers above notify their handlers.
     await this.close();
     for (const socket of this.#sockets) socket.destroy();
     if (this.#sockets.size === 0) return;
@@ -105,31 +105,31 @@ export class NetListener implements Listener, NetPeerOwner {
 
   #connection(socket: Socket, take: TakeSocket): void {
     const { slots } = this.#options;
-    const place = this.#closed === undefined ? places.take() : PLACE.NONE;
-    if (place === PLACE.NONE) {
+    const slot = this.#closed === undefined ? slots.take() : SLOT.NONE;
+    if (slot === SLOT.NONE) {
       this.counters.refusedAtLimit++;
       socket.destroy();
       return;
     }
-    // A WebSocket is one after its handshake, and counted there.
+    // A WebSocket is counted after its handshake instead.
     if (this.transport === 'tcp' || this.transport === 'tls') this.counters.accepted++;
     this.#sockets.add(socket);
     socket.on('error', ignoreError);
     socket.on('close', () => {
       this.#sockets.delete(socket);
-      places.giveBack(place);
-      // After this turn's other 'close' listeners, which tell the handlers.
+      slots.release(slot);
+      // The immediate runs after this turn's other 'close' listeners, which notify the handlers.
       if (this.#sockets.size === 0) setImmediate(() => this.#whenEmpty?.());
     });
     if (this.#options.tcpKeepAliveSeconds > 0)
       socket.setKeepAlive(true, this.#options.tcpKeepAliveSeconds * 1000);
-    const admitted = place === PLACE.SEAT;
+    const admitted = slot === SLOT.ADMITTED;
     if (this.#options.proxyProtocol) this.#readProxyHeader(socket, admitted, take);
     else take(socket, { source: undefined, admitted }, this);
   }
 
-  /** It did not get as far as to be a peer. */
-  turnAway(
+  /** Counts, reports and closes a connection that failed before it became a peer. */
+  reject(
     socket: Socket,
     why: string,
     remoteAddress = socket.remoteAddress,
@@ -142,11 +142,11 @@ export class NetListener implements Listener, NetPeerOwner {
 
   #readProxyHeader(socket: Socket, admitted: boolean, take: TakeSocket): void {
     const parser = new ProxyHeaderParser();
-    // Who is turned away is named, and a closed socket does not know any more.
+    // The address is read now for the log, because a closed socket no longer has it.
     const { remoteAddress, remotePort } = socket;
     const fail = (): void => {
       stop();
-      this.turnAway(socket, 'the connection does not begin with a PROXY header', remoteAddress, remotePort);
+      this.reject(socket, 'the connection does not begin with a PROXY header', remoteAddress, remotePort);
     };
     const timer = setTimeout(fail, this.#options.handshakeTimeoutMs);
     const stop = (): void => {
@@ -172,5 +172,5 @@ export class NetListener implements Listener, NetPeerOwner {
   }
 }
 
-/** Whoever takes a socket hears its errors too; this one stands for the time before, and for a TLS socket's carrier. */
+/** Swallows errors until the socket's new owner listens for them, and errors of the raw socket under a TLS socket. */
 function ignoreError(): void {}

@@ -4,7 +4,7 @@
  */
 import type { Socket } from 'node:net';
 import type { CloseCause, Peer, PeerCertificate, PeerHandler } from '../connection/transport.js';
-import { answerHttp } from './http-visitor.js';
+import { httpErrorFor } from './http-visitor.js';
 import { plainAddress } from './listening.js';
 import type { Origin } from './net-listener.js';
 
@@ -12,11 +12,11 @@ const PEER = Symbol('peer');
 
 type PeerSocket = Socket & { [PEER]?: NetPeer };
 
-/** What a peer needs of the listener that accepted it. */
+/** The part of its listener that a peer uses. */
 export interface NetPeerOwner {
   readonly endTimeoutMs: number;
   readonly destroying: boolean;
-  /** Peers whose client has closed before all that it sent was taken. */
+  /** The peers whose client has closed before all of its input was handled. */
   readonly closeHeld: Set<NetPeer>;
 }
 
@@ -33,11 +33,11 @@ export class NetPeer implements Peer {
   #isNew = true;
   #paused = false;
   #drainAwaited = false;
-  /** The socket is gone, but somebody is still busy with what came before; `onClose` comes after that. */
+  /** True if the socket has closed while the peer was paused. `onClose` is delayed until the handler resumes. */
   #closeHeld = false;
   #cause: CloseCause | undefined = undefined;
   #timer: NodeJS.Timeout | undefined = undefined;
-  /** The 'drain' event speaks only above the high-water mark, a write's callback always. */
+  /** Detects a drain in the write callback, because the 'drain' event fires only above the high-water mark. */
   readonly #onWritten = (): void => {
     if (!this.#drainAwaited || !this.#open || this.#socket.destroyed || this.#socket.writableLength > 0)
       return;
@@ -66,10 +66,10 @@ export class NetPeer implements Peer {
     return this.#socket.destroyed ? 0 : this.#socket.writableLength;
   }
 
-  /** Listens to the socket; called once, with what the acceptor returned. The socket is paused until then. */
+  /** Starts listening to the socket, which is paused until then. It is called once, with the acceptor's handler. */
   start(handler: PeerHandler): void {
     this.#handler = handler;
-    // Only a socket paused outright does not begin to flow when somebody listens for data.
+    // A 'data' listener would start the flow unless the socket is paused explicitly.
     this.#socket.pause();
     this.#socket.on('data', onData);
     this.#socket.on('error', onError);
@@ -115,13 +115,13 @@ export class NetPeer implements Peer {
   }
 
   received(chunk: Buffer): void {
-    if (!this.#open || (this.#isNew && this.#sendsHttpAway(chunk))) return;
+    if (!this.#open || (this.#isNew && this.#rejectsHttp(chunk))) return;
     this.#handler!.onData(chunk, 0, chunk.length);
   }
 
-  #sendsHttpAway(chunk: Buffer): boolean {
+  #rejectsHttp(chunk: Buffer): boolean {
     this.#isNew = false;
-    const answer = answerHttp(chunk, 0, chunk.length);
+    const answer = httpErrorFor(chunk, 0, chunk.length);
     if (answer === undefined) return false;
     this.#cause = { kind: 'protocol', reason: 'an HTTP request' };
     this.write(answer);
@@ -134,8 +134,8 @@ export class NetPeer implements Peer {
   }
 
   /**
-   * Node sees the end of a socket that nobody reads, and tells at once. `onClose` waits for whoever is paused, within a
-   * limit: what the client said last may be under way still.
+   * Handles the socket's close, which Node reports even if the socket is not being read. For a paused peer `onClose` is
+   * delayed by up to `endTimeoutMs`, because the client's last packets may still be in progress.
    */
   closed(): void {
     clearTimeout(this.#timer);
@@ -150,7 +150,7 @@ export class NetPeer implements Peer {
     this.#handler!.onClose(this.#cause);
   }
 
-  /** Nobody is busy any more, unless paused again. */
+  /** Calls the delayed `onClose`, unless the peer has been paused again. */
   closeDue(): void {
     if (!this.#closeHeld || (this.#open && this.#paused)) return;
     this.#closeHeld = false;

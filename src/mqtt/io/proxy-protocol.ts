@@ -1,16 +1,17 @@
 import { NO_BYTES } from '../../base/bytes.js';
 
 /**
- * The PROXY protocol's header, versions 1 and 2, as sent by a load balancer ahead of the client's own bytes
- * (the specification is HAProxy's proxy-protocol.txt, 2.1 and 2.2).
+ * Parses the header of the PROXY protocol, versions 1 and 2, which a load balancer sends before the client's own bytes
+ * (HAProxy's proxy-protocol.txt, 2.1 and 2.2).
  *
- * A pure incremental parser: bytes in, in whatever pieces, one answer out. Which version comes is told by the
- * first bytes, so one setting serves both. It is bounded: a version 1 line has at most 107 bytes, a version 2
- * header at most 16 + 65,535, which a proxy needs that passes a client's certificate on. A client that does not speak it is
- * malformed at the first byte that differs, so the header cannot be left out to hide where one comes from.
- * TLVs of version 2 are skipped. LOCAL (health checks of the balancer) and UNKNOWN or UNSPEC keep the socket's
- * own address, as does AF_UNIX, which has no address to show. Families and protocols that the specification does not
- * know are malformed, as it says, except with LOCAL, where it has them ignored.
+ * The parser is pure and incremental: it takes bytes in any pieces and gives one result. The first bytes tell the
+ * version, so one setting serves both. A version 1 line has at most 107 bytes. A version 2 header has at most 16 +
+ * 65,535, which allows for a proxy that forwards a client's certificate. Input without a header is malformed at the
+ * first byte that differs, so a client cannot omit the header to hide its address.
+ *
+ * TLVs of version 2 are skipped. LOCAL (the balancer's health checks), UNKNOWN, UNSPEC and AF_UNIX keep the socket's
+ * own address. As the specification requires, unknown families and protocols are malformed, except with LOCAL, where
+ * they are ignored.
  */
 
 /** The longest version 1 line with its CRLF (2.1). */
@@ -21,7 +22,7 @@ const V2_FIXED_BYTES = 16;
 /** AF_UNSPEC, AF_INET, AF_INET6 and AF_UNIX; UNSPEC, STREAM and DGRAM. */
 const FAMILY_MAX = 3;
 const PROTOCOL_MAX = 2;
-/** What the addresses of a family take. */
+/** The length of the address block, by family. */
 const ADDRESS_BYTES = [0, 12, 36, 216];
 
 export interface ProxySource {

@@ -1,21 +1,22 @@
 /**
- * One TCP port for several threads, each with a descriptor of its own.
+ * Shares one TCP port between several threads, each with its own descriptor.
  *
- * Threads share a port by accepting on the same socket. Were they to share the descriptor too, the first thread to
- * close its listener, or to die, would close it for all: the others would be left holding a number that soon
- * means another file. Node has no dup(), but the kernel duplicates a descriptor that is sent over a Unix
- * socket, and Node's handles send descriptors (it is how `cluster` works). So the thread that outlives the others
- * opens a `SharedPort`, which binds but never listens, hence never accepts, and gives every other thread a duplicate
- * as `fd` of its `listenTcp` or `listenTls`; that listener owns it and closes it.
+ * Threads share a port by accepting on the same socket. If they shared the descriptor too, the first thread to close
+ * its listener, or to die, would close it for all, and the others would hold a number that soon means another file.
+ * Node has no dup(), but the kernel duplicates a descriptor that is sent over a Unix socket, and Node's handles can
+ * send descriptors (that is how `cluster` works). The main thread therefore opens a `SharedPort`, which binds but never
+ * listens or accepts. It gives every other thread a duplicate as the `fd` of its `listenTcp` or `listenTls`, and that
+ * listener owns and closes the duplicate.
  *
- * The socket listens from the first such listener on, and goes on listening while the `SharedPort` is open: when a
- * thread dies, even the last, clients wait in the kernel's queue for its successor instead of being refused.
+ * The socket listens from the first such listener on, for as long as the `SharedPort` is open. When a thread dies, even
+ * the last one, clients wait in the kernel's queue for its replacement instead of being refused.
  *
- * The handle in which a duplicate arrives here cannot be closed without closing what was given away, so it is
- * abandoned: a few hundred bytes for each thread start, and never touched again.
+ * The handle in which a duplicate arrives cannot be closed without closing the duplicate, so it is abandoned. That
+ * costs a few hundred bytes per thread start.
  *
- * Needs the same internal bindings as `tcp-handle.ts`. `openSharedPort` tries them out, once for each port, and answers
- * undefined where they do not work; then `Listener.fd` of the first listener is what can be shared, with the consequence described above.
+ * This needs the same internal bindings as `tcp-handle.ts`. `openSharedPort` tries them once per port, and returns
+ * undefined if they do not work. Threads must then share the first listener's `Listener.fd`, with the drawback
+ * described above.
  */
 import { closeSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -55,7 +56,10 @@ interface PipeBinding {
   readonly constants: { readonly SERVER: number; readonly IPC: number };
 }
 
-/** What a duplicate arrived in, and the accepting end of the pipe, whose descriptor belongs to another handle. */
+/**
+ * Handles that must never be closed, because another handle owns their descriptor: received duplicates and the pipe's
+ * accepted end.
+ */
 const abandoned: object[] = [];
 
 /** A bound port; see the head of this file. */
@@ -74,7 +78,7 @@ export class SharedPort {
     this.#passage = passage;
   }
 
-  /** A new descriptor of the port, for one listener of any thread, which then owns it. */
+  /** Returns a new descriptor of the port. One listener, in any thread, takes ownership of it. */
   descriptor(): Promise<number> {
     const next = this.#last.then(() => this.#passage.duplicate(this.#socket));
     this.#last = next.catch(() => undefined);
@@ -92,9 +96,9 @@ export class SharedPort {
 }
 
 /**
- * Binds a port for several threads. Undefined where this Node's internals do not allow it; throws
- * SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. For the main thread only: at a worker's end Node would close what is
- * abandoned here, by numbers that mean something else by then.
+ * Binds a port for several threads. Returns undefined if this Node's internals do not allow that, and throws
+ * SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. Only the main thread may call it: at a worker's exit Node would close the
+ * abandoned handles, whose descriptors may mean other files by then.
  */
 export async function openSharedPort(
   what: string,
@@ -108,7 +112,7 @@ export async function openSharedPort(
   const socket = new tcp.TCP(tcp.kindServer);
   const name: SocketName = {};
   let status = address.includes(':') ? socket.bind6(address, port, 0) : socket.bind(address, port);
-  // A port in use shows only now: libuv keeps that error of bind() back.
+  // libuv delays the EADDRINUSE of bind() until this call.
   if (status === 0) status = socket.getsockname(name);
   const bound = name.port ?? 0;
   if (status !== 0 || bound === 0) {
@@ -164,7 +168,7 @@ class DescriptorPassage {
   }
 }
 
-/** Undefined when anything about it does not work here. */
+/** Opens the passage, or returns undefined if any step fails on this system. */
 async function openPassage(): Promise<DescriptorPassage | undefined> {
   const binding = internalBinding('pipe_wrap') as unknown as PipeBinding | undefined;
   if (typeof binding?.Pipe !== 'function' || typeof binding.PipeConnectWrap !== 'function') return undefined;
@@ -180,8 +184,8 @@ function connectPassage(binding: PipeBinding, path: string): Promise<DescriptorP
   const { Pipe, PipeConnectWrap, constants } = binding;
   return new Promise(resolve => {
     const server = new Pipe(constants.SERVER);
-    // The entry is the accepting end. What accept() makes cannot send descriptors, so a second handle is put on its
-    // descriptor; the first is never closed, or it would close whatever that number means by then.
+    // The entry is the accepting end. The handle from accept() cannot send descriptors, so a second handle is opened on
+    // its descriptor. The first is never closed, because that would close whatever file has the number by then.
     const entry = new Pipe(constants.IPC);
     const exit = new Pipe(constants.IPC);
     const finish = (passage: DescriptorPassage | undefined): void => {

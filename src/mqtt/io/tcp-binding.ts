@@ -23,7 +23,7 @@ export interface TcpHandle {
   onconnection: (this: TcpHandle, status: number, client: TcpHandle | undefined) => void;
   readonly fd: number;
   readonly writeQueueSize: number;
-  /** What we attach: the HandlePeer or HandleListener that this handle belongs to. */
+  /** The `HandlePeer` or `HandleListener` that owns this handle. Node does not use this property. */
   owner: unknown;
   open(fd: number): number;
   bind(address: string, port: number, flags?: number): number;

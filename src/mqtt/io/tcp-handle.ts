@@ -3,14 +3,14 @@
 import { getSystemErrorName } from 'node:util';
 import { assert } from '../../base/assert.js';
 import { listenError } from '../../base/listen-error.js';
-import { type Accept, type Listener, type ListenerCounters, PLACE } from '../connection/transport.js';
+import { type Accept, type Listener, type ListenerCounters, SLOT } from '../connection/transport.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { ProxyHeaderParser } from './proxy-protocol.js';
 import type { TcpListenOptions } from './tcp.js';
 import { loadTcpBinding, type SocketName, type TcpHandle } from './tcp-binding.js';
 import { HandlePeer } from './tcp-peer.js';
 
-/** Linux gives a socket that is accepted the options of its listener: five system calls less for each. */
+/** On Linux an accepted socket inherits its listener's options, which saves five system calls per connection. */
 const INHERITS = process.platform === 'linux';
 
 function onConnection(this: TcpHandle, status: number, client: TcpHandle | undefined): void {
@@ -57,15 +57,15 @@ export class HandleListener implements Listener {
       this.counters.acceptErrors++;
       return;
     }
-    const place = this.#closed === undefined ? this.#options.places.take() : PLACE.NONE;
-    if (place === PLACE.NONE) {
+    const slot = this.#closed === undefined ? this.#options.slots.take() : SLOT.NONE;
+    if (slot === SLOT.NONE) {
       this.counters.refusedAtLimit++;
       client.close();
       return;
     }
     this.counters.accepted++;
     if (!INHERITS) setSocketOptions(client, this.#options);
-    const peer = new HandlePeer(client, this, place);
+    const peer = new HandlePeer(client, this, slot);
     this.#remember(peer);
     if (!this.proxyProtocol) {
       peer.start(this.#accept);
@@ -100,7 +100,7 @@ export class HandleListener implements Listener {
 
   forget(peer: HandlePeer): void {
     this.connections--;
-    this.#options.places.giveBack(peer.place);
+    this.#options.slots.release(peer.slot);
     if (peer.handler === undefined) {
       this.counters.handshakeFailed++;
       const why = 'the connection does not begin with a PROXY header';

@@ -7,10 +7,10 @@ import {
   type CloseCause,
   type Peer,
   type PeerHandler,
-  PLACE,
-  type Place,
+  SLOT,
+  type Slot,
 } from '../connection/transport.js';
-import { answerHttp } from './http-visitor.js';
+import { httpErrorFor } from './http-visitor.js';
 import { plainAddress } from './listening.js';
 import { ProxyHeaderParser } from './proxy-protocol.js';
 import { loadTcpBinding, type SocketName, type TcpHandle, type WriteRequest } from './tcp-binding.js';
@@ -20,9 +20,11 @@ const UV_EOF = -4095;
 const READ_BYTES = 64 * 1024;
 
 const OPEN = 0;
-/** Our FIN is queued behind what is pending; what comes in is discarded. */
+/** The FIN is queued behind the pending output, and input is discarded. */
 const ENDING = 1;
-/** Our FIN is out; waiting for the client's, so that close() does not turn into a reset that eats our last bytes. */
+/**
+ * The FIN is sent and the client's is awaited, so that close() does not cause a reset that discards the last output.
+ */
 const FINISHED = 2;
 const CLOSED = 3;
 
@@ -48,19 +50,19 @@ function newWriteRequest(): WriteRequest {
 export class HandlePeer implements Peer {
   handler: PeerHandler | undefined = undefined;
   proxyHeader: ProxyHeaderParser | undefined;
-  /** Nothing has come yet, but perhaps a PROXY header. */
+  /** True until the first bytes after any PROXY header arrive. */
   #isNew = true;
   /** The listener's list of its peers, so that it can destroy them all. */
   next: HandlePeer | undefined = undefined;
   previous: HandlePeer | undefined = undefined;
   readonly handle: TcpHandle;
   readonly listener: HandleListener;
-  readonly place: Place;
+  readonly slot: Slot;
   #state = OPEN;
   #paused = false;
   #reading = false;
   #wasPaused = false;
-  /** What was read while the peer was paused; empty for the client's end. */
+  /** The input that was read while the peer was paused. An empty buffer stands for the end of the client's stream. */
   #held: Buffer | undefined = undefined;
   #clientEnded = false;
   /** Writes that the kernel has not taken whole. */
@@ -70,13 +72,13 @@ export class HandlePeer implements Peer {
   #address: string | undefined = undefined;
   #port = 0;
 
-  constructor(handle: TcpHandle, listener: HandleListener, place: Place) {
+  constructor(handle: TcpHandle, listener: HandleListener, slot: Slot) {
     handle.useUserBuffer(readBuffer);
     handle.onread = onRead;
     handle.owner = this;
     this.handle = handle;
     this.listener = listener;
-    this.place = place;
+    this.slot = slot;
     this.proxyHeader = listener.proxyProtocol ? new ProxyHeaderParser() : undefined;
   }
 
@@ -89,7 +91,7 @@ export class HandlePeer implements Peer {
   }
 
   get admitted(): boolean {
-    return this.place === PLACE.SEAT;
+    return this.slot === SLOT.ADMITTED;
   }
 
   get remoteAddress(): string {
@@ -129,7 +131,8 @@ export class HandlePeer implements Peer {
   pause(): void {
     if (this.#paused || this.#state !== OPEN) return;
     this.#paused = true;
-    // Each is paused until its CONNACK, and hardly any sends meanwhile: three system calls less.
+    // The first pause lasts until CONNACK, and few clients send during it. Not stopping the read saves three system
+    // calls.
     if (this.#wasPaused) this.#updateReading();
     this.#wasPaused = true;
   }
@@ -146,7 +149,7 @@ export class HandlePeer implements Peer {
     if (hasLeft && this.#writesPending === 0) return this.destroy();
     this.#state = ENDING;
     this.setTimer(this.listener.endTimeoutMs);
-    // Reading goes on, into nothing: the client's FIN tells that it has our last bytes.
+    // Input is still read and discarded, because the client's FIN confirms that it has the last output.
     this.#updateReading();
     if (this.#isClosed()) return;
     const request = new binding!.ShutdownWrap();
@@ -164,27 +167,27 @@ export class HandlePeer implements Peer {
     this.handle.close(onHandleClosed);
   }
 
-  /** The real client behind a PROXY header. */
+  /** Sets the client's address, which may come from a PROXY header. */
   setRemote(address: string, port: number): void {
     this.#address = plainAddress(address);
     this.#port = port;
   }
 
-  /** Hands the peer to the connection above, and reads unless told not to. */
+  /** Passes the peer to the acceptor, and starts reading unless the handler has paused it. */
   start(accept: Accept): void {
     this.handler = accept(this);
     this.#updateReading();
   }
 
-  /** ReadAcl the PROXY header before there is a handler. */
+  /** Reads the PROXY header before there is a handler. */
   startHeader(timeoutMs: number): void {
-    this.#readPeerName(); // Who is turned away is named, and a closed socket does not know any more.
+    this.#readPeerName(); // The log needs the address, which a closed socket no longer has.
     this.setTimer(timeoutMs);
     this.#updateReading();
   }
 
   receiveRest(rest: Buffer): void {
-    if (this.#state !== OPEN || this.#sendsHttpAway(rest, rest.length)) return;
+    if (this.#state !== OPEN || this.#rejectsHttp(rest, rest.length)) return;
     if (this.#paused) this.#hold(rest);
     else this.handler!.onData(rest, 0, rest.length);
   }
@@ -221,7 +224,7 @@ export class HandlePeer implements Peer {
         this.listener.receiveProxyHeader(this, this.proxyHeader, chunk);
         return;
       }
-      if (this.#sendsHttpAway(readBuffer, length)) return;
+      if (this.#rejectsHttp(readBuffer, length)) return;
     }
     if (this.#paused) return this.#hold(Buffer.from(readBuffer.subarray(0, length)));
     const handler = this.handler!;
@@ -230,10 +233,10 @@ export class HandlePeer implements Peer {
     handler.onData(memory.bytes, start, start + length);
   }
 
-  #sendsHttpAway(bytes: Buffer, length: number): boolean {
+  #rejectsHttp(bytes: Buffer, length: number): boolean {
     if (!this.#isNew) return false;
     this.#isNew = false;
-    const answer = answerHttp(bytes, 0, length);
+    const answer = httpErrorFor(bytes, 0, length);
     if (answer === undefined) return false;
     this.#cause = { kind: 'protocol', reason: 'an HTTP request' };
     this.write(answer);
@@ -317,7 +320,7 @@ export class HandlePeer implements Peer {
   }
 }
 
-// One function each for all handles: a closure a connection would cost memory for nothing.
+// All handles share these functions, because closures per connection would waste memory.
 function onRead(this: TcpHandle): void {
   const length = streamState[READ_RESULT]!;
   if (length > 0) (this.owner as HandlePeer).readDone(length);

@@ -1,12 +1,12 @@
 /** Decides whether `tcp-handle.ts` works in this Node, by using it. */
 import { connect } from 'node:net';
 import { ReceiveMemory } from '../connection/receive-memory.js';
-import { type Listener, PLACE, type Places } from '../connection/transport.js';
+import { type ConnectionSlots, type Listener, SLOT } from '../connection/transport.js';
 import { loadTcpBinding } from './tcp-binding.js';
 import { listenTcpHandle } from './tcp-handle.js';
 
 const PROBE_TIMEOUT_MS = 2_000;
-const ONE_PLACE: Places = { take: () => PLACE.SEAT, giveBack: () => {} };
+const ONE_SLOT: ConnectionSlots = { take: () => SLOT.ADMITTED, release: () => {} };
 /** More than a loopback socket takes in one write, so that the asynchronous path is exercised too. */
 const PROBE_BYTES = 8 * 1024 * 1024;
 
@@ -24,7 +24,7 @@ export async function probeTcpHandle(): Promise<boolean> {
         host: '127.0.0.1',
         port: 0,
         backlog: 1,
-        slots: ONE_PLACE,
+        slots: ONE_SLOT,
         endTimeoutMs: PROBE_TIMEOUT_MS,
         handshakeTimeoutMs: PROBE_TIMEOUT_MS,
         proxyProtocol: false,

@@ -1,10 +1,10 @@
 /**
- * Plain TCP. Two implementations of one interface, held to it by one contract suite: `tcp-handle.ts` on Node's
- * own handle, chosen when `probeTcpHandle` finds that it works here, and `tcp-net.ts` on `node:net` otherwise.
+ * Plain TCP, with two implementations that one contract suite tests. `tcp-handle.ts` uses Node's own handle, and is
+ * chosen if `probeTcpHandle` finds that it works. Otherwise `tcp-net.ts` uses `node:net`.
  *
- * Why the handle: `net.Socket` is an event emitter with two stream machines on top of the same handle. Measured on
- * two shared cores of an unnamed x86-64 virtual machine (Node 20.20, loopback; CPU of the server process, medians
- * of three alternating runs; WS and WSS are `ws.ts`, TLS is `tls.ts`):
+ * The handle is preferred because `net.Socket` adds an event emitter and two stream state machines on top of it. These
+ * figures were measured on two shared cores of an unnamed x86-64 virtual machine (Node 20.20, loopback; CPU of the
+ * server process, medians of three alternating runs; WS and WSS are `ws.ts`, TLS is `tls.ts`):
  *
  * |                                             | handle | net  | tls    | ws   | wss   |
  * | ------------------------------------------- | ------ | ---- | ------ | ---- | ----- |
@@ -13,17 +13,16 @@
  * | write 66 bytes to each of 500 a turn, µs    | 5.4    | 5.5  | 8.2    | 5.1  | 5.6   |
  * | read 70 bytes and write them back, µs       | 7.4    | 10.4 | 13.5   | 9.1  | 11.6  |
  *
- * A write is nearly all system call. Further findings, by the same means:
- * - A read buffer for all handles of a thread and copies carved from slabs (now the receiver's memory) take 7.3 to
- *   7.5 µs for the echo, Node's own way (64 KiB allocated and shrunk for each read) 7.5 to 7.7; in bulk (64 KiB reads)
- *   they are equal.
- * - Reusing the write request while the kernel takes whole writes saves the 60 ns that making one costs.
+ * A write's cost is nearly all in the system call. The same method also showed:
+ * - With one read buffer per thread and copies into the receiver's memory, the echo takes 7.3 to 7.5 µs. With Node's
+ *   default (64 KiB allocated and shrunk per read) it takes 7.5 to 7.7. For reads of 64 KiB they are equal.
+ * - Reusing the write request while the kernel takes whole writes saves the 60 ns of creating one.
  *
- * Out of file descriptors, libuv gives up one that it keeps for this, and with it accepts and closes all that waits in
- * the queue: refused without being counted, and without a spin as long as no other thread snatches that one. TLS and
- * the fallback do the same. `places` run out before, so that clients are told and the log names the remedy.
+ * When file descriptors run out, libuv uses a reserved one to accept and close all waiting connections. They are not
+ * counted, and libuv does not spin unless another thread takes that descriptor. TLS and the fallback behave alike. The
+ * connection slots run out earlier, so that clients are told and the log names the remedy.
  *
- * A paused TCP peer does not notice that its client went away: nobody reads. The session's keep-alive does.
+ * A paused TCP peer is not read, so it does not notice that its client has gone. The session's keep-alive does.
  */
 import type { Accept, Listener, ListenerOptions } from '../connection/transport.js';
 import { listenTcpHandle } from './tcp-handle.js';
@@ -41,7 +40,7 @@ export interface TcpListenOptions extends ListenerOptions {
   readonly tcpKeepAliveSeconds: number;
 }
 
-/** `auto` decides by probe, once a thread. */
+/** `auto` chooses by a probe that runs once per thread. */
 export type TcpImplementation = 'auto' | 'handle' | 'net';
 
 let probed: Promise<boolean> | undefined;

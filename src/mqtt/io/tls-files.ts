@@ -3,7 +3,7 @@ import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { ShoalError } from '../../base/errors.js';
 import { readPem } from '../../base/io/written-file.js';
 
-/** A server's identity, as names of PEM files. */
+/** The paths of the PEM files that make up a server's identity. */
 export interface TlsFiles {
   readonly keyFile: string;
   /** The certificate, followed by those between it and the authority. */
@@ -13,7 +13,7 @@ export interface TlsFiles {
   readonly passphrase?: string | undefined;
 }
 
-/** ReadAcl the files and makes sure that they belong together. Throws SHOAL_TLS_CERTIFICATE naming the file. */
+/** Reads the files and makes sure that they belong together. Throws SHOAL_TLS_CERTIFICATE naming the file. */
 export async function checkTlsFiles(files: TlsFiles): Promise<SecureContextOptions> {
   const key = await readPart('key', files.keyFile);
   const cert = await readPart('certificate', files.certificateFile);

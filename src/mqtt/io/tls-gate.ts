@@ -11,7 +11,7 @@ import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 export interface TlsGateOptions {
   readonly tls: TlsFiles;
   /**
-   * `off` does not ask; `optional` takes clients without one, but not those with one that does not verify; `required`
+   * `off` requests no certificate. `optional` accepts a client without one, but refuses an invalid one. `required`
    * refuses both.
    */
   readonly requestClientCertificate: 'off' | 'optional' | 'required';
@@ -31,7 +31,10 @@ const ORDINARY: Origin = { source: undefined, admitted: true };
 export class TlsGate {
   readonly #server: Server;
   readonly #asks: boolean;
-  /** What is special about clients, by the socket that their connection came on: a TLSSocket shows the same one. */
+  /**
+   * The origins of proxied or over-limit connections, by remote address and port, which the TLSSocket shares with its
+   * raw socket.
+   */
   readonly #origins = new Map<string, Origin>();
 
   private constructor(server: Server, asks: boolean) {
@@ -52,17 +55,17 @@ export class TlsGate {
     return new TlsGate(server, mode !== 'off');
   }
 
-  /** As `Listener.renewTls`. */
+  /** Implements `Listener.renewTls`. */
   async renew(files: TlsFiles): Promise<void> {
     this.#server.setSecureContext(await checkTlsFiles(files));
   }
 
-  /** What a `NetListener` is to do with its connections; for one listener. */
-  entrance(take: TakeSecured): TakeSocket {
+  /** Returns the function to which one `NetListener` passes its sockets for the TLS handshake. */
+  socketHandler(take: TakeSecured): TakeSocket {
     let listener: NetListener | undefined;
     const failed = (socket: Socket, why: string): void =>
-      listener!.turnAway(socket, `the TLS handshake failed: ${why}`);
-    // Also told when the client leaves, or the time is up, before the handshake is done.
+      listener!.reject(socket, `the TLS handshake failed: ${why}`);
+    // This event also fires if the client leaves, or the time-out passes, during the handshake.
     this.#server.on('tlsClientError', (error, socket) => failed(socket, error.message));
     this.#server.on('secureConnection', socket => {
       const certificate = this.#asks ? peerCertificate(socket) : undefined;
@@ -90,7 +93,8 @@ function socketKey(socket: Socket): string {
 }
 
 function peerCertificate(socket: TLSSocket): PeerCertificate | undefined {
-  // Null when the socket closed meanwhile, and empty when the client sent none; the types know neither.
+  // The result is null if the socket has closed, and empty if the client sent no certificate. Node's types declare
+  // neither.
   const certificate = socket.getPeerCertificate() as Partial<
     ReturnType<TLSSocket['getPeerCertificate']>
   > | null;

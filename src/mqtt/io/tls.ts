@@ -17,7 +17,7 @@ class TlsListener extends NetListener {
   readonly #gate: TlsGate;
 
   constructor(options: TcpListenOptions, gate: TlsGate, accept: Accept) {
-    const entrance = gate.entrance((socket, origin, certificate, owner) => {
+    const entrance = gate.socketHandler((socket, origin, certificate, owner) => {
       const peer = new NetPeer(socket, owner, 'tls', origin, certificate);
       peer.start(accept(peer));
     });

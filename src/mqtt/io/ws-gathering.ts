@@ -2,19 +2,19 @@ import { NO_BYTES } from '../../base/bytes.js';
 import type { ReceiveMemory } from '../connection/receive-memory.js';
 import type { Gatherer } from '../connection/transport.js';
 
-/** The longest message that is gathered. Bytes. */
+/** The longest WebSocket message that is gathered, in bytes. */
 export const GATHERED_MESSAGE_BYTES_MAX = 16 * 1024;
-/** Whose messages are put together. */
+/** A peer whose WebSocket messages are gathered. */
 export interface Gathered {
-  /** Where messages for the connection above are put. */
+  /** The memory into which the peer's messages are copied. */
   readonly memory: ReceiveMemory;
   announce(gatherer: Gatherer): void;
   deliver(bytes: Buffer, start: number, end: number): void;
 }
 
 /**
- * Clients put each packet into a WebSocket message of its own. Those that one client sent in a row are put together in
- * its handler's memory and handed up in one piece, the last of them when the turn ends.
+ * Gathers consecutive WebSocket messages of one client in its handler's memory and delivers them in one piece, at the
+ * latest when the turn ends. Clients usually send each packet as a separate message.
  */
 export class Gathering implements Gatherer {
   #bytes: Buffer = NO_BYTES;
@@ -29,7 +29,7 @@ export class Gathering implements Gatherer {
     if (this.#from !== from) this.end();
     const { memory } = from;
     const start = memory.take(message, length);
-    // Not in a row: a page was turned, or a read of another transport lies between.
+    // The bytes are not adjacent if a new slab was started or another transport has read in between.
     if (memory.bytes !== this.#bytes || start !== this.#end) this.end();
     if (this.#from === undefined) {
       this.#from = from;
@@ -43,7 +43,10 @@ export class Gathering implements Gatherer {
     this.#end = start + length;
   }
 
-  /** What a closing peer sent last. Others' bytes stay: its close may come from within a call of theirs. */
+  /**
+   * Takes the gathered bytes of a closing peer. Another peer's bytes stay, because the close may happen during their
+   * delivery.
+   */
   takeLast(from: Gathered): Buffer | undefined {
     if (this.#from !== from) return undefined;
     this.#from = undefined;
@@ -58,7 +61,7 @@ export class Gathering implements Gatherer {
     from.deliver(this.#bytes, this.#start, this.#end);
   }
 
-  /** The turn ends. */
+  /** Delivers the remaining bytes at the end of the turn. */
   deliverGathered(): void {
     this.#isDue = false;
     this.end();

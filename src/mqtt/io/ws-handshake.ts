@@ -1,11 +1,11 @@
-/** What an HTTP request is answered before it becomes a WebSocket, whichever library reads it. */
+/** Decides the answer to a WebSocket upgrade request, for both WebSocket libraries. */
 import { plainAddress } from './listening.js';
 
-/** The most that the headers of a request may take: a browser sends all cookies of the site along. Bytes. */
+/** The limit on a request's headers, in bytes. It is generous because a browser sends all of the site's cookies. */
 export const HEADER_BYTES_MAX = 64 * 1024;
 
 export interface HandshakeRules {
-  /** Origins let in, compared exactly; empty lets all in. */
+  /** The allowed origins, compared exactly. An empty list allows all. */
   readonly origins: readonly string[];
 }
 
@@ -15,8 +15,8 @@ export interface HttpRefusal {
 }
 
 /**
- * The sub-protocol to speak, or why there will be none. `offer` holds all the client's Sec-WebSocket-Protocol lines,
- * joined by commas as they are one list (RFC 6455, 11.3.4).
+ * Returns the sub-protocol to use, or the refusal. `offer` holds all of the client's Sec-WebSocket-Protocol lines,
+ * joined by commas because they form one list (RFC 6455, 11.3.4).
  */
 export function answerHandshake(
   { origins }: HandshakeRules,
@@ -53,8 +53,8 @@ function chosenProtocol(offer: string): string | undefined {
 }
 
 /**
- * The client as the nearest proxy names it, which appended last: what comes before is what that was told. Some
- * proxies add the port.
+ * Returns the client's address from the last entry of a forwarding header, without any port. The nearest proxy appended
+ * that entry; earlier entries are unverified.
  */
 export function forwardedAddress(header: string): string | undefined {
   const entry = header.slice(header.lastIndexOf(',') + 1).trim();

@@ -13,17 +13,10 @@ import {
   type Accept,
   type Listener,
   type ListenerCounters,
-  PLACE,
-  type Place,
+  SLOT,
+  type Slot,
 } from '../connection/transport.js';
-import {
-  freePort,
-  listenFailure,
-  newCounters,
-  plainAddress,
-  resolveHost,
-  somebodyListens,
-} from './listening.js';
+import { freePort, isPortInUse, listenFailure, newCounters, plainAddress, resolveHost } from './listening.js';
 import { ipv6Text } from './proxy-protocol.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 import type { WsListenOptions } from './ws.js';
@@ -32,7 +25,7 @@ import { answerHandshake, forwardedAddress, type HttpRefusal, REFUSALS, wrongPat
 import { WsPeer, type WsPeerOwner } from './ws-peer.js';
 
 const SEND_DONE = 1;
-/** What uWS reports when no close frame came; its message then says why, if it was uWS that closed. */
+/** The code that uWS reports if no close frame arrived. If uWS itself closed the socket, its message says why. */
 const CLOSED_WITHOUT_FRAME = 1006;
 
 /** uWS copies this onto its own object of the socket, which is what `getUserData` returns. */
@@ -75,7 +68,7 @@ class NativePeer extends WsPeer {
 
   received(message: ArrayBuffer, isBinary: boolean): void {
     const length = message.byteLength;
-    if (!this.hears || (isBinary && length === 0)) return;
+    if (!this.acceptsInput || (isBinary && length === 0)) return;
     if (!isBinary) this.refuseText();
     else if (length <= GATHERED_MESSAGE_BYTES_MAX) this.owner.gathering.add(this, new Uint8Array(message));
     else {
@@ -98,10 +91,10 @@ class NativePeer extends WsPeer {
   }
 }
 
-/** A uWS app, with what it shows by TLS, and its listening socket. */
+/** A uWS app, which has a fixed TLS certificate, and its listening socket. */
 class NativeApp {
   readonly routes: TemplatedApp;
-  /** Open now, WebSockets or not. */
+  /** The number of open sockets, upgraded or not. */
   sockets = 0;
   #listening: us_listen_socket | undefined = undefined;
 
@@ -128,7 +121,7 @@ class NativeApp {
     this.#listening = undefined;
   }
 
-  /** Closes all its sockets, too. */
+  /** Closes the app and all of its sockets. */
   close(): void {
     this.#listening = undefined;
     this.routes.close();
@@ -147,13 +140,16 @@ class NativeListener implements Listener, WsPeerOwner {
   destroying = false;
   readonly #options: WsListenOptions;
   readonly #accept: Accept;
-  /** The one that accepts. */
+  /** The app that accepts new connections. */
   #app: NativeApp;
-  /** Those that showed an older certificate, while they have sockets. */
+  /** The apps with an older certificate, which are kept while they have open sockets. */
   readonly #retired = new Set<NativeApp>();
-  /** Sockets that are no WebSockets yet, by what place they have; and those closed for want of one. */
-  #seated = 0;
-  #unseated = 0;
+  /**
+   * Count the sockets that are not upgraded yet, by kind of slot. `#shed` counts those being closed because they got
+   * none.
+   */
+  #admittedSockets = 0;
+  #refusedSockets = 0;
   #shed = 0;
   #address = '';
   #port = 0;
@@ -182,7 +178,7 @@ class NativeListener implements Listener, WsPeerOwner {
   async listen(): Promise<void> {
     const { host, port, exclusive } = this.#options;
     const address = await resolveHost(this.transport, host, port);
-    if (exclusive && port !== 0 && (await somebodyListens(address, port))) {
+    if (exclusive && port !== 0 && (await isPortInUse(address, port))) {
       throw listenError(this.transport, host, port, 'EADDRINUSE');
     }
     // Asked for port 0, uWS leaves out SO_REUSEADDR and SO_REUSEPORT, so nobody could join the port or reopen it.
@@ -196,7 +192,7 @@ class NativeListener implements Listener, WsPeerOwner {
     process.once('exit', this.#onThreadExit);
   }
 
-  /** uWS cannot change what an app shows, but another app can listen on the same port. */
+  /** Starts a second app on the same port, because uWS cannot change an app's certificate. */
   async renewTls(files: TlsFiles): Promise<void> {
     await checkTlsFiles(files);
     if (this.#isClosed) return;
@@ -212,7 +208,7 @@ class NativeListener implements Listener, WsPeerOwner {
     this.#closeEmpty(last);
   }
 
-  /** Only a retired app: the other one waits for sockets. */
+  /** Closes a retired app once its last socket has closed. */
   #closeEmpty(app: NativeApp): void {
     if (app.sockets === 0 && this.#retired.delete(app)) setImmediate(() => app.close());
   }
@@ -236,7 +232,7 @@ class NativeListener implements Listener, WsPeerOwner {
 
   forget(peer: WsPeer): void {
     this.connections--;
-    this.#options.places.giveBack(peer.place);
+    this.#options.slots.release(peer.slot);
   }
 
   settle(): void {
@@ -262,15 +258,15 @@ class NativeListener implements Listener, WsPeerOwner {
     for (const app of [...this.#retired, this.#app]) app.close();
   }
 
-  /** uWS tells of a socket before it is asked anything (1), and when it closes without an upgrade (-1). */
+  /** Handles uWS's notice of a newly accepted socket (`change` is 1), or of one that closed without an upgrade (-1). */
   #onSocket(app: NativeApp, response: HttpResponse, change: number): void {
     app.sockets += change;
     if (change < 0 && this.#shed > 0) this.#shed--;
-    else if (change < 0) this.#options.places.giveBack(this.#takeSocketPlace(true));
+    else if (change < 0) this.#options.slots.release(this.#takeSocketSlot(true));
     else {
-      const place = this.destroying ? PLACE.NONE : this.#options.places.take();
-      if (place === PLACE.SEAT) this.#seated++;
-      else if (place === PLACE.REFUSAL) this.#unseated++;
+      const slot = this.destroying ? SLOT.NONE : this.#options.slots.take();
+      if (slot === SLOT.ADMITTED) this.#admittedSockets++;
+      else if (slot === SLOT.REFUSAL) this.#refusedSockets++;
       else {
         this.counters.refusedAtLimit++;
         this.#shed++;
@@ -280,12 +276,12 @@ class NativeListener implements Listener, WsPeerOwner {
     if (change < 0) this.#closeEmpty(app);
   }
 
-  /** The place of a socket that is upgraded, or of one that closes. */
-  #takeSocketPlace(closes: boolean): Place {
-    const seat = this.#seated > 0 && !(closes && this.#unseated > 0);
-    if (seat) this.#seated--;
-    else this.#unseated--;
-    return seat ? PLACE.SEAT : PLACE.REFUSAL;
+  /** Takes a slot out of the pool for a socket that is upgraded or closes. */
+  #takeSocketSlot(closes: boolean): Slot {
+    const isAdmitted = this.#admittedSockets > 0 && !(closes && this.#refusedSockets > 0);
+    if (isAdmitted) this.#admittedSockets--;
+    else this.#refusedSockets--;
+    return isAdmitted ? SLOT.ADMITTED : SLOT.REFUSAL;
   }
 
   #newApp(tls: TlsFiles | undefined): NativeApp {
@@ -298,7 +294,7 @@ class NativeListener implements Listener, WsPeerOwner {
       routes.ws<UserData>(path, {
         compression: uWS.DISABLED,
         maxPayloadLength: options.messageBytesMax,
-        // Without a limit here uWS never drops; the connection above has the limit.
+        // With 0, uWS never drops output. `Connection` enforces the limit instead.
         maxBackpressure: 0,
         // MQTT's keep-alive decides about silence. uWS still limits the wait for the end of a closed socket.
         idleTimeout: 0,
@@ -333,12 +329,12 @@ class NativeListener implements Listener, WsPeerOwner {
     this.connections++;
     const address =
       addressHeader === undefined ? undefined : forwardedAddress(headerList(request, addressHeader));
-    const peer = new NativePeer(this, this.#takeSocketPlace(false), address);
+    const peer = new NativePeer(this, this.#takeSocketSlot(false), address);
     response.upgrade({ peer }, request.getHeader('sec-websocket-key'), answer, '', context);
   }
 }
 
-/** All lines of a header as one list; `getHeader` has the first alone. */
+/** Joins all lines of a header into one list, because `getHeader` returns only the first. */
 function headerList(request: HttpRequest, name: string): string {
   const lines: string[] = [];
   request.forEach((key, value) => {
@@ -353,7 +349,7 @@ function refuse(response: HttpResponse, refusal: HttpRefusal): void {
   response.end(refusal.text, true);
 }
 
-/** uWS names some of what it closes for; a FIN, a reset and a malformed frame it does not tell apart. */
+/** Converts uWS's close message into a cause. The message is empty alike for a FIN, a reset and a malformed frame. */
 function causeOf(message: string) {
   if (message === '') return { kind: 'error', code: 'WS_CLOSED_ABNORMALLY' } as const;
   return { kind: 'protocol', reason: message } as const;

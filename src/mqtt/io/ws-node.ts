@@ -15,7 +15,7 @@ import {
   type Listener,
   type ListenerCounters,
   type PeerCertificate,
-  PLACE,
+  SLOT,
 } from '../connection/transport.js';
 import { plainAddress } from './listening.js';
 import { NetListener, type Origin, type TakeSocket } from './net-listener.js';
@@ -37,15 +37,15 @@ const MESSAGE_OPTIONS = { binary: true, compress: false } as const;
 const CLOSED_WITHOUT_FRAME = 1006;
 
 const PEER = Symbol('peer');
-const VISIT = Symbol('visit');
+const PENDING_UPGRADE = Symbol('visit');
 type PeerWebSocket = WebSocket & { [PEER]?: NodePeer };
-type UpgradeSocket = Socket & { [PEER]?: NodePeer; [VISIT]?: Visit };
+type UpgradeSocket = Socket & { [PEER]?: NodePeer; [PENDING_UPGRADE]?: PendingUpgrade };
 
-/** How a connection came in. */
-interface Visit {
+/** The state of a connection between its acceptance and its upgrade. */
+interface PendingUpgrade {
   readonly origin: Origin;
   readonly certificate: PeerCertificate | undefined;
-  /** Until it is a WebSocket. */
+  /** The handshake time-out, which is cleared at the upgrade. */
   readonly timer: NodeJS.Timeout;
 }
 
@@ -61,10 +61,10 @@ class NodePeer extends WsPeer {
     owner: WsPeerOwner,
     ws: WebSocket,
     socket: UpgradeSocket,
-    { origin, certificate }: Visit,
+    { origin, certificate }: PendingUpgrade,
     address: string | undefined,
   ) {
-    super(owner, origin.admitted ? PLACE.SEAT : PLACE.REFUSAL, address ?? origin.source?.address);
+    super(owner, origin.admitted ? SLOT.ADMITTED : SLOT.REFUSAL, address ?? origin.source?.address);
     this.#ws = ws;
     this.#socket = socket;
     this.#certificate = certificate;
@@ -86,7 +86,7 @@ class NodePeer extends WsPeer {
   }
 
   protected endFrame(code: number, reason: string): void {
-    // The client has to answer, and may not.
+    // The close needs a time limit, because the client may never answer the close frame.
     this.limitEnd();
     this.#ws.close(code, reason);
   }
@@ -106,7 +106,7 @@ class NodePeer extends WsPeer {
 
   received(message: Buffer, isBinary: boolean): void {
     const { length } = message;
-    if (!this.hears || (isBinary && length === 0)) return;
+    if (!this.acceptsInput || (isBinary && length === 0)) return;
     if (!isBinary) this.refuseText();
     else if (length <= GATHERED_MESSAGE_BYTES_MAX) this.owner.gathering.add(this, message);
     else {
@@ -164,11 +164,11 @@ class NodeListener implements Listener, WsPeerOwner {
       this.#upgrade(request, socket as UpgradeSocket, head),
     );
     this.#http.on('clientError', (_error, socket) => this.#refuse(socket, REFUSALS.noHttp));
-    const greet = this.#greet;
+    const beginHandshake = this.#beginHandshake;
     const take: TakeSocket =
       gate === undefined
-        ? (socket, origin, owner) => greet(socket, origin, undefined, owner)
-        : gate.entrance(greet);
+        ? (socket, origin, owner) => beginHandshake(socket, origin, undefined, owner)
+        : gate.socketHandler(beginHandshake);
     this.#net = new NetListener(this.transport, options, take);
   }
 
@@ -234,14 +234,14 @@ class NodeListener implements Listener, WsPeerOwner {
     });
   }
 
-  /** A connection that is to say what it wants. */
-  readonly #greet: TakeSecured = (socket, origin, certificate) => {
+  /** Passes a new connection to the HTTP server, and starts its handshake time-out. */
+  readonly #beginHandshake: TakeSecured = (socket, origin, certificate) => {
     const timer = setTimeout(() => {
       this.counters.handshakeFailed++;
       socket.destroy();
     }, this.#options.handshakeTimeoutMs);
     socket.on('close', () => clearTimeout(timer));
-    (socket as UpgradeSocket)[VISIT] = { origin, certificate, timer };
+    (socket as UpgradeSocket)[PENDING_UPGRADE] = { origin, certificate, timer };
     this.#http.emit('connection', socket);
     socket.resume();
   };
@@ -274,18 +274,18 @@ class NodeListener implements Listener, WsPeerOwner {
       this.#refuse(socket, answer);
       return;
     }
-    // The package refuses lists that name one twice, and echoes the first.
+    // `ws` gets only the chosen protocol, because it refuses a list with duplicates and echoes the first entry.
     headers['sec-websocket-protocol'] = answer;
-    this.#upgrades.handleUpgrade(request, socket, head, ws => this.#welcome(ws, socket, headers));
+    this.#upgrades.handleUpgrade(request, socket, head, ws => this.#onUpgraded(ws, socket, headers));
   }
 
-  #welcome(ws: PeerWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
-    const visit = socket[VISIT]!;
-    clearTimeout(visit.timer);
+  #onUpgraded(ws: PeerWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
+    const pending = socket[PENDING_UPGRADE]!;
+    clearTimeout(pending.timer);
     const { addressHeader } = this.#options;
     const named = addressHeader === undefined ? undefined : headers[addressHeader];
     const address = named === undefined ? undefined : forwardedAddress(String(named));
-    const peer = new NodePeer(this, ws, socket, visit, address);
+    const peer = new NodePeer(this, ws, socket, pending, address);
     this.counters.accepted++;
     this.#peers++;
     ws.on('message', onMessage);

@@ -1,6 +1,6 @@
 /**
- * One WebSocket as a peer, whichever library has the socket: `ws.ts` says how and within which limits, and a subclass
- * says how its library does what is `abstract` here.
+ * The part of a WebSocket peer that is common to both libraries. `ws.ts` describes its behaviour and limits, and a
+ * subclass implements the abstract methods for its library.
  */
 import type { ReceiveMemory } from '../connection/receive-memory.js';
 import {
@@ -10,8 +10,8 @@ import {
   type Peer,
   type PeerCertificate,
   type PeerHandler,
-  PLACE,
-  type Place,
+  SLOT,
+  type Slot,
 } from '../connection/transport.js';
 import type { Gathered, Gathering } from './ws-gathering.js';
 
@@ -19,7 +19,7 @@ const CLOSE_NORMAL = 1000;
 const CLOSE_NOT_ACCEPTABLE = 1003;
 const CLOSE_TRY_AGAIN_LATER = 1013;
 
-/** What a peer needs of the listener that accepted it. */
+/** The part of its listener that a peer uses. */
 export interface WsPeerOwner {
   readonly transport: 'ws' | 'wss';
   readonly endTimeoutMs: number;
@@ -27,7 +27,7 @@ export interface WsPeerOwner {
   readonly gathering: Gathering;
   /** Bytes held for all paused peers; each peer keeps its share in here. */
   heldBytes: number;
-  /** Peers whose client has closed before all that it sent was taken. */
+  /** The peers whose client has closed before all of its input was handled. */
   readonly closeHeld: Set<WsPeer>;
   mayHold(peerBytes: number, bytes: number): boolean;
   forget(peer: WsPeer): void;
@@ -35,45 +35,47 @@ export interface WsPeerOwner {
 }
 
 export abstract class WsPeer implements Peer, Gathered {
-  readonly place: Place;
+  readonly slot: Slot;
   protected readonly owner: WsPeerOwner;
   protected cause: CloseCause | undefined = undefined;
-  /** We called `abort` or `endFrame`: the library may run its close handler from within that call. */
+  /** True once this side has called `abort` or `endFrame`. The library may run its close handler within that call. */
   protected closingHere = false;
   #handler: PeerHandler | undefined = undefined;
   #address: string | undefined;
-  /** The socket may be used: from `start` until `closed`. */
+  /** True from `start` until `closed`, while the socket may be used. */
   #live = false;
   #paused = false;
   #ending = false;
   #deliveryDue = false;
   #drainAwaited = false;
-  /** The client has closed, but somebody is still busy with what it sent before; `onClose` comes after that. */
+  /**
+   * True if the client has closed while its input is still unhandled. `onClose` is delayed until it has been handled.
+   */
   #closeHeld = false;
   #held: Buffer[] | undefined = undefined;
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined = undefined;
 
-  constructor(owner: WsPeerOwner, place: Place, address: string | undefined) {
+  constructor(owner: WsPeerOwner, slot: Slot, address: string | undefined) {
     this.owner = owner;
-    this.place = place;
+    this.slot = slot;
     this.#address = address;
   }
 
-  // -- what the library does; called while the socket may be used ------------------------------------------------
+  // -- implemented per library, and called only while the socket may be used -------------------------------------
 
   /** Bytes that the kernel has not taken. */
   protected abstract bufferedBytes(): number;
-  /** One binary message; returns `bufferedBytes`. */
+  /** Sends one binary message and returns `bufferedBytes`. */
   protected abstract sendMessage(bytes: Buffer): number;
-  /** Says goodbye, then closes. */
+  /** Sends a close frame and closes the socket. */
   protected abstract endFrame(code: number, reason: string): void;
   protected abstract abort(): void;
   protected abstract readAddress(): string;
   /** Stops and resumes reading from the socket, where the library can. */
   protected abstract read(wanted: boolean): void;
 
-  // -- what the connection above calls ---------------------------------------------------------------------------
+  // -- called by the connection ----------------------------------------------------------------------------------
 
   get transport(): 'ws' | 'wss' {
     return this.owner.transport;
@@ -89,7 +91,7 @@ export abstract class WsPeer implements Peer, Gathered {
   }
 
   get admitted(): boolean {
-    return this.place === PLACE.SEAT;
+    return this.slot === SLOT.ADMITTED;
   }
 
   get certificate(): PeerCertificate | undefined {
@@ -127,7 +129,7 @@ export abstract class WsPeer implements Peer, Gathered {
     if (!this.#live || this.#ending) return;
     this.#ending = true;
     this.#releaseHeld();
-    // Libraries flush by themselves, but with no time limit once the client takes a few bytes.
+    // Both libraries would flush by themselves, but without a time limit as long as the client takes a few bytes.
     if (this.bufferedBytes() === 0) this.#closeFrame(CLOSE_NORMAL, '');
     else this.limitEnd();
     if (this.#paused && this.#live) this.read(true);
@@ -141,20 +143,20 @@ export abstract class WsPeer implements Peer, Gathered {
     this.abort();
   }
 
-  // -- what the listener calls ---------------------------------------------------------------------------------
+  // -- called by the listener ------------------------------------------------------------------------------------
 
   start(accept: Accept): void {
     this.#live = true;
     this.#handler = accept(this);
   }
 
-  protected get hears(): boolean {
+  protected get acceptsInput(): boolean {
     return this.#live && !this.#ending;
   }
 
   protected refuseText(): void {
     this.owner.gathering.end();
-    if (!this.hears) return;
+    if (!this.acceptsInput) return;
     this.#refuse(CLOSE_NOT_ACCEPTABLE, { kind: 'protocol', reason: 'a WebSocket text frame' });
   }
 
@@ -167,13 +169,13 @@ export abstract class WsPeer implements Peer, Gathered {
   }
 
   deliver(bytes: Buffer, start: number, end: number): void {
-    if (!this.hears) return;
+    if (!this.acceptsInput) return;
     if (!this.#paused && this.#held === undefined) this.#handler!.onData(bytes, start, end);
     else if (this.owner.mayHold(this.#heldBytes, end - start)) this.#hold(bytes.subarray(start, end));
     else this.#refuse(CLOSE_TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
   }
 
-  /** The kernel may have taken everything. */
+  /** Checks whether the kernel has taken all output, and then reports the drain or completes a pending `end`. */
   protected drained(): void {
     if (!this.#live || this.bufferedBytes() > 0) return;
     if (this.#ending) {
@@ -186,8 +188,8 @@ export abstract class WsPeer implements Peer, Gathered {
   }
 
   /**
-   * The socket is dead from here on. On TCP, who is paused does not see that the client has closed, and so has time for
-   * what came before; so `onClose` waits here for whoever is paused, within a limit.
+   * Handles the socket's close. For a paused peer `onClose` is delayed by up to `endTimeoutMs`. This mirrors TCP, where
+   * a paused peer does not see the close until it has handled the earlier input.
    */
   protected closed(): void {
     this.#live = false;
@@ -242,7 +244,7 @@ export abstract class WsPeer implements Peer, Gathered {
     setImmediate(onClosedDue, this);
   }
 
-  /** The end has to come within `endTimeoutMs`. */
+  /** Starts the timer that destroys the socket if it has not closed within `endTimeoutMs`. */
   protected limitEnd(): void {
     this.#timer ??= setTimeout(onEndTimeout, this.owner.endTimeoutMs, this);
   }

@@ -2,10 +2,10 @@ const SLOTS_MIN = 1024;
 const ID_MAX = 0xffff_ffff;
 
 /**
- * Calls under way, by ids that it gives out: the next one whose slot is free.
+ * Holds the pending calls by id. It assigns each call the next id whose slot is free.
  *
- * Not a Map: one whose entries come and go makes itself new tables all the time, and the discarded ones, in the old generation,
- * keep whatever they held from dying young. That was half of the memory of a connection that had just come.
+ * A Map would not do: with entries coming and going it keeps allocating new tables, and the discarded tables in the old
+ * generation keep their entries from being collected young. That was half of the memory of a new connection.
  */
 export class CallTable<Entry extends { readonly id: number }> {
   size = 0;
@@ -16,7 +16,7 @@ export class CallTable<Entry extends { readonly id: number }> {
     this.lastId = seed;
   }
 
-  /** For the next `add`; never 0. */
+  /** Returns the id for the next `add`, which is never 0. */
   nextId(): number {
     if (this.size * 2 >= this.slots.length) this.grow();
     do this.lastId = this.lastId >= ID_MAX ? 1 : this.lastId + 1;
@@ -39,7 +39,7 @@ export class CallTable<Entry extends { readonly id: number }> {
     this.size--;
   }
 
-  /** The oldest first. */
+  /** Returns all entries, oldest first. */
   all(): Entry[] {
     const ageOf = ({ id }: Entry) => (this.lastId - id) >>> 0;
     return this.slots.filter(entry => entry !== null).sort((one, other) => ageOf(other) - ageOf(one));
@@ -49,7 +49,7 @@ export class CallTable<Entry extends { readonly id: number }> {
     return id & (this.slots.length - 1);
   }
 
-  /** Ids that had different slots have so in a larger table. */
+  /** Doubles the table. Ids in different slots cannot collide in the larger table. */
   private grow(): void {
     const { slots } = this;
     this.slots = emptySlots(slots.length * 2);

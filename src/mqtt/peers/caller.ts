@@ -4,21 +4,21 @@ import { OP } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
 import { CallTable } from './call-table.js';
 
-/** Hands frames to other threads; `mesh` behind it. */
+/** Sends frames to other threads through the mesh. */
 export interface Wire {
-  /** False: there is no such peer now, and nothing was taken. */
+  /** Returns false, and sends nothing, if the peer does not exist now. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean;
-  /** What was sent to a thread of this node can be read there from now on, not only when this turn has ended. */
+  /** Makes the frames sent to a thread of this node readable there now, instead of at the end of the turn. */
   publish(peer: number): void;
-  /** True while frames for any peer wait outside its ring: sources are to be held. */
+  /** True while frames for any peer wait outside its ring. Input must then be paused. */
   readonly congested: boolean;
 }
 
-/** Someone who waits for a reply. Exactly one of the two is called, once. */
+/** Receives the outcome of a request. Exactly one of the two methods is called, once. */
 export interface Call {
-  /** `status` is a STATUS; `body` stands behind it and is valid only during the call. */
+  /** `status` is a STATUS. `body` is positioned after it, and is valid during the call only. */
   onReply(status: number, body: ByteReader): void;
-  /** The peer died: whether it did what was asked is unknown. */
+  /** Called if the peer died, so that it is unknown whether it carried out the request. */
   onLost(): void;
 }
 
@@ -43,7 +43,9 @@ export class Caller {
   /** Other nodes that were gone when they were called. */
   private unreached: number[] = [];
 
-  /** `seed` makes the numbers of this life's calls unlike those of a former one, whose answers may still come. */
+  /**
+   * `seed` makes the call ids differ from those of this thread's previous incarnation, whose replies may still arrive.
+   */
   constructor(wire: Wire, seed: number) {
     this.wire = wire;
     this.waiting = new CallTable(seed);
@@ -72,17 +74,17 @@ export class Caller {
     this.call = null;
     if (call !== null) this.waiting.add({ id: this.lastId, peer, op: this.op, call });
     const isTaken = this.wire.send(peer, writer.bytes, 0, writer.length);
-    // A thread of this node has a successor, of which we are told. Another node has none.
+    // A local thread is replaced, and `peerLost` reports that. No such report follows for a node that is already gone.
     if (!isTaken && call !== null && isRemote(peer)) this.unreached.push(peer);
   }
 
-  /** As `send`, ahead of all that this turn has for others. */
+  /** Like `send`, but the frame becomes readable before this turn's frames to other threads. */
   sendAhead(peer: number): void {
     this.send(peer);
     this.wire.publish(peer);
   }
 
-  /** The frame that was sent last, once more for another peer: then `send`. */
+  /** Reopens the last frame, so that `send` can send it to another peer. */
   repeat(call: Call | null): void {
     const { writer } = this;
     assert(!this.open && writer.length >= 5, 'one frame at a time');
@@ -92,7 +94,10 @@ export class Caller {
     writer.bytes.writeUInt32LE(call === null ? 0 : this.lastId, 1);
   }
 
-  /** Tells those who called a node that was gone already; once a turn, since a call is never answered at once. */
+  /**
+   * Fails the calls to nodes that were already gone. It runs once per turn, because a call must never end
+   * synchronously.
+   */
   endUnreached(): void {
     if (this.unreached.length === 0) return;
     const { unreached } = this;
@@ -100,13 +105,13 @@ export class Caller {
     for (const peer of new Set(unreached)) this.peerLost(peer);
   }
 
-  /** Drops what was begun. */
+  /** Discards the frame that was begun. */
   cancel(): void {
     this.open = false;
     this.call = null;
   }
 
-  /** Starts a reply to the request `callId`; then body and `send`. */
+  /** Starts a reply to the request `callId`. The caller writes the body and then calls `send`. */
   beginReply(callId: number, status: number): ByteWriter {
     assert(!this.open, 'one frame at a time');
     this.open = true;
@@ -114,35 +119,38 @@ export class Caller {
     return this.writer.reset().u8(OP.REPLY).u32(callId).u8(status);
   }
 
-  /** Changes when the peer is replaced; for {@link reply}. */
+  /** Returns a number that changes when the peer is replaced. {@link reply} needs it. */
   incarnationOf(peer: number): number {
     return this.incarnations.get(peer) ?? 0;
   }
 
-  /** Answers a request that came in the peer's life `incarnation`; its successor knows nothing of it and is not answered. */
+  /**
+   * Answers a request, unless the peer has been replaced since `incarnation`: its replacement does not know the
+   * request.
+   */
   reply(peer: number, incarnation: number, callId: number, status: number): void {
     if (this.incarnationOf(peer) !== incarnation) return;
     this.beginReply(callId, status);
     this.send(peer);
   }
 
-  /** Takes a REPLY frame, from behind its op. */
+  /** Handles a REPLY frame. `start` is the offset after its op code. */
   onReply(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const reader = this.reader.over(bytes, start, end);
     const id = reader.u32();
     const waiting = this.waiting.get(id);
-    if (waiting?.peer !== peer) return; // from before the peer was replaced
+    if (waiting?.peer !== peer) return; // The reply predates the peer's replacement.
     this.waiting.delete(waiting);
     waiting.call.onReply(reader.u8(), reader);
   }
 
-  /** Gives up all that waits for a dead peer. Those told may call again at once: what they send goes to its successor. */
+  /** Fails all calls to a dead peer. Their `onLost` may send again at once, and reaches the peer's replacement. */
   peerLost(peer: number): void {
     this.incarnations.set(peer, this.incarnationOf(peer) + 1);
     this.giveUp(peer, () => true);
   }
 
-  /** The same for some requests alone, which the peer had passed on; it lives. */
+  /** Fails only the calls that `isLost` selects, such as those that a living peer had passed on to a lost backend. */
   giveUp(peer: number, isLost: (op: number, call: Call) => boolean): void {
     const lost: Call[] = [];
     for (const waiting of this.waiting.all()) {
@@ -154,7 +162,7 @@ export class Caller {
   }
 }
 
-/** A call made of functions, for what is not per message. */
+/** Builds a `Call` from two functions. Calls made per message use classes instead, to avoid the closures. */
 export function callback(onReply: (status: number, body: ByteReader) => void, onLost: () => void): Call {
   return { onReply, onLost };
 }

@@ -18,36 +18,39 @@ import type { HostTarget, Topic } from '../tenant.js';
 import type { Call, Caller } from './caller.js';
 import type { Remote } from './remote.js';
 
-/** What a node may want of a topic (contract/interest.ts). */
+/** The WANTS bits that decide whether a node gets a message and must reply (contract/interest.ts). */
 const { LIVE, QUEUED } = WANTS;
 
-/** Live sessions are waited for so long; then the link has the message, and that has to do. */
-const PATIENCE_MS = 750;
-/** A full link may stand still for so long before it costs QoS 0 messages, in tenths of a second. */
+/**
+ * The time for which another node's reply is awaited. The publisher is then acknowledged, because the link has the
+ * message.
+ */
+const REPLY_TIMEOUT_MS = 750;
+/** QoS 0 messages are dropped once a full link has made no progress for this many tenths of a second. */
 const STUCK_TICKS = 2;
 
 /** Messages of one source in one frame, whose answer is waited for until `dueMs`, by the monotonic clock. */
 export interface FrameCall extends Call {
   readonly source: Source;
-  /** The answer has come, or is not waited for any more. */
+  /** True once the reply has arrived or is no longer awaited. */
   readonly isDone: boolean;
   dueMs: number;
   add(publication: Publication): void;
   expire(): void;
 }
 
-/** The last frame to a node, if it may be lengthened: by what. */
+/** Describes the last frame sent to a node, so that matching messages can be appended to it. */
 class OpenFrame {
-  /** As the link knows it; 0: none. */
+  /** The link's id for the frame, or 0 if there is none. */
   id = 0;
   topic: Topic | null = null;
-  /** Its publisher and the version of its packets. */
+  /** Identifies the frame's publisher and the MQTT version of its packets. */
   key = 0;
   offer: Offer | null = null;
   call: FrameCall | null = null;
 }
 
-/** A message of QoS 1 or 2 that waits for room in a link. */
+/** A QoS 1 or 2 message that waits for a full link to drain. */
 interface Waiting {
   readonly publication: Publication;
   readonly source: Source;
@@ -55,34 +58,36 @@ interface Waiting {
 }
 
 /**
- * Messages to other nodes: one copy to each that has subscribers, whose thread finds them itself (ingress.ts).
+ * Sends messages to other nodes: one copy to each node with subscribers, which finds them itself (ingress.ts).
  *
- * | | where all who want it there want QoS 0 | where QoS 1 or 2 is wanted |
- * | --- | --- | --- |
- * | room in the link | sent | sent; answered when it is queued there |
- * | full | sent, and the publisher's reading stops until there is room, for 200 ms at most; dropped and counted where the link has not moved for so long, or is full twice over | waits here, in order; with it its publisher, which is held by `pendingPublishMax` |
+ * If the link has capacity, the message is sent. If a subscriber there wants QoS 1 or 2, the node replies when it has
+ * queued the message. If the link is full, the outcome depends on those subscribers:
  *
- * Nobody waits for a live session on another node for more than 750 ms from when the link has the message: it then is
- * lost only if this process dies before the link has brought it.
+ * - If all want QoS 0, the message is sent, and the publisher's reading pauses for at most 200 ms. The message is
+ *   dropped and counted if the link has made no progress for that long, or holds twice its limit.
+ * - If one wants QoS 1 or 2, the message waits here in order, and `pendingPublishMax` eventually pauses its publisher.
  *
- * What a thread over there had when it died is asked again at QoS 1, and not at QoS 2: a message that comes twice is one
- * more than was promised.
+ * A reply is awaited for at most 750 ms after the link has taken the message. After that the message is lost only if
+ * this process dies before the link has delivered it.
+ *
+ * If the receiving thread dies, its unanswered QoS 1 messages are resent. QoS 2 messages are not, because they must not
+ * arrive twice.
  */
 export class Egress {
-  /** The message at hand went to a link that is full: its source is to be held. */
-  isPressed = false;
+  /** True if the current input went to a full link, so that its source must be paused. */
+  hitFullLink = false;
   private readonly remote: Remote;
   private readonly caller: Caller;
   private readonly counters: CounterBlock;
   private readonly wallMs: () => number;
   private readonly monotonicMs: () => number;
-  /** By peer. */
+  /** The last frame to each peer. */
   private readonly frames = new Map<number, OpenFrame>();
-  /** By peer; only those with something. */
+  /** The messages that wait for a full link, by peer. A peer without any has no entry. */
   private readonly waiting = new Map<number, Waiting[]>();
-  /** Calls that are not waited for without end, by the time when they were sent. */
-  private readonly patient: FrameCall[] = [];
-  private patientHead = 0;
+  /** The calls with a reply time-out, in the order in which they were sent. */
+  private readonly timedCalls: FrameCall[] = [];
+  private timedHead = 0;
 
   constructor(
     remote: Remote,
@@ -98,48 +103,48 @@ export class Egress {
     this.monotonicMs = monotonicMs;
   }
 
-  /** To all nodes that want the topic. What must be awaited is counted in `waits`. */
+  /** Sends a message to all nodes that want its topic, and counts the awaited replies in `waits`. */
   forward(publication: Publication, source: Source): void {
     const { hosts } = publication.topic!;
     publication.receivers += hosts.length;
     let isWritten = false;
     for (const target of hosts) {
       const { peer } = target;
-      // Stored sessions there get it from the range that has them.
+      // Stored sessions on that node get the message from their inbox instead.
       if (publication.qos > 0 && (target.wants & LIVE) === 0) continue;
-      const asks = publication.qos > 0 && (target.wants & QUEUED) !== 0;
+      const needsReply = publication.qos > 0 && (target.wants & QUEUED) !== 0;
       const isFull = this.remote.congested(peer);
-      if (asks && (isFull || this.waiting.has(peer))) {
+      if (needsReply && (isFull || this.waiting.has(peer))) {
         publication.waits++;
         this.wait(publication, source, target);
         continue;
       }
-      if (isFull && !this.mayPress(peer, publication.count)) continue;
-      if (asks) publication.waits++;
-      if (this.follow(publication, source, peer, null, asks)) continue;
-      const call = asks ? this.callFor(publication, source, target) : null;
+      if (isFull && !this.admitsQos0(peer, publication.count)) continue;
+      if (needsReply) publication.waits++;
+      if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
+      const call = needsReply ? this.callFor(publication, source, target) : null;
       if (isWritten) this.caller.repeat(call);
       else this.write(publication, source, peer, null, call);
-      isWritten = publication.will === 0;
+      isWritten = publication.willNumber === 0;
       this.send(publication, source, peer, null, call);
     }
   }
 
   /**
-   * Puts the message into the frame with those that its publisher sent to the same topic right before it; false if it
-   * needs one of its own.
+   * Appends the message to the last frame, if that frame holds messages of the same publisher and topic. Returns false
+   * if the message needs its own frame.
    */
-  follow(
+  appendToFrame(
     publication: Publication,
     source: Source,
     peer: number,
     offer: Offer | null,
-    asks: boolean,
+    needsReply: boolean,
   ): boolean {
     const frame = this.frames.get(peer);
     if (frame === undefined || frame.topic !== publication.topic || frame.offer !== offer) return false;
     const { call } = frame;
-    if (frame.key !== keyOf(publication, source) || asks !== (call !== null) || !isPacket(publication))
+    if (frame.key !== keyOf(publication, source) || needsReply !== (call !== null) || !isPacket(publication))
       return false;
     if (call !== null) {
       if (call.isDone || call.source !== source) return false;
@@ -164,15 +169,18 @@ export class Egress {
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
     const group = asksName ? { keyBytes: offer!.keyBytes, take: offer!.take + ASKS_NAME } : offer;
-    const will = publication.will !== 0 && offer === null && this.knowsNames(peer) ? publication.will : 0;
+    const will =
+      publication.willNumber !== 0 && offer === null && this.supportsNaming(peer)
+        ? publication.willNumber
+        : 0;
     writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, will);
   }
 
-  knowsNames(peer: number): boolean {
+  supportsNaming(peer: number): boolean {
     return this.remote.levelOf(peer) >= NAMES_VERSION;
   }
 
-  /** What was written, to `peer`. */
+  /** Sends the frame that `write` has prepared, and remembers it so that later messages can be appended. */
   private send(
     publication: Publication,
     source: Source,
@@ -192,14 +200,14 @@ export class Egress {
   }
 
   /**
-   * Whether the link to a node takes an offer to its members of a shared group: not if it is full, unless nobody else can
-   * take the message (`isLast`).
+   * Returns whether the link to a node can take a shared-group offer. A full link takes it only if `isLast` says that
+   * no other destination can.
    */
   admits(peer: number, isLast: boolean): boolean {
     if (!this.remote.has(peer)) return false;
     if (!this.remote.congested(peer)) return true;
     if (!isLast || this.remote.overfull(peer)) return false;
-    this.isPressed = true;
+    this.hitFullLink = true;
     return true;
   }
 
@@ -218,16 +226,16 @@ export class Egress {
     if (asksName) this.frames.get(peer)!.topic = null;
   }
 
-  /** `expire` follows unless it is answered in time. */
+  /** Starts the reply time-out, after which `call.expire` is called. */
   awaitAnswer(call: FrameCall): void {
-    call.dueMs = this.monotonicMs() + PATIENCE_MS;
-    this.patient.push(call);
+    call.dueMs = this.monotonicMs() + REPLY_TIMEOUT_MS;
+    this.timedCalls.push(call);
   }
 
-  /** A QoS 0 message for a link that is full: false if it is dropped. */
-  private mayPress(peer: number, count: number): boolean {
+  /** Returns whether a QoS 0 message may be added to a full link. If not, the drop is counted. */
+  private admitsQos0(peer: number, count: number): boolean {
     if (this.remote.stuckTicks(peer) < STUCK_TICKS && !this.remote.overfull(peer)) {
-      this.isPressed = true;
+      this.hitFullLink = true;
       return true;
     }
     this.counters.values[LINK_DROPS]! += count;
@@ -242,36 +250,40 @@ export class Egress {
   }
 
   private callFor(publication: Publication, source: Source, target: HostTarget): HostCall {
-    const call = new HostCall(this, publication, source, target, this.monotonicMs() + PATIENCE_MS);
-    this.patient.push(call);
+    const call = new HostCall(this, publication, source, target, this.monotonicMs() + REPLY_TIMEOUT_MS);
+    this.timedCalls.push(call);
     return call;
   }
 
-  /** The link to `peer` has room, or is another one. */
+  /** Sends the waiting messages after the link to `peer` has drained or has been replaced. */
   onDrained(peer: number): void {
     const queue = this.waiting.get(peer);
     if (queue === undefined) return;
     this.waiting.delete(peer);
     let sent = 0;
-    while (sent < queue.length && !this.remote.congested(peer)) this.ask(queue[sent++]!);
+    while (sent < queue.length && !this.remote.congested(peer)) this.sendWaiting(queue[sent++]!);
     if (sent < queue.length) this.waiting.set(peer, queue.slice(sent));
   }
 
-  private ask({ publication, source, target }: Waiting): void {
+  private sendWaiting({ publication, source, target }: Waiting): void {
     const { peer } = target;
-    if (this.follow(publication, source, peer, null, true)) return;
+    if (this.appendToFrame(publication, source, peer, null, true)) return;
     const call = this.callFor(publication, source, target);
     this.write(publication, source, peer, null, call);
     this.send(publication, source, peer, null, call);
   }
 
-  /** The node, or the thread there, is no more: whether it had the message is unknown. */
+  /**
+   * Handles a message whose receiving node or thread died before replying. Only QoS 1 is resent, and only to a node
+   * that still exists.
+   */
   onLost(publication: Publication, source: Source, target: HostTarget): void {
-    if (publication.qos === 1 && this.remote.has(target.peer)) this.ask({ publication, source, target });
+    if (publication.qos === 1 && this.remote.has(target.peer))
+      this.sendWaiting({ publication, source, target });
     else source.settle(publication);
   }
 
-  /** The node has left the view: nobody there is waited for. */
+  /** Stops waiting for a node that has left the cluster. */
   lose(peer: number): void {
     this.frames.delete(peer);
     const queue = this.waiting.get(peer) ?? [];
@@ -280,26 +292,26 @@ export class Egress {
   }
 
   tick(): void {
-    const { patient } = this;
+    const { timedCalls } = this;
     const nowMs = this.monotonicMs();
-    while (this.patientHead < patient.length) {
-      const call = patient[this.patientHead]!;
+    while (this.timedHead < timedCalls.length) {
+      const call = timedCalls[this.timedHead]!;
       if (!call.isDone && call.dueMs > nowMs) break;
-      this.patientHead++;
+      this.timedHead++;
       call.expire();
     }
-    if (this.patientHead * 2 < patient.length) return;
-    patient.splice(0, this.patientHead);
-    this.patientHead = 0;
+    if (this.timedHead * 2 < timedCalls.length) return;
+    timedCalls.splice(0, this.timedHead);
+    this.timedHead = 0;
   }
 }
 
-/** Packets of one publisher and one version go together. */
+/** Returns a key that is equal for packets of the same publisher and MQTT version, which may share a frame. */
 function keyOf({ passIsV5 }: Publication, { sourceKey }: Source): number {
   return sourceKey * 2 + (passIsV5 ? 1 : 0);
 }
 
-/** Messages that another node answers when its live sessions have them. */
+/** Awaits another node's reply that its connected sessions have the messages of one frame. */
 class HostCall implements FrameCall {
   readonly dueMs: number;
   isDone = false;
@@ -330,7 +342,8 @@ class HostCall implements FrameCall {
       );
       for (const publication of publications)
         for (const [at, one] of statuses.splice(0, publication.count).entries()) {
-          if (one === STATUS.FULL && publication.count > 1) (publication.lacking ??= new Set()).add(at);
+          if (one === STATUS.FULL && publication.count > 1)
+            (publication.queueFullIndexes ??= new Set()).add(at);
           else if (one !== STATUS.OK) publication.refuse(failureOf(one));
         }
     }
@@ -341,12 +354,12 @@ class HostCall implements FrameCall {
     for (const publication of this.end()) this.egress.onLost(publication, this.source, this.target);
   }
 
-  /** Waited for long enough. */
+  /** Acknowledges the messages without a reply, because the time-out has passed. */
   expire(): void {
     for (const publication of this.end()) this.source.settle(publication);
   }
 
-  /** Nobody waits for these any more. */
+  /** Ends the call and returns the messages that were waiting for it. */
   private end(): Publication[] {
     const { publications } = this;
     this.isDone = true;

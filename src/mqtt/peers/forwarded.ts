@@ -7,16 +7,19 @@ import type { ReceiveMemory } from '../connection/receive-memory.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { statusOf } from '../publish/store-calls.js';
-import { tellFull } from '../routing/deliver.js';
+import { reportQueueFull } from '../routing/deliver.js';
 import type { Router } from '../routing/router.js';
 import type { Call } from './caller.js';
 
-/** Other threads are waited for only where the publisher can be told that a queue there was full. */
-export function asksForRoom({ qos, isRemote, passIsV5 }: Publication, publisher: Source): boolean {
+/**
+ * Returns whether to await the replies of other shards, which is useful only if the publisher can be told of a full
+ * queue.
+ */
+export function awaitsOtherShards({ qos, isRemote, passIsV5 }: Publication, publisher: Source): boolean {
   return qos > 0 && (isRemote ? passIsV5 : publisher.supportsReasonCodes);
 }
 
-/** Called once for each thread. */
+/** Awaits the replies to a SHARD_PUBLISH. One object serves all shards, and is called once for each. */
 export class ForwardCall implements Call {
   private readonly publication: Publication;
   private readonly publisher: Source;
@@ -27,22 +30,22 @@ export class ForwardCall implements Call {
   }
 
   onReply(status: number): void {
-    if (status === STATUS.FULL) tellFull(this.publication, this.publisher);
+    if (status === STATUS.FULL) reportQueueFull(this.publication, this.publisher);
     this.publisher.settle(this.publication);
   }
 
-  /** Its sessions have ended with it. */
+  /** Treats the message as delivered, because the shard's sessions have ended with it. */
   onLost(): void {
     this.publisher.settle(this.publication);
   }
 }
 
-/** Messages from the other mqtt threads of this node, for the sessions of this one. */
+/** Delivers messages from the other mqtt threads of this node to the sessions of this thread. */
 export class Forwarded {
   private readonly router: Router;
   private readonly memory: ReceiveMemory;
   private readonly message = new Message();
-  /** Nobody keeps what has QoS 0. */
+  /** This object can be reused for every SHARD_PACKETS, because QoS 0 messages are never kept. */
   private readonly packets = new Publication();
 
   constructor(router: Router, memory: ReceiveMemory) {
@@ -50,12 +53,12 @@ export class Forwarded {
     this.memory = memory;
   }
 
-  /** SHARD_PUBLISH. */
+  /** Handles SHARD_PUBLISH, which carries one message. */
   onMessage(peer: number, callId: number, reader: ByteReader): void {
     const { router } = this;
     const tenant = router.tenant(readPublishTenant(reader));
     const publication = Publication.of(readMessage(reader, this.message));
-    publication.will = readWillNumber(reader);
+    publication.willNumber = readWillNumber(reader);
     const { topicBytes } = publication;
     publication.topic = router.topicOf(tenant, topicBytes, 0, topicBytes.length);
     router.deliverLocals(publication, publication.topic, null);
@@ -64,13 +67,13 @@ export class Forwarded {
     router.caller.send(peer);
   }
 
-  /** SHARD_PACKETS: they are copied out of the ring, and go on as they are. */
+  /** Handles SHARD_PACKETS. The packets are copied out of the ring and passed on unchanged. */
   onPackets(reader: ByteReader): void {
     const { router, memory, packets } = this;
     const tenant = router.tenant(readPublishTenant(reader));
     const { remaining } = reader;
     const at = memory.takePart(reader.bytes, reader.position, reader.end);
-    packets.renew();
+    packets.reset();
     const topicLength = readPackets(reader.over(memory.bytes, at, at + remaining), packets);
     const topicEnd = packets.payloadStart - (packets.passIsV5 ? 1 : 0);
     const topic = router.topicOf(tenant, memory.bytes, topicEnd - topicLength, topicEnd);

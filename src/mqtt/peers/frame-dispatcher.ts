@@ -8,7 +8,7 @@ import { readInvalidation } from '../../contract/routes.js';
 import { KICK } from '../../contract/session-dict.js';
 import { readPublishTenant } from '../../contract/shard.js';
 import { isOf } from '../../contract/store-proxy.js';
-import { publishLeftWill } from '../publish/broker-publisher.js';
+import { publishStoredWill } from '../publish/broker-publisher.js';
 import { Publication } from '../publish/publication.js';
 import type { Router } from '../routing/router.js';
 import type { Shard } from '../shard.js';
@@ -36,7 +36,7 @@ export class FrameDispatcher {
     this.ingress = ingress;
   }
 
-  /** A frame from another thread; the bytes are valid during the call only. */
+  /** Handles one frame. The bytes are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
     const op = bytes[start]!;
     if (op === OP.REPLY) {
@@ -62,7 +62,7 @@ export class FrameDispatcher {
       case OP.DICT_KICK:
         return this.onKick(peer, callId, reader);
       case OP.INBOX_WILL:
-        return publishLeftWill(this.router, peer, callId, reader);
+        return publishStoredWill(this.router, peer, callId, reader);
       case OP.BACKEND_LOST:
         return this.backendLost(peer, callId, reader.u8());
       case OP.SHARD_ANNOUNCE:
@@ -99,17 +99,20 @@ export class FrameDispatcher {
     if (connection === undefined) return this.shard.closingSessions.whenGone(id, done);
     this.shard.closingSessions.begin(id);
     this.shard.closingSessions.whenGone(id, done);
-    if (why === KICK.HELD_FOR_DEAD) return connection.heldForDead();
+    if (why === KICK.HELD_FOR_DEAD) return connection.declaredDead();
     this.shard.counters.values[TAKEOVERS]! += 1;
     connection.takenOver();
   }
 
-  /** Another node kept for this one what a module keeps, and does so no more. What is asked from the reply on goes to the next. */
+  /**
+   * Fails the pending calls to a module whose backend on another node is lost. Calls made after the reply go to the
+   * next backend.
+   */
   private backendLost(peer: number, callId: number, module: number): void {
     this.caller.beginReply(callId, STATUS.OK);
     this.caller.send(peer);
     this.caller.giveUp(peer, op => isOf(module, op));
-    if (module === MODULE.INBOX) this.shard.inboxConsumers.lose(({ store }) => store === peer);
+    if (module === MODULE.INBOX) this.shard.inboxConsumers.disconnectWhere(({ store }) => store === peer);
     this.shard.endTurn();
   }
 }

@@ -3,31 +3,31 @@ import { STATUS } from '../../contract/contract.js';
 import { writeTarget } from '../../contract/inbox-messages.js';
 import { FrameStatuses, HostPublish } from '../../contract/remote.js';
 import type { Outbox } from '../connection/outbox.js';
-import { lengthen } from '../publish/burst.js';
+import { extendBurst } from '../publish/burst.js';
 import { Publication } from '../publish/publication.js';
 import { Publisher } from '../publish/publisher.js';
 import { statusOf } from '../publish/store-calls.js';
 import type { Router } from '../routing/router.js';
-import { roomForRemote } from '../session/publish-out.js';
+import { remoteBurstCapacity } from '../session/publish-out.js';
 import type { Tenant, Topic } from '../tenant.js';
 import type { Remote } from './remote.js';
 
-/** Sources of one link share so many queues. */
+/** The sources of one link are hashed onto this many queues. */
 const SOURCE_QUEUES = 64;
-/** What may wait of one link before it is read no further; it goes on at half of it. */
+/** Reading from a link pauses above this many pending messages or bytes, and resumes at half of both. */
 const PENDING_MAX = 16_384;
 const PENDING_BYTES_MAX = 8 * 1024 * 1024;
-/** Larger frames than a slab of the receive memory are copied on their own. */
+/** A larger frame is copied into its own buffer instead of the receive memory. */
 const TAKEN_BYTES_MAX = 64 * 1024;
 
-/** Messages that come by one link from a thread of another node. */
+/** The state of one link from a thread of another node. */
 class IncomingLink {
   readonly peer: number;
   readonly sourceQueues: (SourceQueue | undefined)[] = [];
   pending = 0;
   pendingBytes = 0;
   isHeld = false;
-  /** Most messages are of the same tenant as the one before. */
+  /** The tenant of the last frame, which the next frame usually shares. */
   tenant: Tenant | null = null;
 
   constructor(peer: number) {
@@ -38,14 +38,14 @@ class IncomingLink {
     return this.pending > PENDING_MAX || this.pendingBytes > PENDING_BYTES_MAX;
   }
 
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return this.pending * 2 <= PENDING_MAX && this.pendingBytes * 2 <= PENDING_BYTES_MAX;
   }
 }
 
 /**
- * The publishers behind one link whose source keys fall together: their messages are dispatched and answered in their
- * order. So a topic that has to be matched holds up a part of what comes by the link.
+ * Orders the messages of the publishers on one link whose source keys hash to the same queue. A topic that must be
+ * matched first therefore delays only a part of the link's traffic.
  */
 class SourceQueue extends Publisher {
   readonly sourceKey = 0;
@@ -65,7 +65,7 @@ class SourceQueue extends Publisher {
   protected acknowledge(publication: Publication): void {
     const { replyPeer, replyIncarnation, replyCall, replyStatuses } = publication;
     if (replyCall === 0 && replyStatuses === null) return;
-    // No member of a shared group here: another node is asked.
+    // LIMIT says that no group member here took the message, so that the sender asks another node.
     const isRefused = publication.take >= 0 && publication.failure === STATUS.LIMIT;
     const status = isRefused ? STATUS.LIMIT : statusOf(publication);
     if (replyCall === 0) return replyStatuses!.add(status, publication.count);
@@ -77,7 +77,7 @@ class SourceQueue extends Publisher {
     caller.send(replyPeer);
   }
 
-  /** What waits here is counted at the link. */
+  /** Updates the link's totals with this queue's pending messages. */
   count(): void {
     const { link, pendingCount, pendingBytes } = this;
     link.pending += pendingCount - this.counted;
@@ -88,25 +88,25 @@ class SourceQueue extends Publisher {
 
   protected onPendingDecreased(): void {
     this.count();
-    this.ingress.relieve(this.link);
+    this.ingress.resumeIfDrained(this.link);
   }
 
-  /** The other node is told that the message failed. */
+  /** Does nothing, because the reply tells the other node that the message failed. */
   onStoreLost(): void {}
 }
 
-/** Messages from other nodes, for the sessions of this one (egress.ts has the other end). */
+/** Delivers messages from other nodes to the sessions of this node. egress.ts is the sending side. */
 export class Ingress {
   private readonly remote: Remote;
   private readonly router: Router;
   private readonly outbox: Outbox;
   private readonly wallMs: () => number;
-  /** A ring to another thread of this node is full. */
+  /** Returns whether a ring to another thread of this node is full. */
   private readonly isCongested: () => boolean;
   private readonly links = new Map<number, IncomingLink>();
   private readonly held = new Set<IncomingLink>();
   private readonly view = new HostPublish();
-  /** The frame at hand: who sent it, whether it wants an answer, for which shared group it is, and its bytes. */
+  /** The current frame's sender, call id, shared group and statuses. `copied` holds its bytes. */
   private readonly from = {
     peer: 0,
     incarnation: 0,
@@ -115,8 +115,8 @@ export class Ingress {
     statuses: null as FrameStatuses | null,
   };
   private copied = NO_BYTES;
-  /** Filled anew for each message that need not wait. */
-  private fast = new Publication();
+  /** The object that is refilled for each message, as long as no message has to wait. */
+  private reusablePublication = new Publication();
 
   constructor(
     remote: Remote,
@@ -132,7 +132,7 @@ export class Ingress {
     this.wallMs = wallMs;
   }
 
-  /** Takes a HOST_PUBLISH; false if it is none, or not to its end. */
+  /** Handles a HOST_PUBLISH frame. Returns false if the frame, or a packet in it, is malformed. */
   onPublish(peer: number, callId: number, bytes: Buffer, start: number, end: number): boolean {
     const { view, from } = this;
     if (!view.read(bytes, start, end)) return false;
@@ -178,22 +178,22 @@ export class Ingress {
     publication.propertiesEnd = publication.payloadStart = at + propertiesEnd - propertiesStart;
     publication.payloadEnd = at + end - propertiesStart;
     publication.passEnd = 0;
-    publication.passIsV5 = true; // for all that is known
+    publication.passIsV5 = true; // The version is unknown, so the publisher is assumed to take reason codes.
     this.submit(sourceQueue, publication);
     return true;
   }
 
-  /** Messages of one publisher to one topic, which may go on in the bytes in which they came. */
+  /** Submits the packets of one publisher to one topic, which may be passed on in their received bytes. */
   private takePackets(sourceQueue: SourceQueue, tenant: Tenant, bytes: Buffer, end: number): boolean {
     const { view, from } = this;
-    const isEachTold = (from.group !== null || view.isV5) && from.callId !== 0;
+    const needsStatusEach = (from.group !== null || view.isV5) && from.callId !== 0;
     const shift = this.copy(bytes, view.packetStart, end) - view.packetStart;
     let topic: Topic | null = null;
     for (let start = view.packetStart; start < end; ) {
       let next = view.readPacket(bytes, start, end);
       if (next < 0) return false;
       topic ??= this.router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);
-      if (next < end && isEachTold) from.statuses ??= new FrameStatuses();
+      if (next < end && needsStatusEach) from.statuses ??= new FrameStatuses();
       const publication = this.fill(topic);
       publication.propertiesStart = publication.propertiesEnd = 0;
       publication.payloadStart = view.payloadStart + shift;
@@ -202,14 +202,14 @@ export class Ingress {
       publication.passIsV5 = view.isV5;
       publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd + shift;
       if (next < end && from.group === null && sourceQueue.dispatchesAtOnce(topic)) {
-        lengthen(
+        extendBurst(
           publication,
           end + shift,
-          view.qos === 0 ? PENDING_MAX : roomForRemote(publication, end - start),
+          view.qos === 0 ? PENDING_MAX : remoteBurstCapacity(publication, end - start),
         );
         next = publication.passEnd - shift;
       }
-      // Messages of a lane are done in their order: the last one answers for all.
+      // A queue finishes its messages in order, so the last one replies for the whole frame.
       if (next < end) publication.replyCall = 0;
       this.submit(sourceQueue, publication);
       start = next;
@@ -217,7 +217,7 @@ export class Ingress {
     return true;
   }
 
-  /** Where the copy begins in `copied`: the frame is valid during the call only. */
+  /** Copies part of the frame into `copied` and returns its offset, because the frame is valid during the call only. */
   private copy(bytes: Buffer, start: number, end: number): number {
     const length = end - start;
     if (length === 0) this.copied = NO_BYTES;
@@ -231,20 +231,20 @@ export class Ingress {
     return 0;
   }
 
-  /** The message that `view` shows, less the places of its bytes in `copied`. */
+  /** Fills the reusable publication from `view`, except for the offsets of its bytes in `copied`. */
   private fill(topic: Topic): Publication {
-    const { view, from, copied, fast: publication } = this;
-    publication.renew();
+    const { view, from, copied, reusablePublication: publication } = this;
+    publication.reset();
     publication.isRemote = true;
     publication.take = view.take;
-    publication.will = view.will;
+    publication.willNumber = view.will;
     publication.source = view.source;
     publication.onlyGroup = from.group;
     publication.replyPeer = from.peer;
     publication.replyIncarnation = from.incarnation;
     publication.replyCall = from.callId;
     publication.replyStatuses = from.statuses;
-    // Most come in one frame: looking is cheaper than the write barrier of the garbage collector.
+    // These references rarely change, and comparing is cheaper than the garbage collector's write barrier.
     if (publication.topic !== topic) publication.topic = topic;
     if (publication.topicBytes !== topic.topicBytes) publication.topicBytes = topic.topicBytes;
     publication.qos = view.qos;
@@ -257,14 +257,14 @@ export class Ingress {
 
   private submit(sourceQueue: SourceQueue, publication: Publication): void {
     if (!sourceQueue.submit(publication)) return;
-    this.fast = new Publication();
+    this.reusablePublication = new Publication();
     publication.holdIn(this.outbox.received);
     sourceQueue.count();
   }
 
-  // -- reading held and released -----------------------------------------------------------------------------
+  // -- pausing and resuming links ----------------------------------------------------------------------------
 
-  /** Whoever sends more than this node takes waits, as clients do. */
+  /** Pauses a link that sends faster than this node can deliver, just as a client would be paused. */
   private hold(link: IncomingLink): void {
     if (link.isHeld) return;
     link.isHeld = true;
@@ -272,19 +272,19 @@ export class Ingress {
     this.remote.hold(link.peer);
   }
 
-  relieve(link: IncomingLink): void {
-    if (!link.isHeld || !link.hasRoom || this.isCongested()) return;
+  resumeIfDrained(link: IncomingLink): void {
+    if (!link.isHeld || !link.hasCapacity || this.isCongested()) return;
     link.isHeld = false;
     this.held.delete(link);
     this.remote.release(link.peer);
   }
 
-  /** The rings have room again. */
+  /** Resumes the paused links after the rings have drained. */
   onDrained(): void {
-    for (const link of [...this.held]) this.relieve(link);
+    for (const link of [...this.held]) this.resumeIfDrained(link);
   }
 
-  /** The thread at the other end is no more; what it had sent is still dispatched. */
+  /** Forgets the link of a thread that has died. The messages that it had sent are still dispatched. */
   lose(peer: number): void {
     const link = this.links.get(peer);
     if (link === undefined) return;

@@ -2,31 +2,31 @@ import { isRemote } from '../../contract/hosts.js';
 import type { Wire } from './caller.js';
 
 /**
- * Other nodes, as this room needs them: each is a peer (contract/hosts.ts). The deliverer is one, `deliverer/deliverer.ts`
- * says what it promises; a node that is in no cluster has none.
+ * The links to other nodes, each of which is a peer (contract/hosts.ts). `deliverer/deliverer.ts` implements this
+ * interface and states its guarantees. A node outside a cluster has no `Remote`.
  */
 export interface Remote {
-  /** False: that node is gone. */
+  /** Sends a frame. Returns false if the node is gone. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean;
-  /** Names the frame that was sent last to this peer; 0 when there is none. */
+  /** Returns the id of the last frame sent to this peer, or 0 if there is none. */
   lastFrame(peer: number): number;
-  /** Adds to the end of that frame. False: another one follows it, or it is under way already. */
+  /** Appends bytes to a frame. Returns false if another frame follows it or it is already being transmitted. */
   extend(peer: number, frame: number, bytes: Uint8Array, start: number, end: number): boolean;
   has(peer: number): boolean;
-  /** The version of frames that is spoken with it (contract/hosts.ts). */
+  /** Returns the frame version that is used with this peer (contract/hosts.ts). */
   levelOf(peer: number): number;
-  /** Its link is full: `Shard.onDrained` follows. */
+  /** Returns whether the peer's link is full. `Shard.onLinkDrained` is called when it has drained. */
   congested(peer: number): boolean;
-  /** Its link is so full that nothing but answers may be added. */
+  /** Returns whether the peer's link is so full that only replies may be added. */
   overfull(peer: number): boolean;
-  /** For how long it has been full without any progress, in tenths of a second. */
+  /** Returns how long the peer's link has been full without progress, in tenths of a second. */
   stuckTicks(peer: number): number;
-  /** Frames from this peer wait until `release`. */
+  /** Pauses the frames from this peer until `release`. */
   hold(peer: number): void;
   release(peer: number): void;
 }
 
-/** Both the threads of this node and other nodes. */
+/** A `Wire` that reaches both the threads of this node and other nodes. */
 export class JoinedWire implements Wire {
   private readonly local: Wire;
   private readonly remote: Remote;
@@ -46,7 +46,7 @@ export class JoinedWire implements Wire {
     this.local.publish(peer);
   }
 
-  /** Full links hold only those who send there (egress.ts). */
+  /** Reports only the rings, because a full link pauses only the clients that send to it (egress.ts). */
   get congested(): boolean {
     return this.local.congested;
   }

@@ -1,4 +1,4 @@
-/** By tenant: the mesh peer of the store thread that keeps what it stores. */
+/** Maps a tenant to the mesh peer of the store thread that holds its data. */
 export type StorePeers = ReadonlyMap<string, number>;
 
 /** The threads of this node, as mesh peers. */
@@ -10,7 +10,7 @@ export interface Links {
   readonly shards: readonly number[];
   readonly main: number;
   readonly routesPeer: number;
-  /** Keeps sessions and retained messages of all tenants that are not placed elsewhere. */
+  /** The store thread that holds the sessions and retained messages of all tenants that are not in `places`. */
   readonly store: number;
   readonly places: StorePeers;
 }

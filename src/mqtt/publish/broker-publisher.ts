@@ -3,15 +3,15 @@ import { WILLS } from '../../base/metrics.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPublishTenant } from '../../contract/shard.js';
 import type { Router } from '../routing/router.js';
-import { Retaining } from '../session/will.js';
+import { RetainWillStep } from '../session/will.js';
 import type { Tenant } from '../tenant.js';
 import { Publication } from './publication.js';
 import { Publisher } from './publisher.js';
 import { statusOf } from './store-calls.js';
 
 /**
- * Publishes for the broker itself: wills, `$SYS`, and messages that a member of a shared group left behind. A request
- * that came with such a message is answered once all that must have it have it.
+ * Publishes on the broker's own behalf: wills, `$SYS` topics, and messages that a member of a shared group left behind.
+ * If a message came with a request, the reply is sent when all awaited receivers have the message.
  */
 export class BrokerPublisher extends Publisher {
   readonly sourceKey = 0;
@@ -21,13 +21,14 @@ export class BrokerPublisher extends Publisher {
   publish(tenant: Tenant, publication: Publication): void {
     const bytes = publication.topicBytes;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
-    if (publication.will !== 0 && publication.retain) this.submitStep(new Retaining(publication, this));
+    if (publication.willNumber !== 0 && publication.retain)
+      this.submitStep(new RetainWillStep(publication, this));
     this.submit(publication);
   }
 
-  /** To another member of the shared group `key`. */
+  /** Publishes a message again, only to the remaining members of the shared group `key`. */
   reroute(tenant: Tenant, kept: Publication, key: string): void {
-    const publication = kept.again();
+    const publication = kept.cloneForRepublish();
     publication.onlyGroup = key;
     this.publish(tenant, publication);
   }
@@ -40,15 +41,18 @@ export class BrokerPublisher extends Publisher {
 
   protected onPendingDecreased(): void {}
 
-  /** The message counts as failed; whoever asked for it asks again. */
+  /** Does nothing: the message is reported as failed, and the requester retries. */
   onStoreLost(): void {}
 }
 
-/** INBOX_WILL: from a store, or from main for a clean session of a node that has died. Wills do not wait for each other. */
-export function publishLeftWill(router: Router, peer: number, callId: number, reader: ByteReader): void {
+/**
+ * Handles INBOX_WILL from a store, or from the main thread for a clean session of a dead node. Each will gets its own
+ * publisher, so that wills do not wait for each other.
+ */
+export function publishStoredWill(router: Router, peer: number, callId: number, reader: ByteReader): void {
   const tenant = router.tenant(readPublishTenant(reader));
   const publication = Publication.of(readMessage(reader, new Message()));
-  if (peer !== router.links.main) publication.will = router.wills.ofStored(publication);
+  if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);
   publication.publishedAtMs = router.wallMs();
   publication.replyPeer = peer;
   publication.replyIncarnation = router.caller.incarnationOf(peer);

@@ -2,30 +2,37 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { viewOf } from '../../base/word-copy.js';
 import { HostPublish } from '../../contract/remote.js';
 import { sameWords } from '../connection/receive-memory.js';
-import { AWAITING, type Window } from '../session/inflight-out.js';
+import { AWAITING, type InflightOut } from '../session/inflight-out.js';
 import type { Topic } from '../tenant.js';
 import { Publication } from './publication.js';
 
 /**
- * A run: PUBLISH packets that lie one behind the other and differ in payload and packet id alone, without RETAIN, DUP or
- * properties. A busy publisher's input is mostly runs. Their receivers are the same, so a run is one `Publication` with a
- * `count`, which is routed once and passed on in one piece: to a subscriber, a thread, a node. For whoever cannot take those
- * bytes it is taken apart again ({@link RunParts}).
+ * A burst is a sequence of adjacent PUBLISH packets that differ only in payload and packet id, and have no RETAIN, DUP
+ * or properties. A busy publisher's input consists mostly of bursts. The packets have the same receivers, so a burst is
+ * one `Publication` with a `count`, which is routed once and passed on in one piece to a subscriber, a thread or a
+ * node. {@link BurstParts} splits it for receivers that cannot take those bytes.
  *
- * A run is only made of what is dispatched at once, so its receivers are those that {@link takesRuns} has seen.
+ * Only messages that are dispatched at once form a burst, so its receivers are the ones that {@link allowsBursts} has
+ * checked.
  */
 
-/** So much may a ring or a link be given beyond its limit. */
-export const RUN_BYTES_MAX = 16 * 1024;
+/** The largest burst. A ring or a link may be filled this far beyond its limit. */
+export const BURST_BYTES_MAX = 16 * 1024;
 const PLAIN_PUBLISH = 0x30;
 
-/** Shared groups choose for each message. At QoS 1 so do sessions, which give packet ids: it has to be for other nodes alone. */
-export function takesRuns(topic: Topic, qos: number): boolean {
+/**
+ * Returns whether a topic's receivers can take bursts. Shared groups cannot, because they choose a member per message.
+ * At QoS 1 all receivers must be on other nodes, because local sessions assign a packet id per message.
+ */
+export function allowsBursts(topic: Topic, qos: number): boolean {
   if (topic.groups.length > 0 || qos === 2) return false;
-  return qos === 0 || (topic.locals.length + topic.shards.length === 0 && topic.resolved && !topic.isStored);
+  return (
+    qos === 0 ||
+    (topic.localSubscribers.length + topic.shards.length === 0 && topic.resolved && !topic.isStored)
+  );
 }
 
-/** Whether a message could begin a run. */
+/** Returns whether a message can begin a burst: it has no RETAIN, DUP or properties, and can be passed on unchanged. */
 export function isPlain({
   buffer,
   passStart,
@@ -43,20 +50,20 @@ let viewed = NO_BYTES;
 let words = viewOf(viewed);
 
 /**
- * Takes into `run`, one packet so far, those behind it that belong to it, up to `limit` in its buffer and `countMax` in all.
- * Whatever else stands there, malformed or not, ends the run and is left to the decoder.
+ * Extends a single packet into a burst with the packets that follow it, up to offset `limit` and `countMax` packets in
+ * all. Any other packet, malformed or not, ends the burst and is left to the decoder.
  */
-export function lengthen(run: Publication, limit: number, countMax: number): void {
-  if (!isPlain(run)) return;
-  const { buffer, passStart, passIsV5, qos } = run;
+export function extendBurst(burst: Publication, limit: number, countMax: number): void {
+  if (!isPlain(burst)) return;
+  const { buffer, passStart, passIsV5, qos } = burst;
   if (viewed !== buffer) words = viewOf((viewed = buffer));
-  const last = Math.min(limit, passStart + RUN_BYTES_MAX);
-  const nameBytes = 2 + run.topicBytes.length;
+  const last = Math.min(limit, passStart + BURST_BYTES_MAX);
+  const nameBytes = 2 + burst.topicBytes.length;
   const headBytes = nameBytes + (qos > 0 ? 2 : 0) + (passIsV5 ? 1 : 0);
-  const nameAt = run.payloadStart - headBytes;
-  // Names are compared by words.
+  const nameAt = burst.payloadStart - headBytes;
+  // `sameWords` needs at least four bytes.
   if (nameBytes < 4) return;
-  let at = run.passEnd;
+  let at = burst.passEnd;
   let count = 1;
   let heads = 0;
   for (; count < countMax && at + 3 < last && buffer[at] === buffer[passStart]; count++) {
@@ -73,22 +80,22 @@ export function lengthen(run: Publication, limit: number, countMax: number): voi
     heads += body + headBytes - at;
     at = body + length;
   }
-  run.count = count;
-  run.innerHeadBytes = heads;
-  run.passEnd = run.payloadEnd = at;
+  burst.count = count;
+  burst.innerHeadBytes = heads;
+  burst.passEnd = burst.payloadEnd = at;
 }
 
-/** Gives the packets of a run of QoS 1 the next ids of the window behind `lastId`; gives the last of them. */
+/** Writes the next free packet ids after `lastId` into the packets of a QoS 1 burst. Returns the last id used. */
 export function renumber(
   { buffer, passStart, passEnd, topicBytes }: Publication,
-  window: Window,
+  inflightOut: InflightOut,
   lastId: number,
 ): number {
   let id = lastId;
   for (let at = passStart + 1; at < passEnd; ) {
     let length = buffer[at]! & 0x7f;
     for (let shift = 7; buffer[at++]! >= 0x80; shift += 7) length |= (buffer[at]! & 0x7f) << shift;
-    id = window.takeNext(id, AWAITING.PUBACK);
+    id = inflightOut.takeNext(id, AWAITING.PUBACK);
     buffer[at + 2 + topicBytes.length] = id >> 8;
     buffer[at + 3 + topicBytes.length] = id;
     at += length + 1;
@@ -96,22 +103,22 @@ export function renumber(
   return id;
 }
 
-/** The messages of a run, one after the other in the same object. */
-export class RunParts {
+/** Iterates over the messages of a burst, reusing one `Publication` for all of them. */
+export class BurstParts {
   private readonly part = new Publication();
   private readonly packet = new HostPublish();
   private at = 0;
   private end = 0;
 
-  first(run: Publication): Publication | null {
+  first(burst: Publication): Publication | null {
     const { part } = this;
-    part.topic = run.topic;
-    part.topicBytes = run.topicBytes;
-    part.buffer = run.buffer;
-    part.qos = run.qos;
-    part.passIsV5 = this.packet.isV5 = run.passIsV5;
-    this.at = run.passStart;
-    this.end = run.passEnd;
+    part.topic = burst.topic;
+    part.topicBytes = burst.topicBytes;
+    part.buffer = burst.buffer;
+    part.qos = burst.qos;
+    part.passIsV5 = this.packet.isV5 = burst.passIsV5;
+    this.at = burst.passStart;
+    this.end = burst.passEnd;
     return this.next();
   }
 
@@ -119,7 +126,7 @@ export class RunParts {
     const { part, packet, at, end } = this;
     if (at === end) return null;
     const { buffer } = part;
-    part.renew();
+    part.reset();
     part.passStart = at;
     part.passEnd = part.payloadEnd = this.at = packet.readPacket(buffer, at, end);
     part.payloadStart = packet.payloadStart;

@@ -7,18 +7,18 @@ import { Slab } from '../connection/slab.js';
 import type { Topic } from '../tenant.js';
 import type { InsertCall } from './store-calls.js';
 
-/** Short copies for queues share so much memory: as buffers of their own they took 1 µs each (2-core AMD EPYC, Node.js 20.20). */
-const KEPT = new Slab(2048);
+/** Small copies share slabs, because a buffer of their own took 1 µs each (2-core AMD EPYC, Node.js 20.20). */
+const COPY_SLAB = new Slab(2048);
 
-/** What the objects around a queued message take. */
+/** The approximate memory of the objects around a queued message. */
 const OBJECT_BYTES = 256;
 
 /**
- * One message on its way through the shard, from whatever source: a client's PUBLISH, a will, another shard, a
- * retained message, an inbox. Bytes are extents of buffers that nobody writes again.
+ * One message inside the shard, from any source: a client's PUBLISH, a will, another shard, the retained store or an
+ * inbox. Its bytes are ranges of buffers that are not written again.
  *
- * A shard has one Publication that it fills anew for each PUBLISH; only a message that must wait (for its topic's
- * receivers, for durability, in a queue) keeps the object, and the shard makes itself another.
+ * A shard refills one `Publication` for each PUBLISH. Only a message that must wait (for its topic's receivers, for
+ * durability, or in a queue) keeps the object, and the shard then allocates another.
  */
 export class Publication {
   topic: Topic | null = null;
@@ -26,7 +26,7 @@ export class Publication {
   qos = 0;
   retain = false;
   publishedAtMs = 0;
-  /** Seconds from publishedAtMs; -1 for none. */
+  /** The lifetime in seconds from `publishedAtMs`, or -1 if the message does not expire. */
   expirySeconds = -1;
   buffer: Buffer = NO_BYTES;
   payloadStart = 0;
@@ -35,60 +35,76 @@ export class Publication {
   properties: Buffer = NO_BYTES;
   propertiesStart = 0;
   propertiesEnd = 0;
-  /** The PUBLISH as received, where it may be sent on in these bytes; passEnd 0 when not. */
+  /** The range of the received PUBLISH in `buffer`, if those bytes may be passed on. Otherwise `passEnd` is 0. */
   passStart = 0;
   passEnd = 0;
-  /** Where its packet id is, to be overwritten with the receiver's; 0 for one of QoS 0. */
+  /** The offset of the packet id, which is overwritten with the receiver's. It is 0 at QoS 0. */
   passIdAt = 0;
   passIsV5 = false;
-  /** More than 1: a run of packets (burst.ts), which passEnd and payloadEnd are the end of. */
+  /**
+   * The number of packets. Above 1 this is a burst (burst.ts), and `passEnd` and `payloadEnd` mark the end of its last
+   * packet.
+   */
   count = 1;
-  /** Of a run: bytes between the payloads. */
+  /** In a burst, the total bytes of the headers between the payloads. */
   innerHeadBytes = 0;
 
-  /** Packet id of a QoS 1 or 2 PUBLISH that is to be acknowledged; 0 none. */
+  /** The packet id to acknowledge for a QoS 1 or 2 PUBLISH, or 0 if there is none. */
   packetId = 0;
-  /** Answers still wanted before the acknowledgement may go. */
+  /** The number of replies that must arrive before the message is acknowledged. */
   waits = 0;
-  /** Receivers found. */
+  /** The number of receivers found so far. */
   receivers = 0;
   dispatched = false;
-  /** A STATUS other than OK: a store did not take it, so the acknowledgement must not go as a success. */
+  /**
+   * The STATUS, or the reason code if it is 0x80 or above, that prevents a successful acknowledgement. It is 0 if
+   * nothing failed.
+   */
   failure = 0;
-  /** Of a run: the places of those messages for which a queue on another node had no room. */
-  lacking: Set<number> | null = null;
-  /** Its bytes are lent until it is finished. */
+  /** In a burst, the indexes of the messages that a full queue on another node has dropped. */
+  queueFullIndexes: Set<number> | null = null;
+  /** The loan on the receive memory, which ends when the message is finished. */
   loan: Loans | null = null;
-  /** The persistent session whose QoS 2 packet id is to be marked received; 0 none. */
-  markInstance = 0;
-  /** A message before it from the same source is not in the queues of stored sessions yet. */
+  /** The attachment of the persistent session in which the QoS 2 packet id must be marked as received, or 0. */
+  markAttachment = 0;
+  /** True if an earlier message of the same source has not been sent to the inbox yet. */
   isBehind = false;
-  /** Brings it there, with the mark, when what it waits for is settled and nothing before it is late. */
-  late: InsertCall | null = null;
-  /** It was published before, and is only retained again. */
+  /**
+   * The INBOX_INSERT, with the QoS 2 mark, that is sent once this message's other replies have arrived and no earlier
+   * insert is deferred.
+   */
+  deferredInsert: InsertCall | null = null;
+  /** True for a resent message that was already published and must only be retained again. */
   onlyRetained = false;
-  /** For this shared group alone: a message taken back from a member that went. */
+  /**
+   * The key of the only shared group that receives the message, for example after a member has left it unacknowledged.
+   */
   onlyGroup: string | null = null;
-  /** Which of its members another node or thread asks for, as `GroupOffer.take`; -1 when it asks for none. */
+  /**
+   * The kind of group member that another node or thread requests, as in `GroupOffer.take`. It is -1 for all other
+   * messages.
+   */
   take = -1;
-  /** The answer to that, with the failure NAMED. */
+  /** The persistent member that was chosen for such a request, if `failure` is NAMED. */
   member: Addressee | null = null;
-  /** The last of a connection: nobody sends it again, and it is let in whoever has the session by then. */
+  /**
+   * True for a will. No client resends it, so the store accepts it even if another connection has the session by then.
+   */
   isWill = false;
   /** The number of a will that is stored (contract/will.ts); 0 for all other messages. */
-  will = 0;
-  /** Of a message from another node: identifies who published it, as `Source.sourceKey` does. */
+  willNumber = 0;
+  /** For a message from another node, the publisher's `Source.sourceKey`. */
   source = 0;
-  /** From another node: for the sessions of this one alone. */
+  /** True if the message came from another node, and so goes only to this node's sessions. */
   isRemote = false;
-  /** The request that this message came with is to be answered when it is published; replyPeer -1 when none. */
+  /** The request to answer when the message is published. `replyPeer` is -1 if there is none. */
   replyPeer = -1;
   replyIncarnation = 0;
   replyCall = 0;
-  /** Gathers what the answer says of the messages that came in one frame for a shared group; null when it says nothing. */
+  /** Collects the statuses of the messages of one frame for its reply. Null if the reply has a single status. */
   replyStatuses: FrameStatuses | null = null;
 
-  /** Last encoding: the same bytes serve every receiver with the same wants. */
+  /** The last encoding of the message, which every receiver that needs the same bytes reuses. */
   memoKey = -1;
   memoId = 0;
   memoAlias = 0;
@@ -98,13 +114,13 @@ export class Publication {
   memoStart = 0;
   memoEnd = 0;
   /** A compact copy for queues, made once. */
-  private keptCopy: Publication | null = null;
+  private cachedCopy: Publication | null = null;
 
   get payloadBytes(): number {
     return this.payloadEnd - this.payloadStart - this.innerHeadBytes;
   }
 
-  /** Memory that a queued copy holds, roughly. */
+  /** Returns the approximate memory that a queued copy holds. */
   get costBytes(): number {
     return (
       this.topicBytes.length +
@@ -114,50 +130,53 @@ export class Publication {
     );
   }
 
-  /** It waits beyond this turn. Once all sessions here have it, nobody refers to its bytes for longer than it lives. */
+  /**
+   * Protects the message's bytes beyond this turn. A loan suffices once the message is dispatched and no shared group
+   * can take it later, because then nothing refers to the bytes after it is finished.
+   */
   holdIn(memory: ReceiveMemory): void {
     if (this.dispatched && this.waits > 0 && this.topic?.groups.length === 0)
       this.loan = memory.lend(this.buffer);
     else memory.keep();
   }
 
-  /** A store said no. A full queue, which is a reason code, does not hide something worse. */
+  /** Records a failure. A reason code such as "quota exceeded" never replaces an earlier failure, but a STATUS does. */
   refuse(status: number): void {
     if (this.failure === 0 || status < 0x80) this.failure = status;
   }
 
-  /** Forgets what is derived, when the object is filled anew. */
-  renew(): void {
+  /** Clears the derived fields before the object is refilled. */
+  reset(): void {
     this.count = 1;
     this.innerHeadBytes = 0;
     this.waits = 0;
     this.receivers = 0;
     this.dispatched = false;
     this.failure = 0;
-    this.markInstance = 0;
+    this.markAttachment = 0;
     this.isBehind = this.onlyRetained = false;
-    this.late = null;
+    this.deferredInsert = null;
     this.onlyGroup = null;
     this.take = -1;
     this.isRemote = false;
     this.memoKey = -1;
     this.memoSubscriptions = null;
-    this.keptCopy = null;
+    this.cachedCopy = null;
   }
 
-  /** Seconds to live at `nowMs`: -1 for ever, 0 expired. */
+  /** Returns the remaining lifetime in seconds at `nowMs`: -1 if the message never expires, and 0 if it has expired. */
   remainingSeconds(nowMs: number): number {
     if (this.expirySeconds < 0) return -1;
     const elapsed = Math.floor(Math.max(0, nowMs - this.publishedAtMs) / 1000);
     return Math.max(0, this.expirySeconds - elapsed);
   }
 
-  /** A copy that shares its memory with few others, so that a queue never holds a socket's whole read buffer. */
-  kept(): Publication {
-    if (this.keptCopy !== null) return this.keptCopy;
+  /** Returns a copy in a small slab, so that a queued message never keeps a whole receive buffer alive. */
+  compactCopy(): Publication {
+    if (this.cachedCopy !== null) return this.cachedCopy;
     const { propertiesStart, propertiesEnd, payloadStart, payloadEnd } = this;
-    const at = KEPT.reserve(propertiesEnd - propertiesStart + payloadEnd - payloadStart);
-    const bytes = KEPT.buffer;
+    const at = COPY_SLAB.reserve(propertiesEnd - propertiesStart + payloadEnd - payloadStart);
+    const bytes = COPY_SLAB.buffer;
     const payloadAt = at + propertiesEnd - propertiesStart;
     copyPart(this.properties, propertiesStart, propertiesEnd, bytes, at);
     copyPart(this.buffer, payloadStart, payloadEnd, bytes, payloadAt);
@@ -167,14 +186,14 @@ export class Publication {
     copy.propertiesStart = at;
     copy.propertiesEnd = copy.payloadStart = payloadAt;
     copy.payloadEnd = payloadAt + payloadEnd - payloadStart;
-    copy.takeQualities(this);
-    copy.keptCopy = copy;
-    this.keptCopy = copy;
+    copy.copyAttributes(this);
+    copy.cachedCopy = copy;
+    this.cachedCopy = copy;
     return copy;
   }
 
-  /** The same message, to be published once more. */
-  again(): Publication {
+  /** Returns a new publication with the same content and no routing state. */
+  cloneForRepublish(): Publication {
     const copy = new Publication();
     copy.topicBytes = this.topicBytes;
     copy.buffer = this.buffer;
@@ -183,23 +202,23 @@ export class Publication {
     copy.properties = this.properties;
     copy.propertiesStart = this.propertiesStart;
     copy.propertiesEnd = this.propertiesEnd;
-    copy.takeQualities(this);
+    copy.copyAttributes(this);
     return copy;
   }
 
-  private takeQualities(from: Publication): void {
+  private copyAttributes(from: Publication): void {
     this.qos = from.qos;
     this.retain = from.retain;
     this.publishedAtMs = from.publishedAtMs;
     this.expirySeconds = from.expirySeconds;
   }
 
-  /** From a frame or record; the bytes are copied, since they lie in a ring. */
+  /** Creates a publication from a frame or record. The bytes are copied, because they lie in a ring. */
   static of(message: Message): Publication {
     const publication = new Publication();
     const { topic, properties, payload } = message;
-    const at = KEPT.reserve(topic.length + properties.length + payload.length);
-    const bytes = KEPT.buffer;
+    const at = COPY_SLAB.reserve(topic.length + properties.length + payload.length);
+    const bytes = COPY_SLAB.buffer;
     publication.buffer = publication.properties = bytes;
     publication.propertiesStart = at + topic.length;
     publication.propertiesEnd = publication.payloadStart = publication.propertiesStart + properties.length;
@@ -215,7 +234,7 @@ export class Publication {
     return publication;
   }
 
-  /** As plain data for a frame; views, valid until this object is filled anew. */
+  /** Fills `into` for writing to a frame. Its buffers are views that are valid until this object is refilled. */
   toMessage(into: Message): Message {
     into.qos = this.qos;
     into.retain = this.retain;

@@ -9,7 +9,7 @@ import {
 import { REASON, type Violation } from '../codec/packet.js';
 import { canPassThrough, type PublishView } from '../codec/publish-view.js';
 
-/** What is wrong with a topic name, or null [MQTT-3.3.2-1], [MQTT-3.3.2-2], [MQTT-4.7.3-1]. */
+/** Returns the violation in a topic name, or null if it is valid [MQTT-3.3.2-1], [MQTT-3.3.2-2], [MQTT-4.7.3-1]. */
 export function topicViolation(
   bytes: Buffer,
   start: number,
@@ -28,19 +28,22 @@ export function topicViolation(
   };
 }
 
-/** The clause of a violation that is one of our settings only: the message is refused, the connection lives. */
+/**
+ * Marks a violation of the configured limits rather than of the protocol. The message is refused, but the connection
+ * stays open.
+ */
 export const BY_LIMIT = 'limits';
 
-/** Whether a payload that is said to be UTF-8 is [MQTT-3.3.2-4]; U+0000 is legal in a payload. */
+/** Returns whether a payload that is declared as UTF-8 is valid [MQTT-3.3.2-4]. U+0000 is legal in a payload. */
 export function isUtf8Payload(view: PublishView): boolean {
   const { buffer, payloadStart, payloadEnd } = view;
   if (isValidMqttUtf8(buffer, payloadStart, payloadEnd)) return true;
-  // The MQTT string rules are stricter than UTF-8: look again without the ban on U+0000.
+  // MQTT's rules for strings are stricter than UTF-8, so the check is repeated without the ban on U+0000.
   const payload = buffer.subarray(payloadStart, payloadEnd);
   return Buffer.from(payload.toString('utf8'), 'utf8').equals(payload);
 }
 
-/** Where the received packet ends if its bytes may be sent on, else 0. */
+/** Returns the end of the received packet if its bytes may be passed on unchanged, otherwise 0. */
 export function passThroughEnd(view: PublishView): number {
   return canPassThrough(view, view.version, view.qos, view.retain) ? view.packetEnd : 0;
 }

@@ -5,9 +5,12 @@ import { type ReceiveMemory, sameWords } from '../connection/receive-memory.js';
 import type { Tenant, Topic } from '../tenant.js';
 import { BY_LIMIT, topicViolation } from './publish-checks.js';
 
-/** Finds the topics that one client publishes to: by alias, as the one before, or in the tenant's table. */
+/**
+ * Finds the `Topic` for each PUBLISH of one client: by its alias, by comparison with the previous topic, or in the
+ * tenant's table.
+ */
 export class PublishedTopics {
-  /** The topic of the PUBLISH at hand is refused by our settings, not by the protocol. */
+  /** True if the last topic was refused by the configured limits rather than by the protocol. */
   beyondLimits = false;
   private readonly connection: Connection;
   private readonly tenant: Tenant;
@@ -19,7 +22,7 @@ export class PublishedTopics {
     this.tenant = tenant;
   }
 
-  /** The topic by name or alias; null after a failure, or with `beyondLimits` set. */
+  /** Returns the packet's topic. Returns null if the topic has closed the connection, or if `beyondLimits` is set. */
   of(view: PublishView): Topic | null {
     this.beyondLimits = false;
     const { buffer, topicStart, topicEnd, topicAlias } = view;
@@ -51,7 +54,7 @@ export class PublishedTopics {
     return topic;
   }
 
-  /** The entry that stands for the same topic in the cache now. */
+  /** Returns the topic's current cache entry, which is a new one if `topic` was evicted. */
   private alive(topic: Topic): Topic {
     if (topic.slot >= 0) return topic;
     return this.connection.shard.router.topicOf(this.tenant, topic.topicBytes, 0, topic.topicBytes.length);
@@ -69,9 +72,10 @@ export class PublishedTopics {
 }
 
 /**
- * Whether these bytes are the topic's name. A client sends many messages to one topic, and they come together, so the
- * name is compared with itself a packet ago, a word at a time: a third of the time that a loop over bytes takes, and
- * a tenth of the CPU of a message of QoS 0 (200 publishers to one subscriber 0.22 and 0.19 µs, alternating).
+ * Returns whether the bytes are the topic's name. A client often sends many messages to one topic together, so the name
+ * is compared word by word with its earlier occurrence in the receive memory. That takes a third of the time of a loop
+ * over bytes, and saves a tenth of the CPU of a QoS 0 message (0.19 instead of 0.22 µs for 200 publishers to one
+ * subscriber, in alternating runs).
  */
 function isNameOf(topic: Topic, memory: ReceiveMemory, buffer: Buffer, start: number, end: number): boolean {
   const length = end - start;
@@ -86,7 +90,7 @@ function isNameOf(topic: Topic, memory: ReceiveMemory, buffer: Buffer, start: nu
   return true;
 }
 
-/** Whether [start, end) of `bytes` is as `copy`. */
+/** Returns whether the range [start, end) of `bytes` equals `copy`. */
 function sameBytes(copy: Buffer, bytes: Buffer, start: number, end: number): boolean {
   const length = end - start;
   if (copy.length !== length) return false;

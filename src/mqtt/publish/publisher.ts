@@ -3,42 +3,44 @@ import type { Router } from '../routing/router.js';
 import type { Topic } from '../tenant.js';
 import { Publication } from './publication.js';
 
-/** Where a message comes from, as routing needs to know it. */
+/** The origin of a message, as far as routing needs to know it. */
 export interface Source {
-  /** Identifies the source towards ordered shared groups; an unsigned 32-bit number. */
+  /** An unsigned 32-bit number that identifies the source to ordered shared groups. */
   readonly sourceKey: number;
-  /** The client's, for no local; '' for the broker itself. */
+  /** The client id, which No Local needs. It is empty for the broker itself. */
   readonly clientId: string;
-  /** Of the connection that has, or had, a stored session; 0: none. */
+  /** The inbox attachment of a connection that has or had a stored session, otherwise 0. */
   readonly attachment: number;
-  /** It can be told why a message is not kept; if not, it waits until it is. */
+  /** True if the source can be told that a message was refused. Otherwise the message is retried until it is stored. */
   readonly supportsReasonCodes: boolean;
-  /** An answer that `publication` waited for has come; its `failure` says if it was not OK. */
+  /** Called when a reply that `publication` awaited has arrived. Its `failure` is set if the reply was not OK. */
   settle(publication: Publication): void;
-  /** A store died with a message of ours: whether it has it is unknown. */
+  /** Called when a store died with a message of this source, so that it is unknown whether the message was stored. */
   onStoreLost(): void;
-  /** Whether a refusal has to end it, with all that the store has not been given yet. */
-  readonly endsByRefusal?: boolean;
+  /**
+   * True if a store's refusal must close the connection and fail all messages that the store has not been given yet.
+   */
+  readonly closesOnRefusal?: boolean;
 }
 
 /**
- * What has its place among the messages of a source and is none itself: a SUBSCRIBE, an UNSUBSCRIBE. It begins when all
- * that came before it are dispatched, and what comes behind it is dispatched when it has ended. Steps do not wait for
- * each other.
+ * An operation that is ordered among the messages of a source, such as a SUBSCRIBE or UNSUBSCRIBE. It begins when all
+ * earlier messages are dispatched, and later messages are dispatched when it has ended. Steps do not wait for each
+ * other.
  */
 export abstract class Step extends Publication {
-  hasBegun = false;
+  hasStarted = false;
 
-  /** Calls `Publisher.end` sooner or later, maybe at once. */
+  /** Starts the operation, which must call `Publisher.end` when it is done, possibly at once. */
   abstract begin(): void;
 }
 
 /**
- * The messages of one source in order: first each is dispatched once its topic's receivers are known, then each is
- * acknowledged once all that must have it have it. Both happen in the order of arrival ([MQTT-4.6.0-2],
- * [MQTT-4.6.0-3], [MQTT-4.6.0-6]); later messages are dispatched while earlier ones still wait for storage.
+ * Keeps the messages of one source in order. Each message is dispatched once its topic's receivers are known, and
+ * acknowledged once all awaited receivers have it. Both happen in the order of arrival ([MQTT-4.6.0-2], [MQTT-4.6.0-3],
+ * [MQTT-4.6.0-6]), but later messages are dispatched while earlier ones still wait for storage.
  *
- * When nothing waits, a message passes through `submit` without being kept at all.
+ * When nothing is pending, a message passes through `submit` without being kept.
  */
 export abstract class Publisher implements Source {
   readonly router: Router;
@@ -48,8 +50,8 @@ export abstract class Publisher implements Source {
   private heldCount = 0;
   private heldBytes = 0;
   private advancing = false;
-  /** Messages that are dispatched, but for stored sessions (`Publication.late`). */
-  private lateCount = 0;
+  /** The number of dispatched messages whose insert into the inbox is deferred (`Publication.deferredInsert`). */
+  private deferredCount = 0;
   /** Steps that have begun and not ended. */
   private stepsUnderWay = 0;
   abstract readonly sourceKey: number;
@@ -64,7 +66,7 @@ export abstract class Publisher implements Source {
     this.router = router;
   }
 
-  /** Messages that have come and are not finished. */
+  /** Returns the number of messages that were submitted and are not finished. */
   get pendingCount(): number {
     return this.heldCount;
   }
@@ -79,7 +81,7 @@ export abstract class Publisher implements Source {
     return isFree && topic.routed && this.router.cacheLease.isCurrent;
   }
 
-  /** Takes a message; its topic is set. False when it is finished already and the object may be filled anew. */
+  /** Takes a message whose topic is set. Returns false if it is already finished, so that the object may be reused. */
   submit(publication: Publication): boolean {
     if (this.head === this.queue.length && publication.topic!.routed && this.router.cacheLease.isCurrent) {
       this.dispatch(publication);
@@ -97,12 +99,14 @@ export abstract class Publisher implements Source {
   }
 
   private dispatch(publication: Publication): void {
-    if (this.lateCount > 0) publication.isBehind = true;
+    if (this.deferredCount > 0) publication.isBehind = true;
     this.router.dispatch(publication, this);
-    if (publication.late !== null) this.lateCount++;
+    if (publication.deferredInsert !== null) this.deferredCount++;
   }
 
-  /** Takes a message that goes nowhere but must be answered in its turn. False when it is answered already. */
+  /**
+   * Takes a refused message, which must still be acknowledged in order. Returns false if it was acknowledged at once.
+   */
   submitRefused(publication: Publication): boolean {
     if (this.head === this.queue.length) {
       this.acknowledge(publication);
@@ -120,8 +124,8 @@ export abstract class Publisher implements Source {
   }
 
   private begin(step: Step): void {
-    if (step.hasBegun) return;
-    step.hasBegun = true;
+    if (step.hasStarted) return;
+    step.hasStarted = true;
     this.stepsUnderWay++;
     step.begin();
   }
@@ -132,7 +136,7 @@ export abstract class Publisher implements Source {
     this.advance();
   }
 
-  /** The source is going: steps begin at once, in their order, whatever they waited for. */
+  /** Begins all queued steps at once, in order, because the connection is closing. */
   beginSteps(): void {
     for (const publication of this.queue.slice(this.next))
       if (publication instanceof Step) this.begin(publication);
@@ -145,7 +149,7 @@ export abstract class Publisher implements Source {
     this.heldBytes += publication.costBytes;
   }
 
-  /** A topic that was being matched may be routed now. */
+  /** Dispatches the queued messages that no longer have to wait, and acknowledges the finished ones. */
   advance(): void {
     if (this.advancing) return;
     this.advancing = true;
@@ -153,8 +157,8 @@ export abstract class Publisher implements Source {
       const publication = this.queue[this.next]!;
       const { topic } = publication;
       if (topic === null) {
-        if (this.lateCount > 0 && publication instanceof Step) break;
-        this.next++; // refused, or a step
+        if (this.deferredCount > 0 && publication instanceof Step) break;
+        this.next++; // The entry is a refused message or a step.
         if (publication instanceof Step) this.begin(publication);
         continue;
       }
@@ -177,42 +181,45 @@ export abstract class Publisher implements Source {
   settle(publication: Publication): void {
     publication.waits--;
     if (publication.waits > 0) return;
-    if (this.lateCount > 0) {
-      this.insertLate();
+    if (this.deferredCount > 0) {
+      this.insertDeferred();
       this.advance();
     } else if (!this.advancing) this.finish();
   }
 
-  /** Some messages have not been given to the store yet. */
-  protected get holdsBack(): boolean {
-    return this.lateCount > 0 || this.next < this.queue.length;
+  /** True if some messages have not been sent to the store yet. */
+  protected get hasUnstored(): boolean {
+    return this.deferredCount > 0 || this.next < this.queue.length;
   }
 
-  /** They would overtake what has failed, and is sent again. */
-  protected failHeld(): void {
+  /**
+   * Fails the messages that have not been sent to the store, because they would overtake the failed one that the client
+   * resends.
+   */
+  protected failUnstored(): void {
     for (let at = this.head; at < this.queue.length; at++) {
       const publication = this.queue[at]!;
-      const isHeld = at >= this.next || publication.late !== null;
+      const isHeld = at >= this.next || publication.deferredInsert !== null;
       if (!isHeld || publication.qos === 0 || publication.isWill) continue;
       publication.failure = STATUS.UNAVAILABLE;
       if (at >= this.next) publication.topic = null;
     }
   }
 
-  /** The last message that wants an acknowledgement and has none yet. */
-  protected get lastUnanswered(): Publication | undefined {
+  /** Returns the last pending message that needs an acknowledgement. */
+  protected get lastUnacknowledged(): Publication | undefined {
     return this.queue.findLast((publication, at) => at >= this.head && publication.packetId !== 0);
   }
 
-  /** Stored sessions get messages in their order, so one that still waits holds up those behind it. */
-  private insertLate(): void {
-    for (let at = this.head; at < this.next && this.lateCount > 0; at++) {
+  /** Sends the deferred inserts in order, and stops at the first message that still awaits a reply. */
+  private insertDeferred(): void {
+    for (let at = this.head; at < this.next && this.deferredCount > 0; at++) {
       const publication = this.queue[at]!;
-      const { late } = publication;
-      if (late === null) continue;
+      const { deferredInsert } = publication;
+      if (deferredInsert === null) continue;
       if (publication.waits > 0) return;
-      this.lateCount--;
-      this.router.insertLate(publication, late);
+      this.deferredCount--;
+      this.router.insertDeferred(publication, deferredInsert);
     }
   }
 
@@ -239,18 +246,18 @@ export abstract class Publisher implements Source {
     this.onPendingDecreased();
   }
 
-  /** The message is with all that must have it, or its `failure` says why not. */
+  /** Called in order for each finished message. Its `failure` is set if a receiver did not get it. */
   protected abstract acknowledge(publication: Publication): void;
 
-  /** The message waits. */
+  /** Called when a message is queued because it cannot finish at once. */
   protected onKept(_publication: Publication): void {}
 
-  /** Fewer messages are pending than before. */
+  /** Called when the number of pending messages has decreased. */
   protected abstract onPendingDecreased(): void;
 
   abstract onStoreLost(): void;
 }
 
-function isFinished({ waits, late }: Publication): boolean {
-  return waits === 0 && late === null;
+function isFinished({ waits, deferredInsert }: Publication): boolean {
+  return waits === 0 && deferredInsert === null;
 }

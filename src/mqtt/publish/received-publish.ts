@@ -9,14 +9,14 @@ import {
 import { PUBLISH } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
 import type { Topic } from '../tenant.js';
-import { lengthen } from './burst.js';
+import { extendBurst } from './burst.js';
 import type { Publication } from './publication.js';
 import { passThroughEnd } from './publish-checks.js';
 
-/** Makes `publication` the message of the PUBLISH that `view` shows. */
+/** Fills `publication` with the PUBLISH in `view`. */
 export function fill(publication: Publication, view: PublishView, topic: Topic, nowMs: number): void {
-  publication.renew();
-  // Most come in one chunk and on one topic: looking is cheaper than the write barrier of the garbage collector.
+  publication.reset();
+  // These references rarely change, and comparing is cheaper than the garbage collector's write barrier.
   if (publication.topic !== topic) publication.topic = topic;
   if (publication.topicBytes !== topic.topicBytes) publication.topicBytes = topic.topicBytes;
   publication.qos = view.qos;
@@ -36,14 +36,17 @@ export function fill(publication: Publication, view: PublishView, topic: Topic, 
   publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd;
 }
 
-/** Makes `publication`, just filled, a run with up to `room` packets that follow the one in `view`, and counts those. */
-export function takeRun(
+/**
+ * Extends a freshly filled `publication` into a burst with up to `capacity` further packets, and counts them in the
+ * metrics.
+ */
+export function takeBurst(
   publication: Publication,
   view: PublishView,
-  room: number,
+  capacity: number,
   { values }: CounterBlock,
 ): void {
-  lengthen(publication, view.runLimit, 1 + room);
+  extendBurst(publication, view.burstLimit, 1 + capacity);
   const more = publication.count - 1;
   if (more === 0) return;
   const bytes = publication.passEnd - view.packetEnd;
@@ -54,9 +57,9 @@ export function takeRun(
   values[PUBLISH_BYTES]! += bytes - publication.innerHeadBytes;
 }
 
-/** Makes `publication` the answer to a PUBLISH that goes nowhere. */
+/** Fills `publication` with only the acknowledgement for a refused PUBLISH. */
 export function fillRefused(publication: Publication, view: PublishView, reasonCode: number): void {
-  publication.renew();
+  publication.reset();
   publication.topic = null;
   publication.topicBytes = NO_BYTES;
   publication.qos = view.qos;

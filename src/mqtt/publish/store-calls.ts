@@ -10,27 +10,27 @@ import type { InboxTarget, Tenant } from '../tenant.js';
 import type { Publication } from './publication.js';
 import type { Source } from './publisher.js';
 
-/** How a publication ended, for whoever handed it to this thread. */
+/** Returns the STATUS with which to answer the thread or node that sent a publication to this thread. */
 export function statusOf({ failure }: Publication): number {
   if (failure === 0 || failure === STATUS.NO_QUORUM || failure === STATUS.NAMED) return failure;
   return failure === REASON.quotaExceeded ? STATUS.FULL : STATUS.UNAVAILABLE;
 }
 
-/** The failure that such an answer stands for; 0 for none. */
+/** Converts the STATUS of a reply into a `Publication.failure`, which is 0 for OK. */
 export function failureOf(status: number): number {
   if (status === STATUS.OK) return 0;
   return status === STATUS.FULL || status === STATUS.NO_QUORUM ? REASON.quotaExceeded : STATUS.UNAVAILABLE;
 }
 
 /**
- * NO_QUORUM has a will tried again, and its client waits for that. Not so on a full disk: that client may be the one who empties
- * the queues.
+ * Returns the failure of a will that a store refused. NO_QUORUM makes the will be retried, and its client's reconnect
+ * waits for that. A full disk keeps its own status, because that client may be the one that would empty the queues.
  */
 export function failureOfWill(status: number, body: ByteReader): number {
   return body.remaining > 0 && body.u8() === DISK_FULL ? status : STATUS.NO_QUORUM;
 }
 
-/** A store's answer that a publication waits for. */
+/** A call to a store whose reply a publication awaits. */
 export abstract class AckCall implements Call {
   protected readonly router: Router;
   protected readonly publication: Publication;
@@ -47,44 +47,46 @@ export abstract class AckCall implements Call {
   }
 
   /**
-   * QoS 2 between stored sessions may be kept all the same: only a client that comes back and sends it again finds out, by its
-   * packet id. That also keeps the order where others are held back.
+   * Returns whether a reply must close the publisher's connection. After NO_QUORUM, a persistent session's QoS 2
+   * message may have been stored anyway, which only a resend with the same packet id can resolve. Closing also
+   * preserves the order when later messages are deferred.
    */
   protected endsConnection(status: number): boolean {
     const { publication, publisher } = this;
     if (status === STATUS.OK || publication.isWill) return false;
     if (status === STATUS.NO_QUORUM && publication.qos === 2 && publisher.attachment !== 0) return true;
-    return status !== STATUS.FULL && publisher.endsByRefusal === true;
+    return status !== STATUS.FULL && publisher.closesOnRefusal === true;
   }
 
   onReply(status: number, body: ByteReader): void {
     if (this.endsConnection(status)) return this.onLost();
-    // Whoever cannot be told that it is not kept waits until it is.
+    // A publisher that cannot be told of a refusal waits while the call is retried.
     if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.send();
-    if (status !== STATUS.OK) this.refuse(this.publication.will === 0 ? status : failureOfWill(status, body));
+    if (status !== STATUS.OK)
+      this.refuse(this.publication.willNumber === 0 ? status : failureOfWill(status, body));
     this.publisher.settle(this.publication);
   }
 
   private refuse(status: number): void {
     countRefusal(this.router.counters, status);
     const { publication } = this;
-    // Whoever has handed it to this thread tries again, and must not take that for a full queue.
-    const isPassedOn = status === STATUS.NO_QUORUM && (publication.will !== 0 || publication.take >= 0);
+    // The thread that sent a will or an offer retries after NO_QUORUM, and must not mistake it for a full queue.
+    const isPassedOn = status === STATUS.NO_QUORUM && (publication.willNumber !== 0 || publication.take >= 0);
     publication.refuse(isPassedOn ? status : failureOf(status));
   }
 
   onLost(): void {
-    this.refuse(this.publication.will === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
+    this.refuse(this.publication.willNumber === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
     this.publisher.onStoreLost();
     this.publisher.settle(this.publication);
   }
 
-  /** Asks the store, and again. */
+  /** Sends the request to the store. It is called again for each retry. */
   abstract send(): void;
 }
 
 export class RetainCall extends AckCall {
-  /** No room for one more retained message: this one is not kept, and delivered all the same (MQTT 5, 3.3.1.3). */
+  /** Treats LIMIT as success: the message is not retained, but it is still delivered (MQTT 5, 3.3.1.3). */
   override onReply(status: number, body: ByteReader): void {
     if (status === STATUS.LIMIT) countRefusal(this.router.counters, status);
     super.onReply(status === STATUS.LIMIT ? STATUS.OK : status, body);
@@ -95,8 +97,8 @@ export class RetainCall extends AckCall {
   }
 }
 
-/** Of all retained messages at QoS 0: their publishers do not wait, but what is not kept is counted. */
-export class UnwaitedRetain implements Call {
+/** The one call object for all retained QoS 0 messages. Their publishers do not wait, so it only counts refusals. */
+export class Qos0RetainCall implements Call {
   private readonly counters: CounterBlock;
 
   constructor(counters: CounterBlock) {
@@ -118,11 +120,11 @@ export function countRefusal({ values }: CounterBlock, status: number): void {
 
 const NO_TARGETS: readonly never[] = [];
 
-/** A message on its way into the queues of stored sessions. */
+/** Inserts a message into the queues of stored sessions. */
 export class InsertCall extends AckCall {
-  /** The attachment whose packet id is marked; 0 none. */
+  /** The attachment in whose session the QoS 2 packet id is marked as received, or 0. */
   readonly mark: number;
-  /** For all whose ordinary subscriptions match. */
+  /** True if the message goes to every stored session with a matching non-shared subscription. */
   readonly isForAll: boolean;
   targets: readonly InboxTarget[] = NO_TARGETS;
 
@@ -132,19 +134,22 @@ export class InsertCall extends AckCall {
     this.isForAll = isForAll;
   }
 
-  /** Before it is sent. */
+  /** Adds a session that is addressed by name. It must be called before `send`. */
   add(target: InboxTarget): this {
     this.targets = [...this.targets, target];
-    if (target.inboxConsumer !== undefined) target.inboxConsumer.promised++;
+    if (target.inboxConsumer !== undefined) target.inboxConsumer.pendingShared++;
     return this;
   }
 
-  /** The connection that has to have its session still. */
+  /**
+   * Returns the attachment that must still hold its session for the store to accept the message, or 0 for no such
+   * check.
+   */
   get source(): number {
     return this.publication.isWill ? 0 : this.publisher.attachment;
   }
 
-  /** The client that is not to get its own messages where it has said so. */
+  /** Returns the publisher's client id, which the store needs for No Local. */
   get sourceName(): string {
     return this.publisher.clientId;
   }
@@ -153,24 +158,25 @@ export class InsertCall extends AckCall {
     this.router.sendInsert(this.publication, this);
   }
 
-  /** The windows of chosen members count the message from now on, when the inbox pushes it. */
-  private settlePromises(): void {
-    for (const { inboxConsumer } of this.targets) if (inboxConsumer !== undefined) inboxConsumer.promised--;
+  /** Stops counting the message as pending for the chosen members. It counts as in flight once the inbox pushes it. */
+  private releasePendingShared(): void {
+    for (const { inboxConsumer } of this.targets)
+      if (inboxConsumer !== undefined) inboxConsumer.pendingShared--;
   }
 
-  /** It is not sent. */
+  /** Discards the call without sending it. */
   drop(): void {
-    this.settlePromises();
+    this.releasePendingShared();
   }
 
   override onLost(): void {
-    this.settlePromises();
+    this.releasePendingShared();
     super.onLost();
   }
 
   override onReply(status: number, body: ByteReader): void {
     if (this.endsConnection(status)) return this.onLost();
-    if (status !== STATUS.NO_QUORUM || this.publisher.hearsReasons) this.settlePromises();
+    if (status !== STATUS.NO_QUORUM || this.publisher.supportsReasonCodes) this.releasePendingShared();
     if (status === STATUS.OK) {
       const { receivers, dropped, named } = readInserted(body);
       this.publication.receivers += receivers;
@@ -179,7 +185,10 @@ export class InsertCall extends AckCall {
     super.onReply(status, body);
   }
 
-  /** Sessions that did not get the message, or lost another for it: only the first is the publisher's. */
+  /**
+   * Counts the sessions that dropped this message or an older one. Only a drop of this message is reported to the
+   * publisher.
+   */
   private onDropped(
     dropped: number,
     named: readonly { readonly clientId: string; readonly result: number }[],

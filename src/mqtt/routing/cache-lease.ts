@@ -1,105 +1,111 @@
 import { OP } from '../../contract/contract.js';
 import { type Call, type Caller, callback } from '../peers/caller.js';
 
-/** Somebody with messages whose topics are known, but perhaps not as they are now. */
-export interface Held {
+/** A publisher that waits for the lease, because its cached topics may be stale. */
+export interface LeaseWaiter {
   advance(): void;
 }
 
 /**
- * Whether what this shard remembers of topics may be trusted. Other nodes do not wait for a node from which nothing has come
- * for 1.5 s, so a subscription there can be in effect while the invalidation that tells of it has not reached us: because
- * the match thread stood still, or this one did. So the match thread is asked four times a second, and what is remembered
- * counts for half a second from each answer: the invalidations that were sent before an answer come before it. A match thread
- * that stood still answers when it has heard from all others (routes/interest.ts). An answer to what was asked before this
- * thread stood still may have lain about for as long, and does not count.
+ * A lease on this shard's topic cache. Other nodes stop waiting for a node that has been silent for 1.5 s. A
+ * subscription there can therefore be in effect before its invalidation has arrived here, if the match thread or this
+ * thread has stalled.
  *
- * A node without others trusts itself always.
+ * The shard asks the match thread for a renewal four times a second, and the cache is valid for half a second after
+ * each reply, because earlier invalidations arrive before the reply. A match thread that has stalled replies only when
+ * it has heard from all other nodes (routes/interest.ts). A reply to a request from before a stall of this thread is
+ * ignored, because it may be as old as the stall. The time scale in base/timings.ts applies to these times.
+ *
+ * Outside a cluster the lease is always valid.
  */
 export class CacheLease {
-  /** As of the last `look`. */
+  /** True if the lease was valid at the last `check`. */
   isCurrent = true;
   private readonly caller: Caller;
   private readonly routesPeer: number;
-  /** Null where there are no other nodes. */
+  /** The monotonic clock, or null outside a cluster. */
   private nowMs: (() => number) | null = null;
-  private hasBegun = false;
-  private lookedMs = 0;
+  private hasStarted = false;
+  private checkedMs = 0;
   private resumedMs = Number.NEGATIVE_INFINITY;
-  private trustedUntilMs = Number.NEGATIVE_INFINITY;
-  private askedMs = Number.NEGATIVE_INFINITY;
-  private asked = 0;
-  private held: Held[] = [];
+  private validUntilMs = Number.NEGATIVE_INFINITY;
+  private requestedMs = Number.NEGATIVE_INFINITY;
+  private pendingRenewals = 0;
+  private waiters: LeaseWaiter[] = [];
 
   constructor(caller: Caller, routesPeer: number) {
     this.caller = caller;
     this.routesPeer = routesPeer;
   }
 
-  /** There are other nodes. `nowMs` is a monotonic clock. */
+  /** Makes the lease necessary, because the node is in a cluster. `nowMs` is a monotonic clock. */
   watch(nowMs: () => number): void {
     this.nowMs = nowMs;
-    this.lookedMs = nowMs();
+    this.checkedMs = nowMs();
     this.isCurrent = false;
   }
 
-  /** To be called with the time (monotonic milliseconds) when work from outside begins, and in each tick; gives it back. */
+  /**
+   * Updates `isCurrent` and renews the lease if that is due. It is called in each tick and before any input, and
+   * returns `nowMs`.
+   */
   check(nowMs: number): number {
     if (this.nowMs === null) return nowMs;
-    if (!this.hasBegun) this.begin();
-    const stoodStill = nowMs - this.lookedMs > STANDSTILL_MS;
-    this.lookedMs = nowMs;
-    if (stoodStill) this.resumedMs = nowMs;
-    this.isCurrent = nowMs < this.trustedUntilMs;
-    if (stoodStill || (nowMs - this.askedMs >= ASK_MS && this.asked < ASKED_MAX)) this.ask(nowMs);
+    if (!this.hasStarted) this.begin();
+    const wasStalled = nowMs - this.checkedMs > STALL_MS;
+    this.checkedMs = nowMs;
+    if (wasStalled) this.resumedMs = nowMs;
+    this.isCurrent = nowMs < this.validUntilMs;
+    if (wasStalled || (nowMs - this.requestedMs >= RENEW_MS && this.pendingRenewals < PENDING_RENEWALS_MAX))
+      this.requestRenewal(nowMs);
     return nowMs;
   }
 
-  /** Calls `advance` when topics can be trusted again. */
-  hold(held: Held): void {
-    if (!this.held.includes(held)) this.held.push(held);
+  /** Calls the waiter's `advance` when the lease is valid again. */
+  hold(waiters: LeaseWaiter): void {
+    if (!this.waiters.includes(waiters)) this.waiters.push(waiters);
   }
 
   /**
-   * A match thread begins, and has been told all routes of this shard: it speaks for the node from now on. What a former one
-   * confirmed is worth nothing.
+   * Tells a new match thread that it has all routes of this shard and may announce them. A lease from its predecessor
+   * is void.
    */
   begin(): void {
     if (this.nowMs === null) return;
-    this.hasBegun = true;
-    this.trustedUntilMs = Number.NEGATIVE_INFINITY;
+    this.hasStarted = true;
+    this.validUntilMs = Number.NEGATIVE_INFINITY;
     this.isCurrent = false;
     this.caller.begin(OP.ROUTES_SYNCED, null);
     this.caller.send(this.routesPeer);
   }
 
-  private ask(nowMs: number): void {
-    this.askedMs = nowMs;
-    this.asked++;
-    this.caller.begin(OP.ROUTES_CONFIRM, this.answerTo(nowMs));
+  private requestRenewal(nowMs: number): void {
+    this.requestedMs = nowMs;
+    this.pendingRenewals++;
+    this.caller.begin(OP.ROUTES_CONFIRM, this.renewalCall(nowMs));
     this.caller.send(this.routesPeer);
   }
 
-  private answerTo(askedMs: number): Call {
+  private renewalCall(requestedMs: number): Call {
     return callback(
       () => {
-        this.asked--;
+        this.pendingRenewals--;
         const nowMs = this.nowMs!();
         this.check(nowMs);
-        if (askedMs < this.resumedMs) return;
-        this.trustedUntilMs = nowMs + TRUST_MS;
+        if (requestedMs < this.resumedMs) return;
+        this.validUntilMs = nowMs + LEASE_MS;
         this.isCurrent = true;
-        for (const held of this.held.splice(0)) held.advance();
+        for (const waiters of this.waiters.splice(0)) waiters.advance();
       },
       () => {
-        this.asked--;
+        this.pendingRenewals--;
       },
     );
   }
 }
 
 /** Milliseconds. */
-const STANDSTILL_MS = 500;
-const TRUST_MS = 500;
-const ASK_MS = 250;
-const ASKED_MAX = 8;
+const STALL_MS = 500;
+const LEASE_MS = 500;
+const RENEW_MS = 250;
+const PENDING_RENEWALS_MAX = 8;

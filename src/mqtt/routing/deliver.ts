@@ -1,61 +1,63 @@
 import { REASON } from '../codec/packet.js';
-import type { RunParts } from '../publish/burst.js';
+import type { BurstParts } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
-import { deliverOrQueue, deliverQos0, passRun } from '../session/publish-out.js';
+import { deliverOrQueue, deliverQos0, sendBurst } from '../session/publish-out.js';
 import { merge, type Subscription } from '../tenant.js';
 
 /** Hands a message to the sessions of this shard that subscribe to its topic. */
 export function deliver(
   publication: Publication,
-  locals: readonly Subscription[],
+  localSubscribers: readonly Subscription[],
   publisher: Source | null,
 ): void {
   const { qos, retain } = publication;
-  for (let i = 0; i < locals.length; i++) {
-    let subscription = locals[i]!;
+  for (let i = 0; i < localSubscribers.length; i++) {
+    let subscription = localSubscribers[i]!;
     const session = subscription.session;
     if ((session as unknown) === publisher) {
       if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
       if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
     }
     const effective = qos < subscription.qos ? qos : subscription.qos;
-    if (retain && (effective === 0 || session.inboxConsumer === null)) session.feed?.saw(publication);
+    if (retain && (effective === 0 || session.inboxConsumer === null))
+      session.retainedFeed?.noteLive(publication);
     if (effective === 0) deliverQos0(session, publication, subscription);
     else if (session.inboxConsumer === null && !deliverOrQueue(session, publication, subscription, effective))
-      tellFull(publication, publisher);
+      reportQueueFull(publication, publisher);
     // A persistent session gets QoS 1 and 2 from its inbox.
   }
 }
 
-/** A session's queue had no room for the message. */
-export function tellFull(publication: Publication, publisher: Source | null): void {
+/** Refuses a message with "quota exceeded" because a session's queue was full, if the publisher can be told. */
+export function reportQueueFull(publication: Publication, publisher: Source | null): void {
   if (publisher?.supportsReasonCodes !== false && publication.failure === 0)
     publication.refuse(REASON.quotaExceeded);
 }
 
-/** As `deliver`, for a run: whole to those who can take it so, and message by message to the others. */
-export function deliverRun(
-  run: Publication,
-  locals: readonly Subscription[],
+/** Delivers a burst in one piece to the sessions that can take it, and message by message to the others. */
+export function deliverBurst(
+  burst: Publication,
+  localSubscribers: readonly Subscription[],
   publisher: Source | null,
-  parts: RunParts,
+  parts: BurstParts,
 ): void {
-  if (run.qos > 0) {
-    if (locals.length > 0) passRun(locals[0]!.session, run);
+  if (burst.qos > 0) {
+    if (localSubscribers.length > 0) sendBurst(localSubscribers[0]!.session, burst);
     return;
   }
   let others: Subscription[] | null = null;
-  for (let i = 0; i < locals.length; i++) {
-    const subscription = locals[i]!;
+  for (let i = 0; i < localSubscribers.length; i++) {
+    const subscription = localSubscribers[i]!;
     const { session, ids } = subscription;
-    if (session === publisher || !session.connection.passRun(run, ids)) (others ??= []).push(subscription);
+    if (session === publisher || !session.connection.sendBurst(burst, ids))
+      (others ??= []).push(subscription);
   }
   if (others === null) return;
-  for (let part = parts.first(run); part !== null; part = parts.next()) deliver(part, others, publisher);
+  for (let part = parts.first(burst); part !== null; part = parts.next()) deliver(part, others, publisher);
 }
 
-/** A session gets a message once, however many of its filters match. */
+/** Merges the subscriptions of each session, so that it receives a message once however many of its filters match. */
 export function onePerSession(matched: readonly Subscription[]): readonly Subscription[] {
   if (matched.length < 2) return matched;
   const bySession = new Map<object, Subscription[]>();

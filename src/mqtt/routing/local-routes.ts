@@ -13,20 +13,23 @@ export type Filter = Exclude<ParsedFilter, { kind: 'invalid' }>;
 export const groupOf = (filter: Filter): string => (filter.kind === 'shared' ? filter.group : '');
 export const isOrdered = (filter: Filter): boolean => filter.kind === 'shared' && filter.ordered;
 
-/** One filter that this shard receives for its live sessions, counted, so that dist hears of the first and the last. */
+/**
+ * A filter that this shard's sessions subscribe to. It is reference-counted, so that only the first and last reach the
+ * match thread.
+ */
 export class LocalRoute {
   readonly key: string;
   readonly filter: string;
   readonly group: string;
   readonly ordered: boolean;
   count = 0;
-  /** What its sessions want together: bits of WANTS. */
+  /** The union of the WANTS bits of the route's subscriptions. */
   wants = 0;
-  /** In effect everywhere. */
+  /** True once the route is in effect for every publisher. */
   active = false;
-  /** Requests that dist has still to answer. */
-  asked = 0;
-  /** Changes that wait until it has. */
+  /** The number of unanswered ROUTES_ADD calls for this route. */
+  pendingCalls = 0;
+  /** The changes that wait for the route to become active. */
   waiting: RouteChange[] | null = null;
 
   constructor(key: string, filter: string, group: string, ordered: boolean) {
@@ -47,8 +50,8 @@ export function wantsOf(isStored: boolean, qos: number): number {
 }
 
 /**
- * A set of routes to be added together, such as those of one SUBSCRIBE. `done` is called when all of them are in
- * effect for every publisher of the cluster, with the filters that dist refused (a full shared group).
+ * A set of routes that are added together, such as those of one SUBSCRIBE. When all are in effect for every publisher
+ * of the cluster, `done` is called with the keys of the shared groups that were full.
  */
 export class RouteChange implements Call {
   private readonly routes: LocalRoutes;
@@ -65,7 +68,7 @@ export class RouteChange implements Call {
     this.done = done;
   }
 
-  /** This shard has one more live subscription to the filter; `wants`: see {@link wantsOf}. */
+  /** Counts one more subscription to the filter on this shard. `wants` comes from {@link wantsOf}. */
   addSubscription(filter: string, group: string, ordered: boolean, wants: number): void {
     const { tenant } = this;
     const key = group === '' ? filter : groupKey(group, ordered, filter);
@@ -78,22 +81,24 @@ export class RouteChange implements Call {
     this.need(route, wants, group !== '');
   }
 
-  /** A subscription that exists already is subscribed anew, perhaps with another QoS. */
-  await(filter: string, group: string, ordered: boolean, wants: number): void {
+  /** Waits for the route of a subscription that is replaced, possibly with another QoS. */
+  resubscribe(filter: string, group: string, ordered: boolean, wants: number): void {
     const route = this.tenant.routes.get(group === '' ? filter : groupKey(group, ordered, filter));
     if (route !== undefined) this.need(route, wants, false);
   }
 
-  /** Asks dist if it does not know all of this yet, and waits with those that wait for the route. */
+  /**
+   * Adds the route to the request if the match thread lacks part of it, and waits for the route unless it is active.
+   */
   private need(route: LocalRoute, wants: number, hasMembers: boolean): void {
     const isMore = (wants & ~route.wants) !== 0 && route.group === '';
     if (isMore) {
       route.wants |= wants;
       route.active = false;
     }
-    const asks = isMore || (!route.active && route.asked === 0);
+    const asks = isMore || (!route.active && route.pendingCalls === 0);
     if (asks) {
-      route.asked++;
+      route.pendingCalls++;
       this.first.push(route);
     }
     if (!route.active) {
@@ -103,7 +108,7 @@ export class RouteChange implements Call {
     if (asks || hasMembers) this.added.push(this.routes.shardRoute(route));
   }
 
-  /** Sends what has been added. */
+  /** Sends the added routes to the match thread. */
   commit(): void {
     if (this.added.length > 0) {
       this.waits++;
@@ -122,8 +127,8 @@ export class RouteChange implements Call {
     for (let i = 0; i < count; i++)
       if (readResult(body) === ROUTE_RESULT.GROUP_FULL) this.refuse(this.added[i]!);
     for (const route of this.first) {
-      route.asked--;
-      if (route.asked > 0) continue;
+      route.pendingCalls--;
+      if (route.pendingCalls > 0) continue;
       route.active = true;
       const { waiting } = route;
       route.waiting = null;
@@ -132,7 +137,7 @@ export class RouteChange implements Call {
     this.settle();
   }
 
-  /** The match thread died before it answered: its successor is asked. */
+  /** Sends the request again to the replacement of a match thread that died. */
   onLost(): void {
     this.send();
   }
@@ -148,7 +153,7 @@ export class RouteChange implements Call {
   }
 }
 
-/** What this shard has told dist about itself. */
+/** Registers this shard's routes with the match thread. */
 export class LocalRoutes {
   readonly caller: Caller;
   readonly routesPeer: number;
@@ -164,7 +169,7 @@ export class LocalRoutes {
     return new RouteChange(this, tenant, done);
   }
 
-  /** This shard has one live subscription less. Nobody waits for it to be in effect. */
+  /** Counts one subscription fewer, and removes the route with the last one. The removal is not awaited. */
   removeSubscription(tenant: Tenant, filter: string, group: string, ordered: boolean): void {
     const route = tenant.routes.get(group === '' ? filter : groupKey(group, ordered, filter));
     if (route === undefined) return;
@@ -175,7 +180,7 @@ export class LocalRoutes {
     } else if (group !== '') this.send(OP.ROUTES_ADD, tenant, this.shardRoute(route));
   }
 
-  /** Dist was restarted and has forgotten all shards: it is told again. */
+  /** Resends all routes to a restarted match thread, which has lost them. */
   repeatAll(tenants: Iterable<Tenant>): void {
     for (const tenant of tenants)
       for (const route of tenant.routes.values()) this.send(OP.ROUTES_ADD, tenant, this.shardRoute(route));
@@ -194,17 +199,17 @@ export class LocalRoutes {
 
   private send(op: number, tenant: Tenant, route: Route): void {
     const { caller } = this;
-    writeRouteChange(caller.begin(op, new Unanswered(this, op, tenant, route)), tenant.name, [route]);
+    writeRouteChange(caller.begin(op, new RouteUpdateCall(this, op, tenant, route)), tenant.name, [route]);
     caller.send(this.routesPeer);
   }
 
-  /** Said again to the successor of a match thread that died. */
+  /** Resends a route change to the replacement of a match thread that died. */
   repeat(op: number, tenant: Tenant, route: Route): void {
     this.send(op, tenant, route);
   }
 }
 
-class Unanswered implements Call {
+class RouteUpdateCall implements Call {
   private readonly routes: LocalRoutes;
   private readonly op: number;
   private readonly tenant: Tenant;

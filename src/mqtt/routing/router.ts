@@ -29,51 +29,51 @@ import { groupKey } from '../../topic/topic.js';
 import type { Limits } from '../mqtt.js';
 import { type Call, type Caller, callback } from '../peers/caller.js';
 import type { Egress } from '../peers/egress.js';
-import { asksForRoom, ForwardCall } from '../peers/forwarded.js';
+import { awaitsOtherShards, ForwardCall } from '../peers/forwarded.js';
 import type { Links, StorePeers } from '../peers/thread-peers.js';
-import { isPlain, RUN_BYTES_MAX, RunParts } from '../publish/burst.js';
+import { BURST_BYTES_MAX, BurstParts, isPlain } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Publisher, Source } from '../publish/publisher.js';
-import { AckCall, InsertCall, RetainCall, UnwaitedRetain } from '../publish/store-calls.js';
+import { AckCall, InsertCall, Qos0RetainCall, RetainCall } from '../publish/store-calls.js';
 import type { DropLog } from '../session/drop-log.js';
 import type { WillNumbers } from '../session/will.js';
 import { HostTarget, type InboxTarget, type Subscription, Tenant, Topic } from '../tenant.js';
 import { CacheLease } from './cache-lease.js';
-import { deliver, deliverRun, onePerSession } from './deliver.js';
+import { deliver, deliverBurst, onePerSession } from './deliver.js';
 import { LocalRoutes } from './local-routes.js';
 import { TopicGroup } from './shared-group.js';
 import { SharedRouter } from './shared-router.js';
 
 /**
- * From a publication to its receivers: finds the topic's receivers (asking dist once and remembering), and hands
- * the message to this shard's sessions, to other shards, to inboxes, to shared groups and to the retained store.
+ * Routes publications. It asks the match thread for a topic's receivers and caches the reply. It then hands each
+ * message to this shard's sessions, other shards and nodes, inboxes, shared groups and the retained store.
  */
 export class Router {
   readonly links: Links;
   readonly caller: Caller;
   readonly counters: CounterBlock;
-  private readonly unwaited: UnwaitedRetain;
+  private readonly qos0RetainCall: Qos0RetainCall;
   private places: StorePeers;
   readonly routes: LocalRoutes;
   readonly shared: SharedRouter;
   readonly cacheLease: CacheLease;
   readonly wills: WillNumbers;
-  readonly parts = new RunParts();
+  readonly parts = new BurstParts();
   readonly wallMs: () => number;
   private readonly keys: HashKeys;
   private readonly cacheEntriesMax: number;
-  /** Names sessions that lose messages. */
+  /** Logs the sessions that lose messages. */
   dropLog: DropLog | null = null;
   private readonly cacheBytesMax: number;
-  /** What all tenants' topics cost together. */
-  private readonly remembered = { bytes: 0 };
+  /** The memory that the cached topics of all tenants take. */
+  private readonly cacheCost = { bytes: 0 };
   private readonly tenants = new Map<string, Tenant>();
   private readonly message = new Message();
   private readonly found: Subscription[] = [];
   private readonly stale: Topic[] = [];
   /** Persistent members that shared groups chose for the message being dispatched. */
   private readonly chosen: InboxTarget[] = [];
-  /** To other nodes; null where there are none. */
+  /** Sends messages to other nodes. Null outside a cluster. */
   egress: Egress | null = null;
   private groupsMade = 0;
 
@@ -92,7 +92,7 @@ export class Router {
     this.places = links.places;
     this.caller = caller;
     this.counters = counters;
-    this.unwaited = new UnwaitedRetain(counters);
+    this.qos0RetainCall = new Qos0RetainCall(counters);
     this.keys = keys;
     this.wills = wills;
     this.cacheEntriesMax = topicCacheEntriesMax;
@@ -104,7 +104,7 @@ export class Router {
   tenant(name: string): Tenant {
     let tenant = this.tenants.get(name);
     if (tenant === undefined) {
-      tenant = new Tenant(name, this.keys, this.cacheEntriesMax, this.remembered);
+      tenant = new Tenant(name, this.keys, this.cacheEntriesMax, this.cacheCost);
       tenant.store = this.storeOf(name);
       this.tenants.set(name, tenant);
     }
@@ -115,8 +115,10 @@ export class Router {
     return this.places.get(name) ?? this.links.store;
   }
 
-  /** Some tenants are kept elsewhere now. Whoever waits for their former store has to send again what comes next. */
-  place(places: StorePeers): void {
+  /**
+   * Applies a new assignment of tenants to store threads. Pending calls to a tenant's previous store end in `onLost`.
+   */
+  onTenantsMoved(places: StorePeers): void {
     this.places = places;
     const stores = new Set<number>();
     for (const tenant of this.tenants.values()) {
@@ -132,7 +134,7 @@ export class Router {
     return this.tenants.values();
   }
 
-  /** How well topics are remembered. */
+  /** Updates the metrics of the topic cache. */
   readGauges(): void {
     const { values } = this.counters;
     let hits = 0;
@@ -148,50 +150,50 @@ export class Router {
     values[MATCH_CACHE_ENTRIES] = entries;
   }
 
-  /** The topic's entry; made on first sight. The bytes are a checked topic name. */
+  /** Returns the topic's cache entry, creating it if necessary. The bytes must be a valid topic name. */
   topicOf(tenant: Tenant, bytes: Buffer, start: number, end: number): Topic {
     const found = tenant.topics.find(bytes, start, end);
     if (found !== undefined) return found;
     const topic = new Topic(tenant, bytes.toString('utf8', start, end));
     const evicted = tenant.topics.insert(bytes, start, end, topic);
     if (evicted !== undefined) this.forget(evicted);
-    tenant.memory.enter(topic);
+    tenant.cache.add(topic);
     this.trim(topic);
     return topic;
   }
 
-  /** No invalidation reaches the topic any more, so what is known of it must not be trusted later. */
+  /** Clears the receivers of an evicted topic, because invalidations no longer reach it. */
   private forget(topic: Topic): void {
     topic.routed = topic.resolved = false;
-    topic.tenant.memory.leave(topic);
+    topic.tenant.cache.remove(topic);
   }
 
   /**
-   * Forgets topics of the tenant that remembers most until all fit into the memory for them. What `topic` has counts
-   * only beyond that: it is needed now.
+   * Evicts topics from the tenant with the largest cache until all caches fit into `topicCacheBytesMax`. The memory of
+   * `topic` itself is not counted, because it is needed now.
    */
   private trim(topic: Topic): void {
-    const { remembered, cacheBytesMax } = this;
-    const needed = topic.tenant.memory.needs(topic);
-    while (remembered.bytes - needed > cacheBytesMax) {
+    const { cacheCost, cacheBytesMax } = this;
+    const needed = topic.tenant.cache.bytesNeededBy(topic);
+    while (cacheCost.bytes - needed > cacheBytesMax) {
       let largest = topic.tenant;
-      let most = largest.memory.bytes - needed;
+      let most = largest.cache.bytes - needed;
       for (const tenant of this.tenants.values()) {
-        if (tenant === topic.tenant || tenant.memory.bytes <= most) continue;
+        if (tenant === topic.tenant || tenant.cache.bytes <= most) continue;
         largest = tenant;
-        most = tenant.memory.bytes;
+        most = tenant.cache.bytes;
       }
       const enough = cacheBytesMax - cacheBytesMax / 64;
-      for (let n = 0; n < FORGOTTEN_AT_ONCE && remembered.bytes - needed > enough; n++) {
+      for (let n = 0; n < EVICTIONS_AT_ONCE && cacheCost.bytes - needed > enough; n++) {
         if (largest.topics.size === (largest === topic.tenant ? 1 : 0)) return;
         this.forget(largest.topics.evict(topic));
       }
     }
   }
 
-  // -- who receives a topic ----------------------------------------------------------------------------------
+  // -- finding receivers -------------------------------------------------------------------------------------
 
-  /** Asks dist for the topic's receivers; `publisher` goes on when they are known. */
+  /** Asks the match thread for the topic's receivers, and advances `publisher` when they are known. */
   match(topic: Topic, publisher: Publisher): void {
     if (!topic.waiting.includes(publisher)) topic.waiting.push(publisher);
     if (topic.matching) return;
@@ -210,21 +212,21 @@ export class Router {
 
   private onMatched(topic: Topic, status: number, body: ByteReader): void {
     topic.matching = false;
-    const { memory } = topic.tenant;
+    const { cache } = topic.tenant;
     const { bytes, position: start, end } = body;
-    memory.dropAnswer(topic);
-    if (!memory.shareAnswer(topic, bytes, start, end)) {
+    cache.dropAnswer(topic);
+    if (!cache.shareAnswer(topic, bytes, start, end)) {
       const routes = status === STATUS.OK ? readMatchedRoutes(body) : [];
       this.setRoutes(topic, routes, readMatchedHosts(body));
-      memory.keepAnswer(topic, bytes, start, end);
+      cache.keepAnswer(topic, bytes, start, end);
       if (topic.slot >= 0) this.trim(topic);
     }
     topic.routed = true;
     for (const publisher of topic.waiting.splice(0)) publisher.advance();
-    if (topic.slot < 0) topic.routed = false; // forgotten meanwhile
+    if (topic.slot < 0) topic.routed = false; // The topic was evicted meanwhile.
   }
 
-  /** To a topic that has no receivers yet. */
+  /** Stores the matched routes in a topic, whose lists of receivers must be empty. */
   private setRoutes(topic: Topic, routes: readonly Route[], hosts: readonly HostRoute[]): void {
     const shards: number[] = [];
     const groups = new Map<string, TopicGroup>();
@@ -262,41 +264,44 @@ export class Router {
     return group;
   }
 
-  /** Much has changed: every topic is asked for anew. */
+  /** Empties the topic cache, so that every topic is matched again. */
   invalidateAll(): void {
     for (const tenant of this.tenants.values()) {
       this.invalidate(tenant, '#');
-      // Also what begins with `$`, which no one filter matches.
+      // `#` does not match topics that begin with `$`, so the table is cleared as well.
       for (const topic of tenant.topics.clear()) this.forget(topic);
     }
   }
 
-  /** A route changed somewhere: topics that the filter matches are asked for anew. */
+  /** Invalidates the cached receivers of the topics that `filter` matches, after a route has changed anywhere. */
   invalidate(tenant: Tenant, filter: string): void {
     const { stale } = this;
     tenant.topics.collect(filter, stale);
-    const { memory } = tenant;
+    const { cache } = tenant;
     for (const topic of stale) {
       topic.routed = topic.resolved = false;
-      memory.dropAnswer(topic);
-      memory.dropLocals(topic);
+      cache.dropAnswer(topic);
+      cache.dropLocals(topic);
     }
     this.counters.values[MATCH_INVALIDATIONS]! += stale.length;
     stale.length = 0;
   }
 
-  /** A local subscription changed: who of this shard receives those topics is looked up anew. */
+  /**
+   * Invalidates the local subscribers of the topics that `filter` matches, after a subscription on this shard has
+   * changed.
+   */
   invalidateLocals(tenant: Tenant, filter: string): void {
     const { stale } = this;
     tenant.topics.collect(filter, stale);
     for (const topic of stale) {
       topic.resolved = false;
-      tenant.memory.dropLocals(topic);
+      tenant.cache.dropLocals(topic);
     }
     stale.length = 0;
   }
 
-  /** Dist's thread was replaced: it is told our routes, and what the former one knew may have changed unheard. */
+  /** Resends all routes to a new match thread, and empties the cache, which may have missed invalidations. */
   routesReplaced(): void {
     this.routes.repeatAll(this.allTenants);
     this.invalidateAll();
@@ -307,13 +312,13 @@ export class Router {
     const { found } = this;
     topic.tenant.index.matchBytes(topic.topicBytes, 0, topic.topicBytes.length, found);
     const readable = found.filter(
-      ({ session: { reads } }) => reads === null || reads.includes(topic.topicBytes),
+      ({ session: { readAcl } }) => readAcl === null || readAcl.includes(topic.topicBytes),
     );
-    const { memory } = topic.tenant;
-    memory.dropLocals(topic);
-    if (!memory.shareLocals(topic, readable)) {
-      topic.locals = onePerSession(readable);
-      memory.keepLocals(topic, readable);
+    const { cache } = topic.tenant;
+    cache.dropLocals(topic);
+    if (!cache.shareLocals(topic, readable)) {
+      topic.localSubscribers = onePerSession(readable);
+      cache.keepLocals(topic, readable);
       if (topic.slot >= 0) this.trim(topic);
     }
     topic.resolved = topic.slot >= 0;
@@ -322,7 +327,7 @@ export class Router {
 
   // -- dispatch ----------------------------------------------------------------------------------------------
 
-  /** Hands a message to all who receive it. Its topic is routed. What must be awaited is counted in `waits`. */
+  /** Hands a message to all of its receivers, and counts the awaited replies in `waits`. The topic must be routed. */
   dispatch(publication: Publication, publisher: Source): void {
     const topic = publication.topic!;
     const only = publication.onlyGroup;
@@ -348,37 +353,38 @@ export class Router {
     // The groups choose first: a QoS 2 message is inserted everywhere, and marked received, in one transaction.
     for (const group of topic.groups) this.shared.deliver(publication, group, publisher);
     publication.dispatched = true;
-    if (publication.retain && publication.will === 0) this.setRetained(publication, publisher);
-    // Once it is marked it is not published again: so it is retained before, and those who keep nothing have it.
-    const isLate = publication.isBehind || (publication.markInstance !== 0 && publication.waits > 0);
-    if (publication.qos > 0 && !topic.isReserved) this.insertAll(publication, topic, publisher, isLate);
+    if (publication.retain && publication.willNumber === 0) this.setRetained(publication, publisher);
+    // A marked message is never published again, so its insert waits until it is retained and transient receivers have
+    // it.
+    const isDeferred = publication.isBehind || (publication.markAttachment !== 0 && publication.waits > 0);
+    if (publication.qos > 0 && !topic.isReserved) this.insertAll(publication, topic, publisher, isDeferred);
     if (publication.receivers === 0 && !topic.isReserved && !topic.isStored)
       this.counters.values[DROPS + DROP.NO_RECEIVER]! += publication.count;
   }
 
-  /** To the sessions of this shard. */
+  /** Delivers a message to the sessions of this shard. */
   deliverLocals(publication: Publication, topic: Topic, publisher: Source | null): void {
     if (!topic.resolved) this.resolve(topic);
-    publication.receivers += topic.locals.length;
-    if (publication.will !== 0 && this.wills.isRepeated(publication.will)) return;
-    if (publication.count === 1) deliver(publication, topic.locals, publisher);
-    else deliverRun(publication, topic.locals, publisher, this.parts);
+    publication.receivers += topic.localSubscribers.length;
+    if (publication.willNumber !== 0 && this.wills.isRepeated(publication.willNumber)) return;
+    if (publication.count === 1) deliver(publication, topic.localSubscribers, publisher);
+    else deliverBurst(publication, topic.localSubscribers, publisher, this.parts);
   }
 
   private forward(publication: Publication, topic: Topic, publisher: Source): void {
     const { caller } = this;
     const { shards, tenant } = topic;
-    const { qos, passStart, passEnd, will } = publication;
-    const call = asksForRoom(publication, publisher) ? new ForwardCall(publication, publisher) : null;
+    const { qos, passStart, passEnd, willNumber } = publication;
+    const call = awaitsOtherShards(publication, publisher) ? new ForwardCall(publication, publisher) : null;
     if (call !== null) publication.waits += shards.length;
-    if (qos === 0 && isPlain(publication) && passEnd - passStart <= RUN_BYTES_MAX)
+    if (qos === 0 && isPlain(publication) && passEnd - passStart <= BURST_BYTES_MAX)
       writePackets(caller.begin(OP.SHARD_PACKETS, null), tenant.name, publication);
     else
       writePublish(
         caller.begin(OP.SHARD_PUBLISH, call),
         tenant.name,
         publication.toMessage(this.message),
-        will,
+        willNumber,
       );
     for (let i = 0; i < shards.length; i++) {
       if (i > 0) caller.repeat(call);
@@ -388,14 +394,19 @@ export class Router {
     this.counters.values[SHARD_HOPS]! += topic.shards.length * publication.count;
   }
 
-  /** To stored sessions: those that subscribe, and those that shared groups have chosen. */
-  private insertAll(publication: Publication, { isStored }: Topic, publisher: Source, isLate: boolean): void {
-    const mark = publication.markInstance;
+  /** Inserts a message for the stored sessions that subscribe to its topic or were chosen by shared groups. */
+  private insertAll(
+    publication: Publication,
+    { isStored }: Topic,
+    publisher: Source,
+    isDeferred: boolean,
+  ): void {
+    const mark = publication.markAttachment;
     const { chosen } = this;
     if (!isStored && mark === 0 && chosen.length === 0) return;
     const call = new InsertCall(this, publication, publisher, mark, isStored);
     while (chosen.length > 0) call.add(chosen.shift()!);
-    if (isLate) publication.late = call;
+    if (isDeferred) publication.deferredInsert = call;
     else this.insert(call, publication);
   }
 
@@ -404,23 +415,26 @@ export class Router {
     call.send();
   }
 
-  /** A shared group's choice. */
+  /**
+   * Inserts a message for the persistent member that a shared group chose, within the message's main insert if
+   * possible.
+   */
   insertShared(publication: Publication, publisher: Source, target: InboxTarget): void {
-    if (publication.markInstance !== 0 && !publication.dispatched) this.chosen.push(target);
-    else if (publication.late !== null) publication.late.add(target);
+    if (publication.markAttachment !== 0 && !publication.dispatched) this.chosen.push(target);
+    else if (publication.deferredInsert !== null) publication.deferredInsert.add(target);
     else this.insertOne(publication, publisher, target);
   }
 
-  /** All that had to come before a QoS 2 message is stored and marked is settled. */
-  insertLate(publication: Publication, call: InsertCall): void {
+  /** Sends a deferred insert, now that the replies that had to precede it have arrived. */
+  insertDeferred(publication: Publication, call: InsertCall): void {
     const { failure } = publication;
-    publication.late = null;
-    // Whoever loses the connection for it sends all of it again.
+    publication.deferredInsert = null;
+    // A failure STATUS closes the connection, and the client resends the message, so nothing is inserted then.
     if (failure === 0 || failure >= 0x80) this.insert(call, publication);
     else call.drop();
   }
 
-  /** One message into one inbox: a shared group's choice, or a retained message. */
+  /** Inserts a message into one inbox, for a shared group or as a retained message. */
   insertOne(publication: Publication, publisher: Source, target: InboxTarget): void {
     this.insert(new InsertCall(this, publication, publisher, 0, false).add(target), publication);
   }
@@ -439,12 +453,12 @@ export class Router {
       isForAll,
       publication.toMessage(this.message),
     );
-    writeAddressees(writer, targets, publication.will);
+    writeAddressees(writer, targets, publication.willNumber);
     this.caller.send(store);
   }
 
   private setRetained(publication: Publication, publisher: Source): void {
-    if (publication.qos === 0) return this.sendRetained(publication, this.unwaited);
+    if (publication.qos === 0) return this.sendRetained(publication, this.qos0RetainCall);
     publication.waits++;
     new RetainCall(this, publication, publisher).send();
   }
@@ -455,12 +469,12 @@ export class Router {
       this.caller.begin(OP.RETAIN_SET, call),
       name,
       publication.toMessage(this.message),
-      publication.will,
+      publication.willNumber,
     );
-    // Whoever hears next that this thread knows a new subscription may have the store look for retained messages.
+    // The store must get this before this turn's other frames: a confirmed invalidation may trigger a retained lookup.
     this.caller.sendAhead(store);
   }
 }
 
-/** Topics that are forgotten before the tenant with the most is looked for again. */
-const FORGOTTEN_AT_ONCE = 64;
+/** The number of topics that are evicted before the tenant with the largest cache is determined again. */
+const EVICTIONS_AT_ONCE = 64;

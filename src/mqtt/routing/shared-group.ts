@@ -8,13 +8,16 @@ import { canDeliverNow } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import type { Subscription } from '../tenant.js';
 
-/** Messages that one place or member gets in a row at most. */
-const RUN_MAX = 16;
-/** A busy member gets in a row what comes for it within so long, so that it leaves in one write, and is answered in one. */
+/** The most messages that one destination or member gets in a row. */
+const STREAK_MAX = 16;
+/**
+ * A busy member gets this many milliseconds' worth of its messages in a row, so that one write sends them and one
+ * acknowledges them.
+ */
 const TOGETHER_MS = 10;
-/** How busy a group is is looked at anew after so long. */
+/** The interval at which a group's message rate is measured. */
 const PACE_MS = 100;
-/** Members looked at for one with room, before another shard is asked or the message is queued. */
+/** The most members that are checked for capacity before another shard is asked or the message is queued. */
 const MEMBERS_TRIED_MAX = 64;
 
 /** A shared group's members on this shard. */
@@ -25,9 +28,9 @@ export class LocalGroup {
   readonly ordered: boolean;
   private readonly members: Subscription[] = [];
   private turn = 0;
-  /** How many messages a member gets in a row, and how many of them the last one still gets. */
-  private run = 1;
-  private runLeft = 0;
+  /** The number of messages that a member gets in a row. `streakLeft` is the remainder for the current member. */
+  private streak = 1;
+  private streakLeft = 0;
   private counted = 0;
   private countedMs = 0;
 
@@ -46,28 +49,28 @@ export class LocalGroup {
     this.members.push(member);
   }
 
-  /** Takes a session's membership away; false when it had none. */
+  /** Removes a session from the group. Returns false if it was not a member. */
   remove(session: Session): boolean {
-    const place = this.members.findIndex(member => member.session === session);
-    if (place < 0) return false;
-    this.members.splice(place, 1);
+    const index = this.members.findIndex(member => member.session === session);
+    if (index < 0) return false;
+    this.members.splice(index, 1);
     return true;
   }
 
   /**
-   * The next member in turn that can take a message of this QoS now; undefined when none of those tried can. `nowMs` is
-   * any clock's.
+   * Returns the next member, round robin, that can take a message of this QoS now, or undefined if none of those tried
+   * can. `nowMs` may come from any clock.
    */
-  pickWithRoom(qos: number, nowMs: number): Subscription | undefined {
+  pickWithCapacity(qos: number, nowMs: number): Subscription | undefined {
     const { members } = this;
     this.count(nowMs);
     const last = members[this.turn];
-    if (--this.runLeft >= 0 && last !== undefined && hasRoom(last, qos)) return last;
+    if (--this.streakLeft >= 0 && last !== undefined && hasCapacity(last, qos)) return last;
     const tries = Math.min(members.length, MEMBERS_TRIED_MAX);
     for (let i = 0; i < tries; i++) {
-      const member = this.pickInTurn()!;
-      if (!hasRoom(member, qos)) continue;
-      this.runLeft = this.run - 1;
+      const member = this.pickRoundRobin()!;
+      if (!hasCapacity(member, qos)) continue;
+      this.streakLeft = this.streak - 1;
       return member;
     }
     return undefined;
@@ -78,21 +81,23 @@ export class LocalGroup {
     this.counted++;
     if (elapsedMs >= 0 && elapsedMs < PACE_MS) return;
     const perMember = this.counted / this.members.length;
-    this.run =
-      elapsedMs < 0 ? 1 : Math.max(1, Math.min(RUN_MAX, Math.floor((perMember * TOGETHER_MS) / elapsedMs)));
+    this.streak =
+      elapsedMs < 0
+        ? 1
+        : Math.max(1, Math.min(STREAK_MAX, Math.floor((perMember * TOGETHER_MS) / elapsedMs)));
     this.countedMs = nowMs;
     this.counted = 0;
   }
 
-  /** The next member in turn, with room or not. */
-  pickInTurn(): Subscription | undefined {
+  /** Returns the next member, round robin, whether or not it has capacity. */
+  pickRoundRobin(): Subscription | undefined {
     const { members } = this;
     if (members.length === 0) return undefined;
     this.turn = (this.turn + 1) % members.length;
     return members[this.turn];
   }
 
-  /** The member that a source's messages stay with while the membership stays: the highest random weight. */
+  /** Returns the member for a source by rendezvous hashing, so that the choice is stable while the membership is. */
   pickForSource(sourceKey: number): Subscription | undefined {
     let best: Subscription | undefined;
     let bestWeight = -1;
@@ -107,13 +112,13 @@ export class LocalGroup {
   }
 }
 
-/** A member could be sent a message of this QoS at once. */
-function hasRoom(member: Subscription, qos: number): boolean {
+/** Returns whether a member could be sent a message of this QoS at once. */
+function hasCapacity(member: Subscription, qos: number): boolean {
   const { session } = member;
   const effective = Math.min(qos, member.qos);
   return (
     canDeliverNow(session, effective) &&
-    (effective === 0 || (session.inboxConsumer?.hasRoomToPromise ?? true))
+    (effective === 0 || (session.inboxConsumer?.hasCapacityForShared ?? true))
   );
 }
 
@@ -125,13 +130,16 @@ export function rendezvousWeight(source: number, member: number): number {
   return (x ^ (x >>> 16)) >>> 0;
 }
 
-/** What members of a group are asked to take a message, and who was asked before: one object for all messages of a kind. */
+/**
+ * Describes an offer: the kind of member that may take the message, and the destinations that have refused it. Messages
+ * with the same offer share one object.
+ */
 export class Offer implements GroupOffer {
   readonly group: TopicGroup;
   readonly take: number;
-  /** Places that had no member with room, or none at all. */
+  /** The destinations that had no member with capacity, or no member at all. */
   readonly refused: ReadonlySet<number> | null;
-  /** What `without` made last. */
+  /** Caches the last result of `without`. */
   private next: Offer | null = null;
   private nextPeer = 0;
 
@@ -145,12 +153,12 @@ export class Offer implements GroupOffer {
     return this.group.keyBytes;
   }
 
-  /** Whoever is asked has to take it, room or not. */
+  /** True if the destination must take the message even if no member has capacity. */
   get isLast(): boolean {
     return this.take !== TAKE.WITH_CAPACITY;
   }
 
-  /** To others than `peer`, too. */
+  /** Returns this offer with `peer` added to the destinations that have refused. */
   without(peer: number): Offer {
     if (this.next === null || this.nextPeer !== peer) {
       const take = this.isLast ? TAKE.ANY : this.take;
@@ -161,36 +169,42 @@ export class Offer implements GroupOffer {
   }
 }
 
-/** Where a shared group has live members: a thread of this node, or another node. */
-interface Place {
+/** A thread of this node, or another node, on which a shared group has live members. */
+interface Destination {
   readonly peer: number;
   readonly isHost: boolean;
-  /** Live members; of another node those with room. */
+  /** The number of live members. For another node, only members with capacity count. */
   readonly members: number;
-  /** What it is owed of the messages that went by, in members. */
+  /** The destination's current weight in the smooth weighted round robin of `TopicGroup.pick`. */
   credit: number;
 }
 
-/** A shared group among the receivers of a topic, as dist answered. */
+/** A shared group among the receivers of a topic, as the match thread reported it. */
 export class TopicGroup {
   readonly key: string;
   readonly keyBytes: Buffer;
   readonly ordered: boolean;
-  /** It has persistent members, online or not. */
+  /** True if the group has persistent members, online or not. */
   isStored = false;
   private readonly offers: Offer[] = [];
-  private readonly places: Place[] = [];
+  private readonly destinations: Destination[] = [];
   /** Names of the other nodes, by peer. */
   private readonly names = new Map<number, string>();
   private turn: number;
-  private hasBegun = false;
-  /** The place that has its turn, and how many messages more. */
-  private run = 0;
-  private runLeft = 0;
-  /** Not more than a place has members: so none of them gets a second message before all had one. */
-  private runMax = RUN_MAX;
+  private hasStarted = false;
+  /** The peer of the current destination. `streakLeft` is the number of further messages that it gets in a row. */
+  private streak = 0;
+  private streakLeft = 0;
+  /**
+   * A streak is no longer than the smallest destination has members, so that no member gets a second message before all
+   * had one.
+   */
+  private streakMax = STREAK_MAX;
 
-  /** `turn` is where it begins: were it the same for all topics, the first message of each would go to one place. */
+  /**
+   * `turn` chooses the first destination. If it were the same for all topics, their first messages would all go to one
+   * destination.
+   */
   constructor(key: string, ordered: boolean, turn: number) {
     this.key = key;
     this.keyBytes = Buffer.from(key, 'utf8');
@@ -198,87 +212,90 @@ export class TopicGroup {
     this.turn = turn;
   }
 
-  /** Identifies a publisher; for an ordered group alike on all nodes. */
+  /** Returns the key that identifies a publisher. For an ordered group it is the same on all nodes. */
   sourceOf({ clientId, sourceKey }: Source): number {
     return this.ordered ? hashText(clientId, 0) >>> 0 : sourceKey;
   }
 
-  /** A first offer, to whoever `take` allows. */
+  /** Returns the offer for members of the kind `take` that no destination has refused yet. */
   offer(take: number): Offer {
     this.offers[take] ??= new Offer(this, take, null);
     return this.offers[take];
   }
 
-  /** A thread of this node has live members. */
+  /** Adds a thread of this node that has live members. */
   add(peer: number, members: number): void {
-    this.addPlace(peer, false, members);
+    this.addDestination(peer, false, members);
   }
 
-  /** Another node has members. */
+  /** Adds another node that has members. */
   addHost(peer: number, { wants, weight, name }: Pick<HostRoute, 'wants' | 'weight' | 'name'>): void {
-    if ((wants & WANTS.LIVE) !== 0) this.addPlace(peer, true, weight);
+    if ((wants & WANTS.LIVE) !== 0) this.addDestination(peer, true, weight);
     this.names.set(peer, name);
   }
 
-  private addPlace(peer: number, isHost: boolean, members: number): void {
-    this.places.push({ peer, isHost, members, credit: 0 });
-    if (members < this.runMax) this.runMax = members;
+  private addDestination(peer: number, isHost: boolean, members: number): void {
+    this.destinations.push({ peer, isHost, members, credit: 0 });
+    if (members < this.streakMax) this.streakMax = members;
   }
 
   /**
-   * The next place in turn, each as often as it has members, evenly mixed; undefined when there is none but those that
-   * `without` has. With `isOwn` only threads of this node. A place gets some messages in a row, which then travel together.
+   * Returns the next destination by smooth weighted round robin over the member counts, or undefined if `without`
+   * excludes all. With `isOwn`, only threads of this node count. A destination gets several messages in a row, which
+   * then travel together.
    */
   pick(without: ReadonlySet<number> | null, isOwn: boolean): number | undefined {
-    const { run } = this;
-    if (this.runLeft > 0 && !isOwn && !without?.has(run)) {
-      this.runLeft--;
-      return run;
+    const { streak } = this;
+    if (this.streakLeft > 0 && !isOwn && !without?.has(streak)) {
+      this.streakLeft--;
+      return streak;
     }
-    let best: Place | undefined;
+    let best: Destination | undefined;
     let total = 0;
-    for (const place of this.places) {
-      if ((isOwn && place.isHost) || without?.has(place.peer)) continue;
-      total += place.members;
-      place.credit += place.members;
-      if (best === undefined || place.credit > best.credit) best = place;
+    for (const destination of this.destinations) {
+      if ((isOwn && destination.isHost) || without?.has(destination.peer)) continue;
+      total += destination.members;
+      destination.credit += destination.members;
+      if (best === undefined || destination.credit > best.credit) best = destination;
     }
     if (best === undefined) return undefined;
-    if (!this.hasBegun) best = this.begin(total, isOwn) ?? best;
+    if (!this.hasStarted) best = this.begin(total, isOwn) ?? best;
     best.credit -= total;
-    this.run = best.peer;
-    this.runLeft = isOwn ? 0 : this.runMax - 1;
+    this.streak = best.peer;
+    this.streakLeft = isOwn ? 0 : this.streakMax - 1;
     return best.peer;
   }
 
-  /** The first message: over many topics, the places have their shares of those. */
-  private begin(total: number, isOwn: boolean): Place | undefined {
-    this.hasBegun = true;
+  /**
+   * Picks the destination of a topic's first message, so that first messages of many topics are spread by member count.
+   */
+  private begin(total: number, isOwn: boolean): Destination | undefined {
+    this.hasStarted = true;
     let at = (this.turn * strideOf(total)) % total;
-    for (const place of this.places) {
-      if (isOwn && place.isHost) continue;
-      if (at < place.members) return place;
-      at -= place.members;
+    for (const destination of this.destinations) {
+      if (isOwn && destination.isHost) continue;
+      if (at < destination.members) return destination;
+      at -= destination.members;
     }
     return undefined;
   }
 
   /**
-   * The place of the member that a source's messages stay with: first the node, by names, so that all nodes choose alike;
-   * then the thread, by the highest of as many draws as it has members.
+   * Returns the stable destination for a source by rendezvous hashing. The node is chosen by name, so that all nodes
+   * agree. The thread is then chosen with one draw per member.
    */
   pickForSource(source: number, ownName: string, isOwn: boolean): number | undefined {
     const weights = new Map<string, number>();
-    for (const { peer, isHost, members } of this.places) {
+    for (const { peer, isHost, members } of this.destinations) {
       const name = isHost ? this.names.get(peer)! : ownName;
       if (!isOwn || !isHost) weights.set(name, (weights.get(name) ?? 0) + members);
     }
     const node = isOwn ? ownName : rendezvousPick(source, weights.keys(), name => weights.get(name)!);
     if (node === undefined) return undefined;
-    if (node !== ownName) return this.places.find(({ peer }) => this.names.get(peer) === node)!.peer;
+    if (node !== ownName) return this.destinations.find(({ peer }) => this.names.get(peer) === node)!.peer;
     let best: number | undefined;
     let bestWeight = -1;
-    for (const { peer, isHost, members } of this.places) {
+    for (const { peer, isHost, members } of this.destinations) {
       for (let i = 0; i < members && !isHost; i++) {
         const weight = rendezvousWeight(source, peer * 65_537 + i);
         if (weight <= bestWeight) continue;
@@ -290,7 +307,10 @@ export class TopicGroup {
   }
 }
 
-/** Steps of this length reach every place of `total` before one comes again, and lie far apart. */
+/**
+ * Returns a stride that is coprime to `total` and near its golden section, so that steps visit every position and lie
+ * far apart.
+ */
 function strideOf(total: number): number {
   let stride = Math.max(1, Math.floor(total * 0.618));
   while (divisorOf(stride, total) > 1) stride++;

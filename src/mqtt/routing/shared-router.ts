@@ -13,36 +13,38 @@ import type { Source } from '../publish/publisher.js';
 import { failureOf, statusOf } from '../publish/store-calls.js';
 import { deliverOrQueue, deliverQos0 } from '../session/publish-out.js';
 import type { InboxTarget, Subscription } from '../tenant.js';
-import { tellFull } from './deliver.js';
+import { reportQueueFull } from './deliver.js';
 import type { Router } from './router.js';
 import type { LocalGroup, Offer, TopicGroup } from './shared-group.js';
 
 /**
- * One member of a shared group for each message.
+ * Chooses one member of a shared group for each message.
  *
- * Each publishing thread draws a thread of its node or another node by the number of live members; no thread is the
- * group's. On a thread the next member with room takes the message; another node draws one of its threads. Who has no
- * member with room says so and another is asked; when none has room, the first one queues it. Persistent members count as
- * live while they are online, and take QoS 1 and 2 through their inbox; when nobody is live, the range that stores them draws
- * one of them.
+ * No thread owns a group. Each publishing thread picks a destination, which is a thread of its node or another node,
+ * weighted by live members. On a thread, the next member with capacity takes the message; another node picks one of its
+ * threads. A destination without such a member refuses, and the next is asked. If all refuse, the first queues the
+ * message. Persistent members count as live while they are online, and receive QoS 1 and 2 through their inbox. If no
+ * member is live, the range that stores the persistent members picks one.
  *
- * What goes to another node travels in frames of many, as all messages do (peers/egress.ts). It is handed QoS 0 without being
- * asked for an answer. For QoS 1 and 2 its answer is waited for, for 750 ms at most: the publisher is answered then, and
- * what that node refuses later, or had when it went, is offered anew. Until it answers it gets no more (`late`).
+ * Offers to another node are batched into frames like all messages (peers/egress.ts). QoS 0 offers get no reply. For
+ * QoS 1 and 2 the reply is awaited for at most 750 ms. After that the publisher is acknowledged, and a message is
+ * offered again if the node later refuses it or is lost. An overdue node gets no further offers until it replies
+ * (`overduePeers`).
  *
- * Where a group has persistent members, the publisher is not answered on trust: after three seconds others get the message. And
- * what is to come once (QoS 2, a will) only the publisher's thread stores, with its mark: other places name their member.
+ * If a group has persistent members, the publisher is not acknowledged without a reply: after three seconds the message
+ * goes to other members. A message that must arrive once (QoS 2, or a will) is stored only by the publisher's thread,
+ * together with its mark, so other destinations merely name their member.
  *
- * In an ordered group (`$oshare`) the node is the one with the highest random weight for the client id and the nodes'
- * names, then the thread and the member: all nodes choose alike.
+ * In an ordered group (`$oshare`), rendezvous hashing of the client id chooses the node by its name, then the thread,
+ * then the member, so that all nodes make the same choice.
  */
 export class SharedRouter {
   readonly router: Router;
   private readonly message = new Message();
   private readonly offered = new OfferReader();
-  /** Other nodes that owe an answer for too long. */
-  readonly late = new Set<number>();
-  /** Messages of which the range draws the member. */
+  /** The other nodes whose reply to an offer is overdue. */
+  readonly overduePeers = new Set<number>();
+  /** Counts the messages for which the range picks the member, which varies its pick. */
   private draws = 0;
 
   constructor(router: Router) {
@@ -60,13 +62,13 @@ export class SharedRouter {
       else this.offer(publication, group.offer(TAKE.FOR_SOURCE), publisher, peer);
       return;
     }
-    const asked = this.late.size === 0 || isRemote ? null : this.late;
+    const asked = this.overduePeers.size === 0 || isRemote ? null : this.overduePeers;
     const peer = group.pick(asked, isRemote) ?? group.pick(null, isRemote);
     if (peer === undefined) this.deliverOffline(publication, group, publisher);
     else this.offer(publication, group.offer(take === TAKE.ANY ? take : TAKE.WITH_CAPACITY), publisher, peer);
   }
 
-  /** Offers the message to the members in one place. */
+  /** Offers the message to the members at one destination. */
   private offer(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
     const { links } = this.router;
     if (isRemote(peer)) return this.offerHost(publication, offer, publisher, peer);
@@ -82,7 +84,7 @@ export class SharedRouter {
     const local = publication.topic!.tenant.groups.get(group.key);
     const member = local === undefined ? undefined : this.pick(local, publication.qos, source, take);
     if (member === undefined) this.refused(publication, offer.without(peer), publisher);
-    else this.give(publication, publisher, member);
+    else this.deliverToMember(publication, publisher, member);
   }
 
   private offerHost(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
@@ -90,8 +92,8 @@ export class SharedRouter {
     if (!egress.admits(peer, offer.isLast)) return this.refused(publication, offer.without(peer), publisher);
     const asks = publication.qos > 0;
     if (asks) publication.waits++;
-    const names = asksName(publication, offer.group) && egress.knowsNames(peer);
-    if (!names && egress.follow(publication, publisher, peer, offer, asks)) return;
+    const names = asksName(publication, offer.group) && egress.supportsNaming(peer);
+    if (!names && egress.appendToFrame(publication, publisher, peer, offer, asks)) return;
     const call = asks ? new HostOffer(this, publication, offer, publisher, peer) : null;
     egress.offer(publication, publisher, peer, offer, call, names);
   }
@@ -112,23 +114,26 @@ export class SharedRouter {
     counters.values[SHARD_HOPS]! += 1;
   }
 
-  /** What became of an offer, which goes to `others` if nobody took it. */
+  /** Handles the reply to an offer. If no member took the message, it is offered again with `others`. */
   answered(publication: Publication, others: Offer, publisher: Source, status: number): void {
-    // A member took it, but its store cannot: unlike a place without members this is not for another to mend.
+    // A member took the message but could not queue or store it. That is reported, not retried on another member.
     if (status === STATUS.UNAVAILABLE || status === STATUS.FULL) publication.refuse(failureOf(status));
-    else if (status === STATUS.NO_QUORUM) this.withoutMajority(publication, others.group, publisher);
+    else if (status === STATUS.NO_QUORUM) this.onNoQuorum(publication, others.group, publisher);
     else if (status !== STATUS.OK) this.refused(publication, others, publisher);
     publisher.settle(publication);
   }
 
-  /** Whoever cannot be told waits for the store here. */
-  private withoutMajority(publication: Publication, group: TopicGroup, publisher: Source): void {
+  /**
+   * Handles an offer that failed with NO_QUORUM. A publisher that cannot be told waits while this thread stores the
+   * message.
+   */
+  private onNoQuorum(publication: Publication, group: TopicGroup, publisher: Source): void {
     if (publication.isRemote) publication.refuse(STATUS.NO_QUORUM);
     else if (publisher.supportsReasonCodes) publication.refuse(failureOf(STATUS.NO_QUORUM));
     else this.deliverOffline(publication, group, publisher);
   }
 
-  /** The answer was NAMED. */
+  /** Handles a NAMED reply by storing the message for the member that it names. */
   named(publication: Publication, { key }: TopicGroup, publisher: Source, body: ByteReader): void {
     this.store(publication, publisher, { ...readTarget(body), group: key });
     publisher.settle(publication);
@@ -141,13 +146,16 @@ export class SharedRouter {
     publication.refuse(STATUS.NAMED);
   }
 
-  /** A place had no member (with room): the next one is asked with `offer`, and in the end one that queues. */
+  /**
+   * Offers a refused message to the next destination. When all have refused, it is offered to any member, who queues
+   * it.
+   */
   refused(publication: Publication, offer: Offer, publisher: Source): void {
     const { isRemote } = publication;
     const { group, isLast } = offer;
     const next = group.pick(offer.refused, isRemote);
     if (next !== undefined) this.offer(publication, offer, publisher, next);
-    // Members went while the message was under way: each place was asked once more, and the offline ones are left.
+    // Members left meanwhile, and every destination has refused twice, so only offline members remain.
     else if (isLast) this.deliverOffline(publication, group, publisher);
     else if (isRemote && publication.qos > 0) publication.refuse(STATUS.LIMIT);
     else this.offer(publication, group.offer(TAKE.ANY), publisher, group.pick(null, isRemote)!);
@@ -162,29 +170,34 @@ export class SharedRouter {
     } else this.router.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
   }
 
-  /** The publisher has its answer, and the node that had the message does not want it, or is gone: another member gets it. */
-  offerAnew(publication: Publication, offer: Offer): void {
-    const again = publication.again();
+  /**
+   * Offers an already acknowledged message to another member, because the node that had it has refused it or is gone.
+   */
+  offerAgain(publication: Publication, offer: Offer): void {
+    const again = publication.cloneForRepublish();
     again.topic = publication.topic;
-    this.refused(again, offer, NOBODY);
+    this.refused(again, offer, ACKNOWLEDGED_SOURCE);
   }
 
   private pick(group: LocalGroup, qos: number, sourceKey: number, take: number): Subscription | undefined {
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
-    return take === TAKE.WITH_CAPACITY ? group.pickWithRoom(qos, this.router.wallMs()) : group.pickInTurn();
+    return take === TAKE.WITH_CAPACITY
+      ? group.pickWithCapacity(qos, this.router.wallMs())
+      : group.pickRoundRobin();
   }
 
-  /** To a member on this shard. */
-  private give(publication: Publication, publisher: Source, member: Subscription): void {
+  /** Delivers a message to a member on this shard. */
+  private deliverToMember(publication: Publication, publisher: Source, member: Subscription): void {
     const { session } = member;
     const effective = Math.min(publication.qos, member.qos);
     if (effective === 0) deliverQos0(session, publication, member);
     else if (session.inboxConsumer !== null)
       this.store(publication, publisher, inboxOf(member, effective, publication.retain));
-    else if (!deliverOrQueue(session, publication, member, effective)) tellFull(publication, publisher);
+    else if (!deliverOrQueue(session, publication, member, effective))
+      reportQueueFull(publication, publisher);
   }
 
-  /** Another shard offers a message to our members. */
+  /** Handles SHARD_SHARED, in which another shard offers a message to this shard's members. */
   onOffer(peer: number, callId: number, reader: ByteReader): void {
     const incarnation = this.router.caller.incarnationOf(peer);
     const { tenant: name, key, take, source: sourceKey } = this.offered.over(reader);
@@ -201,7 +214,7 @@ export class SharedRouter {
     publication.take = take;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
     const answer = new OfferAnswer(this, publication, peer, incarnation, callId, sourceKey);
-    this.give(publication, answer, member);
+    this.deliverToMember(publication, answer, member);
     if (publication.waits > 0) return;
     const writer = this.router.caller.beginReply(callId, statusOf(publication));
     if (publication.member !== null) writeTarget(writer, publication.member);
@@ -213,13 +226,13 @@ export class SharedRouter {
   }
 }
 
-/** Who published a message. */
+/** Returns the key that identifies a message's publisher to the group. */
 function sourceOf({ isRemote, source }: Publication, group: TopicGroup, publisher: Source): number {
   return isRemote ? source : group.sourceOf(publisher);
 }
 
-/** A message whose publisher has its answer already. */
-const NOBODY: Source = {
+/** Stands in for the source of a message that has already been acknowledged. */
+const ACKNOWLEDGED_SOURCE: Source = {
   sourceKey: 0,
   clientId: '',
   attachment: 0,
@@ -230,8 +243,8 @@ const NOBODY: Source = {
   onStoreLost: () => undefined,
 };
 
-function asksName({ isRemote, take, qos, will }: Publication, { isStored }: TopicGroup): boolean {
-  return isRemote ? take >= ASKS_NAME : isStored && (qos === 2 || (qos === 1 && will !== 0));
+function asksName({ isRemote, take, qos, willNumber }: Publication, { isStored }: TopicGroup): boolean {
+  return isRemote ? take >= ASKS_NAME : isStored && (qos === 2 || (qos === 1 && willNumber !== 0));
 }
 
 function inboxOf(
@@ -252,7 +265,7 @@ function inboxOf(
   };
 }
 
-/** So many times the patience of peers/egress.ts a node has to answer for a group with persistent members. */
+/** For a group with persistent members, a node has this many reply time-outs of peers/egress.ts to answer. */
 const STORED_ROUNDS = 4;
 const NO_IDS: readonly number[] = [];
 
@@ -279,7 +292,7 @@ class OfferCall implements Call {
     this.shared.answered(this.publication, others, this.publisher, status);
   }
 
-  /** The shard died and its members with it. */
+  /** Treats the offer as refused, because the shard's members died with it. */
   onLost(): void {
     this.onReply(STATUS.GONE);
   }
@@ -317,38 +330,41 @@ class HostOffer implements FrameCall {
     for (const publication of named) shared.named(publication, offer.group, source, body);
   }
 
-  /** A thread there died, or the node. */
+  /** Ends the offer because the other node, or its thread, has died. */
   onLost(): void {
-    this.end(this.publications.map(publication => this.presume(publication)));
+    this.end(this.publications.map(publication => this.presumedStatus(publication)));
   }
 
-  /** At QoS 2 a message is not given to another, since a member may have it; but a persistent one was only to be named. */
-  private presume({ qos }: Publication): number {
+  /**
+   * Returns the status to assume for a lost offer. A QoS 2 message is not offered again, because a member may have it,
+   * unless the node was only asked to name a persistent member.
+   */
+  private presumedStatus({ qos }: Publication): number {
     return qos < 2 || this.offer.group.isStored ? STATUS.GONE : STATUS.OK;
   }
 
   private end(statuses: readonly number[]): void {
     const { shared, source, isExpired } = this;
-    shared.late.delete(this.peer);
+    shared.overduePeers.delete(this.peer);
     this.isDone = true;
     const others = this.offer.without(this.peer);
     for (const [at, publication] of this.publications.splice(0).entries()) {
       const status = statuses[at]!;
       if (!isExpired) shared.answered(publication, others, source, status);
-      else if (status !== STATUS.OK && status !== STATUS.UNAVAILABLE) shared.offerAnew(publication, others);
+      else if (status !== STATUS.OK && status !== STATUS.UNAVAILABLE) shared.offerAgain(publication, others);
     }
   }
 
   expire(): void {
     if (this.isDone) return;
-    this.shared.late.add(this.peer);
-    if (this.offer.group.isStored) return this.insist();
-    // The link has the messages, and that has to do.
+    this.shared.overduePeers.add(this.peer);
+    if (this.offer.group.isStored) return this.extendWait();
+    // The publisher is acknowledged now, on the strength of the link having taken the messages.
     this.isDone = this.isExpired = true;
     for (const publication of this.publications) this.source.settle(publication);
   }
 
-  private insist(): void {
+  private extendWait(): void {
     const { shared, offer, source } = this;
     if (++this.rounds < STORED_ROUNDS) return shared.router.egress!.awaitAnswer(this);
     this.isDone = true;
@@ -358,7 +374,7 @@ class HostOffer implements FrameCall {
   }
 }
 
-/** Stands for the source while an inbox of ours takes an offered message; then the offering shard is answered. */
+/** Stands in for the source while an offered message is inserted into an inbox, and then answers the offering shard. */
 class OfferAnswer implements Source {
   readonly clientId = '';
   readonly attachment = 0;

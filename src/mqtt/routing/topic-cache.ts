@@ -4,16 +4,16 @@ import type { TopicGroup } from './shared-group.js';
 
 export const NONE: readonly never[] = [];
 
-/** A list that topics have in common: held, and counted, once. */
-interface Common {
+/** A list that several topics share. It is stored and counted once. */
+interface Interned {
   readonly hash: number;
   readonly bytes: number;
-  /** How many remembered topics have it. */
+  /** The number of cached topics that use the list. */
   topics: number;
 }
 
-/** Receivers as the match thread answered them. */
-export interface Answer extends Common {
+/** The receivers in one reply of the match thread. */
+export interface SharedMatch extends Interned {
   readonly frame: Buffer;
   readonly shards: readonly number[];
   readonly hosts: readonly HostTarget[];
@@ -22,16 +22,16 @@ export interface Answer extends Common {
 }
 
 /** Receivers among the sessions of this shard. */
-export interface LocalList extends Common {
+export interface SharedSubscribers extends Interned {
   readonly matched: readonly Subscription[];
-  readonly locals: readonly Subscription[];
+  readonly localSubscribers: readonly Subscription[];
 }
 
-/** Shorter lists cost less than what it takes to share them. */
+/** Below these sizes, sharing a list would cost more memory than it saves. */
 const SHARED_FRAME_BYTES_MIN = 256;
 const SHARED_LOCALS_MIN = 16;
 
-// What things cost, in bytes (test/mqtt/routing/topic-cache.test.ts compares the sum with the heap).
+// Estimated sizes in bytes. test/mqtt/routing/topic-cache.test.ts compares their sum with the heap.
 const TOPIC_BYTES = 700;
 const GROUP_BYTES = 600;
 const COMMON_BYTES = 200;
@@ -39,15 +39,15 @@ const LOCAL_BYTES = 8;
 const MERGED_BYTES = 200;
 
 /**
- * What the remembered topics of a tenant cost, and what they have in common. A wildcard that hundreds of sessions
- * subscribe to has the same receivers for each of its topics: with the same answer of the match thread, byte by byte,
- * topics share one list. Only topics that are in the tenant's table count.
+ * Accounts for the memory of a tenant's cached topics, and lets them share their lists of receivers. A wildcard with
+ * hundreds of subscribers gives each of its topics the same receivers, so topics whose replies from the match thread
+ * are byte-identical share one list. Only topics in the tenant's `TopicTable` are counted.
  */
-export class TopicMemory {
+export class TopicCache {
   private readonly keys: HashKeys;
-  private readonly answers = new Map<number, Answer>();
-  private readonly lists = new Map<number, LocalList>();
-  /** Of all tenants. */
+  private readonly answers = new Map<number, SharedMatch>();
+  private readonly lists = new Map<number, SharedSubscribers>();
+  /** The memory of the cached topics of all tenants. */
   private readonly total: { bytes: number };
   bytes = 0;
 
@@ -61,19 +61,19 @@ export class TopicMemory {
     this.total.bytes += bytes;
   }
 
-  enter(topic: Topic): void {
+  add(topic: Topic): void {
     this.count(baseBytes(topic));
   }
 
-  /** The topic is no longer in the table. */
-  leave(topic: Topic): void {
+  /** Releases the memory of a topic that has left the table. */
+  remove(topic: Topic): void {
     this.count(-baseBytes(topic));
     this.dropAnswer(topic);
     this.dropLocals(topic);
   }
 
-  /** What only forgetting this topic, and those that share its lists, would free. */
-  needs(topic: Topic): number {
+  /** Returns the memory that can be freed only by evicting this topic and those that share its lists. */
+  bytesNeededBy(topic: Topic): number {
     return (
       baseBytes(topic) +
       topic.answerBytes +
@@ -85,7 +85,7 @@ export class TopicMemory {
 
   // -- answers of the match thread -----------------------------------------------------------------------------
 
-  /** Gives the topic the lists of others with this answer; false if there are none. */
+  /** Gives the topic the lists of other topics with the same reply. Returns false if there are none. */
   shareAnswer(topic: Topic, frame: Uint8Array, start: number, end: number): boolean {
     if (end - start < SHARED_FRAME_BYTES_MIN) return false;
     const answer = this.answers.get(hashBytes(this.keys, frame, start, end));
@@ -100,7 +100,7 @@ export class TopicMemory {
     return true;
   }
 
-  /** The topic has new lists, made of this answer. */
+  /** Counts the lists that were built from this reply, and makes them available for sharing if the reply is large. */
   keepAnswer(topic: Topic, frame: Uint8Array, start: number, end: number): void {
     if (topic.slot < 0) return;
     const { shards, hosts, isStored, groups } = topic;
@@ -119,7 +119,7 @@ export class TopicMemory {
     this.count(bytes);
   }
 
-  /** The answer is out of date. */
+  /** Clears the topic's lists from the match thread, because they are stale. */
   dropAnswer(topic: Topic): void {
     this.count(-topic.answerBytes);
     topic.answerBytes = 0;
@@ -131,54 +131,55 @@ export class TopicMemory {
 
   // -- sessions of this shard ----------------------------------------------------------------------------------
 
-  /** Gives the topic the list of others that the same subscriptions match; false if there is none. */
+  /** Gives the topic the list of other topics that match the same subscriptions. Returns false if there is none. */
   shareLocals(topic: Topic, matched: readonly Subscription[]): boolean {
     if (matched.length < SHARED_LOCALS_MIN) return false;
     const list = this.lists.get(hashOf(matched));
     if (list === undefined || !isSame(list.matched, matched)) return false;
-    topic.locals = list.locals;
+    topic.localSubscribers = list.localSubscribers;
     if (topic.slot < 0) return true;
     list.topics++;
     topic.localList = list;
     return true;
   }
 
-  /** The topic has a new list, made of these subscriptions. */
+  /** Counts the list that was built from these subscriptions, and makes it available for sharing if it is long. */
   keepLocals(topic: Topic, matched: readonly Subscription[]): void {
     if (topic.slot < 0) return;
-    const { locals } = topic;
-    let bytes = locals.length * LOCAL_BYTES;
-    if (locals !== matched) for (const { parts } of locals) if (parts !== null) bytes += MERGED_BYTES;
+    const { localSubscribers } = topic;
+    let bytes = localSubscribers.length * LOCAL_BYTES;
+    if (localSubscribers !== matched)
+      for (const { parts } of localSubscribers) if (parts !== null) bytes += MERGED_BYTES;
     if (matched.length < SHARED_LOCALS_MIN) {
       topic.localBytes = bytes;
       this.count(bytes);
       return;
     }
     const hash = hashOf(matched);
-    bytes += COMMON_BYTES + (locals === matched ? 0 : matched.length * LOCAL_BYTES);
-    topic.localList = { hash, bytes, topics: 1, matched, locals };
+    bytes += COMMON_BYTES + (localSubscribers === matched ? 0 : matched.length * LOCAL_BYTES);
+    topic.localList = { hash, bytes, topics: 1, matched, localSubscribers };
     this.lists.set(hash, topic.localList);
     this.count(bytes);
   }
 
-  /** Its list is out of date; departed sessions are not to be kept by it. */
+  /** Clears the topic's stale list of local subscribers, which would otherwise keep ended sessions in memory. */
   dropLocals(topic: Topic): void {
     this.count(-topic.localBytes);
     topic.localBytes = 0;
     if (topic.localList !== null) this.drop(this.lists, topic.localList);
     topic.localList = null;
-    topic.locals = NONE;
+    topic.localSubscribers = NONE;
   }
 
-  private drop<T extends Common>(all: Map<number, T>, common: T): void {
+  private drop<T extends Interned>(all: Map<number, T>, common: T): void {
     if (--common.topics > 0) return;
     this.count(-common.bytes);
-    // Of two with one hash, only the later one is found.
+    // After a hash collision, the map holds only the later list.
     if (all.get(common.hash) === common) all.delete(common.hash);
   }
 }
 
-/** With its name as string, in the table and in the index. */
+/** Returns the fixed cost of a topic, whose name is held three times: as a string, in the table and in the index. */
 function baseBytes({ topicBytes }: Topic): number {
   return TOPIC_BYTES + topicBytes.length * 3;
 }

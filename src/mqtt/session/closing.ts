@@ -1,4 +1,4 @@
-/** Connections that have ended and still own their client ids, with those who wait until they do not. */
+/** Tracks closed connections that still own their client ids, and the callbacks that wait for their release. */
 export class ClosingSessions {
   private readonly waiting = new Map<number, (() => void)[]>();
 
@@ -6,14 +6,14 @@ export class ClosingSessions {
     if (!this.waiting.has(connection)) this.waiting.set(connection, []);
   }
 
-  /** Calls `done` when nothing of the connection is left here, at once if that is so. */
+  /** Calls `done` when the connection's session has left this shard, or at once if it already has. */
   whenGone(connection: number, done: () => void): void {
     const waiting = this.waiting.get(connection);
     if (waiting === undefined) done();
     else waiting.push(done);
   }
 
-  /** Nothing of the connection is left here. */
+  /** Records that the connection's session has left this shard, and calls the waiting callbacks. */
   end(connection: number): void {
     const waiting = this.waiting.get(connection) ?? [];
     this.waiting.delete(connection);

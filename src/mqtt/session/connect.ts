@@ -41,7 +41,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     this.connection = connection;
   }
 
-  /** As far as it is known. */
+  /** Returns the client id and user name for the log, as far as the handshake has established them. */
   get client(): ClientName {
     const clientId = this.clientId || this.packet?.clientId;
     return { clientId, user: this.accepted?.user ?? this.packet?.userName ?? undefined };
@@ -58,17 +58,18 @@ export class Connect implements AuthHandshake, OpeningHandshake {
       connection.sendPacket(CONNACK, encodeUnsupportedVersion(packet.protocolLevel));
       shard.counters.values[CONNECT_REFUSALS + CONNECT_REFUSAL.PROTOCOL]! += 1;
       const fields = { reasonCode: REASON.unsupportedProtocolVersion, level: packet.protocolLevel };
-      shard.clientLog.turnedAway(connection, fields, 'a client is refused: its protocol is not served');
+      shard.clientLog.rejected(connection, fields, 'a client is refused: its protocol is not served');
       return connection.close();
     }
     this.packet = packet;
     connection.version = packet.version;
     connection.packetBytesMax = packet.packetBytesMax;
     connection.wantsProblems = packet.requestProblemInformation;
-    // 3.2.2.2 has a code for a limit that the server was given, and MQTT 3 one for a server that is unavailable.
+    // MQTT 5 has a reason code for an imposed limit (3.2.2.2). MQTT 3 clients get "server unavailable".
     if (!connection.remote.admitted)
       return this.refuse(REASON.quotaExceeded, 'the broker has as many connections as it may have');
-    if (shard.redirectReason > 0) return this.refuse(shard.redirectReason, 'this node takes no new clients now');
+    if (shard.redirectReason > 0)
+      return this.refuse(shard.redirectReason, 'this node takes no new clients now');
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
     const refusal = checkConnect(packet, shard);
@@ -102,30 +103,31 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     const agreed = negotiateKeepAlive(packet!, shard.limits);
     connection.silenceMsMax = agreed === KEEP_ALIVE_NEVER ? 0 : agreed * 1500; // [MQTT-3.1.2-22]
     shard.counters.values[CONNECTS + 4 * (version - 3) + TRANSPORT_INDEX[connection.remote.transport]]! += 1;
-    connection.heardMs = shard.monotonicMs();
+    connection.lastReceivedMs = shard.monotonicMs();
     session.opened = true;
     shard.counters.values[SESSIONS + (session.inboxConsumer === null ? 0 : 1)]! += 1;
     if (session.inboxConsumer !== null) shard.inboxConsumers.add(session.inboxConsumer);
-    shard.clientLog.comesOrGoes(connection, 'a client is connected');
+    shard.clientLog.lifecycle(connection, 'a client is connected');
     shard.observer?.connected?.(session.identity);
     const fields = successConnack(session, packet!, this.accepted!, present, agreed);
     const connack = encodeConnack(version, fields, connection.packetBytesMax);
-    if (connack === null) return connection.close('drop-will'); // larger than the client takes [MQTT-3.1.2-24]
+    // Null means that the CONNACK exceeds the client's Maximum Packet Size [MQTT-3.1.2-24].
+    if (connack === null) return connection.close('drop-will');
     connection.sendPacket(CONNACK, connack);
     session.inboxConsumer?.start(owed);
-    connection.releaseConnecting();
-    // Its tenant was placed elsewhere while it connected.
+    connection.resumeAfterConnect();
+    // The tenant may have moved to another store thread during the handshake.
     if (session.inboxConsumer !== null && session.inboxConsumer.store !== session.tenant.store)
       session.onStoreLost();
     shard.endTurn();
   }
 
-  /** CONNACK with the reason, then the end [MQTT-3.1.4-6]. */
+  /** Sends a CONNACK with the reason for the refusal, and closes the connection [MQTT-3.1.4-6]. */
   refuse(reasonCode: number, reason: string, clause?: string): void {
     if (this.isOver) return;
     const { connection } = this;
     const { shard } = connection;
-    shard.clientLog.turnedAway(connection, { reasonCode, clause }, `a client is refused: ${reason}`);
+    shard.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${reason}`);
     shard.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;
     const reasonString = connection.wantsProblems ? reason : undefined;
     const serverReference = pointsElsewhere(reasonCode) ? shard.serverReference : undefined;

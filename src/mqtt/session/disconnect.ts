@@ -8,16 +8,19 @@ import type { Shard } from '../shard.js';
 import { takeRedeliveries } from './publish-out.js';
 import type { Session } from './session.js';
 import { detach } from './subscribe.js';
-import { willOf } from './will.js';
+import { willToPublication } from './will.js';
 
-/** What becomes of the will when a connection ends. */
+/** Decides what happens to the will when a connection ends. */
 export type WillPolicy =
   | 'keep-will'
   | 'drop-will'
-  /** The server stops: who does not come back after it has died. */
+  /**
+   * The server ends the connection through no fault of the client. A stored will is published only if the client does
+   * not return.
+   */
   | 'put-off-will';
 
-/** DISCONNECT from the client: the end in good order, unless it wants its will published. */
+/** Handles a client's DISCONNECT. The will is discarded unless the reason code asks for it to be published. */
 export function onDisconnect(session: Session, packet: DisconnectPacket): void {
   const { connection, shard } = session;
   const { sessionExpirySeconds: expiry } = packet;
@@ -29,25 +32,25 @@ export function onDisconnect(session: Session, packet: DisconnectPacket): void {
     );
   if (expiry >= 0) session.expirySeconds = clampExpiry(expiry, shard.limits.sessionExpirySecondsMax);
   shard.counters.values[DISCONNECTS]! += 1;
-  connection.hasLeft = true;
-  // Only the normal disconnection takes the will away [MQTT-3.14.4-3].
+  connection.sentDisconnect = true;
+  // Only a normal disconnection discards the will [MQTT-3.14.4-3].
   if (packet.reasonCode !== REASON.success) return connection.close('keep-will');
-  // Whoever sees the end of the connection relies on that, so a will that is stored is to be gone from there.
+  // A client that sees the socket close may rely on the will being gone, so a stored will is deleted first.
   connection.close('drop-will', session.will !== null && session.inboxConsumer !== null);
 }
 
-/** The session expiry that the settings allow; "never" is allowed only where the limit says so too. */
+/** Caps a session expiry at the configured maximum. "Never" is allowed only if the maximum is "never" too. */
 export function clampExpiry(seconds: number, secondsMax: number): number {
   return Math.min(seconds, secondsMax, SESSION_EXPIRY_NEVER);
 }
 
 /** Removes the session of a closed connection from its shard, and releases the client id when that is complete. */
-export function endSession(session: Session, farewell: WillPolicy): void {
+export function endSession(session: Session, willPolicy: WillPolicy): void {
   const { shard, inboxConsumer, tenant, clientId, connection } = session;
   if (inboxConsumer !== null) shard.inboxConsumers.remove(inboxConsumer);
   if (session.opened) shard.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;
   shard.closingSessions.begin(connection.id);
-  depart(session, farewell, () =>
+  removeSession(session, willPolicy, () =>
     releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id }),
   );
 }
@@ -60,11 +63,11 @@ export function releaseClientId(shard: Shard, ownership: Ownership): void {
 }
 
 /**
- * The connection is gone: the session leaves this shard. Its will is published or left with the inbox, what shared
- * groups gave it goes to other members. `done` is called when the inbox has been told and all have the will who must:
- * what a successor publishes comes after it.
+ * Removes a session's subscriptions, publishes its will or leaves it with the inbox, and gives its unacknowledged
+ * shared messages to other members. Calls `done` when the inbox is detached and the will has reached its receivers, so
+ * that the messages of the client's next connection come after the will.
  */
-function depart(session: Session, farewell: Farewell, done: () => void): void {
+function removeSession(session: Session, willPolicy: WillPolicy, done: () => void): void {
   const { shard, tenant, inboxConsumer, clientId } = session;
   session.ended = true;
   if (tenant.sessions.get(clientId) === session) tenant.sessions.delete(clientId);
@@ -73,25 +76,25 @@ function depart(session: Session, farewell: Farewell, done: () => void): void {
     shard.broker.reroute(tenant, publication, group);
   const { will } = session;
   const persists = inboxConsumer !== null && session.expirySeconds > 0;
-  const isPutOff = farewell === 'put-off-will';
+  const isPutOff = willPolicy === 'put-off-will';
   const isDelayed = will !== null && (will.delaySeconds > 0 || isPutOff) && persists;
-  // Nothing can wait for a client that keeps no session; what its will says for good is said now.
-  const isDue = farewell === 'keep-will' || (isPutOff && will?.retain === true);
+  // A will cannot be put off without a stored session, so a retained will, whose effect lasts, is published now.
+  const isDue = willPolicy === 'keep-will' || (isPutOff && will?.retain === true);
   inboxConsumer?.flushFinished();
   if (will === null || !isDue || isDelayed) {
     const keep = isPutOff ? WILL.DEFER : WILL.KEEP;
-    const fate = isDelayed && farewell !== 'drop-will' ? keep : WILL.DISCARD;
-    return session.whenPublished(() => leave(session, fate, done));
+    const fate = isDelayed && willPolicy !== 'drop-will' ? keep : WILL.DISCARD;
+    return session.whenPublished(() => detachInbox(session, fate, done));
   }
   shard.counters.values[WILLS]! += 1;
-  const publication = willOf(will, shard.wallMs());
-  // The inbox keeps its copy until all have it: this node may die, or find no majority.
+  const publication = willToPublication(will, shard.wallMs());
+  // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
   session.publishWill(publication, () =>
-    leave(session, publication.failure === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),
+    detachInbox(session, publication.failure === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),
   );
 }
 
-function leave({ shard, inboxConsumer, expirySeconds }: Session, will: number, done: () => void): void {
+function detachInbox({ shard, inboxConsumer, expirySeconds }: Session, will: number, done: () => void): void {
   if (inboxConsumer === null) return done();
   const { attachment, sentSeq, store } = inboxConsumer;
   const writer = shard.caller.begin(OP.INBOX_DETACH, callback(done, done));

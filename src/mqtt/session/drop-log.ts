@@ -2,10 +2,10 @@ import type { Log } from '../../base/env.js';
 import type { Limits } from '../mqtt.js';
 
 const WINDOW_MS = 60_000;
-/** Sessions named in that time; the counters have all. */
+/** The most sessions that are logged per `WINDOW_MS`. The metrics count every drop. */
 const NAMED_MAX = 20;
 
-/** Names the sessions whose queues are full, each once a minute at most. */
+/** Logs the sessions whose queues are full, each at most once a minute. */
 export class DropLog {
   private readonly log: Log;
   private readonly limits: Limits;
@@ -19,7 +19,7 @@ export class DropLog {
     this.nowMs = nowMs;
   }
 
-  /** A message for this session was dropped, or an older one for its sake. */
+  /** Reports that a session's full queue has dropped a message, either the new one or an older one. */
   queueFull(tenant: string, clientId: string): void {
     const nowMs = this.nowMs();
     if (nowMs - this.sinceMs >= WINDOW_MS) {

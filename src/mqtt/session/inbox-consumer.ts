@@ -10,15 +10,15 @@ import {
 import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
-import { AWAITING, Window } from './inflight-out.js';
+import { AWAITING, InflightOut } from './inflight-out.js';
 import { onStrayAck } from './publish-out.js';
 import type { Session } from './session.js';
 
-/** Messages asked for ahead of the window, so that it never runs dry. */
+/** The messages requested beyond the in-flight limit, so that the next one is always at hand. */
 const CREDIT_AHEAD = 64;
 const NAMED_MS = 1000;
 
-/** A message of the inbox that waits for room in the window. */
+/** A message from the inbox that waits for a free in-flight slot. */
 class Waiting {
   readonly seq: number;
   readonly qos: number;
@@ -42,33 +42,38 @@ class Waiting {
 }
 
 /**
- * The QoS 1 and 2 messages of a persistent session, on their way from its inbox to the client. The packet id of a
- * message follows from its sequence number (contract/inbox), so a message sent again after a reconnect or a crash
- * has the id that it had [MQTT-4.4.0-1]. The inbox keeps each message until it is finished.
+ * Sends the QoS 1 and 2 messages of a persistent session from its inbox to the client. A packet id is derived from the
+ * message's sequence number (contract/inbox.ts), so a message keeps its id when it is resent after a reconnect or a
+ * crash [MQTT-4.4.0-1]. The inbox keeps each message until it is finished.
  */
 export class InboxConsumer {
-  /** Names this connection to the inbox. */
+  /** The number by which the inbox identifies this connection. */
   readonly attachment: number;
-  /** The thread that has the session. */
+  /** The mesh peer of the store thread that holds the session. */
   readonly store: number;
-  readonly window = new Window();
-  /** Of what is in it, by packet id: a queue may be longer than there are ids, and have gaps. Made when it is first needed. */
+  readonly inflight = new InflightOut();
+  /**
+   * Maps in-flight packet ids to sequence numbers, since a queue may have gaps and more messages than there are ids.
+   * Created lazily.
+   */
   private seqs: Map<number, number> | null = null;
-  /** Highest sequence number ever sent; what comes again up to here is a redelivery. */
+  /** The highest sequence number ever sent. A message up to this number is a redelivery when it is sent again. */
   sentSeq: number;
   private readonly redeliverTo: number;
   readonly session: Session;
   private waiting: Waiting[] = [];
   private head = 0;
   private credit = 0;
-  /** Messages of shared groups that the inbox was given for this session and has not answered for. */
-  promised = 0;
-  /** Those that other threads are to store, and until when they are reckoned with. */
-  private named = 0;
+  /** The shared-group messages for this session whose INBOX_INSERT is still unanswered. */
+  pendingShared = 0;
+  /**
+   * The shared-group messages that other threads were told to store for this session. They count until `namedUntilMs`.
+   */
+  private pendingNamed = 0;
   private namedUntilMs = 0;
   private readonly creditMax: number;
   private readonly limit: number;
-  /** Finished messages that the inbox has not been told of yet; told at the end of the turn. */
+  /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
   private finished: number[] = [];
 
   constructor(session: Session, store: number, attachment: number, sentSeq: number, limit: number) {
@@ -81,19 +86,22 @@ export class InboxConsumer {
     this.creditMax = limit + CREDIT_AHEAD;
   }
 
-  get hasRoom(): boolean {
-    return this.window.count < this.limit && this.head === this.waiting.length;
+  get hasCapacity(): boolean {
+    return this.inflight.count < this.limit && this.head === this.waiting.length;
   }
 
-  /** Room also beside those messages of shared groups that are on their way into the inbox. */
-  get hasRoomToPromise(): boolean {
-    if (this.named > 0 && this.session.shard.monotonicMs() > this.namedUntilMs) this.named = 0;
-    return this.window.count + this.promised + this.named < this.limit;
+  /** True if an in-flight slot is free even after counting the shared-group messages on their way into the inbox. */
+  get hasCapacityForShared(): boolean {
+    if (this.pendingNamed > 0 && this.session.shard.monotonicMs() > this.namedUntilMs) this.pendingNamed = 0;
+    return this.inflight.count + this.pendingShared + this.pendingNamed < this.limit;
   }
 
-  /** Another thread is told to store a message for this session; nobody will say if it does not. */
+  /**
+   * Counts a message that another thread will store for this session. The count expires, because a failure is not
+   * reported.
+   */
   expectNamed(): void {
-    this.named++;
+    this.pendingNamed++;
     this.namedUntilMs = this.session.shard.monotonicMs() + NAMED_MS;
   }
 
@@ -103,7 +111,7 @@ export class InboxConsumer {
       this.take(seq, AWAITING.PUBCOMP);
       this.session.sendAck(PUBREL, idOf(seq), 0);
     }
-    // A PULL from 0 would go on where the last push ended; the oldest sequence number there can be is 1.
+    // A PULL from 0 would continue where the last push ended. The lowest possible sequence number is 1.
     this.pull(1);
   }
 
@@ -115,9 +123,9 @@ export class InboxConsumer {
     router.caller.send(this.store);
   }
 
-  /** The messages of an INBOX_MESSAGES. */
+  /** Queues the messages of an INBOX_MESSAGES frame and sends as many as possible. */
   onMessages(push: PushReader, body: ByteReader): void {
-    if (this.named > 0) this.named = Math.max(0, this.named - push.count);
+    if (this.pendingNamed > 0) this.pendingNamed = Math.max(0, this.pendingNamed - push.count);
     for (let left = push.count; left > 0; left--) {
       push.next(body);
       const { seq, qos, retain, ids, message } = push;
@@ -127,19 +135,19 @@ export class InboxConsumer {
     this.pump();
   }
 
-  /** Sends what the window has room for. */
+  /** Sends waiting messages while the in-flight limit and the socket allow, and pulls more when credit runs low. */
   pump(): void {
     const { waiting, session } = this;
-    while (this.head < waiting.length && this.window.count < this.limit && session.canWrite()) {
+    while (this.head < waiting.length && this.inflight.count < this.limit && session.canWrite()) {
       const next = waiting[this.head]!;
       const id = idOf(next.seq);
       const state = next.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC;
-      if (!this.take(next.seq, state)) break; // 65,535 ahead of the oldest: wait for that one
+      if (!this.take(next.seq, state)) break; // The id is still used by the message 65,535 earlier.
       this.head++;
       const dup = next.seq <= this.redeliverTo ? 1 : 0;
       if (next.seq > this.sentSeq) this.sentSeq = next.seq;
-      // What the client may have begun to receive is completed.
-      const isOld = session.feed?.lets(next.publication, next.retain) === false && dup === 0;
+      // A redelivery is sent even if it is superseded, because the client may have begun to receive it.
+      const isOld = session.retainedFeed?.shouldSend(next.publication, next.retain) === false && dup === 0;
       const isWanted = !isOld && session.mayRead(next.publication);
       if (!isWanted || !session.write(next.publication, next.qos, id, dup, next.retain, next.ids))
         this.finish(id);
@@ -154,21 +162,24 @@ export class InboxConsumer {
   }
 
   private take(seq: number, state: number): boolean {
-    const isFree = this.window.take(idOf(seq), state);
+    const isFree = this.inflight.take(idOf(seq), state);
     if (isFree) (this.seqs ??= new Map()).set(idOf(seq), seq);
     return isFree;
   }
 
   onPuback(id: number): void {
-    const state = this.window.stateOf(id);
+    const state = this.inflight.stateOf(id);
     if (state !== AWAITING.PUBACK) return onStrayAck(this.session, state);
     this.finish(id);
     this.pump();
   }
 
-  /** PUBREC: PUBREL may go only when it is durable that the client has the message. False: the id is not known. */
+  /**
+   * Handles PUBREC. PUBREL is sent only after the inbox has durably recorded the receipt. Returns false for an unknown
+   * id.
+   */
   onPubrec(id: number, reasonCode: number): boolean {
-    const state = this.window.stateOf(id);
+    const state = this.inflight.stateOf(id);
     if (state === AWAITING.PUBCOMP) {
       this.session.sendAck(PUBREL, id, 0);
       return true;
@@ -184,7 +195,7 @@ export class InboxConsumer {
       this.pump();
       return true;
     }
-    this.window.advance(id, AWAITING.STORED_PUBREC);
+    this.inflight.advance(id, AWAITING.STORED_PUBREC);
     const { router } = this.session.shard;
     const call = callback(
       status => this.onPubrecStored(id, status),
@@ -201,18 +212,18 @@ export class InboxConsumer {
       this.session.onStoreLost();
       return;
     }
-    this.window.advance(id, AWAITING.PUBCOMP);
+    this.inflight.advance(id, AWAITING.PUBCOMP);
     this.session.sendAck(PUBREL, id, 0);
   }
 
   onPubcomp(id: number): void {
-    const state = this.window.stateOf(id);
+    const state = this.inflight.stateOf(id);
     if (state !== AWAITING.PUBCOMP) return onStrayAck(this.session, state);
     this.finish(id);
     this.pump();
   }
 
-  /** Has the store forget that a QoS 2 message with this id came from the client; `done` gets the STATUS. */
+  /** Deletes the store's record that the client published a QoS 2 message with this id. `done` receives the STATUS. */
   release(packetId: number, done: (status: number) => void): void {
     const { router } = this.session.shard;
     const call = callback(done, () => done(STATUS.UNAVAILABLE));
@@ -224,10 +235,10 @@ export class InboxConsumer {
     if (this.finished.length === 0) this.session.shard.reportFinished(this);
     this.finished.push(this.seqs!.get(id)!);
     this.seqs!.delete(id);
-    this.window.release(id);
+    this.inflight.release(id);
   }
 
-  /** Tells the inbox what is finished; at the turn's end, and before a detach. */
+  /** Reports the finished messages to the inbox. It is called at the end of the turn and before a detach. */
   flushFinished(): void {
     const { finished } = this;
     if (finished.length === 0) return;

@@ -1,33 +1,33 @@
 import type { InboxConsumer } from './inbox-consumer.js';
 
-/** Above all mesh peers. */
+/** This is larger than the number of any mesh peer. */
 const PEERS = 1024;
 
-/** The connections of a shard that have stored sessions, as their stores name them. */
+/** The inbox consumers of one shard, indexed by store thread and attachment. */
 export class InboxConsumers {
-  private readonly byName = new Map<number, InboxConsumer>();
+  private readonly byKey = new Map<number, InboxConsumer>();
 
   add(inboxConsumer: InboxConsumer): void {
-    this.byName.set(nameOf(inboxConsumer), inboxConsumer);
+    this.byKey.set(keyOf(inboxConsumer), inboxConsumer);
   }
 
   remove(inboxConsumer: InboxConsumer): void {
-    const name = nameOf(inboxConsumer);
-    if (this.byName.get(name) === inboxConsumer) this.byName.delete(name);
+    const name = keyOf(inboxConsumer);
+    if (this.byKey.get(name) === inboxConsumer) this.byKey.delete(name);
   }
 
   find(store: number, attachment: number): InboxConsumer | undefined {
-    return this.byName.get(nameOf({ store, attachment }));
+    return this.byKey.get(keyOf({ store, attachment }));
   }
 
-  /** Those clients come back, and find their sessions where they are then. */
-  lose(isLost: (inboxConsumer: InboxConsumer) => boolean): void {
-    for (const inboxConsumer of [...this.byName.values()])
+  /** Disconnects the clients whose store is lost. They reconnect and find their sessions at the new store. */
+  disconnectWhere(isLost: (inboxConsumer: InboxConsumer) => boolean): void {
+    for (const inboxConsumer of [...this.byKey.values()])
       if (isLost(inboxConsumer)) inboxConsumer.session.onStoreLost();
   }
 }
 
-/** Each store counts for itself. */
-function nameOf({ store, attachment }: Pick<InboxConsumer, 'store' | 'attachment'>): number {
+/** Attachments are unique only within one store, so the key combines both numbers. */
+function keyOf({ store, attachment }: Pick<InboxConsumer, 'store' | 'attachment'>): number {
   return attachment * PEERS + store;
 }

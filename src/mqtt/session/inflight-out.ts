@@ -1,18 +1,21 @@
 import { assert } from '../../base/assert.js';
 
-/** What the broker still waits for from the receiver of a packet id; 0 is free. */
+/**
+ * The acknowledgement that a packet id awaits. NOTHING marks a free id, and STORED_PUBREC a PUBREC that is being
+ * stored.
+ */
 export const AWAITING = { NOTHING: 0, PUBACK: 1, PUBREC: 2, PUBCOMP: 3, STORED_PUBREC: 4 } as const;
 
 const SLOTS_MIN = 8;
-/** What all windows share until their first message: never written. */
+/** All instances share these arrays until their first message. They are never written. */
 const NO_IDS = new Uint16Array(SLOTS_MIN);
 const NO_STATES = new Uint8Array(SLOTS_MIN);
 
 /**
- * The packet ids in flight to one client: a small table that grows only while ids are far apart, since an idle
- * session must cost next to nothing. Ids are given out in order, so slot = id modulo size is nearly always free.
+ * The packet ids in flight to one client. The table is small and grows only when ids collide, because an idle session
+ * must cost almost no memory. Ids are assigned in order, so the slot `id % size` is nearly always free.
  */
-export class Window {
+export class InflightOut {
   private ids = NO_IDS;
   private states = NO_STATES;
   count = 0;
@@ -38,8 +41,8 @@ export class Window {
   }
 
   /**
-   * Takes the next free id behind `last`; the caller keeps less than 65,535 in flight. Ids whose slot is taken are
-   * passed over while half of the table is free, so that one message that is never answered does not make it grow.
+   * Takes the next free id after `last`. The caller must keep fewer than 65,535 in flight. While half of the table is
+   * free, ids whose slot is occupied are skipped, so that one unacknowledged message does not make the table grow.
    */
   takeNext(last: number, state: number): number {
     assert(this.count < 65_535, 'a packet id is free');
@@ -51,7 +54,7 @@ export class Window {
     }
   }
 
-  /** What `id` awaits, NOTHING when it is not in flight. */
+  /** Returns the acknowledgement that `id` awaits, or NOTHING if it is not in flight. */
   stateOf(id: number): number {
     const slot = id & (this.ids.length - 1);
     return this.ids[slot] === id ? this.states[slot]! : AWAITING.NOTHING;
@@ -69,7 +72,7 @@ export class Window {
     this.count--;
   }
 
-  /** Doubles until each id in flight has a slot of its own; ends at 65,536 slots, where it always fits. */
+  /** Doubles the table. Growth ends at 65,536 slots, where every id has a slot of its own. */
   private grow(): void {
     const { ids, states } = this;
     this.ids = new Uint16Array(ids.length * 2);

@@ -1,16 +1,16 @@
 /** The broker as the receiver of a client's messages: PUBLISH and PUBREL come in, and PUBACK, PUBREC and PUBCOMP go out. */
 import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
-import { decide, tellPublished, whenDecided } from '../auth/async-acl.js';
+import { decide, notifyPublished, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import { PUBACK, PUBCOMP, PUBREC, REASON } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
-import { takesRuns } from '../publish/burst.js';
+import { allowsBursts } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
-import { count, fill, fillRefused, takeRun } from '../publish/received-publish.js';
+import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
 import type { Topic } from '../tenant.js';
-import { Inbound } from './inflight-in.js';
+import { InflightIn } from './inflight-in.js';
 import type { Session } from './session.js';
 
 /** Checks a client's PUBLISH and submits it for routing. Reading pauses if too much is pending afterwards. */
@@ -36,78 +36,89 @@ export function receivePublish(session: Session, view: PublishView): void {
     shard.counters.values[DROPS + DROP.PAYLOAD_FORMAT]! += 1;
     return refusePublish(session, view, REASON.payloadFormatInvalid);
   }
-  if (shard.observer !== null) tellPublished(session, view, topic);
-  const publication = shard.fast;
+  if (shard.observer !== null) notifyPublished(session, view, topic);
+  const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
-  if (view.packetEnd < view.runLimit && takesRuns(topic, view.qos)) beginRun(session, publication, view);
+  if (view.packetEnd < view.burstLimit && allowsBursts(topic, view.qos))
+    beginBurst(session, publication, view);
   if (view.qos === 2 && session.inboxConsumer !== null)
-    publication.markInstance = session.inboxConsumer.attachment;
-  if (session.submit(publication)) shard.replaceFast();
+    publication.markAttachment = session.inboxConsumer.attachment;
+  if (session.submit(publication)) shard.replaceReusable();
   if (session.pendingCount > limits.pendingPublishMax || session.pendingBytes > limits.pendingPublishBytesMax)
-    connection.holdReading();
-  else if (shard.congested) shard.holdReader(connection);
+    connection.pausePublishing();
+  else if (shard.congested) shard.pauseForBackpressure(connection);
 }
 
-/** Not where a plugin wants to see each message, nor beyond what the client may have open. */
-function beginRun(session: Session, publication: Publication, view: PublishView): void {
-  const { observer, decides, limits, counters } = session.shard;
-  if (observer !== null || decides || !session.dispatchesAtOnce(publication.topic!)) return;
-  const inbound = view.qos > 0 ? session.inbound : null;
-  const room = Math.min(
+/**
+ * Extends a publication into a burst, within the client's limits. No burst is formed if a plugin must see each message.
+ */
+function beginBurst(session: Session, publication: Publication, view: PublishView): void {
+  const { observer, hasAsyncAcl, limits, counters } = session.shard;
+  if (observer !== null || hasAsyncAcl || !session.dispatchesAtOnce(publication.topic!)) return;
+  const inbound = view.qos > 0 ? session.inflightIn : null;
+  const capacity = Math.min(
     limits.pendingPublishMax - session.pendingCount,
     limits.inflightInboundMax - (inbound?.open ?? 0),
   );
-  takeRun(publication, view, room, counters);
+  takeBurst(publication, view, capacity, counters);
   if (inbound !== null) inbound.open += publication.count - 1;
 }
 
-/** Nothing more is read from the client until it is decided, so the view stays as it is. */
+/**
+ * Asks `Authorizer.decide` before it handles a PUBLISH. Reading pauses until the answer arrives, so `view` stays valid.
+ */
 export function decidePublish(session: Session, view: PublishView): void {
   const { connection, shard, identity } = session;
   const topic = session.topics.of(view);
   const answer = topic === null || decide(shard, identity, 'publish', topic.name, view.qos);
   if (typeof answer !== 'boolean') {
     connection.memory.keep();
-    connection.holdDeciding();
+    connection.pauseForAuthorizer();
   }
   whenDecided(shard, answer, isAllowed => {
     if (session.ended) return;
     session.isRefused = !isAllowed;
     receivePublish(session, view);
     session.isRefused = false;
-    connection.releaseDeciding();
+    connection.resumeAfterAuthorizer();
   });
 }
 
-/** Packet id and Receive Maximum of a QoS 1 or 2 PUBLISH; false when it goes no further. */
+/**
+ * Checks the packet id and the Receive Maximum for a QoS 1 or 2 PUBLISH. Returns false if the message must not be
+ * routed.
+ */
 function admit(session: Session, view: PublishView, topic: Topic | null): boolean {
   const { packetId, qos } = view;
-  session.inbound ??= new Inbound();
-  const { inbound } = session;
-  if (qos === 2 && inbound.hasReceived(packetId)) {
-    // Sent again: it is answered, not published, until it is released [MQTT-4.3.3-10].
-    if (inbound.isPending(packetId)) return false;
-    if (view.retain === 1 && topic !== null && inbound.isRestored(packetId))
+  session.inflightIn ??= new InflightIn();
+  const { inflightIn } = session;
+  if (qos === 2 && inflightIn.hasReceived(packetId)) {
+    // Until PUBREL, a resent message is acknowledged but not published again [MQTT-4.3.3-10].
+    if (inflightIn.isPending(packetId)) return false;
+    if (view.retain === 1 && topic !== null && inflightIn.isRestored(packetId))
       retainAgain(session, view, topic);
     else session.sendAck(PUBREC, packetId, 0);
     return false;
   }
-  if (session.connection.version === 5 && inbound.open >= session.shard.limits.inflightInboundMax) {
+  if (session.connection.version === 5 && inflightIn.open >= session.shard.limits.inflightInboundMax) {
     const why = 'more messages than Receive Maximum are open';
     session.connection.fail(REASON.receiveMaximumExceeded, 'MQTT-3.3.4-9', why);
     return false;
   }
-  inbound.begin(qos, packetId);
+  inflightIn.begin(qos, packetId);
   return true;
 }
 
-/** An older one of QoS 1 may have been sent again just before it, and must not be what stays. */
+/**
+ * Retains a resent QoS 2 message again, because an older QoS 1 message may have been resent just before it and replaced
+ * it.
+ */
 function retainAgain(session: Session, view: PublishView, topic: Topic): void {
   const { shard } = session;
-  const publication = shard.fast;
+  const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
   publication.onlyRetained = true;
-  if (session.submit(publication)) shard.replaceFast();
+  if (session.submit(publication)) shard.replaceReusable();
 }
 
 function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean): boolean {
@@ -122,14 +133,18 @@ function deny(session: Session, view: PublishView): void {
   refusePublish(session, view, REASON.notAuthorized);
 }
 
-/** MQTT 5 is told why; before MQTT 5 a message that is refused is acknowledged and dropped [MQTT-3.3.5-2]. */
+/**
+ * Refuses a PUBLISH. MQTT 5 clients get the reason code; for older ones the message is acknowledged and dropped
+ * [MQTT-3.3.5-2].
+ */
 function refusePublish(session: Session, view: PublishView, reasonCode: number): void {
   if (view.qos === 0) return;
-  // An earlier attempt may have reached some, who would be passed over when the packet id is used anew.
+  // An earlier attempt may have reached some sessions. Without the release they would miss the next message with this
+  // id.
   if (view.qos === 2 && view.dup === 1) session.inboxConsumer?.release(view.packetId, () => undefined);
-  const publication = session.shard.fast;
+  const publication = session.shard.reusablePublication;
   fillRefused(publication, view, reasonCode);
-  if (session.submitRefused(publication)) session.shard.replaceFast();
+  if (session.submitRefused(publication)) session.shard.replaceReusable();
 }
 
 /** Sends PUBACK or PUBREC for a finished publication, or closes the connection if a store failed to take it. */
@@ -144,36 +159,36 @@ export function acknowledgePublish(session: Session, publication: Publication): 
   if (isV5 && failure === 0 && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
   if (publication.count === 1) return answer(session, publication, reasonCode);
   const { parts } = session.router;
-  const lacking = isV5 ? publication.lacking : null;
+  const lacking = isV5 ? publication.queueFullIndexes : null;
   for (let at = 0, part = parts.first(publication); part !== null; at++, part = parts.next())
     answer(session, part, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
 }
 
 function answer(session: Session, { qos, packetId }: Publication, reasonCode: number): void {
-  session.inbound!.answer(qos, packetId, reasonCode);
+  session.inflightIn!.answer(qos, packetId, reasonCode);
   session.sendAck(qos === 1 ? PUBACK : PUBREC, packetId, reasonCode);
 }
 
 export function receivePubrel(session: Session, packetId: number): void {
-  const { inbound } = session;
-  if (!inbound?.hasReceived(packetId))
+  const { inflightIn } = session;
+  if (!inflightIn?.hasReceived(packetId))
     return session.sendAck(PUBCOMP, packetId, REASON.packetIdentifierNotFound);
   if (session.inboxConsumer === null) {
-    inbound.release(packetId);
+    inflightIn.release(packetId);
     return session.sendAck(PUBCOMP, packetId, 0);
   }
-  // Were PUBCOMP sent before the release is durable, the client could use the id anew and lose that message.
+  // If PUBCOMP were sent before the release is durable, the client could reuse the id, and that message could be lost.
   session.inboxConsumer.release(packetId, status => {
     if (session.ended) return;
     if (status !== STATUS.OK) return session.onStoreLost();
-    inbound.release(packetId);
+    inflightIn.release(packetId);
     session.sendAck(PUBCOMP, packetId, 0);
   });
 }
 
-/** QoS 2 packet ids that were received in an earlier connection and are not released. */
+/** Restores the QoS 2 packet ids that an earlier connection received and did not release. */
 export function restoreReceived(session: Session, packetIds: readonly number[]): void {
   if (packetIds.length === 0) return;
-  session.inbound = new Inbound();
-  session.inbound.restore(packetIds);
+  session.inflightIn = new InflightIn();
+  session.inflightIn.restore(packetIds);
 }

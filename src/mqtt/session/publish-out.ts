@@ -4,20 +4,20 @@
  */
 import { DROP, DROPS } from '../../base/metrics.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/packet.js';
-import { RUN_BYTES_MAX, renumber } from '../publish/burst.js';
+import { BURST_BYTES_MAX, renumber } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import { AWAITING } from './inflight-out.js';
-import { Backlog, Queued, takeShared, type Unshared } from './queue.js';
+import { QueuedMessage, SendQueue, type SharedRedelivery, takeShared } from './queue.js';
 import type { Session } from './session.js';
 
-/** A message of this QoS could be sent at once. */
+/** Returns whether a message of this QoS could be sent to the client without waiting. */
 export function canDeliverNow(session: Session, qos: number): boolean {
   if (session.ended || !session.canWrite()) return false;
   if (qos === 0) return true;
-  if (session.inboxConsumer !== null) return session.inboxConsumer.hasRoom;
-  return session.window.count < session.windowMax && session.queuedCount === 0;
+  if (session.inboxConsumer !== null) return session.inboxConsumer.hasCapacity;
+  return session.inflightOut.count < session.inflightOutMax && session.queuedCount === 0;
 }
 
 export function deliverQos0(session: Session, publication: Publication, subscription: Subscription): void {
@@ -29,7 +29,10 @@ export function deliverQos0(session: Session, publication: Publication, subscrip
   session.write(publication, 0, 0, 0, retain, subscription.ids);
 }
 
-/** QoS 1 or 2 to a transient session: sent within the window, else queued to the limit. False: dropped. */
+/**
+ * Sends a QoS 1 or 2 message to a transient session, or queues it if it must wait. Returns false if a full queue
+ * dropped it.
+ */
 export function deliverOrQueue(
   session: Session,
   publication: Publication,
@@ -37,30 +40,45 @@ export function deliverOrQueue(
   qos: number,
 ): boolean {
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
-  if (session.window.count < session.windowMax && session.queuedCount === 0 && session.canWrite()) {
+  if (session.inflightOut.count < session.inflightOutMax && session.queuedCount === 0 && session.canWrite()) {
     transmit(session, publication, subscription, qos, retain);
     return true;
   }
-  return enqueue(session, new Queued(publication.kept(), subscription, qos, retain));
+  return enqueue(session, new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
 }
 
-/** How many messages of QoS 1 from another node may go as a run of `bytes`: their packet ids can be those of one session. */
-export function roomForRemote(first: Publication, bytes: number): number {
-  const { locals, shards, resolved } = first.topic!;
-  if (first.qos !== 1 || !resolved || locals.length !== 1 || shards.length > 0) return 0;
-  return roomForRun(locals[0]!.session, first, locals[0]!, Math.min(bytes, RUN_BYTES_MAX));
+/**
+ * Returns how many QoS 1 messages from another node may form a burst. The topic must have a single subscriber, whose
+ * packet ids the burst will carry.
+ */
+export function remoteBurstCapacity(first: Publication, bytes: number): number {
+  const { localSubscribers, shards, resolved } = first.topic!;
+  if (first.qos !== 1 || !resolved || localSubscribers.length !== 1 || shards.length > 0) return 0;
+  return burstCapacity(
+    localSubscribers[0]!.session,
+    first,
+    localSubscribers[0]!,
+    Math.min(bytes, BURST_BYTES_MAX),
+  );
 }
 
-/** How many messages of QoS 1 could be sent at once, in a run of `bytes` that begins with `first`. */
-function roomForRun(session: Session, first: Publication, { qos, ids }: Subscription, bytes: number): number {
+/** Returns how many QoS 1 messages the session can take at once, in a burst of `bytes` that begins with `first`. */
+function burstCapacity(
+  session: Session,
+  first: Publication,
+  { qos, ids }: Subscription,
+  bytes: number,
+): number {
   const isPlain = qos > 0 && ids === null && session.inboxConsumer === null && session.queuedCount === 0;
-  return isPlain && session.connection.takesRun(first, bytes) ? session.windowMax - session.window.count : 0;
+  return isPlain && session.connection.acceptsBurst(first, bytes)
+    ? session.inflightOutMax - session.inflightOut.count
+    : 0;
 }
 
-/** Such a run, with this session's packet ids written into it. */
-export function passRun(session: Session, run: Publication): void {
-  session.lastId = renumber(run, session.window, session.lastId);
-  session.connection.passRun(run, null);
+/** Writes the session's packet ids into a QoS 1 burst and sends it. `remoteBurstCapacity` has ensured that it fits. */
+export function sendBurst(session: Session, burst: Publication): void {
+  session.lastPacketId = renumber(burst, session.inflightOut, session.lastPacketId);
+  session.connection.sendBurst(burst, null);
 }
 
 function transmit(
@@ -72,22 +90,22 @@ function transmit(
 ): void {
   const id = nextId(session, qos);
   if (!session.write(publication, qos, id, 0, retain, subscription.ids)) {
-    session.window.release(id);
+    session.inflightOut.release(id);
     return;
   }
   if (subscription.group !== null) {
     session.sharedInFlight ??= new Map();
-    session.sharedInFlight.set(id, new Queued(publication.kept(), subscription, qos, retain));
+    session.sharedInFlight.set(id, new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
   }
 }
 
 function nextId(session: Session, qos: number): number {
   const state = qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC;
-  session.lastId = session.window.takeNext(session.lastId, state);
-  return session.lastId;
+  session.lastPacketId = session.inflightOut.takeNext(session.lastPacketId, state);
+  return session.lastPacketId;
 }
 
-/** A retained message found for a new subscription; RETAIN is set [MQTT-3.3.1-8]. */
+/** Sends or queues a retained message for a new subscription, with RETAIN set [MQTT-3.3.1-8]. */
 export function deliverRetained(
   session: Session,
   publication: Publication,
@@ -96,36 +114,45 @@ export function deliverRetained(
 ): void {
   if (!session.mayRead(publication)) return;
   if (qos === 0) session.write(publication, 0, 0, 0, 1, subscription.ids);
-  else if (session.window.count < session.windowMax && session.queuedCount === 0 && session.canWrite())
+  else if (
+    session.inflightOut.count < session.inflightOutMax &&
+    session.queuedCount === 0 &&
+    session.canWrite()
+  )
     transmit(session, publication, subscription, qos, 1);
-  else enqueue(session, new Queued(publication, subscription, qos, 1));
+  else enqueue(session, new QueuedMessage(publication, subscription, qos, 1));
 }
 
-function enqueue(session: Session, queued: Queued): boolean {
+function enqueue(session: Session, queued: QueuedMessage): boolean {
   const { limits, counters } = session.shard;
-  session.backlog ??= new Backlog();
-  const { backlog } = session;
+  session.sendQueue ??= new SendQueue();
+  const { sendQueue } = session;
   const cost = queued.publication.costBytes;
-  while (backlog.count >= limits.queueMessagesMax || backlog.bytes + cost > limits.queueBytesMax) {
+  while (sendQueue.count >= limits.queueMessagesMax || sendQueue.bytes + cost > limits.queueBytesMax) {
     counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
     session.router.dropLog?.queueFull(session.tenant.name, session.clientId);
-    if (limits.queueDropPolicy === 'newest' || backlog.count === 0) return false;
-    backlog.shift();
+    if (limits.queueDropPolicy === 'newest' || sendQueue.count === 0) return false;
+    sendQueue.shift();
   }
-  backlog.push(queued);
+  sendQueue.push(queued);
   return true;
 }
 
-/** The window or the socket has room again. */
+/** Sends waiting messages after an in-flight slot has become free or the socket has drained. */
 export function resumeSending(session: Session): void {
   if (session.ended) return;
   if (session.inboxConsumer !== null) session.inboxConsumer.pump();
-  while (session.queuedCount > 0 && session.window.count < session.windowMax && session.canWrite()) {
-    const { publication, subscription, qos, retain } = session.backlog!.shift();
-    const isWanted = session.feed?.lets(publication, retain) !== false && session.mayRead(publication);
+  while (
+    session.queuedCount > 0 &&
+    session.inflightOut.count < session.inflightOutMax &&
+    session.canWrite()
+  ) {
+    const { publication, subscription, qos, retain } = session.sendQueue!.shift();
+    const isWanted =
+      session.retainedFeed?.shouldSend(publication, retain) !== false && session.mayRead(publication);
     if (isWanted) transmit(session, publication, subscription, qos, retain);
   }
-  if (session.feed !== null) session.feed.pump();
+  if (session.retainedFeed !== null) session.retainedFeed.pump();
 }
 
 export function receiveAck(session: Session, type: number, packetId: number, reasonCode: number): void {
@@ -144,15 +171,15 @@ function onInboxConsumerAck(
   if (type === PUBACK) inboxConsumer.onPuback(packetId);
   else if (type === PUBCOMP) inboxConsumer.onPubcomp(packetId);
   else if (!inboxConsumer.onPubrec(packetId, reasonCode)) sendUnknownPubrel(session, packetId, reasonCode);
-  if (session.feed !== null) session.feed.pump();
+  if (session.retainedFeed !== null) session.retainedFeed.pump();
 }
 
 function onTransientAck(session: Session, type: number, packetId: number, reasonCode: number): void {
-  const { window } = session;
-  const state = window.stateOf(packetId);
+  const { inflightOut } = session;
+  const state = inflightOut.stateOf(packetId);
   if (type === PUBREC) {
     if (state === AWAITING.PUBREC && reasonCode < 0x80) {
-      window.advance(packetId, AWAITING.PUBCOMP);
+      inflightOut.advance(packetId, AWAITING.PUBCOMP);
       session.sharedInFlight?.delete(packetId);
       session.sendAck(PUBREL, packetId, 0);
       return;
@@ -162,12 +189,15 @@ function onTransientAck(session: Session, type: number, packetId: number, reason
     if (state !== AWAITING.PUBREC) return onStrayAck(session, state);
   } else if (state !== (type === PUBACK ? AWAITING.PUBACK : AWAITING.PUBCOMP))
     return onStrayAck(session, state);
-  window.release(packetId);
+  inflightOut.release(packetId);
   session.sharedInFlight?.delete(packetId);
   resumeSending(session);
 }
 
-/** An acknowledgement that does not answer what is in flight; where nothing is, it comes late and means nothing. */
+/**
+ * Closes the connection for an acknowledgement of the wrong type. One for an id that is not in flight is late, and is
+ * ignored.
+ */
 export function onStrayAck(session: Session, state: number): void {
   if (state === AWAITING.NOTHING) return;
   const why = 'an acknowledgement is not of the kind that its packet identifier awaits';
@@ -178,9 +208,9 @@ function sendUnknownPubrel(session: Session, packetId: number, reasonCode: numbe
   if (reasonCode < 0x80) session.sendAck(PUBREL, packetId, REASON.packetIdentifierNotFound);
 }
 
-/** What a shared group is to give to another member, now that this one goes. */
-export function takeRedeliveries(session: Session): Unshared[] {
-  const taken = takeShared(session.sharedInFlight, session.backlog);
+/** Takes the messages that must go to other members of their shared groups, because this session is ending. */
+export function takeRedeliveries(session: Session): SharedRedelivery[] {
+  const taken = takeShared(session.sharedInFlight, session.sendQueue);
   session.sharedInFlight = null;
   return taken;
 }

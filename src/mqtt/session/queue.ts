@@ -2,7 +2,7 @@ import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';
 
 /** A QoS 1 or 2 message for a transient session: in its queue, or in flight. */
-export class Queued {
+export class QueuedMessage {
   readonly publication: Publication;
   readonly subscription: Subscription;
   readonly qos: number;
@@ -16,24 +16,24 @@ export class Queued {
   }
 }
 
-/** What waits for room in the window of a transient session, in order. */
-export class Backlog {
-  private readonly queue: Queued[] = [];
+/** The messages that wait, in order, until a transient session's in-flight window or socket has capacity. */
+export class SendQueue {
+  private readonly queue: QueuedMessage[] = [];
   private head = 0;
-  /** Memory that the messages hold, roughly. */
+  /** The approximate memory that the queued messages hold. */
   bytes = 0;
 
   get count(): number {
     return this.queue.length - this.head;
   }
 
-  push(queued: Queued): void {
+  push(queued: QueuedMessage): void {
     this.queue.push(queued);
     this.bytes += queued.publication.costBytes;
   }
 
-  /** Takes the oldest; there is one. */
-  shift(): Queued {
+  /** Removes and returns the oldest message. The queue must not be empty. */
+  shift(): QueuedMessage {
     const { queue } = this;
     const queued = queue[this.head++]!;
     this.bytes -= queued.publication.costBytes;
@@ -46,15 +46,21 @@ export class Backlog {
   }
 }
 
-/** What a shared group gives to another member. */
-export interface Unshared {
+/** A message that a shared group must give to another member. */
+export interface SharedRedelivery {
   readonly publication: Publication;
   readonly group: string;
 }
 
-/** Not yet acknowledged, in order. What may have arrived at QoS 2 goes to nobody else [MQTT-4.8.2-5]. */
-export function takeShared(inFlight: Map<number, Queued> | null, backlog: Backlog | null): Unshared[] {
-  const taken: Unshared[] = [];
+/**
+ * Takes a member's unacknowledged shared messages, in order. QoS 2 messages already sent are not redelivered
+ * [MQTT-4.8.2-5].
+ */
+export function takeShared(
+  inFlight: Map<number, QueuedMessage> | null,
+  backlog: SendQueue | null,
+): SharedRedelivery[] {
+  const taken: SharedRedelivery[] = [];
   for (const { publication, subscription, qos } of inFlight?.values() ?? [])
     if (qos < 2) taken.push({ publication, group: subscription.group!.key });
   while (backlog !== null && backlog.count > 0) {

@@ -1,7 +1,7 @@
 import { REASON } from '../codec/packet.js';
 
-/** Failures that one packet tells of; a SUBSCRIBE may name thousands of filters. */
-const TOLD_MAX = 5;
+/** The most failures that one Reason String lists. A SUBSCRIBE may have thousands of filters. */
+const LISTED_MAX = 5;
 
 const WHY = new Map<number, string>([
   [REASON.topicFilterInvalid, 'the filter is malformed, too long or too deep'],
@@ -13,19 +13,19 @@ const WHY = new Map<number, string>([
 ]);
 
 /**
- * The Reason String of a SUBACK or UNSUBACK (3.9.2.1.2, 3.11.2.1.2), which has one for all of its filters: which of
- * them were refused, counted from 1, and why. Undefined when none was.
+ * Returns the Reason String of a SUBACK or UNSUBACK (3.9.2.1.2, 3.11.2.1.2), which covers all of its filters. It lists
+ * the refused filters, counted from 1, with their reasons. Returns undefined if none was refused.
  */
 export function explainRefusals(reasonCodes: readonly number[]): string | undefined {
-  const told: string[] = [];
+  const listed: string[] = [];
   let refused = 0;
   for (let i = 0; i < reasonCodes.length; i++) {
     if (reasonCodes[i]! < 0x80) continue;
     refused++;
-    if (refused > TOLD_MAX) continue;
+    if (refused > LISTED_MAX) continue;
     const why = WHY.get(reasonCodes[i]!) ?? 'refused';
-    told.push(reasonCodes.length === 1 ? why : `filter ${i + 1}: ${why}`);
+    listed.push(reasonCodes.length === 1 ? why : `filter ${i + 1}: ${why}`);
   }
-  if (refused > TOLD_MAX) told.push(`and ${refused - TOLD_MAX} more`);
-  return refused === 0 ? undefined : told.join('; ');
+  if (refused > LISTED_MAX) listed.push(`and ${refused - LISTED_MAX} more`);
+  return refused === 0 ? undefined : listed.join('; ');
 }

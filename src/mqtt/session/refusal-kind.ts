@@ -1,7 +1,7 @@
 import { CONNECT_REFUSAL } from '../../base/metrics.js';
 import { REASON } from '../codec/packet.js';
 
-/** As what a refused CONNECT is counted: one of {@link CONNECT_REFUSAL}. */
+/** Returns the {@link CONNECT_REFUSAL} label under which the metrics count a refused CONNECT. */
 export function refusalKind(reasonCode: number): number {
   switch (reasonCode) {
     case REASON.connectionRateExceeded:

@@ -10,32 +10,32 @@ import { type Subscription, Topic } from '../tenant.js';
 import { canDeliverNow, deliverRetained } from './publish-out.js';
 import type { Session } from './session.js';
 
-/** Asked for at a time: enough to keep a socket busy, little enough to wait in memory. */
+/** A page is large enough to keep a socket busy, and small enough to wait in memory. */
 const PAGE_MESSAGES = 128;
 const PAGE_BYTES = 256 * 1024;
-/** A page is at most this part of what the session's queue takes. */
-const QUEUE_SHARE = 4;
-/** Filters looked up together, and characters in them. */
+/** A page holds at most `queueMessagesMax` divided by this number. */
+const QUEUE_DIVISOR = 4;
+/** One lookup holds at most this many filters, and ends once they exceed this many characters. */
 const FILTERS_MAX = 1024;
 const FILTER_LENGTH_MAX = 64 * 1024;
-/** Topics of which it is remembered that something newer came. */
+/** The most topics for which the feed remembers a newer live message. */
 const SEEN_MAX = 4096;
 /** Payloads are compared only to tell two messages of one millisecond apart. */
 const KEYS = hashKeys(0);
 
 /**
- * Retained messages on their way to a session that subscribed. One page at a time is asked of the store, for many
- * filters together, and the next only when the session has taken the last: the receiver sets the pace, whatever the
- * filters match. To a persistent session QoS 1 and 2 go by way of its inbox, retained or not, so that packet ids have
- * one source; the next page is then asked for when the inbox has the last and the session has room. So the queue holds
- * two pages of retained messages at most.
+ * Sends retained messages to a session that has subscribed. The feed requests one page at a time, for many filters
+ * together, and requests the next only when the session has taken the last, so the receiver sets the pace. For a
+ * persistent session, QoS 1 and 2 messages pass through its inbox like all others, so that packet ids have a single
+ * source. The next page is then requested when the inbox has the last and the session has capacity. The queue therefore
+ * holds at most two pages of retained messages.
  *
- * Nothing is looked up for a subscription that has ended or was made anew, so no more wait than the session has
- * subscriptions.
+ * A subscription that was removed or replaced is not looked up, so at most one lookup waits per subscription.
  *
- * A message that is published meanwhile may overtake an older one of its topic, in a page or in the session's queue, and that
- * is not to have the last word. So the feed notes what goes past it from the SUBSCRIBE on until its last message is sent, and
- * passes over what is older. In a queue its messages are those that are sent with RETAIN and do not have it themselves.
+ * A live message may overtake an older retained message of its topic that waits in a page or in the session's queue.
+ * The older one must not arrive last. The feed therefore notes the live messages from the SUBSCRIBE until its own last
+ * message is sent, and skips older ones. In a queue, the feed's messages are those that are to be sent with RETAIN
+ * although their `Publication.retain` is false.
  */
 export class RetainedFeed implements Source {
   readonly sourceKey = 0;
@@ -44,44 +44,47 @@ export class RetainedFeed implements Source {
   readonly supportsReasonCodes = true;
   private readonly session: Session;
   private readonly messagesMax: number;
-  /** Not looked up yet, by filter, in order. */
+  /** The subscriptions that have not been looked up yet, by filter, in order. */
   private readonly waiting = new Map<string, Subscription>();
-  /** Being looked up; the first goes on at `cursor`. */
+  /** The subscriptions being looked up. The first one continues at `cursor`. */
   private current: readonly Subscription[] = [];
   private cursor: Buffer = NO_BYTES;
-  private asked = false;
-  /** Messages on their way into the inbox. */
+  private isAwaitingPage = false;
+  /** The number of messages whose INBOX_INSERT is unanswered. */
   private inserting = 0;
-  /** Given to the inbox and not back from there. If it has dropped one, the feed lasts as long as the connection. */
+  /**
+   * The messages inserted into the inbox that have not come back yet. If the inbox drops one, the feed lasts until the
+   * disconnect.
+   */
   private inInbox = 0;
   /** SUBSCRIBEs that are not answered yet. */
   subscribing = 0;
-  /** The last that went past this feed, by topic. */
+  /** The latest live message with RETAIN that the session received, by topic. */
   private readonly seen = new Map<string, { readonly atMs: number; readonly hash: number }>();
   private readonly message = new Message();
-  /** Stands for all topics: were each remembered, those that are published to would be forgotten. */
+  /** A placeholder for every retained topic. Caching each of them would evict the topics that clients publish to. */
   private readonly topic: Topic;
 
   constructor(session: Session) {
     this.session = session;
     this.topic = new Topic(session.tenant, '');
-    const share = Math.ceil(session.shard.limits.queueMessagesMax / QUEUE_SHARE);
+    const share = Math.ceil(session.shard.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
   }
 
-  /** `pump` is to be called behind the last. */
+  /** Queues a subscription for lookup. The caller calls `pump` after adding the last one. */
   add(subscription: Subscription): void {
     this.waiting.delete(subscription.filter);
     this.waiting.set(subscription.filter, subscription);
   }
 
-  /** The subscription has ended. */
+  /** Cancels the lookup for a subscription that was removed. */
   drop(filter: string): void {
     this.waiting.delete(filter);
   }
 
-  /** A message with RETAIN went to the session as it was published. */
-  saw(publication: Publication): void {
+  /** Notes that the session received a live message that was published with RETAIN. */
+  noteLive(publication: Publication): void {
     const { seen } = this;
     const topic = publication.topicBytes.toString('utf8');
     seen.delete(topic);
@@ -89,34 +92,37 @@ export class RetainedFeed implements Source {
     if (seen.size > SEEN_MAX) for (const oldest of seen.keys()) return void seen.delete(oldest);
   }
 
-  /** The session has had a newer one of its topic. */
-  private isOld(publication: Publication): boolean {
+  /** Returns whether the session has already received a newer message on the same topic. */
+  private isSuperseded(publication: Publication): boolean {
     if (this.seen.size === 0) return false;
     const seen = this.seen.get(publication.topicBytes.toString('utf8'));
     if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
     return publication.publishedAtMs < seen.atMs || hashOf(publication) !== seen.hash;
   }
 
-  /** Whether a message that has waited in the session's queue is still to be sent; `retain`: with that flag. */
-  lets(publication: Publication, retain: number): boolean {
+  /**
+   * Returns whether a message from the session's queue should still be sent. `retain` is the flag it would be sent
+   * with.
+   */
+  shouldSend(publication: Publication, retain: number): boolean {
     const isInbox = this.session.inboxConsumer !== null;
-    if (isInbox && publication.retain) this.saw(publication);
+    if (isInbox && publication.retain) this.noteLive(publication);
     if (publication.retain || retain === 0) return true;
     if (isInbox && this.inInbox > 0) this.inInbox--;
-    return !this.isOld(publication);
+    return !this.isSuperseded(publication);
   }
 
   private isLive(subscription: Subscription): boolean {
     return this.session.subscriptions.get(subscription.filter) === subscription;
   }
 
-  /** The next filters to be looked up together. */
+  /** Takes the next subscriptions that can be looked up together. */
   private takeFilters(): readonly Subscription[] {
     const taken: Subscription[] = [];
     let length = 0;
     for (const subscription of this.waiting.values()) {
       if (taken.length === FILTERS_MAX || length > FILTER_LENGTH_MAX) break;
-      if (taken.length > 0 && !isLike(taken[0]!, subscription)) break;
+      if (taken.length > 0 && !canShareLookup(taken[0]!, subscription)) break;
       this.waiting.delete(subscription.filter);
       taken.push(subscription);
       length += subscription.filter.length;
@@ -124,18 +130,18 @@ export class RetainedFeed implements Source {
     return taken;
   }
 
-  /** Asks for the next page if the session has room. */
+  /** Requests the next page if the session has capacity, and removes the feed from the session when it is done. */
   pump(): void {
     const { session } = this;
-    if (this.asked || this.inserting > 0 || session.ended) return;
+    if (this.isAwaitingPage || this.inserting > 0 || session.ended) return;
     if (this.current.length === 0) this.current = this.takeFilters();
     const { current } = this;
     if (current.length === 0) {
-      if (this.subscribing + this.inInbox + session.queuedCount === 0) session.feed = null;
+      if (this.subscribing + this.inInbox + session.queuedCount === 0) session.retainedFeed = null;
       return;
     }
     if (!canDeliverNow(session, current[0]!.qos)) return;
-    this.asked = true;
+    this.isAwaitingPage = true;
     const { router, tenant } = session;
     const call = callback(
       (status, body) => this.onPage(status, body),
@@ -154,23 +160,23 @@ export class RetainedFeed implements Source {
     router.caller.send(tenant.store);
   }
 
-  /** The store's thread died: its successor has the same messages, so the page is asked for again. */
+  /** Requests the page again after the store thread died. Its replacement has the same messages. */
   private onLost(): void {
-    this.asked = false;
+    this.isAwaitingPage = false;
     this.pump();
   }
 
   private onPage(status: number, body: ByteReader): void {
-    this.asked = false;
+    this.isAwaitingPage = false;
     const { current } = this;
     if (this.session.ended) return;
-    if (status === STATUS.NO_QUORUM) return this.lookLater();
+    if (status === STATUS.NO_QUORUM) return this.retryLater();
     let done = current.length;
     let next: Buffer | undefined;
     if (status === STATUS.OK) {
       done = readPageCount(body);
       for (const subscription of current.slice(0, done)) {
-        body.u8(); // its own status
+        body.u8(); // Skips the filter's own status.
         next = this.onFound(subscription, body);
       }
     }
@@ -180,8 +186,8 @@ export class RetainedFeed implements Source {
     this.pump();
   }
 
-  /** What is retained cannot be read yet, and the store has waited for a while: others come first, then these again. */
-  private lookLater(): void {
+  /** Moves the current subscriptions to the back of the queue, because the store timed out waiting for a quorum. */
+  private retryLater(): void {
     const { current, waiting } = this;
     this.current = [];
     this.cursor = NO_BYTES;
@@ -190,17 +196,17 @@ export class RetainedFeed implements Source {
     this.pump();
   }
 
-  /** The messages of one filter; gives the cursor if there are more. */
+  /** Delivers the messages that a page holds for one filter. Returns the cursor if there are more. */
   private onFound(subscription: Subscription, body: ByteReader): Buffer | undefined {
     const isLive = this.isLive(subscription);
     for (let left = readPageCount(body); left > 0; left--) {
       const publication = Publication.of(readMessage(body, this.message));
-      if (isLive && !this.isOld(publication)) this.give(publication, subscription);
+      if (isLive && !this.isSuperseded(publication)) this.deliver(publication, subscription);
     }
     return readPageEnd(body);
   }
 
-  private give(publication: Publication, subscription: Subscription): void {
+  private deliver(publication: Publication, subscription: Subscription): void {
     const { session } = this;
     const qos = Math.min(publication.qos, subscription.qos);
     publication.retain = false;
@@ -214,7 +220,10 @@ export class RetainedFeed implements Source {
     this.inserting += publication.waits;
   }
 
-  /** The inbox has it, or never will: should an insertion be lost, the store's copy is still there. */
+  /**
+   * Continues after an insertion has succeeded or failed. A failure loses nothing durable, because the message is still
+   * retained.
+   */
   settle(publication: Publication): void {
     publication.waits--;
     this.inserting--;
@@ -224,8 +233,11 @@ export class RetainedFeed implements Source {
   onStoreLost(): void {}
 }
 
-/** All need room in the window or none does, and all are about what this node says of itself or none is. */
-function isLike(one: Subscription, other: Subscription): boolean {
+/**
+ * Subscriptions share a lookup only if they agree in being QoS 0, which needs no in-flight slot, and in being under
+ * `$SYS/`.
+ */
+function canShareLookup(one: Subscription, other: Subscription): boolean {
   const isOfNode = ({ filter }: Subscription) => filter.startsWith('$SYS/');
   return (one.qos === 0) === (other.qos === 0) && isOfNode(one) === isOfNode(other);
 }

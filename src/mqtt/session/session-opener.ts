@@ -14,7 +14,7 @@ import type { Subscription as StoredSubscription } from '../../contract/subscrip
 import type { Identity } from '../../plugin/plugin.js';
 import { isReserved, parseFilter } from '../../topic/topic.js';
 import { decide, decideFilters, whenDecided } from '../auth/async-acl.js';
-import { narrow } from '../auth/recheck.js';
+import { recheckSubscriptions } from '../auth/recheck.js';
 import { type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
@@ -25,9 +25,9 @@ import { InboxConsumer } from './inbox-consumer.js';
 import { restoreReceived } from './publish-in.js';
 import { Session } from './session.js';
 import { addShardRoute, attach, drop } from './subscribe.js';
-import { keptWill, type Will } from './will.js';
+import { type Will, willToStoredMessage } from './will.js';
 
-interface Stored extends StoredSubscription {
+interface RestoredSubscription extends StoredSubscription {
   readonly parsed: Filter;
 }
 
@@ -56,11 +56,11 @@ export class SessionOpener {
   /** True once the claim on the client id has been sent. */
   private claimed = false;
   /** True while a step awaits the reply of another thread. */
-  private waits = false;
+  private isAwaitingReply = false;
   /** The subscriptions that were restored from the stored session. */
-  private readonly stored: Stored[] = [];
+  private readonly stored: RestoredSubscription[] = [];
   /** The restored subscriptions that the authorizer no longer allows. */
-  private refused: readonly Stored[] = NONE;
+  private refused: readonly RestoredSubscription[] = NONE;
   /** The new session, from its creation until CONNACK. */
   private session: Session | null = null;
 
@@ -92,27 +92,28 @@ export class SessionOpener {
   private claimId(): void {
     const { shard } = this.connection;
     if (this.handshake.isOver) return;
-    this.claimed = this.waits = true;
+    this.claimed = this.isAwaitingReply = true;
     const call = callback(
       status => (status === STATUS.OK ? this.attachInbox() : this.onSuperseded()),
       () => {
-        this.waits = false;
+        this.isAwaitingReply = false;
         this.handshake.refuse(REASON.serverUnavailable, 'the session directory is gone');
       },
     );
     const writer = shard.caller.begin(OP.DICT_CLAIM, call);
     writeOwnership(writer, this.ownership);
     const { will } = this.packet;
-    // The inbox knows the will of a session that persists; another node is to know the others.
+    // The inbox stores the will of a persistent session. Any other will goes with the claim, to be backed up on another
+    // node.
     if (will !== null && this.expirySeconds === 0 && shard.router.egress !== null)
-      writeMessage(writer, keptWill(will));
+      writeMessage(writer, willToStoredMessage(will));
     shard.caller.send(shard.links.main);
   }
 
-  /** Another connection has claimed the client id before this one had it. */
+  /** Handles a claim that failed because another connection claimed the client id before this one had obtained it. */
   private onSuperseded(): void {
-    this.waits = false;
-    if (this.handshake.isOver) this.letGo();
+    this.isAwaitingReply = false;
+    if (this.handshake.isOver) this.releaseClaim();
     else this.connection.takenOver();
   }
 
@@ -121,7 +122,7 @@ export class SessionOpener {
     return { tenant, clientId, connection: this.connection.id };
   }
 
-  /** That the client asks for, as far as it may. */
+  /** Returns the session expiry that the client requested, capped at the configured maximum. */
   private get expirySeconds(): number {
     const { sessionExpirySecondsMax } = this.connection.shard.limits;
     return clampExpiry(this.packet.sessionExpirySeconds, sessionExpirySecondsMax);
@@ -130,7 +131,7 @@ export class SessionOpener {
   private attachInbox(): void {
     const { connection, packet, identity } = this;
     const { shard } = connection;
-    if (this.handshake.isOver) return this.letGo();
+    if (this.handshake.isOver) return this.releaseClaim();
     const { store } = shard.router.tenant(identity.tenant);
     const { will, cleanStart } = packet;
     const expiry = this.expirySeconds;
@@ -143,7 +144,7 @@ export class SessionOpener {
       },
       () => this.onStoreLost('the session store was restarted'),
     );
-    // The inbox needs the will only where it may have to outlive this thread.
+    // The inbox needs the will only if the session may outlive this thread.
     const hasWill = will !== null && expiry > 0;
     if (hasWill) this.will = { ...will, number: shard.router.wills.next() };
     const nowMs = shard.wallMs();
@@ -156,14 +157,14 @@ export class SessionOpener {
       nowMs,
       hasWill,
     });
-    if (hasWill) writeWill(writer, will.delaySeconds, keptWill(this.will!));
+    if (hasWill) writeWill(writer, will.delaySeconds, willToStoredMessage(this.will!));
     shard.caller.send(store);
   }
 
-  /** Nothing is attached, or nobody knows. */
+  /** Refuses the client after INBOX_ATTACH has failed or its outcome has become unknown. */
   private onStoreLost(why: string): void {
-    if (this.handshake.isOver) return this.letGo();
-    this.waits = false;
+    if (this.handshake.isOver) return this.releaseClaim();
+    this.isAwaitingReply = false;
     this.handshake.refuse(REASON.serverUnavailable, why);
   }
 
@@ -183,9 +184,9 @@ export class SessionOpener {
     session.authMethod = packet.authenticationMethod;
     restoreReceived(session, received);
     if (attachment !== 0)
-      session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.windowMax);
-    if (this.handshake.isOver) return this.detachAgain(store, attachment, present);
-    this.waits = false;
+      session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);
+    if (this.handshake.isOver) return this.undoAttach(store, attachment, present);
+    this.isAwaitingReply = false;
     this.session = session;
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
     whenDecided(shard, decideFilters(shard, identity, requests), decided => {
@@ -205,24 +206,26 @@ export class SessionOpener {
     change.commit();
   }
 
-  /** Until CONNACK the session is in no index, so that nothing is delivered before it [MQTT-3.2.0-1]. */
+  /**
+   * Indexes the restored subscriptions. This waits for CONNACK, so that nothing is delivered before it [MQTT-3.2.0-1].
+   */
   attachStored(session: Session): void {
     for (const { filter, parsed, options, subscriptionId } of this.stored)
       attach(session, filter, parsed, options, subscriptionId);
-    if (!session.shard.permitsAll) narrow(session); // rules may have changed, and the user
+    if (!session.shard.permitsAll) recheckSubscriptions(session); // The rules or the user may have changed.
     for (const { filter } of this.refused) drop(session, filter);
   }
 
   /**
-   * The client went while its inbox was attached. If it had a session, a will that it had left there is gone by that, so this
-   * one stands for it.
+   * Detaches again, because the client left while INBOX_ATTACH was in progress. If a session was present, attaching has
+   * discarded its earlier will, so the new will is kept in its place.
    */
-  private detachAgain(store: number, attachment: number, wasPresent: boolean): void {
-    if (attachment === 0) return this.letGo();
+  private undoAttach(store: number, attachment: number, wasPresent: boolean): void {
+    if (attachment === 0) return this.releaseClaim();
     const { shard } = this.connection;
     const expiry = this.expirySeconds;
-    const letGo = () => this.letGo();
-    const call = callback(letGo, letGo);
+    const releaseClaim = () => this.releaseClaim();
+    const call = callback(releaseClaim, releaseClaim);
     const writer = shard.caller.begin(OP.INBOX_DETACH, call);
     writeDetach(writer, {
       attachment,
@@ -234,7 +237,7 @@ export class SessionOpener {
     shard.caller.send(store);
   }
 
-  private letGo(): void {
+  private releaseClaim(): void {
     releaseClientId(this.connection.shard, this.ownership);
   }
 
@@ -247,7 +250,7 @@ export class SessionOpener {
       endSession(session, 'drop-will');
     } else if (this.claimed) {
       shard.closingSessions.begin(id);
-      if (!this.waits) this.letGo();
+      if (!this.isAwaitingReply) this.releaseClaim();
     }
   }
 }

@@ -2,7 +2,7 @@ import { STATUS } from '../../contract/contract.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { ReadAcl } from '../auth/read-acl.js';
-import type { Rights } from '../auth/recheck.js';
+import type { AuthVersions } from '../auth/recheck.js';
 import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { Publication } from '../publish/publication.js';
@@ -11,17 +11,19 @@ import { Publisher, type Step } from '../publish/publisher.js';
 import type { Shard } from '../shard.js';
 import type { Tenant } from '../tenant.js';
 import type { InboxConsumer } from './inbox-consumer.js';
-import type { Inbound } from './inflight-in.js';
-import { Window } from './inflight-out.js';
+import type { InflightIn } from './inflight-in.js';
+import { InflightOut } from './inflight-out.js';
 import { acknowledgePublish } from './publish-in.js';
-import type { Backlog, Queued } from './queue.js';
+import type { QueuedMessage, SendQueue } from './queue.js';
 import type { RetainedFeed } from './retained-feed.js';
 import { SubscriptionSet } from './subscription-set.js';
-import { Retaining, type Will } from './will.js';
+import { RetainWillStep, type Will } from './will.js';
 
 /**
- * What an accepted connection means: its subscriptions, what it publishes and what it is owed. It lives as long as
- * the connection; what outlives that is in the inbox (`inboxConsumer` is not null then).
+ * The state of an accepted client: its subscriptions and its messages in both directions. The functions of
+ * publish-in.ts and publish-out.ts operate on it. As a `Publisher` it keeps the client's messages in order. The object
+ * lasts as long as the connection; a persistent session also has an `inboxConsumer`, and its durable state is in the
+ * inbox.
  */
 export class Session extends Publisher {
   readonly shard: Shard;
@@ -37,32 +39,32 @@ export class Session extends Publisher {
   /** Seconds that the session outlives its connection. */
   expirySeconds = 0;
   inboxConsumer: InboxConsumer | null = null;
-  /** Retained messages being sent; null when none are. */
-  feed: RetainedFeed | null = null;
-  /** CONNACK has been sent. */
+  /** Sends retained messages after a SUBSCRIBE. Null while there are none to send. */
+  retainedFeed: RetainedFeed | null = null;
+  /** True once CONNACK has been sent. */
   opened = false;
-  /** Nothing more is delivered or accepted. */
+  /** True once the connection has ended. Nothing is delivered or accepted afterwards. */
   ended = false;
-  /** QoS 1 and 2 in flight to the client at most, and so far ([MQTT-3.3.4-9]). */
-  readonly windowMax: number;
+  /** The most QoS 1 and 2 messages that may be in flight to the client [MQTT-3.3.4-9]. */
+  readonly inflightOutMax: number;
   readonly subscriptions = new SubscriptionSet();
-  readonly window = new Window();
-  lastId = 0;
-  backlog: Backlog | null = null;
-  /** Its QoS 1 and 2 messages; null before the first. */
-  inbound: Inbound | null = null;
+  readonly inflightOut = new InflightOut();
+  lastPacketId = 0;
+  sendQueue: SendQueue | null = null;
+  /** The client's unfinished QoS 1 and 2 messages. Null until it publishes the first. */
+  inflightIn: InflightIn | null = null;
   private published: PublishedTopics | null = null;
   publishAcl: PublishAcl | null = null;
-  /** `Authorizer.decide` refuses the PUBLISH at hand. */
+  /** True while a PUBLISH that `Authorizer.decide` has refused is being handled. */
   isRefused = false;
-  /** By which it was last looked at whether it may read what it is subscribed to. */
-  rights: Rights;
-  /** What it may read, where that is not all that it is subscribed to; else null. */
-  reads: ReadAcl | null = null;
-  /** Messages of shared groups in flight, to be given to another member if this one goes. */
-  sharedInFlight: Map<number, Queued> | null = null;
-  /** Once it has ended: its last message, and who waits for that. */
-  private last: { readonly publication: Publication; readonly done: () => void } | null = null;
+  /** The versions of rules and users against which the session was last checked. */
+  authVersions: AuthVersions;
+  /** Filters deliveries if a subscription is wider than the client's permissions. Null otherwise. */
+  readAcl: ReadAcl | null = null;
+  /** The shared-group messages in flight, by packet id. They go to another member if this one disconnects. */
+  sharedInFlight: Map<number, QueuedMessage> | null = null;
+  /** After the connection has ended: the session's last message, and the callback that waits for it to finish. */
+  private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
 
   constructor(shard: Shard, connection: Connection, tenant: Tenant, identity: Identity, receiveMax: number) {
     super(shard.router);
@@ -70,39 +72,42 @@ export class Session extends Publisher {
     this.connection = connection;
     this.tenant = tenant;
     this.identity = identity;
-    this.rights = shard.rights;
+    this.authVersions = shard.authVersions;
     this.clientId = identity.clientId;
     this.supportsReasonCodes = connection.version === 5;
     this.sourceKey = shard.sourceKeyOf(identity.clientId);
-    this.windowMax = Math.min(receiveMax, shard.limits.inflightOutboundMax);
+    this.inflightOutMax = Math.min(receiveMax, shard.limits.inflightOutboundMax);
   }
 
-  // -- what the client publishes -----------------------------------------------------------------------------
+  // -- messages from the client ------------------------------------------------------------------------------
 
-  /** SUBSCRIBE or UNSUBSCRIBE: it takes its place among the messages. */
+  /** Queues a SUBSCRIBE or UNSUBSCRIBE in order with the client's messages. */
   onControl(step: Step): void {
     this.submitStep(step);
-    if (this.pendingBytes > this.shard.limits.pendingPublishBytesMax) this.connection.holdReading();
+    if (this.pendingBytes > this.shard.limits.pendingPublishBytesMax) this.connection.pausePublishing();
   }
 
   /**
-   * Publishes the will, behind all that the client itself had published; `done` when those have it who must, or never
-   * will.
+   * Publishes the will after all of the client's own messages. Calls `done` when the will has been delivered or has
+   * failed.
    */
   publishWill(will: Publication, done: () => void): void {
     const { topicBytes } = will;
     will.topic = this.router.topicOf(this.tenant, topicBytes, 0, topicBytes.length);
-    will.packetId = 1; // wants an acknowledgement, whatever its QoS
-    this.last = { publication: will, done };
-    if (will.will !== 0 && will.retain) this.submitStep(new Retaining(will, this));
+    will.packetId = 1; // A packet id makes `acknowledge` handle the will at any QoS.
+    this.finalMessage = { publication: will, done };
+    if (will.willNumber !== 0 && will.retain) this.submitStep(new RetainWillStep(will, this));
     this.submit(will);
   }
 
-  /** Without a will. The store refuses what a connection sends after it has left its session, so that has to wait. */
+  /**
+   * Calls `done` when the client's pending messages are finished. A detach must wait for that, because the store
+   * refuses messages from a detached connection.
+   */
   whenPublished(done: () => void): void {
-    const publication = this.inboxConsumer === null ? undefined : this.lastUnanswered;
+    const publication = this.inboxConsumer === null ? undefined : this.lastUnacknowledged;
     if (publication === undefined) done();
-    else this.last = { publication, done };
+    else this.finalMessage = { publication, done };
   }
 
   get topics(): PublishedTopics {
@@ -110,28 +115,34 @@ export class Session extends Publisher {
   }
 
   mayRead(publication: Publication): boolean {
-    return this.reads === null || this.reads.includes(publication.topicBytes);
+    return this.readAcl === null || this.readAcl.includes(publication.topicBytes);
   }
 
   override get attachment(): number {
     return this.inboxConsumer?.attachment ?? 0;
   }
 
-  get endsByRefusal(): boolean {
-    return this.inboxConsumer !== null && (this.ended || this.holdsBack);
+  get closesOnRefusal(): boolean {
+    return this.inboxConsumer !== null && (this.ended || this.hasUnstored);
   }
 
   /**
-   * Whoever is told that a QoS 2 message was not taken may use its packet id anew, so first the store has to forget that
-   * it came [MQTT-4.3.3-4]. Who is not told sends it again, and then it must be known whom it has reached.
+   * Handles a reply for a message that may have been refused. A client that is told of a refused QoS 2 message may
+   * reuse its packet id, so the store must first forget the id [MQTT-4.3.3-4]. A client that cannot be told may resend
+   * the message, so the store must keep its record of which sessions received it.
    */
   override settle(publication: Publication): void {
-    const { markInstance } = publication;
+    const { markAttachment } = publication;
     if (publication.failure !== REASON.quotaExceeded) return super.settle(publication);
     if (this.connection.version < 5 || this.ended) publication.failure = 0;
-    if (publication.failure === 0 || publication.waits > 1 || markInstance === 0 || publication.late !== null)
+    if (
+      publication.failure === 0 ||
+      publication.waits > 1 ||
+      markAttachment === 0 ||
+      publication.deferredInsert !== null
+    )
       return super.settle(publication);
-    publication.markInstance = 0;
+    publication.markAttachment = 0;
     this.inboxConsumer!.release(publication.packetId, status => {
       if (status !== STATUS.OK) this.onStoreLost();
       super.settle(publication);
@@ -141,15 +152,15 @@ export class Session extends Publisher {
   protected acknowledge(publication: Publication): void {
     if (publication.packetId === 0) return;
     if (this.ended) {
-      if (publication === this.last?.publication) this.last.done();
+      if (publication === this.finalMessage?.publication) this.finalMessage.done();
       return;
     }
     acknowledgePublish(this, publication);
   }
 
   protected override onKept(publication: Publication): void {
-    // The will has no packet identifier of the client's.
-    if (publication.qos === 2 && !publication.isWill) this.inbound!.wait(publication.packetId);
+    // The will has no packet id from the client.
+    if (publication.qos === 2 && !publication.isWill) this.inflightIn!.wait(publication.packetId);
   }
 
   protected onPendingDecreased(): void {
@@ -158,24 +169,29 @@ export class Session extends Publisher {
       this.pendingCount * 2 <= limits.pendingPublishMax &&
       this.pendingBytes * 2 <= limits.pendingPublishBytesMax
     )
-      this.connection.releaseReading();
+      this.connection.resumePublishing();
   }
 
-  /** Nothing that is not known to be stored may be acknowledged: the client comes back and sends it again. */
+  /**
+   * Disconnects the client, because a message that may not be stored must not be acknowledged. The client reconnects
+   * and resends.
+   */
   onStoreLost(): void {
-    if (this.inboxConsumer !== null) this.failHeld();
-    // It is not the client that died.
-    const farewell = this.inboxConsumer === null ? 'keep-will' : 'put-off-will';
-    if (!this.ended) this.connection.fail(REASON.serverBusy, '4.13', 'its store was restarted', farewell);
+    if (this.inboxConsumer !== null) this.failUnstored();
+    // The client is not at fault, so a stored will is put off.
+    const willPolicy = this.inboxConsumer === null ? 'keep-will' : 'put-off-will';
+    if (!this.ended) this.connection.fail(REASON.serverBusy, '4.13', 'its store was restarted', willPolicy);
   }
 
-  // -- what the client is sent -------------------------------------------------------------------------------
+  // -- messages to the client --------------------------------------------------------------------------------
 
   sendAck(type: number, packetId: number, reasonCode: number): void {
     this.connection.sendAck(type, packetId, reasonCode);
   }
 
-  /** The socket takes more without the connection's buffer growing above its limit. */
+  /**
+   * Returns whether the output buffer is below its limit. If it is not, `resumeSending` is called when it has drained.
+   */
   canWrite(): boolean {
     if (!this.connection.isFull) return true;
     this.connection.starved = true;
@@ -183,10 +199,13 @@ export class Session extends Publisher {
   }
 
   get queuedCount(): number {
-    return this.backlog === null ? 0 : this.backlog.count;
+    return this.sendQueue === null ? 0 : this.sendQueue.count;
   }
 
-  /** False when the message counts as delivered without being sent: expired, or too large for the client. */
+  /**
+   * Appends a PUBLISH to the output. Returns false if it is expired or too large for the client, and so counts as
+   * delivered unsent.
+   */
   write(
     publication: Publication,
     qos: number,

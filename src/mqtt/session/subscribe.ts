@@ -31,39 +31,40 @@ interface Granted {
   readonly filter: Filter;
   readonly options: number;
   readonly isNew: boolean;
-  readonly place: number;
+  readonly index: number;
 }
 
 /**
- * A SUBSCRIBE or UNSUBSCRIBE, in its place among what its client publishes: a PUBLISH behind it waits for the answer,
- * since the reply to a request may come from anywhere; and it waits for the PUBLISH before it. Its filters are handled
- * in parts of filtersPerSubscribeMax, one after the other, so that thousands of them hold up nobody else for long.
+ * A SUBSCRIBE or UNSUBSCRIBE, ordered among its client's messages. It waits for earlier PUBLISH packets. Later ones
+ * wait for its acknowledgement, because they may be requests whose response must find the subscription. Its filters are
+ * handled in consecutive parts of `filtersPerSubscribeMax`, so that thousands of filters do not block other clients for
+ * long.
  */
 abstract class Control extends Step {
   protected readonly session: Session;
   protected readonly codes: number[] = [];
   private isRunning = false;
-  private goesOn = false;
+  private shouldProceed = false;
 
   constructor(session: Session, bytes: number) {
     super();
     this.session = session;
-    this.payloadEnd = bytes; // so that it counts among the bytes that wait
+    this.payloadEnd = bytes; // This counts the packet in `pendingBytes`.
     session.connection.controlBegan();
   }
 
   begin(): void {
-    this.goOn();
+    this.proceed();
   }
 
-  /** The part before is in effect, if there was one. */
-  protected goOn(): void {
-    this.goesOn = true;
+  /** Continues with the next part. The previous part, if any, is in effect. */
+  protected proceed(): void {
+    this.shouldProceed = true;
     if (this.isRunning) return;
     this.isRunning = true;
-    // A part may be in effect at once. A loop, since calls would nest as deep as there are parts.
-    while (this.goesOn) {
-      this.goesOn = false;
+    // A part may take effect synchronously. The loop avoids a recursion as deep as the number of parts.
+    while (this.shouldProceed) {
+      this.shouldProceed = false;
       if (this.session.ended || !this.handlePart(this.codes.length)) this.finish();
     }
     this.isRunning = false;
@@ -77,23 +78,26 @@ abstract class Control extends Step {
     session.shard.endTurn();
   }
 
-  /** Handles the filters from `start` on, as far as this part goes, and calls `goOn`. False when there are none. */
+  /**
+   * Handles the part that begins at filter `start`, and calls `proceed` when it is in effect. Returns false if no
+   * filter is left.
+   */
   protected abstract handlePart(start: number): boolean;
 
   protected abstract answer(): void;
 }
 
 /**
- * SUBSCRIBE. The session's own index changes at once; SUBACK leaves when the inbox has the subscription durably (if
- * the session persists) and dist has it in effect for every publisher; then retained messages follow.
+ * Handles a SUBSCRIBE. The shard's index changes at once. SUBACK is sent when the route is in effect for every
+ * publisher and, for a persistent session, the inbox has stored the subscription. Retained messages follow.
  *
- * Of a persistent session this thread says to dist what is stored, for as long as it has the session: by the time it goes,
- * the store of each node has told that itself (inbox/service/stored-filters.ts).
+ * While a persistent session is connected, this thread registers its stored subscriptions with the match thread. By the
+ * time the session disconnects, each node's store has registered them itself (inbox/service/stored-filters.ts).
  */
 export class Subscribing extends Control {
   private readonly packet: SubscribePacket;
   private readonly granted: Granted[] = [];
-  /** By place; empty where the authorizer decides nothing. */
+  /** The results of `Authorizer.decide`, by index of the filter. Empty if the authorizer has no such hook. */
   private decided: readonly boolean[] = [];
 
   constructor(session: Session, packet: SubscribePacket, bytes: number) {
@@ -103,7 +107,7 @@ export class Subscribing extends Control {
 
   override begin(): void {
     const { session, packet } = this;
-    (session.feed ??= new RetainedFeed(session)).subscribing++;
+    (session.retainedFeed ??= new RetainedFeed(session)).subscribing++;
     const answers = decideFilters(session.shard, session.identity, packet.subscriptions);
     whenDecided(session.shard, answers, decided => {
       this.decided = decided;
@@ -118,15 +122,15 @@ export class Subscribing extends Control {
     const end = Math.min(start + limits.filtersPerSubscribeMax, subscriptions.length);
     if (start === end) return false;
     const granted: Granted[] = [];
-    for (let place = start; place < end; place++) {
-      const request = subscriptions[place]!;
+    for (let index = start; index < end; index++) {
+      const request = subscriptions[index]!;
       const filter = parseFilter(request.filter, topicLimits);
-      let code = refusal(session, request, filter, subscriptionId, this.decided[place]);
+      let code = refusal(session, request, filter, subscriptionId, this.decided[index]);
       if (code === 0 && filter.kind !== 'invalid') {
         code = Math.min(request.qos, limits.qosMax);
         const options = code | (request.noLocal ? 4 : 0) | (request.retainAsPublished ? 8 : 0);
         const isNew = session.subscriptions.get(request.filter) === undefined;
-        granted.push({ request, filter, options, isNew, place });
+        granted.push({ request, filter, options, isNew, index });
         attach(session, request.filter, filter, options, subscriptionId);
       }
       codes.push(code);
@@ -137,19 +141,19 @@ export class Subscribing extends Control {
 
   private onEffective(granted: readonly Granted[], refused: readonly string[]): void {
     const { session } = this;
-    if (session.ended) return this.goOn();
+    if (session.ended) return this.proceed();
     for (const each of granted) {
-      const { filter, request, place } = each;
+      const { filter, request, index } = each;
       const isRefused =
         filter.kind === 'shared' && refused.includes(groupKey(filter.group, filter.ordered, filter.filter));
       if (!isRefused) {
         this.granted.push(each);
         continue;
       }
-      this.codes[place] = REASON.quotaExceeded;
+      this.codes[index] = REASON.quotaExceeded;
       drop(session, request.filter);
     }
-    this.goOn();
+    this.proceed();
   }
 
   protected answer(): void {
@@ -157,7 +161,7 @@ export class Subscribing extends Control {
     const { connection } = session;
     const { version, packetBytesMax } = connection;
     const { packetId, subscriptions } = this.packet;
-    // MQTT 3.1 has no code for a refusal: its SUBACK says what was asked for, whatever was granted (3.1, 3.8).
+    // MQTT 3.1 has no code for a refusal, so its SUBACK repeats the requested QoS for a refused filter (3.1, 3.8).
     const codes =
       version > 3 ? this.codes : this.codes.map((code, i) => (code < 0x80 ? code : subscriptions[i]!.qos));
     const why = explanation(connection, codes);
@@ -169,7 +173,7 @@ export class Subscribing extends Control {
   }
 }
 
-/** The reason code that refuses a filter, or 0. */
+/** Returns the reason code that refuses a filter, or 0 if the filter is granted. */
 function refusal(
   session: Session,
   request: SubscriptionRequest,
@@ -187,7 +191,7 @@ function refusal(
   if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
   if (isDecided && authorizer.maySubscribe(session.identity, filter.filter, request.qos)) return 0;
   if (isDecided && authorizer.takesWider && filter.kind !== 'shared') {
-    session.reads ??= new ReadAcl(session);
+    session.readAcl ??= new ReadAcl(session);
     return 0;
   }
   counters.values[ACL_DENIALS + 1]! += 1;
@@ -215,13 +219,13 @@ export function attach(session: Session, text: string, filter: Filter, options: 
   }
 }
 
-/** Takes a subscription out of the index, and its route away. False when there was none. */
+/** Removes a subscription from the shard's index, and removes its route. Returns false if there was none. */
 export function detach(session: Session, text: string): boolean {
   const { tenant, shard } = session;
   const old = session.subscriptions.get(text);
   if (old === undefined) return false;
   session.subscriptions.delete(text);
-  session.feed?.drop(text);
+  session.retainedFeed?.drop(text);
   shard.counters.values[SUBSCRIPTIONS]! -= 1;
   const filter = parseFilter(text, shard.topicLimits) as Filter;
   unlink(session, old, filter.filter);
@@ -229,10 +233,10 @@ export function detach(session: Session, text: string): boolean {
   return true;
 }
 
-/** Ends a subscription that the client has not given up. */
+/** Removes a subscription on the broker's initiative, also from the inbox. */
 export function drop(session: Session, text: string): void {
   detach(session, text);
-  if (session.inboxConsumer !== null) forget(session, session.inboxConsumer, [text], () => {});
+  if (session.inboxConsumer !== null) unsubscribeInInbox(session, session.inboxConsumer, [text], () => {});
 }
 
 function unlink(session: Session, subscription: Subscription, filter: string): void {
@@ -248,8 +252,8 @@ function unlink(session: Session, subscription: Subscription, filter: string): v
 }
 
 /**
- * Adds this shard's routes, and has the inbox store what the session keeps; `done` when all are in effect, with the shared
- * filters whose group is full.
+ * Adds this shard's routes, and stores a persistent session's subscriptions in the inbox. When all are in effect, calls
+ * `done` with the keys of the shared groups that were full.
  */
 function makeEffective(
   session: Session,
@@ -280,7 +284,7 @@ function makeEffective(
   live.commit();
 }
 
-/** `done` when the inbox has it; without the inbox the session ends. */
+/** Returns a call that runs `done` when the inbox has replied. If the inbox fails, the client is disconnected first. */
 function storeCall(session: Session, done: () => void): Call {
   const lost = () => {
     session.onStoreLost();
@@ -289,8 +293,8 @@ function storeCall(session: Session, done: () => void): Call {
   return callback(status => (status === STATUS.OK ? done() : lost()), lost);
 }
 
-/** Takes subscriptions out of the inbox; `done` when they are not in effect any more. */
-function forget(
+/** Deletes subscriptions from the inbox, and calls `done` when they are no longer in effect. */
+function unsubscribeInInbox(
   session: Session,
   inboxConsumer: InboxConsumer,
   texts: readonly string[],
@@ -302,15 +306,20 @@ function forget(
   caller.send(inboxConsumer.store);
 }
 
-/** This shard's route for a subscription; one that is not new waits until it is in effect. */
+/**
+ * Adds this shard's route for a new subscription. For a replaced subscription, the change waits for the existing route.
+ */
 export function addShardRoute(change: RouteChange, filter: Filter, isNew: boolean, wants: number): void {
   if (isNew) change.addSubscription(filter.filter, groupOf(filter), isOrdered(filter), wants);
-  else change.await(filter.filter, groupOf(filter), isOrdered(filter), wants);
+  else change.resubscribe(filter.filter, groupOf(filter), isOrdered(filter), wants);
 }
 
-/** Retained messages for what was subscribed, by retain handling [MQTT-3.3.1-9..11]; none for shared ones [4.8.2]. */
+/**
+ * Starts sending retained messages according to Retain Handling [MQTT-3.3.1-9..11]. Shared subscriptions get none
+ * [4.8.2].
+ */
 function sendRetained(session: Session, granted: readonly Granted[]): void {
-  const feed = session.feed!;
+  const feed = session.retainedFeed!;
   for (const { request, filter, isNew } of granted) {
     if (filter.kind === 'shared' || request.retainHandling === 2) continue;
     if (request.retainHandling === 1 && !isNew) continue;
@@ -321,7 +330,9 @@ function sendRetained(session: Session, granted: readonly Granted[]): void {
   feed.pump();
 }
 
-/** UNSUBSCRIBE. UNSUBACK leaves when neither the inbox nor dist has the subscriptions any more. */
+/**
+ * Handles an UNSUBSCRIBE. UNSUBACK is sent when the subscriptions are gone from the shard's index and from the inbox.
+ */
 export class Unsubscribing extends Control {
   private readonly packet: UnsubscribePacket;
 
@@ -340,8 +351,8 @@ export class Unsubscribing extends Control {
       if (filter.kind === 'invalid') codes.push(REASON.topicFilterInvalid);
       else codes.push(detach(session, text) ? REASON.success : REASON.noSubscriptionExisted);
     }
-    if (session.inboxConsumer === null) this.goOn();
-    else forget(session, session.inboxConsumer, texts, () => this.goOn());
+    if (session.inboxConsumer === null) this.proceed();
+    else unsubscribeInInbox(session, session.inboxConsumer, texts, () => this.proceed());
     return true;
   }
 
@@ -356,12 +367,17 @@ export class Unsubscribing extends Control {
   }
 }
 
-/** Why filters were refused; for those only who have not asked for no problem information [MQTT-3.1.2-29]. */
+/**
+ * Returns the Reason String for refused filters, unless the client has declined problem information [MQTT-3.1.2-29].
+ */
 function explanation(connection: Connection, codes: readonly number[]): string | undefined {
   return connection.version === 5 && connection.wantsProblems ? explainRefusals(codes) : undefined;
 }
 
-/** SUBACK or UNSUBACK; one that is larger than the client takes ends the connection instead [MQTT-3.1.2-24]. */
+/**
+ * Sends SUBACK or UNSUBACK, or closes the connection if the packet exceeds the client's Maximum Packet Size
+ * [MQTT-3.1.2-24].
+ */
 function answer(session: Session, type: number, bytes: Buffer | null): void {
   const { connection } = session;
   if (bytes === null)

@@ -3,8 +3,8 @@ import type { Subscription } from '../tenant.js';
 const FEW_MAX = 8;
 
 /**
- * A session's subscriptions by their filter. Most sessions have a few, and a million idle sessions must not hold a
- * million hash tables: up to FEW_MAX are a list that is looked through.
+ * A session's subscriptions by filter. Up to FEW_MAX are kept in a list that is searched linearly, because most
+ * sessions have few, and a million idle sessions must not hold a million hash tables.
  */
 export class SubscriptionSet {
   private few: readonly Subscription[] = NONE;
@@ -20,14 +20,14 @@ export class SubscriptionSet {
     return undefined;
   }
 
-  /** Adds it, in place of one with the same filter. */
+  /** Adds a subscription, replacing any that has the same filter. */
   set(subscription: Subscription): void {
     const { filter } = subscription;
     if (this.many !== null) {
       this.many.set(filter, subscription);
       return;
     }
-    // `concat` makes room for exactly what there is; `push` and spreading make room for seventeen.
+    // `concat` allocates the exact length, whereas `push` and spreading allocate seventeen elements.
     this.few = this.few.filter(other => other.filter !== filter).concat(subscription);
     if (this.few.length <= FEW_MAX) return;
     this.many = new Map(this.few.map(other => [other.filter, other]));
@@ -39,7 +39,7 @@ export class SubscriptionSet {
     else this.few = this.few.filter(other => other.filter !== filter);
   }
 
-  /** A copy, so that subscriptions may be deleted on the way. */
+  /** Returns a copy of the filters, so that the caller may delete subscriptions while iterating. */
   filters(): string[] {
     return this.many === null ? this.few.map(({ filter }) => filter) : [...this.many.keys()];
   }

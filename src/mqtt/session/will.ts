@@ -9,14 +9,14 @@ import { type Publisher, Step } from '../publish/publisher.js';
 import { countRefusal, failureOfWill } from '../publish/store-calls.js';
 
 export interface Will extends WillMessage {
-  /** Of one that is stored (contract/will.ts). */
+  /** Identifies a stored will, so that repeats can be dropped (contract/will.ts). */
   readonly number?: number;
 }
 
-/** A thread remembers so many at least, and twice as many at most. */
+/** A thread remembers at least this many delivered will numbers, and at most twice as many. */
 const KNOWN_MIN = 65_536;
 
-/** Numbers of wills: those that a thread gives out, and those that its sessions have had. */
+/** Assigns numbers to wills, and remembers the numbers of the wills that this thread has already delivered. */
 export class WillNumbers {
   private last: number;
   private known = new Set<number>();
@@ -30,7 +30,7 @@ export class WillNumbers {
     return ++this.last;
   }
 
-  /** What a former release has stored has none. */
+  /** Returns the number of a stored will, or a new number if an older release stored the will without one. */
   ofStored({ publishedAtMs }: Publication): number {
     return publishedAtMs >= WILL_NUMBER_MIN ? publishedAtMs : this.next();
   }
@@ -44,10 +44,10 @@ export class WillNumbers {
 }
 
 /**
- * A will with a number is retained before anybody gets it. Repeats are dropped, so whoever subscribes between two attempts has
- * only what is retained to go by.
+ * Stores a numbered will as a retained message before it is delivered. Repeated deliveries are dropped, so a client
+ * that subscribes between two attempts can receive the will only as a retained message.
  */
-export class Retaining extends Step {
+export class RetainWillStep extends Step {
   private readonly publication: Publication;
   private readonly publisher: Publisher;
 
@@ -73,11 +73,11 @@ export class Retaining extends Step {
   }
 }
 
-/** The will as the message that it becomes. */
-export function willOf(will: Will, nowMs: number): Publication {
+/** Builds the publication that a will becomes when it is due. */
+export function willToPublication(will: Will, nowMs: number): Publication {
   const publication = new Publication();
   publication.isWill = true;
-  publication.will = will.number ?? 0;
+  publication.willNumber = will.number ?? 0;
   publication.topicBytes = Buffer.from(will.topic, 'utf8');
   publication.qos = will.qos;
   publication.retain = will.retain;
@@ -90,7 +90,10 @@ export function willOf(will: Will, nowMs: number): Publication {
   return publication;
 }
 
-/** As others keep it until it is due. */
-export function keptWill(will: Will): Message {
-  return willOf(will, will.number ?? 0).toMessage(new Message());
+/**
+ * Builds the message that the inbox or another node keeps until the will is due. Its time field holds the will's
+ * number.
+ */
+export function willToStoredMessage(will: Will): Message {
+  return willToPublication(will, will.number ?? 0).toMessage(new Message());
 }

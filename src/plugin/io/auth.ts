@@ -39,7 +39,7 @@ export interface Auth extends Closable {
   readonly authenticator: Authenticator;
   readonly authorizer: Authorizer;
   readonly observer: Observer | null;
-  /** Looks at the files at once instead of at the next poll (SIGHUP). */
+  /** Checks the files for changes now instead of at the next poll (SIGHUP). */
   reload(): Promise<void>;
   close(): Promise<void>;
 }
@@ -105,7 +105,7 @@ async function assemble({ auth, limits }: AuthSettings, env: Env, scope: Scope):
     authorizer,
     observer: hooks.observer === undefined ? null : guarded(hooks.observer, env.log),
     reload: async () => {
-      await Promise.all(files.map(file => file.look()));
+      await Promise.all(files.map(file => file.poll()));
     },
     close: () => scope.close(),
   };
@@ -113,15 +113,15 @@ async function assemble({ auth, limits }: AuthSettings, env: Env, scope: Scope):
 
 const EVENTS = ['connected', 'disconnected', 'subscribed', 'unsubscribed', 'published'] as const;
 
-/** An observer that throws must not end what it was told of. */
+/** Wraps an observer so that its errors are logged and do not interrupt the broker. */
 function guarded(observer: Observer, log: Log): Observer {
   const safe: { [event: string]: (...args: unknown[]) => void } = {};
   for (const event of EVENTS) {
-    const tell = observer[event] as ((...args: unknown[]) => void) | undefined;
-    if (tell === undefined) continue;
+    const handler = observer[event] as ((...args: unknown[]) => void) | undefined;
+    if (handler === undefined) continue;
     safe[event] = (...args) => {
       try {
-        tell.apply(observer, args);
+        handler.apply(observer, args);
       } catch (error) {
         log.error({ err: error, event }, 'the observer failed');
       }
@@ -146,7 +146,9 @@ async function loadHooks(plugin: string): Promise<Hooks> {
 
 const ONE_SOURCE = 'Take that key out of the configuration, or the hook out of the plugin.';
 
-/** Two sources for one answer, or none where the configuration looks as if there were one, is a mistake. */
+/**
+ * Rejects a plugin whose hook competes with a configured file, and one that leaves clients unauthenticated by accident.
+ */
 function checkHooks(hooks: Hooks, { plugin, passwordFile, aclFile, anonymous }: AuthSettings['auth']): void {
   if (plugin === undefined) return;
   const fault = (message: string, remedy?: string) =>

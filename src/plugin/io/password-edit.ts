@@ -77,7 +77,7 @@ async function readLines(file: string, presence: 'may be missing' | 'must exist'
   return lines;
 }
 
-/** Whole or not at all, also over a crash: a new file is written, flushed, and renamed over the old one. */
+/** Replaces the file atomically, even across a crash: a new file is written, flushed, and renamed over the old one. */
 async function replaceFile(file: string, lines: readonly string[]): Promise<void> {
   const fresh = `${file}.${randomBytes(6).toString('hex')}.new`;
   try {

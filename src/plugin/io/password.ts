@@ -16,17 +16,17 @@ import { prepared } from './prepared.js';
 import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
 
 /**
- * Users from a password file. Hashing runs on libuv's threads, never on the shard's own.
+ * Authenticates users against a password file. Hashing runs on libuv's threads, never on the shard's own.
  *
- * - An unknown user costs the same time as a wrong password, and is refused in the same words; SCRAM shows it a
- *   salt made from its name, the same in every thread.
- * - So many verifications run at once and so many wait; beyond that clients are refused as busy, so a storm of
- *   reconnecting clients cannot queue up minutes of hashing.
- * - A right password is remembered for a short time as an HMAC under a key that never leaves this thread, so
- *   that storm costs microseconds for those who were here before. Changed or deleted users are never served
- *   from it: an entry is bound to the hash that it was proved against.
- * - A client without user name and password is who its verified certificate names, if it has one; otherwise it
- *   is anonymous, and let in when `anonymous` is true.
+ * - An unknown user takes the same time as a wrong password, and gets the same refusal. SCRAM gives it a salt derived
+ *   from its name, which is the same in every thread.
+ * - At most `verificationsMax` verifications run and `queueMax` wait. Further clients are refused as busy, so a storm
+ *   of reconnects cannot queue up minutes of hashing.
+ * - A correct password is cached briefly as an HMAC under a key that never leaves this thread, so a reconnect costs
+ *   microseconds. An entry is bound to the hash that it was verified against, so it never admits a changed or deleted
+ *   user.
+ * - A client without user name and password is identified by its verified certificate, if it has one. Otherwise it is
+ *   anonymous, and is accepted only if `anonymous` is true.
  */
 export interface PasswordOptions {
   readonly anonymous: boolean;
@@ -36,7 +36,7 @@ export interface PasswordOptions {
   readonly cacheSeconds: number;
 }
 
-interface Proved {
+interface VerifiedPassword {
   readonly mac: Buffer;
   readonly hash: string;
   readonly untilMs: number;
@@ -50,24 +50,27 @@ export class PasswordAuthenticator implements Authenticator {
   version = 0;
   private readonly options: PasswordOptions;
   private readonly clock: Clock;
-  private readonly gate: Gate;
+  private readonly semaphore: Semaphore;
   private readonly secret = randomBytes(32);
-  private readonly proved = new Map<string, Proved>();
+  private readonly proved = new Map<string, VerifiedPassword>();
   private users: ReadonlyMap<string, Credentials> = new Map();
-  /** Who has SCRAM keys, by the name as SASLprep spells it. */
+  /** The logins that have SCRAM keys, by their SASLprep form. */
   private scramLogins = new Map<string, string>();
-  /** Verified against for unknown users; undefined when nobody has a hash, and then nobody costs time. */
+  /**
+   * The hash that unknown users are verified against, so that they take as long as known ones. Undefined if no user has
+   * a hash.
+   */
   private decoyHash: string | undefined;
   private decoyKeys: ScramKeys | undefined;
 
   constructor(users: ReadonlyMap<string, Credentials>, options: PasswordOptions, clock: Clock) {
     this.options = options;
     this.clock = clock;
-    this.gate = new Gate(options.verificationsMax, options.queueMax);
+    this.semaphore = new Semaphore(options.verificationsMax, options.queueMax);
     this.replace(users);
   }
 
-  /** Takes the content of a changed file; exchanges in progress end against what they began with. */
+  /** Takes the users of a changed file. Exchanges in progress finish with the keys that they began with. */
   replace(users: ReadonlyMap<string, Credentials>): void {
     this.users = users;
     this.version += 1;
@@ -114,7 +117,7 @@ export class PasswordAuthenticator implements Authenticator {
     if (hash !== undefined && mac && this.isProved(login, hash, mac)) return accept(login);
     const against = hash ?? this.decoyHash;
     if (against === undefined) return WRONG;
-    const turn = this.gate.enter();
+    const turn = this.semaphore.enter();
     if (!turn) return BUSY;
     return this.verify(turn, login, hash, against, Buffer.from(password), mac);
   }
@@ -134,7 +137,7 @@ export class PasswordAuthenticator implements Authenticator {
       if (mac) this.remember(login, hash, mac);
       return accept(login);
     } finally {
-      this.gate.leave();
+      this.semaphore.leave();
     }
   }
 
@@ -169,12 +172,15 @@ export class PasswordAuthenticator implements Authenticator {
     return { kind: 'continue', data: exchange.serverFirst, exchange };
   }
 
-  /** The file's name for who calls himself `login`: the same, or one that SASLprep spells alike (RFC 5802, 5.1). */
+  /** Returns the login in the file that equals `login`, either exactly or after SASLprep (RFC 5802, 5.1). */
   private scramLoginOf(login: string): string {
     return this.users.get(login)?.scram ? login : (this.scramLogins.get(prepared(login)) ?? login);
   }
 
-  /** Keys that nobody can prove, with a salt that stays the same as long as the file's first entry does. */
+  /**
+   * Returns keys for an unknown user, which no password matches. The salt is stable as long as the file's first SCRAM
+   * entry is.
+   */
   private madeUpKeys(login: string): ScramKeys {
     const seed = this.decoyKeys?.serverKey ?? this.secret;
     const salt = createHmac('sha256', seed).update(login).digest();
@@ -188,7 +194,7 @@ export class PasswordAuthenticator implements Authenticator {
   }
 }
 
-/** Sets those who came without a password apart: they need not be in the file. */
+/** Marks clients that a certificate authenticated, because they need not be in the password file. */
 const BY_CERTIFICATE = { proof: 'certificate' };
 
 type Accepted = Extract<AuthDecision, { kind: 'accept' }>;
@@ -197,8 +203,8 @@ function accept(login: string): Accepted {
   return { kind: 'accept', ...splitLogin(login) };
 }
 
-/** Lets `runningMax` in at a time, in order, while at most `waitingMax` wait. */
-class Gate {
+/** Admits `runningMax` callers at a time, in order, while at most `waitingMax` wait. */
+class Semaphore {
   private running = 0;
   private readonly waiting: (() => void)[] = [];
   private readonly runningMax: number;
@@ -209,7 +215,7 @@ class Gate {
     this.waitingMax = waitingMax;
   }
 
-  /** Resolves when it is the caller's turn, who then calls `leave` once; undefined when too many wait. */
+  /** Resolves when the caller may run; it must then call `leave` once. Returns undefined if too many are waiting. */
   enter(): Promise<void> | undefined {
     if (this.running < this.runningMax) {
       this.running += 1;

@@ -1,8 +1,8 @@
 import saslprep from '@mongodb-js/saslprep';
 
 /**
- * A name or password as SCRAM compares it (RFC 4013, SASLprep): one that is typed on another keyboard or system gives the
- * same bytes. What the profile forbids, which clients then send as it is or not at all, is taken by NFKC.
+ * Normalizes a name or password with SASLprep (RFC 4013), so that it gives the same bytes on every keyboard and system.
+ * Text that the profile forbids is normalized with NFKC instead; clients send such text unchanged or not at all.
  */
 export function prepared(text: string): string {
   try {

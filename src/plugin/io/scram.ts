@@ -17,7 +17,7 @@ const derive = promisify(pbkdf2);
 const hmac = (key: Buffer, text: string) => createHmac('sha256', key).update(text).digest();
 const sha256 = (bytes: Buffer) => createHash('sha256').update(bytes).digest();
 
-/** What is kept of a password; computed off-thread. */
+/** Derives the stored keys from a password, on a libuv thread. */
 export async function deriveScramKeys(
   password: string,
   salt = randomBytes(SALT_BYTES),
@@ -36,7 +36,10 @@ export interface ClientFirst {
   readonly bare: string;
 }
 
-/** Undefined when it is malformed, or wants channel binding or to act for somebody else. */
+/**
+ * Parses the client's first message. Returns undefined if it is malformed, or requests channel binding or another
+ * user's identity.
+ */
 export function parseClientFirst(data: Uint8Array | undefined): ClientFirst | undefined {
   const text = messageText(data);
   const parts = /^([ny],(?:a=([^,]*))?,)(n=([^,]+),r=([!-+\--~]+)(?:,[a-zA-Z]=.*)?)$/.exec(text);
@@ -78,7 +81,10 @@ export class ScramExchange {
     this.serverFirst = Buffer.from(`r=${this.nonce},s=${keys.salt.toString('base64')},i=${keys.iterations}`);
   }
 
-  /** The server's final message when the client has proved that it knows the password, or undefined. Once. */
+  /**
+   * Returns the server's final message if the client has proved its password, otherwise undefined. Only one attempt is
+   * allowed.
+   */
   finish(data: Uint8Array | undefined): Buffer | undefined {
     const parts = /^(c=([A-Za-z0-9+/=]+),r=([^,]+)(?:,[a-zA-Z]=[^,]*)*),p=([A-Za-z0-9+/=]+)$/.exec(
       messageText(data),

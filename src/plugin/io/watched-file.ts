@@ -18,7 +18,7 @@ export class WatchedFile implements Closable {
   private readonly log: Log;
   private timer: NodeJS.Timeout | undefined;
   private seen: string;
-  private looking: Promise<void> | undefined;
+  private polling: Promise<void> | undefined;
 
   private constructor(path: string, seen: string, apply: (text: string) => void, log: Log) {
     this.path = path;
@@ -52,17 +52,17 @@ export class WatchedFile implements Closable {
     }
     apply(text);
     const file = new WatchedFile(path, seen, apply, log);
-    file.timer = setInterval(() => void file.look(), pollMs);
+    file.timer = setInterval(() => void file.poll(), pollMs);
     file.timer.unref();
     return file;
   }
 
-  /** Looks now, without waiting for the next poll. */
-  look(): Promise<void> {
-    this.looking ??= this.reread().finally(() => {
-      this.looking = undefined;
+  /** Checks the file for changes now, without waiting for the next poll. */
+  poll(): Promise<void> {
+    this.polling ??= this.reread().finally(() => {
+      this.polling = undefined;
     });
-    return this.looking;
+    return this.polling;
   }
 
   private async reread(): Promise<void> {
@@ -85,7 +85,7 @@ export class WatchedFile implements Closable {
 
   async close(): Promise<void> {
     clearInterval(this.timer);
-    await this.looking;
+    await this.polling;
   }
 }
 

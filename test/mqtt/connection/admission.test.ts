@@ -2,7 +2,7 @@ import { Worker } from 'node:worker_threads';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Admission, admissionMemory, releaseThreadSlots } from '../../../src/mqtt/connection/admission.js';
-import { PLACE, type Place } from '../../../src/mqtt/connection/transport.js';
+import { SLOT, type Slot } from '../../../src/mqtt/connection/transport.js';
 
 const BUILT = new URL('../../../dist/src/mqtt/connection/admission.js', import.meta.url).href;
 
@@ -20,16 +20,16 @@ describe('places', () => {
     fc.assert(
       fc.property(fc.integer({ min: 1, max: 8 }), fc.array(step, { maxLength: 80 }), (most, steps) => {
         const { each } = threads(3, { connectionsMax: most });
-        const held: Place[][] = [[], [], []];
+        const held: Slot[][] = [[], [], []];
         for (const { thread, takes } of steps) {
-          const seats = held.flat().filter(place => place === PLACE.SEAT).length;
+          const seats = held.flat().filter(place => place === SLOT.ADMITTED).length;
           if (takes) {
             const place = each[thread]!.take();
-            const refusals = held[thread]!.filter(other => other === PLACE.REFUSAL).length;
-            expect(place).toBe(seats < most ? PLACE.SEAT : refusals < 2 ? PLACE.REFUSAL : PLACE.NONE);
-            if (place !== PLACE.NONE) held[thread]!.push(place);
-          } else if (held[thread]!.length > 0) each[thread]!.giveBack(held[thread]!.shift()!);
-          expect(each[0]!.taken).toBe(held.flat().filter(place => place === PLACE.SEAT).length);
+            const refusals = held[thread]!.filter(other => other === SLOT.REFUSAL).length;
+            expect(place).toBe(seats < most ? SLOT.ADMITTED : refusals < 2 ? SLOT.REFUSAL : SLOT.NONE);
+            if (place !== SLOT.NONE) held[thread]!.push(place);
+          } else if (held[thread]!.length > 0) each[thread]!.release(held[thread]!.shift()!);
+          expect(each[0]!.taken).toBe(held.flat().filter(place => place === SLOT.ADMITTED).length);
         }
       }),
     );
@@ -40,7 +40,7 @@ describe('places', () => {
     each[0]!.take();
     each[1]!.take();
     each[1]!.take();
-    expect(each[0]!.take()).toBe(PLACE.REFUSAL);
+    expect(each[0]!.take()).toBe(SLOT.REFUSAL);
     releaseThreadSlots(memory, 1);
     expect([each[0]!.take(), each[0]!.take(), each[0]!.take()]).toEqual([1, 1, 2]);
   });

@@ -27,7 +27,7 @@ class Sink implements Writer {
     this.blocks++;
   }
 
-  onRoom(): void {
+  onWritable(): void {
     this.rooms++;
     this.starved = false;
   }
@@ -141,7 +141,7 @@ describe('outbox', () => {
     const outbox = new Outbox(() => scheduled++);
     const sink = new Sink();
     sink.starved = true;
-    sink.onRoom = () => {
+    sink.onWritable = () => {
       sink.starved = false;
       outbox.append(sink, slab, 1, 2);
     };

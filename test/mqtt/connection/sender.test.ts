@@ -29,7 +29,7 @@ class Client implements Receiver {
   }
 
   onBlocked(): void {}
-  onRoom(): void {}
+  onWritable(): void {}
 
   // biome-ignore lint/suspicious/noExplicitAny: packets are compared field by field.
   get packets(): any[] {

@@ -70,7 +70,7 @@ it('falls back to node:net when a binding has lost a part', async () => {
 it('falls back to node:net when the handle is there but does not do its work', async () => {
   const broken: Binding = name => {
     const binding = { ...original.call(process, name) };
-    // ReadAcl then report nothing, so the probe gets no echo.
+    // Reads then report nothing, so the probe gets no echo.
     if (name === 'stream_wrap') binding.streamBaseState = new Int32Array(16);
     return binding;
   };

@@ -64,9 +64,9 @@ describe.each([
     await until(() => places.taken === 0, 'its place to be free');
     expect(places.take(), 'nobody is being refused any more').toBe(1);
     expect([places.take(), places.take()]).toEqual([1, 2]);
-    places.giveBack(2);
-    places.giveBack(1);
-    places.giveBack(1);
+    places.release(2);
+    places.release(1);
+    places.release(1);
   });
 
   it('are given back by those that are refused an upgrade', async () => {

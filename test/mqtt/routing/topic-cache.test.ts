@@ -67,8 +67,8 @@ test('topics with the same connected sessions have one list of them', () => {
   const topics: Topic[] = [];
   tenant().topics.collect('jobs/#', topics);
   expect(topics).toHaveLength(100);
-  expect(new Set(topics.map(({ locals }) => locals)).size).toBe(2);
-  expect(topics.every(({ locals }) => locals.length === 40)).toBe(true);
+  expect(new Set(topics.map(({ localSubscribers }) => localSubscribers)).size).toBe(2);
+  expect(topics.every(({ localSubscribers }) => localSubscribers.length === 40)).toBe(true);
 });
 
 test('what is counted is what is held, whatever comes and goes', () => {
@@ -82,9 +82,9 @@ test('what is counted is what is held, whatever comes and goes', () => {
     for (const client of clients) client.cut();
     publishAll(publisher, 50, i => `jobs/${i}`);
   }
-  expect(tenant().memory.bytes).toBeGreaterThan(64 * 700);
+  expect(tenant().cache.bytes).toBeGreaterThan(64 * 700);
   broker.shards[0]!.router.routesReplaced();
-  expect(tenant().memory.bytes).toBe(0);
+  expect(tenant().cache.bytes).toBe(0);
 });
 
 test.each([
@@ -107,12 +107,12 @@ test.each([
     const before = usedBytes();
     publishAll(publisher, count, i => `own/${i}`);
     forgetReceived();
-    const { memory } = tenant();
+    const { cache } = tenant();
     const used = usedBytes() - before;
-    expect(memory.bytes).toBeLessThan(2.1 * MIB); // beside the topic at hand
-    expect(memory.bytes).toBeGreaterThan(1.8 * MIB);
-    expect(used / memory.bytes).toBeGreaterThan(0.75);
-    expect(used / memory.bytes).toBeLessThan(1.2);
+    expect(cache.bytes).toBeLessThan(2.1 * MIB); // beside the topic at hand
+    expect(cache.bytes).toBeGreaterThan(1.8 * MIB);
+    expect(used / cache.bytes).toBeGreaterThan(0.75);
+    expect(used / cache.bytes).toBeLessThan(1.2);
   },
   60_000,
 );

@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest';
 import { PublishAcl } from '../../../src/mqtt/auth/publish-acl.js';
-import { Inbound } from '../../../src/mqtt/session/inflight-in.js';
+import { InflightIn } from '../../../src/mqtt/session/inflight-in.js';
 import { Tenant, Topic } from '../../../src/mqtt/tenant.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 
 describe('messages from a client', () => {
   it('count until PUBACK, PUBCOMP, or a PUBREC that refuses (MQTT 5, 4.9)', () => {
-    const inbound = new Inbound();
+    const inbound = new InflightIn();
     inbound.begin(1, 1);
     inbound.begin(2, 2);
     inbound.begin(2, 3);
@@ -22,7 +22,7 @@ describe('messages from a client', () => {
   });
 
   it('of an earlier connection do not count, their ids are known all the same', () => {
-    const inbound = new Inbound();
+    const inbound = new InflightIn();
     inbound.restore([7, 8]);
     expect(inbound.open).toBe(0);
     expect(inbound.hasReceived(7)).toBe(true);
@@ -34,7 +34,7 @@ describe('messages from a client', () => {
   });
 
   it('are pending until their PUBREC goes', () => {
-    const inbound = new Inbound();
+    const inbound = new InflightIn();
     inbound.begin(2, 5);
     inbound.wait(5);
     expect(inbound.isPending(5)).toBe(true);

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { AWAITING, Window } from '../../../src/mqtt/session/inflight-out.js';
+import { AWAITING, InflightOut } from '../../../src/mqtt/session/inflight-out.js';
 
 describe('window', () => {
   it('behaves as a map does (property)', () => {
@@ -11,7 +11,7 @@ describe('window', () => {
     });
     fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), steps => {
-        const window = new Window();
+        const window = new InflightOut();
         const model = new Map<number, number>();
         let last = 0;
         for (const { act, id, state } of steps) {
@@ -39,7 +39,7 @@ describe('window', () => {
   });
 
   it('gives out ids in order, over 65,535, and never one in flight [MQTT-2.2.1-4]', () => {
-    const window = new Window();
+    const window = new InflightOut();
     const stuck = window.takeNext(0, AWAITING.PUBACK);
     let last = stuck;
     const seen = new Set<number>();
@@ -55,7 +55,7 @@ describe('window', () => {
   });
 
   it('does not grow for one message that is never answered', () => {
-    const window = new Window();
+    const window = new InflightOut();
     let last = window.takeNext(0, AWAITING.PUBACK);
     for (let i = 0; i < 70_000; i++) {
       last = window.takeNext(last, AWAITING.PUBACK);
@@ -65,7 +65,7 @@ describe('window', () => {
   });
 
   it('holds all ids but one, and refuses the last as a bug', () => {
-    const window = new Window();
+    const window = new InflightOut();
     let last = 0;
     for (let i = 0; i < 65_535; i++) last = window.takeNext(last, AWAITING.PUBREC);
     expect(window.count).toBe(65_535);

@@ -64,7 +64,8 @@ export class ProgramClient implements Peer {
       keepalive: 0,
     });
     const { reasonCode = 0, properties } = (await this.answerTo(0)) as IConnackPacket;
-    if (reasonCode > 0) throw new Error(`the broker does not let its program in (reason code ${reasonCode})`);
+    if (reasonCode > 0)
+      throw new Error(`the broker refused the program's own client (reason code ${reasonCode})`);
     this.unansweredMax = properties?.receiveMaximum ?? PACKET_IDS;
   }
 
@@ -149,7 +150,7 @@ export class ProgramClient implements Peer {
   private received(packet: Packet): void {
     if (packet.cmd === 'publish') return this.deliver(packet);
     if (packet.cmd === 'disconnect') {
-      this.whyClosed = `the broker does not take that: ${packet.properties?.reasonString}`;
+      this.whyClosed = `the broker closed the connection: ${packet.properties?.reasonString}`;
       return;
     }
     const id = packet.messageId ?? 0;

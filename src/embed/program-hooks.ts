@@ -95,7 +95,7 @@ export class ProgramHooks implements Embedder {
     } catch {
       // A throw is a refusal.
     }
-    if (!isIn) return refuse(REFUSE.NOT_AUTHORIZED, 'the program does not let this client in');
+    if (!isIn) return refuse(REFUSE.NOT_AUTHORIZED, 'the authenticate function refused this client');
     return { kind: 'accept', tenant: DEFAULT_TENANT, user };
   }
 

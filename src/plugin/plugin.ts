@@ -200,6 +200,6 @@ export function refuse(reasonCode: number, reason: string): AuthDecision {
 export function unknownMethod(method: string): AuthDecision {
   return refuse(
     REFUSE.BAD_AUTHENTICATION_METHOD,
-    `authentication method ${JSON.stringify(method.slice(0, 64))} is not served`,
+    `authentication method ${JSON.stringify(method.slice(0, 64))} is not supported`,
   );
 }

@@ -21,7 +21,7 @@ export function reauthenticate(session: Session, packet: AuthPacket): void {
     return connection.fail(
       REASON.protocolError,
       'MQTT-4.12.1-1',
-      'AUTH with another method than that of CONNECT',
+      'AUTH names a different method than CONNECT did',
     );
   const data = packet.authenticationData ?? undefined;
   const { remote } = connection;
@@ -45,7 +45,7 @@ export function reauthenticate(session: Session, packet: AuthPacket): void {
   }
   const pending = exchanges.get(session);
   if (pending === undefined)
-    return connection.fail(REASON.protocolError, 'MQTT-4.12.0-3', 'AUTH continues no exchange');
+    return connection.fail(REASON.protocolError, 'MQTT-4.12.0-3', 'AUTH does not continue an exchange');
   exchanges.delete(session);
   decide(session, () => shard.authenticator.continue(pending.exchange, data), pending.steps);
 }
@@ -83,7 +83,11 @@ function onDecision(session: Session, decision: AuthDecision, steps: number): vo
     return connection.sendAuth({ reasonCode, authenticationMethod, authenticationData });
   }
   if (decision.tenant !== identity.tenant || decision.user !== identity.user)
-    return connection.fail(REASON.notAuthorized, '4.12.1', 'another identity than that of CONNECT');
+    return connection.fail(
+      REASON.notAuthorized,
+      '4.12.1',
+      're-authentication must keep the tenant and user of CONNECT',
+    );
   reidentify(session, { ...identity, attributes: decision.attributes ?? {} });
   const authenticationData = decision.data === undefined ? undefined : Buffer.from(decision.data);
   connection.sendAuth({ reasonCode: REASON.success, authenticationMethod, authenticationData });

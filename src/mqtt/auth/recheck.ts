@@ -29,7 +29,7 @@ export function recheck(session: Session, now: AuthVersions): void {
   const { authorizer, authenticator } = shard;
   session.authVersions = now;
   if (before.users !== now.users && authenticator.isKnown?.(identity) === false)
-    return session.connection.fail(REASON.notAuthorized, 'rights', 'the user is gone');
+    return session.connection.fail(REASON.notAuthorized, 'rights', 'the user no longer exists');
   if (before.rules === now.rules || authorizer.changedFor?.(identity, before.rules) === false) return;
   recheckSubscriptions(session);
 }

@@ -69,7 +69,7 @@ export class ConnectionTable {
         connection.fail(
           REASON.keepAliveTimeout,
           'MQTT-3.1.2-22',
-          'nothing came for one and a half times the keep-alive',
+          'no packet arrived within one and a half times the keep-alive',
         );
       }
     }

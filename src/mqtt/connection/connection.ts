@@ -347,7 +347,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   /** Sends AUTH, or closes the connection if the packet exceeds the client's Maximum Packet Size [MQTT-3.1.2-24]. */
   sendAuth(auth: Auth): void {
     const bytes = encodeAuth(auth, this.packetBytesMax);
-    const why = 'a step of the authentication is larger than the client takes';
+    const why = 'the AUTH packet exceeds the Maximum Packet Size of the client';
     if (bytes === null) this.fail(REASON.packetTooLarge, 'MQTT-3.1.2-24', why);
     else this.sendPacket(AUTH, bytes);
   }
@@ -435,7 +435,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     this.stopped = true;
     this.decoder.close();
     const { session, connect } = this;
-    if (session !== null) this.shard.clientLog.lifecycle(this, 'a client has gone');
+    if (session !== null) this.shard.clientLog.lifecycle(this, 'a client is disconnected');
     this.session = null;
     this.connect = null;
     this.shard.connections.remove(this);

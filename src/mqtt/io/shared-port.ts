@@ -142,7 +142,10 @@ class DescriptorPassage {
 
   duplicate(handle: TcpHandle): Promise<number> {
     return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => reject(new Error('a descriptor did not come through')), PASS_TIMEOUT_MS);
+      const timer = setTimeout(
+        () => reject(new Error('a duplicated descriptor did not arrive in time')),
+        PASS_TIMEOUT_MS,
+      );
       this.#exit.onread = () => {
         const arrived = this.#exit.pendingHandle;
         if (arrived === undefined) return;

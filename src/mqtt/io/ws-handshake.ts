@@ -35,7 +35,7 @@ export const REFUSALS = {
   origin: { status: '403 Forbidden', text: 'This origin is not allowed.' },
   noHttp: {
     status: '400 Bad Request',
-    text: 'This port is for MQTT over WebSocket, and this is no HTTP request.',
+    text: 'This port is for MQTT over WebSocket, but the request is not HTTP.',
   },
   plain: { status: '426 Upgrade Required', text: 'This is the address of MQTT over WebSocket.' },
 } as const satisfies Record<string, HttpRefusal>;

@@ -102,8 +102,8 @@ function whyNotNative({
   requestClientCertificate,
   pemFiles,
 }: WebSocketWants): string | undefined {
-  if (proxyProtocol) return 'uWebSockets.js reads no PROXY headers';
-  if (requestClientCertificate !== 'off') return 'uWebSockets.js shows no client certificates';
+  if (proxyProtocol) return 'uWebSockets.js does not support PROXY headers';
+  if (requestClientCertificate !== 'off') return 'uWebSockets.js does not support client certificates';
   const odd = pemFiles.find(path => !isPlainPem(path));
   return odd === undefined ? loadFailure() : `uWebSockets.js cannot read ${odd} as it was saved`;
 }

@@ -71,7 +71,7 @@ export class FrameDispatcher {
           Publication.of(readMessage(reader, this.message)),
         );
     }
-    this.shard.log.error({ op, peer }, 'a frame that cannot be read was dropped');
+    this.shard.log.error({ op, peer }, 'dropped a malformed or unknown frame');
   }
 
   private onMessages(store: number, reader: ByteReader): void {

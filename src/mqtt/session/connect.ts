@@ -58,7 +58,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
       connection.sendPacket(CONNACK, encodeUnsupportedVersion(packet.protocolLevel));
       shard.counters.values[CONNECT_REFUSALS + CONNECT_REFUSAL.PROTOCOL]! += 1;
       const fields = { reasonCode: REASON.unsupportedProtocolVersion, level: packet.protocolLevel };
-      shard.clientLog.rejected(connection, fields, 'a client is refused: its protocol is not served');
+      shard.clientLog.rejected(connection, fields, 'a client is refused: its protocol is not supported');
       return connection.close();
     }
     this.packet = packet;
@@ -67,7 +67,10 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     connection.wantsProblems = packet.requestProblemInformation;
     // MQTT 5 has a reason code for an imposed limit (3.2.2.2). MQTT 3 clients get "server unavailable".
     if (!connection.remote.admitted)
-      return this.refuse(REASON.quotaExceeded, 'the broker has as many connections as it may have');
+      return this.refuse(
+        REASON.quotaExceeded,
+        'the broker has as many connections as limits.connectionsMax allows',
+      );
     if (shard.redirectReason > 0)
       return this.refuse(shard.redirectReason, 'this node takes no new clients now');
     if (!shard.takeConnect())

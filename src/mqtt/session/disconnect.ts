@@ -28,7 +28,7 @@ export function onDisconnect(session: Session, packet: DisconnectPacket): void {
     return connection.fail(
       REASON.protocolError,
       'MQTT-3.1.2-23',
-      'a session that does not persist cannot be kept',
+      'DISCONNECT cannot set a session expiry if CONNECT set none',
     );
   if (expiry >= 0) session.expirySeconds = clampExpiry(expiry, shard.limits.sessionExpirySecondsMax);
   shard.counters.values[DISCONNECTS]! += 1;

@@ -32,7 +32,7 @@ export class DropLog {
     const { queueMessagesMax, queueBytesMax, queueDropPolicy } = this.limits;
     this.log.warn(
       { tenant, clientId, queueMessagesMax, queueBytesMax, queueDropPolicy },
-      'the queue of a session is full (limits.queue…): it loses messages',
+      'a session is losing messages because its queue is full; raise limits.queueMessagesMax or limits.queueBytesMax',
     );
   }
 }

@@ -68,6 +68,6 @@ export class InflightIn {
 
   private close(): void {
     this.open--;
-    assert(this.open >= 0, 'what is finished was begun');
+    assert(this.open >= 0, 'only a message that has begun can finish');
   }
 }

@@ -22,7 +22,10 @@ export class InflightOut {
 
   /** Takes `id`; false when it is in use already. */
   take(id: number, state: number): boolean {
-    assert(id > 0 && id <= 65_535 && state !== AWAITING.NOTHING, 'a packet id and what it awaits');
+    assert(
+      id > 0 && id <= 65_535 && state !== AWAITING.NOTHING,
+      'the packet id is valid and awaits an acknowledgement',
+    );
     if (this.ids === NO_IDS) {
       this.ids = new Uint16Array(SLOTS_MIN);
       this.states = new Uint8Array(SLOTS_MIN);

@@ -31,12 +31,12 @@ export function checkConnect(
   const topic = checkTopicName(will.topic, topicLimits);
   if (topic.kind === 'invalid') return [REASON.topicNameInvalid, 'the will topic is not valid'];
   if (will.qos > limits.qosMax)
-    return [REASON.qosNotSupported, 'the QoS of the will is not served [MQTT-3.2.2-12]'];
+    return [REASON.qosNotSupported, 'the QoS of the will is not supported [MQTT-3.2.2-12]'];
   if (will.retain && !features.retain)
-    return [REASON.retainNotSupported, 'retained messages are not served [MQTT-3.2.2-13]'];
+    return [REASON.retainNotSupported, 'retained messages are not supported [MQTT-3.2.2-13]'];
   if (will.payload.length > limits.willBytesMax) return [REASON.quotaExceeded, 'the will is too large'];
   if (will.payloadFormat === 1 && !isText(will.payload))
-    return [REASON.payloadFormatInvalid, 'the will is not the UTF-8 that it is said to be'];
+    return [REASON.payloadFormatInvalid, 'the will payload is declared as UTF-8 but is not valid UTF-8'];
   return null;
 }
 

@@ -18,9 +18,9 @@ export function receivePublish(session: Session, view: PublishView): void {
   const { connection, shard } = session;
   const { limits } = shard;
   if (view.qos > limits.qosMax)
-    return connection.fail(REASON.qosNotSupported, 'MQTT-3.2.2-11', 'QoS is not served');
+    return connection.fail(REASON.qosNotSupported, 'MQTT-3.2.2-11', 'this QoS is not supported');
   if (view.retain === 1 && !shard.features.retain)
-    return connection.fail(REASON.retainNotSupported, 'MQTT-3.2.2-14', 'retained messages are not served');
+    return connection.fail(REASON.retainNotSupported, 'MQTT-3.2.2-14', 'retained messages are not supported');
   const topic = session.topics.of(view);
   if (topic === null && !session.topics.beyondLimits) return;
   count(view, shard.counters);
@@ -101,7 +101,7 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
     return false;
   }
   if (session.connection.version === 5 && inflightIn.open >= session.shard.limits.inflightInboundMax) {
-    const why = 'more messages than Receive Maximum are open';
+    const why = 'more unacknowledged messages than the Receive Maximum allows';
     session.connection.fail(REASON.receiveMaximumExceeded, 'MQTT-3.3.4-9', why);
     return false;
   }

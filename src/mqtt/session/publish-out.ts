@@ -200,7 +200,7 @@ function onTransientAck(session: Session, type: number, packetId: number, reason
  */
 export function onStrayAck(session: Session, state: number): void {
   if (state === AWAITING.NOTHING) return;
-  const why = 'an acknowledgement is not of the kind that its packet identifier awaits';
+  const why = 'the acknowledgement has the wrong type for its packet identifier';
   session.connection.fail(REASON.protocolError, 'MQTT-4.13.1-1', why);
 }
 

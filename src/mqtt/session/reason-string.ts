@@ -5,11 +5,11 @@ const LISTED_MAX = 5;
 
 const WHY = new Map<number, string>([
   [REASON.topicFilterInvalid, 'the filter is malformed, too long or too deep'],
-  [REASON.notAuthorized, 'not authorized to subscribe there'],
+  [REASON.notAuthorized, 'not authorized to subscribe to this filter'],
   [REASON.quotaExceeded, 'too many subscriptions in the session, or members in the group'],
-  [REASON.sharedSubscriptionsNotSupported, 'shared subscriptions are not served'],
-  [REASON.wildcardSubscriptionsNotSupported, 'wildcards are not served'],
-  [REASON.subscriptionIdentifiersNotSupported, 'subscription identifiers are not served'],
+  [REASON.sharedSubscriptionsNotSupported, 'shared subscriptions are not supported'],
+  [REASON.wildcardSubscriptionsNotSupported, 'wildcards are not supported'],
+  [REASON.subscriptionIdentifiersNotSupported, 'subscription identifiers are not supported'],
 ]);
 
 /**

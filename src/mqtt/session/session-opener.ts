@@ -75,7 +75,7 @@ export class SessionOpener {
   open(): void {
     whenDecided(this.connection.shard, this.mayPublishWill(), isAllowed => {
       if (isAllowed) this.claimId();
-      else this.handshake.refuse(REASON.notAuthorized, 'the will may not be published there');
+      else this.handshake.refuse(REASON.notAuthorized, 'not authorized to publish to the will topic');
     });
   }
 
@@ -97,7 +97,7 @@ export class SessionOpener {
       status => (status === STATUS.OK ? this.attachInbox() : this.onSuperseded()),
       () => {
         this.isAwaitingReply = false;
-        this.handshake.refuse(REASON.serverUnavailable, 'the session directory is gone');
+        this.handshake.refuse(REASON.serverUnavailable, 'the session directory is unavailable');
       },
     );
     const writer = shard.caller.begin(OP.DICT_CLAIM, call);

@@ -180,7 +180,13 @@ export class Session extends Publisher {
     if (this.inboxConsumer !== null) this.failUnstored();
     // The client is not at fault, so a stored will is put off.
     const willPolicy = this.inboxConsumer === null ? 'keep-will' : 'put-off-will';
-    if (!this.ended) this.connection.fail(REASON.serverBusy, '4.13', 'its store was restarted', willPolicy);
+    if (!this.ended)
+      this.connection.fail(
+        REASON.serverBusy,
+        '4.13',
+        'the session store was restarted; reconnect and resend',
+        willPolicy,
+      );
   }
 
   // -- messages to the client --------------------------------------------------------------------------------

@@ -381,6 +381,10 @@ function explanation(connection: Connection, codes: readonly number[]): string |
 function answer(session: Session, type: number, bytes: Buffer | null): void {
   const { connection } = session;
   if (bytes === null)
-    connection.fail(REASON.packetTooLarge, 'MQTT-3.1.2-24', 'the answer is larger than the client takes');
+    connection.fail(
+      REASON.packetTooLarge,
+      'MQTT-3.1.2-24',
+      'the acknowledgement exceeds the Maximum Packet Size of the client',
+    );
   else connection.sendPacket(type, bytes);
 }

@@ -104,7 +104,8 @@ async function replaceFile(file: string, lines: readonly string[]): Promise<void
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new ShoalError('SHOAL_AUTH_FILE', `cannot write ${file}: ${reason}`, {
       cause,
-      remedy: 'Check that the folder exists, that this user may write in it, and that its disk has room.',
+      remedy:
+        'Check that the folder exists, that this user may write in it, and that its disk has free space.',
     });
   }
 }

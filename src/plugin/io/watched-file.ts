@@ -78,7 +78,7 @@ export class WatchedFile implements Closable {
       const reason = error instanceof Error ? error.message : String(error);
       this.log.error(
         { file: this.path, reason },
-        'a changed file cannot be used, what it said before stays in force',
+        'a changed file cannot be used; what it said before stays in force',
       );
     }
   }

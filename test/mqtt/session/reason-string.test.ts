@@ -37,9 +37,11 @@ describe('SUBACK', () => {
   it('says so without counting where there is one filter', () => {
     const client = open({ features: { sharedSubscriptions: false } });
     expect(subscribe(client, '$share/g/t').properties.reasonString).toBe(
-      'shared subscriptions are not served',
+      'shared subscriptions are not supported',
     );
-    expect(subscribe(client, 'no').properties.reasonString).toBe('not authorized to subscribe there');
+    expect(subscribe(client, 'no').properties.reasonString).toBe(
+      'not authorized to subscribe to this filter',
+    );
     expect(subscribe(client, 'a/#/b').properties.reasonString).toContain('malformed');
   });
 
@@ -60,7 +62,9 @@ describe('SUBACK', () => {
 
   it('leaves it out where it would be larger than the client takes [MQTT-3.9.2-1]', () => {
     const client = open({}, { properties: { maximumPacketSize: 45 } });
-    expect(subscribe(client, 'no').properties.reasonString).toBe('not authorized to subscribe there');
+    expect(subscribe(client, 'no').properties.reasonString).toBe(
+      'not authorized to subscribe to this filter',
+    );
     const suback = subscribe(client, 'no', 'no');
     expect(suback.granted).toEqual([0x87, 0x87]);
     expect(suback.properties?.reasonString).toBeUndefined();

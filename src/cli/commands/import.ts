@@ -62,8 +62,8 @@ function isDirectory(path: string): boolean {
 }
 
 async function importDirectory(path: string, port: AdminPort): Promise<void> {
-  const { V2DataDir } = await import('../../node/migrate/data-dir.js');
-  const former = await V2DataDir.open(path);
+  const { StoppedNodeDir } = await import('../../node/migrate/data-dir.js');
+  const former = await StoppedNodeDir.open(path);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = tellProgress(counts);
   try {

@@ -18,7 +18,7 @@ import { V2_LAYOUT, V2_STORE_DIR, V2Store } from './v2-store.js';
  * Reads the data directory of a stopped node, of this release or an older one, for an import into a cluster. The
  * directory is not modified.
  */
-export class V2DataDir implements Closable {
+export class StoppedNodeDir implements Closable {
   /** Identifies this import to the cluster. The number changes whenever the directory's contents change. */
   readonly source: number;
   /** One engine for each store group of the node. */
@@ -32,7 +32,7 @@ export class V2DataDir implements Closable {
   }
 
   /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE or an error of LmdbEngine. */
-  static async open(dataDir: string): Promise<V2DataDir> {
+  static async open(dataDir: string): Promise<StoppedNodeDir> {
     assertUnlocked(dataDir);
     const isKnown = versionOf(dataDir) !== undefined;
     const present = databasesIn([dataDir, ...groupFolders(dataDir)], RANGES);
@@ -49,7 +49,7 @@ export class V2DataDir implements Closable {
           remedy: 'Start this node once more, and stop it when its log says that the migration is complete.',
         },
       );
-    const opened = new V2DataDir(paths, present.length > 0, await fingerprintOf(paths));
+    const opened = new StoppedNodeDir(paths, present.length > 0, await fingerprintOf(paths));
     if (!opened.hasTenantTwice()) return opened;
     await opened.close();
     throw new ShoalError(

@@ -71,7 +71,7 @@ export class PersistentClock implements Closable {
     this.saveIfChanged();
     this.log.info(
       { seconds: Math.round(stepMs / 1000) },
-      'the time of the cluster differs from this node's by this many seconds; expiries and delays follow the cluster',
+      'the time of the cluster differs from the local time by this many seconds; expiries and delays follow the cluster',
     );
   }
 

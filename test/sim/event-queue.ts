@@ -1,6 +1,6 @@
 import { assert } from '../../src/base/assert.js';
 
-/** Something that events happen to. `what` is the actor's own numbering. */
+/** The receiver of events. Each actor defines its own values of `what`. */
 export interface Actor {
   happen(what: number, payload: unknown): void;
 }
@@ -8,8 +8,8 @@ export interface Actor {
 const EVENTS_MAX = 8_000_000;
 
 /**
- * Events by time, and among equal times by the order of adding: a binary heap of slot numbers, the keys in typed
- * arrays, so that an event costs no object of its own.
+ * Orders events by time, and events of equal time by insertion. It is a binary heap of slot numbers with the keys in
+ * typed arrays, so that an event allocates no object.
  */
 export class EventQueue {
   #times = new Float64Array(1024);
@@ -43,7 +43,7 @@ export class EventQueue {
     this.#length += 1;
   }
 
-  /** Takes the first event out and lets it happen. */
+  /** Removes the first event and delivers it to its actor. */
   fire(): void {
     const slot = this.#heap[0]!;
     this.#length -= 1;

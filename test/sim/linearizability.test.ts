@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { cases } from '../seed.js';
 import { checkByKey, checkRegister, OPERATION, type Operation, verdictWords } from './linearizability.js';
 import { SeededRandom } from './random.js';
 
@@ -99,7 +100,7 @@ describe('a history of one register', () => {
     });
   }
 
-  it('says what fits nowhere', () => {
+  it('names the operation that cannot be placed', () => {
     const words = verdictWords(checkRegister([write(1, 0, 1), write(2, 2, 3), read(1, 4, 5)], 0));
     expect(words).toContain('[2.0, 3.0] write 2');
     expect(words).toContain('which leaves 2');
@@ -114,7 +115,7 @@ describe('a history of one register', () => {
   });
 });
 
-/** The definition, spelled out: every order of every choice of the unknown ones. */
+/** Applies the definition directly: it tries every order with every subset of the unanswered operations. */
 function isLinearizable(history: readonly Operation[], held = 0): boolean {
   if (history.every(({ endedAt }) => endedAt === NEVER)) return true;
   return history.some((operation, at) => {
@@ -132,7 +133,7 @@ interface Setting {
   readonly isUnique: boolean;
 }
 
-/** Few values and short times, so that about half of the histories are linearizable. */
+/** Generates histories with few values and short times, so that about half of them are linearizable. */
 function histories({ kinds, isUnique }: Setting): fc.Arbitrary<readonly Operation[]> {
   const one = fc.record({
     kind: fc.constantFrom(...kinds),
@@ -159,6 +160,7 @@ function histories({ kinds, isUnique }: Setting): fc.Arbitrary<readonly Operatio
 }
 
 describe('random histories', () => {
+  const RUNS = cases(600);
   const { READ, WRITE, SWAP, ADD } = OPERATION;
   const settings: Readonly<Record<string, Setting>> = {
     'each value written once': { kinds: [READ, READ, WRITE, SWAP], isUnique: true },
@@ -174,14 +176,14 @@ describe('random histories', () => {
           counts[expected ? 'right' : 'wrong'] += 1;
           expect(checkRegister(history, 0).kind).toBe(expected ? 'linearizable' : 'violation');
         }),
-        { numRuns: 3_000, seed: 5 },
+        { numRuns: RUNS },
       );
-      expect(Math.min(counts.right, counts.wrong)).toBeGreaterThan(300);
+      expect(Math.min(counts.right, counts.wrong)).toBeGreaterThan(RUNS / 20);
     });
   }
 });
 
-/** A register that works, used by `clients` at once; one of twenty answers is lost. */
+/** Returns a history of a correct register with concurrent clients, in which one answer in twenty is lost. */
 function played(seed: number, operations: number, clients: number): Operation[] {
   const random = new SeededRandom(seed);
   const freeAt = new Array<number>(clients).fill(0);
@@ -206,9 +208,10 @@ function played(seed: number, operations: number, clients: number): Operation[] 
   return history;
 }
 
+// The bounds on the work are statistical, so these tests keep fixed seeds.
 describe('the work', () => {
   it('grows with the length of a history that holds, not with its unknown outcomes', () => {
-    for (let seed = 1; seed <= 20; seed += 1) {
+    for (let seed = 1; seed <= Math.min(20, cases(5)); seed += 1) {
       const verdict = checkRegister(played(seed, 2_000, 8), 0);
       expect(verdict.kind).toBe('linearizable');
       expect(verdict.work).toBeLessThan(100_000);
@@ -230,7 +233,7 @@ describe('the work', () => {
   });
 
   it('is bounded, and says so', () => {
-    // None of these sums is told, so that every order of them is to be tried before the wrong one is known.
+    // No addition reports its result, so the search must try every order before it can reject the read.
     const sums = Array.from({ length: 24 }, (_, at) => add(2 ** at, undefined, 0, 100));
     const verdict = checkRegister([...sums, read(-1, 200, 201)], 0, 10_000);
     expect(verdict.kind).toBe('undecided');

@@ -1,30 +1,31 @@
 /**
- * Is there one order of a register's operations, each between its start and its end, that explains every answer?
+ * Checks whether some order of a register's operations, each placed between its start and its end, explains every
+ * answer.
  *
- * The search is Wing and Gong's ("Testing and Verifying Concurrent Objects", 1993): take any operation that no other one
- * precedes, see whether its answer fits, go on with the rest, turn back at a dead end; with Lowe's improvements
- * ("Testing for linearizability", 2017): a configuration (which operations are done, what the register holds) is
- * entered once, and a history is cut by key first, since linearizability is local.
+ * The search is Wing and Gong's ("Testing and Verifying Concurrent Objects", 1993): take any operation that no other
+ * one precedes, check that its answer fits, continue with the rest, and backtrack at a dead end. It has Lowe's
+ * improvements ("Testing for linearizability", 2017): each configuration (the placed operations and the register's
+ * value) is entered once, and a history is first split by key, since linearizability is local.
  *
- * An operation whose answer never came may have taken effect at any time after its start, or never. Many of them make
- * the search exponential, therefore what can be known is found out first (`settle`): where each value is written by
- * one operation only, an unknown write whose value somebody saw did happen, before that one ended; and one whose value
- * nobody saw explains nothing that could not be explained without it.
+ * An operation without an answer may have taken effect at any time after its start, or never. Many of them make the
+ * search exponential, so `settle` first resolves as many as it can. If each value is written by only one operation, an
+ * unanswered write whose value was seen took effect before the observer ended, and a write whose value was never seen
+ * can be dropped.
  *
- * The work is bounded; "undecided" is a verdict of its own, and whoever asks counts it as a failure.
+ * The work is bounded. "undecided" is a verdict of its own, which callers count as a failure.
  */
 export const OPERATION = { READ: 0, WRITE: 1, SWAP: 2, ADD: 3 } as const;
 
 export interface Operation {
   /** One of {@link OPERATION}. SWAP is compare-and-set. */
   readonly kind: number;
-  /** What is written, or added. */
+  /** The value to write or to add. */
   readonly value: number;
-  /** What SWAP wants to find; it changes nothing otherwise. */
+  /** The value that SWAP expects. SWAP changes nothing if the register holds another value. */
   readonly expected: number;
-  /** What the register held just before, as the answer says; undefined when it does not. */
+  /** The register's previous value according to the answer, or undefined if the answer does not give it. */
   readonly seen: number | undefined;
-  /** Any clock: of two operations one of which ended before the other started, the earlier must come first. */
+  /** The start on any clock. An operation that ended before another one started must be ordered before it. */
   readonly startedAt: number;
   /** Infinity when the outcome is unknown. */
   readonly endedAt: number;
@@ -43,7 +44,7 @@ export type Verdict =
       /** The operation that cannot be placed, and the last ones placed before it in the longest order found. */
       readonly stuck: Operation;
       readonly before: readonly Operation[];
-      /** What the register held there. */
+      /** The register's value at that point. */
       readonly held: number;
     };
 
@@ -55,7 +56,10 @@ export function checkRegister(history: readonly Operation[], initial: number, wo
   return settled.kind === 'history' ? new Search(settled.operations, initial, workMax).run() : settled;
 }
 
-/** The first verdict that is not "linearizable", and its key; undefined when every key's history is. */
+/**
+ * Returns the first verdict that is not "linearizable" with its key, or undefined if the history of every key is
+ * linearizable.
+ */
 export function checkByKey(
   history: Iterable<KeyedOperation>,
   initial: number,
@@ -92,7 +96,7 @@ export function verdictWords(verdict: Verdict): string {
 
 type Settled = { readonly kind: 'history'; readonly operations: readonly Operation[] } | Verdict;
 
-/** Takes out what explains nothing, and bounds what must have happened. */
+/** Drops unanswered operations that explain nothing, and gives an end to those that must have taken effect. */
 function settle(history: readonly Operation[], initial: number): Settled {
   const operations = history.filter(
     ({ kind, endedAt, seen }) => kind !== OPERATION.READ || (isKnown(endedAt) && seen !== undefined),
@@ -105,7 +109,8 @@ function settle(history: readonly Operation[], initial: number): Settled {
   const see = (value: number, by: number) => {
     const maker = makers.get(value);
     if (maker === undefined) return;
-    // Seen again by one that ended earlier: what the maker itself has seen is bounded anew.
+    // If an observer that ended earlier saw the value too, the bound tightens and is passed on to the value that the
+    // writer saw.
     if (isSeen[maker] === 1 && ends[by]! >= ends[maker]!) return;
     isSeen[maker] = 1;
     ends[maker] = Math.min(ends[maker]!, ends[by]!);
@@ -128,7 +133,7 @@ function settle(history: readonly Operation[], initial: number): Settled {
   return { kind: 'history', operations: settled };
 }
 
-/** Which operation makes each value; undefined when that is not certain. */
+/** Maps each value to the operation that writes it. Returns undefined if that is ambiguous. */
 function makersOf(operations: readonly Operation[], initial: number): Map<number, number> | undefined {
   const makers = new Map<number, number>();
   for (const [at, { kind, value }] of operations.entries()) {
@@ -146,9 +151,9 @@ function isKnown(endedAt: number): boolean {
 const HEAD = 0;
 
 class Search {
-  /** Those with an end first, by their start; then those without. */
+  /** The answered operations in order of their start, followed by the unanswered ones. */
   readonly #operations: readonly Operation[];
-  /** How many have an end. */
+  /** The number of answered operations. */
   readonly #known: number;
   readonly #workMax: number;
   /** A ring of starts and ends by time, without those of placed operations. Start of operation n: 1 + 2 n, end: 2 + 2 n. */
@@ -156,15 +161,15 @@ class Search {
   readonly #previous: Int32Array;
   readonly #isPlaced: Uint8Array;
   readonly #entered = new Set<string>();
-  /** Placed operations in their order, and what the register held before each. */
+  /** The placed operations in order, with the register's value before each. */
   readonly #order: number[] = [];
   readonly #heldBefore: number[] = [];
   #held: number;
   #left: number;
-  /** All before it are placed. */
+  /** All operations below this index are placed. */
   #low = 0;
   #work = 0;
-  /** The longest order that came to a dead end, by its last ones. */
+  /** The last operations of the longest order that reached a dead end. */
   #best:
     | { readonly length: number; readonly last: readonly number[]; readonly held: number; stuck: number }
     | undefined;
@@ -184,7 +189,7 @@ class Search {
     this.#link();
   }
 
-  /** Of equal times starts come first: operations that touch count as concurrent. */
+  /** At equal times starts come before ends, so operations that touch count as concurrent. */
   #link(): void {
     const points: { readonly at: number; readonly node: number }[] = [];
     this.#operations.forEach(({ startedAt, endedAt }, index) => {
@@ -212,7 +217,7 @@ class Search {
         node = this.#place(index) ? this.#next[HEAD]! : this.#next[node]!;
         continue;
       }
-      // It ends here and is not placed: something placed earlier is in the wrong order.
+      // This operation ends here without being placed, so an earlier placement was wrong.
       this.#remember(index);
       const last = this.#order.pop();
       if (last === undefined) return this.#violation();
@@ -231,7 +236,7 @@ class Search {
     if (kind === OPERATION.WRITE) after = value;
     else if (kind === OPERATION.ADD) after = held + value;
     else if (kind === OPERATION.SWAP && held === expected) after = value;
-    // Without an end nothing asks for it, unless it changes something.
+    // An unanswered operation is worth placing only if it changes the register.
     if (index >= this.#known && after === held) return false;
     this.#isPlaced[index] = 1;
     const lowBefore = this.#low;
@@ -269,13 +274,16 @@ class Search {
     this.#previous[this.#next[node]!] = this.#previous[node]!;
   }
 
-  /** In the reverse order of taking, so that the neighbours are those of then. */
+  /** Must be called in the reverse order of removal, so that the node's links are still valid. */
   #untake(node: number): void {
     this.#next[this.#previous[node]!] = node;
     this.#previous[this.#next[node]!] = node;
   }
 
-  /** Exact: what is held, up to where all are placed, and which ones beyond. */
+  /**
+   * Returns an exact key of the search state: the register's value, the placed prefix, and the placed operations beyond
+   * it.
+   */
   #configuration(held: number): string {
     const low = this.#low;
     let key = `${held}:${low}`;

@@ -1,148 +1,73 @@
 /**
- * `npm run sim -- --suite kv --mutants`, also of ranges, sessions and interest: are the checkers and the faults of a suite sharp
- * enough to find a program that is wrong? Each mutation breaks one rule in a copy of the built program, and must be found
- * within so many seeds. Nothing in the product knows of it.
+ * Plays mutants, to show that the faults and checkers of a suite find a product that is wrong. Each mutant breaks one rule
+ * in an in-memory copy of the source (bundle.ts), so the product contains no hooks for it.
  */
-import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { fileURLToPath, pathToFileURL } from 'node:url';
-import { ROUTE_MUTATIONS } from './interest/mutations.js';
-import type * as InterestScenarios from './interest/scenarios.js';
-import type { Outcome } from './played.js';
-import { MUTATIONS, type Mutation } from './raft/mutations.js';
-import type * as Scenarios from './raft/scenarios.js';
-import { STORE_MUTATIONS } from './ranges/mutations.js';
-import type * as RangeScenarios from './ranges/scenarios.js';
-import { SESSION_MUTATIONS } from './sessions/mutations.js';
-import type * as SessionScenarios from './sessions/scenarios.js';
+import { loadSuite } from './bundle.js';
+import { ESCAPES } from './escapes.js';
+import { MUTATIONS as INTEREST } from './interest/mutations.js';
+import type { Mutation } from './mutation.js';
+import { flagsOf, type Playable, playRun, type Run } from './playable.js';
+import { MUTATIONS as KV } from './raft/mutations.js';
+import { MUTATIONS as RANGES } from './ranges/mutations.js';
+import { MUTATIONS as SESSIONS } from './sessions/mutations.js';
 
-const BUILT = fileURLToPath(new URL('../..', import.meta.url));
-const COPIES = join(BUILT, 'mutants');
+/** A search alternates between a mutant's own scenario and the `chaos` scenario of its suite. */
+const SUITES: Readonly<Record<string, { readonly mutations: readonly Mutation[]; readonly chaos: string }>> =
+  {
+    kv: { mutations: KV, chaos: 'chaos' },
+    ranges: { mutations: RANGES, chaos: 'range-chaos' },
+    sessions: { mutations: SESSIONS, chaos: 'session-squall' },
+    interest: { mutations: INTEREST, chaos: 'interest-chaos' },
+  };
 
-type Play = (scenario: string, seed: number) => Outcome;
+export const MUTABLE_SUITES = Object.keys(SUITES);
+export const SEARCH_SEEDS = 200;
 
-interface Mutable {
-  readonly mutations: readonly Mutation[];
-  /** Folders that are copied: those with the edits, and all that import from them. */
-  readonly folders: readonly string[];
-  /** The scenario that every mutation is looked for in besides its own. */
-  readonly chaos: string;
-  /** Loads the suite as it is below `root`. */
-  readonly load: (root: string) => Promise<Play>;
-}
+export const mutationsOf = (suite: string) => SUITES[suite]!.mutations;
 
-const load = <Module>(root: string, file: string): Promise<Module> =>
-  import(pathToFileURL(join(root, 'test/sim', file)).href) as Promise<Module>;
-const named = <Scenario extends { readonly name: string }>(all: readonly Scenario[], name: string) =>
-  all.find(one => one.name === name)!;
-
-const SUITES: Readonly<Record<string, Mutable>> = {
-  kv: {
-    mutations: MUTATIONS,
-    folders: ['test/sim/raft', 'src/kv/raft'],
-    chaos: 'chaos',
-    load: async root => {
-      const { KV_SCENARIOS, playKv } = await load<typeof Scenarios>(root, 'raft/scenarios.js');
-      return (name, seed) => playKv(named(KV_SCENARIOS, name), { seed });
-    },
-  },
-  ranges: {
-    mutations: STORE_MUTATIONS,
-    folders: ['test/sim/ranges', 'src/kv'],
-    chaos: 'range-chaos',
-    load: async root => {
-      const { RANGE_SCENARIOS, playRanges } = await load<typeof RangeScenarios>(root, 'ranges/scenarios.js');
-      return (name, seed) => playRanges(named(RANGE_SCENARIOS, name), { seed });
-    },
-  },
-  sessions: {
-    mutations: SESSION_MUTATIONS,
-    folders: [
-      'test/sim/sessions',
-      'test/sim/ranges',
-      'src/kv',
-      'src/inbox',
-      'src/retain',
-      'src/mqtt',
-      'src/node/stores',
-    ],
-    chaos: 'session-squall',
-    load: async root => {
-      const file = 'sessions/scenarios.js';
-      const { SESSION_SCENARIOS, playSessions } = await load<typeof SessionScenarios>(root, file);
-      return (name, seed) => playSessions(named(SESSION_SCENARIOS, name), { seed });
-    },
-  },
-  interest: {
-    mutations: ROUTE_MUTATIONS,
-    folders: ['test/sim/interest', 'src/routes', 'src/mqtt'],
-    chaos: 'interest-chaos',
-    load: async root => {
-      const file = 'interest/scenarios.js';
-      const { INTEREST_SCENARIOS, playInterest } = await load<typeof InterestScenarios>(root, file);
-      return (name, seed) => playInterest(named(INTEREST_SCENARIOS, name), { seed });
-    },
-  },
-};
-
-export interface Finding {
-  /** Undefined when no seed found it. */
-  readonly scenario: string | undefined;
-  readonly seed: number;
+export interface Finding extends Run {
   readonly failure: string;
+  /** False if the mutant's recorded run missed it, and a search found this one. */
+  readonly isRecorded: boolean;
 }
 
-/** A copy of all that plays a part, with the edits; everything else is linked. */
-function write(mutation: Mutation, folders: readonly string[]): string {
-  const root = join(COPIES, mutation.name);
-  rmSync(root, { recursive: true, force: true });
-  for (const folder of ['src', 'test']) copy(folder, root, folders);
-  for (const { file, from, to } of mutation.edits) {
-    const path = join(root, `${file}.js`);
-    const text = readFileSync(path, 'utf8');
-    const parts = text.split(from);
-    if (parts.length !== 2)
-      throw new Error(`${mutation.name}: "${from}" stands ${parts.length - 1} times in ${file}`);
-    writeFileSync(path, parts.join(to));
+const unmutated = new Map<string, readonly Playable[]>();
+/** The flags of the runs that are known to hold without a mutation. Many mutants are caught by the same run. */
+const holding = new Set<string>();
+
+/** A run that also fails without the mutation does not count as catching the mutant. */
+async function mustHoldUnmutated(suite: string, run: Run): Promise<void> {
+  const flags = flagsOf(suite, run);
+  if (holding.has(flags)) return;
+  if (!unmutated.has(suite)) unmutated.set(suite, await loadSuite(suite));
+  const { failure } = playRun(unmutated.get(suite)!, run);
+  if (failure !== undefined)
+    throw new Error(`a run fails without any mutation: ${failure}\nreplay: npm run sim -- ${flags}`);
+  holding.add(flags);
+}
+
+/** Plays the mutant's recorded run, and then the seeds 1 to `seedsMax`, until a run fails. Returns undefined if none does. */
+export async function catchMutant(
+  suite: string,
+  { scenario, caught, edits }: Mutation,
+  seedsMax = SEARCH_SEEDS,
+): Promise<Finding | undefined> {
+  const mutated = await loadSuite(suite, edits);
+  const runs = caught === undefined ? [] : [{ scenario: caught[0], seed: caught[1], isRecorded: true }];
+  for (let seed = 1; seed <= seedsMax; seed += 1)
+    runs.push({ scenario: seed % 2 === 1 ? scenario : SUITES[suite]!.chaos, seed, isRecorded: false });
+  for (const run of runs) {
+    const { failure } = playRun(mutated, run);
+    if (failure === undefined) continue;
+    if (failure.startsWith('ReferenceError'))
+      throw new Error(`the edit no longer fits the source: ${failure}`);
+    await mustHoldUnmutated(suite, run);
+    return { ...run, failure };
   }
-  return root;
+  return undefined;
 }
 
-function copy(folder: string, root: string, folders: readonly string[]): void {
-  mkdirSync(join(root, folder), { recursive: true });
-  const isCopied = (path: string) => folders.some(one => path.startsWith(`${one}/`));
-  for (const entry of readdirSync(join(BUILT, folder), { withFileTypes: true })) {
-    const path = `${folder}/${entry.name}`;
-    if (entry.isDirectory() && (isCopied(`${path}/`) || folders.some(one => one.startsWith(`${path}/`))))
-      copy(path, root, folders);
-    else if (isCopied(path)) cpSync(join(BUILT, path), join(root, path));
-    else symlinkSync(join(BUILT, path), join(root, path));
-  }
-}
-
-/** Plays the mutation's own scenario and chaos by turns until one fails. */
-async function hunt(mutation: Mutation, suite: Mutable, seedsMax: number): Promise<Finding> {
-  const root = write(mutation, suite.folders);
-  try {
-    const play = await suite.load(root);
-    for (let seed = 1; seed <= seedsMax; seed += 1) {
-      const scenario = seed % 2 === 1 ? (mutation.scenario ?? suite.chaos) : suite.chaos;
-      const { failure } = play(scenario, seed);
-      if (failure === undefined) continue;
-      // What fails without the mutation as well is a finding, but none of this.
-      const unbroken = await suite.load(BUILT);
-      const found = unbroken(scenario, seed).failure;
-      if (found !== undefined)
-        throw new Error(`${scenario} fails at seed ${seed} without any mutation: ${found}`);
-      return { scenario, seed, failure };
-    }
-    return { scenario: undefined, seed: seedsMax, failure: '' };
-  } finally {
-    rmSync(root, { recursive: true, force: true });
-  }
-}
-
-/** The checker's name: the first words of what it says. */
+/** Derives the checker's name from the first words of a failure. */
 function checkerOf(failure: string): string {
   const assertion = /AssertionError: (.*)/.exec(failure);
   if (assertion !== null) return `assertion: ${assertion[1]}`;
@@ -152,19 +77,41 @@ function checkerOf(failure: string): string {
   return first!.startsWith('the history') ? 'linearizability' : first!.slice(0, 60);
 }
 
-/** Prints the table; gives how many were not found. */
-export async function huntAll(suite: string, seedsMax: number, names: readonly string[]): Promise<number> {
-  const mutable = SUITES[suite] ?? SUITES.kv!;
-  const chosen = mutable.mutations.filter(({ name }) => names.length === 0 || names.includes(name));
-  let missed = 0;
-  process.stdout.write('| variant | what it does | caught by | in | at seed |\n|---|---|---|---|---|\n');
-  for (const mutation of chosen) {
-    const { scenario, seed, failure } = await hunt(mutation, mutable, seedsMax);
-    if (scenario === undefined) missed += 1;
-    const how =
-      scenario === undefined ? `**not caught** | | ${seed}` : `${checkerOf(failure)} | ${scenario} | ${seed}`;
-    process.stdout.write(`| ${mutation.name} | ${mutation.about} | ${how} |\n`);
+/**
+ * Plays the named mutants, or all if `names` is empty, and prints a table. A mutant that is known to escape is searched for
+ * only if it is named. Returns the number of mutants that were played and not caught.
+ */
+export async function printMutants(
+  suite: string,
+  seedsMax: number,
+  names: readonly string[],
+): Promise<number> {
+  const all = mutationsOf(suite);
+  const unknown = names.filter(name => !all.some(one => one.name === name));
+  if (unknown.length > 0) {
+    process.stderr.write(`error: the suite ${suite} has no mutant called ${unknown.join(' or ')}\n`);
+    return unknown.length;
   }
-  process.stdout.write(`${chosen.length - missed} of ${chosen.length} caught\n`);
-  return missed;
+  const chosen = all.filter(({ name }) => names.length === 0 || names.includes(name));
+  let [played, caught] = [0, 0];
+  process.stdout.write('| mutant | what it does | caught by | scenario | seed |\n|---|---|---|---|---|\n');
+  for (const mutation of chosen) {
+    const { name, about } = mutation;
+    const row = (cells: string) => process.stdout.write(`| ${name} | ${about} | ${cells} |\n`);
+    if (names.length === 0 && mutation.caught === undefined && ESCAPES[name] !== undefined) {
+      row(`not played; see ${ESCAPES[name].test} | |`);
+      continue;
+    }
+    const finding = await catchMutant(suite, mutation, seedsMax);
+    played += 1;
+    if (finding === undefined) {
+      row('**not caught** | |');
+      continue;
+    }
+    caught += 1;
+    const { failure, scenario, seed, isRecorded } = finding;
+    row(`${checkerOf(failure)} | ${scenario} | ${seed}${isRecorded ? '' : ' (not the recorded run)'}`);
+  }
+  process.stdout.write(`${caught} of ${played} caught\n`);
+  return played - caught;
 }

@@ -7,7 +7,7 @@ import type { SeededRandom } from './random.js';
 import { Stream } from './stream.js';
 import type { World } from './world.js';
 
-/** What a packet costs beside its own bytes: IPv4 and UDP. */
+/** The size of the IPv4 and UDP headers. */
 const DATAGRAM_HEADER_BYTES = 28;
 
 export interface LinkSettings {
@@ -15,7 +15,7 @@ export interface LinkSettings {
   readonly delayMs: number;
   /** Added to the delay: uniform in [0, jitterMs), which also reorders. */
   readonly jitterMs: number;
-  /** Probabilities of a datagram, or of a segment of a stream, which is sent again then. */
+  /** The probability of losing a datagram, or a segment of a stream, which is then retransmitted. */
   readonly loss: number;
   readonly doubled: number;
   /** Probability of an extra delay of up to `STRAGGLE_MS`. */
@@ -36,7 +36,7 @@ export type Nodes = 'all' | ReadonlySet<number>;
 export interface LinkRule {
   readonly from: Nodes;
   readonly to: Nodes;
-  /** Both paths when not said. */
+  /** The rule applies to both paths if this is absent. */
   readonly path?: Path;
   readonly isCut?: boolean;
   /** Cut for `downMs`, then not for `upMs`, and so on. */
@@ -51,13 +51,13 @@ interface Flight {
   readonly bytes: number;
 }
 
-/** Of datagrams. */
+/** Counters of datagrams. */
 export interface NetworkCounters {
   datagrams: number;
   lost: number;
   doubled: number;
   blocked: number;
-  /** Arrived where nobody read them. */
+  /** Packets that arrived where no process could read them. */
   unread: number;
 }
 
@@ -78,7 +78,7 @@ export class Network implements Actor {
   readonly #byAddress = new Map<Address, SimNode>();
   readonly #rules = new Set<LinkRule>();
   readonly #streams = new Map<number, Stream>();
-  /** Group of each node while the network is cut into parts; undefined when it is whole. */
+  /** The group of each node while the network is partitioned, or undefined otherwise. */
   #groups: Int32Array | undefined;
 
   constructor(world: World) {
@@ -98,7 +98,7 @@ export class Network implements Actor {
     return this.#byAddress.get(address);
   }
 
-  /** Cuts the network into parts; nodes that are in none of them form one more. */
+  /** Partitions the network. Nodes that are in none of the parts form a part of their own. */
   partition(parts: readonly (readonly SimNode[])[]): void {
     const groups = new Int32Array(this.nodes.length);
     parts.forEach((part, at) => {
@@ -112,7 +112,7 @@ export class Network implements Actor {
     );
   }
 
-  /** Returns what takes the rule away again. */
+  /** Returns a function that removes the rule. */
   addRule(rule: LinkRule, words: string): () => void {
     this.#rules.add(rule);
     this.world.trace.note('event', 'network', words);
@@ -121,7 +121,7 @@ export class Network implements Actor {
     };
   }
 
-  /** No parts, no rules, the given settings everywhere. */
+  /** Removes all partitions and rules, and applies `settings` to every link. */
   heal(settings: LinkSettings = LAN): void {
     this.#groups = undefined;
     this.#rules.clear();
@@ -147,7 +147,7 @@ export class Network implements Actor {
     return settings;
   }
 
-  /** One way, from now: the wait for the line, the bytes on it, the link, its jitter. */
+  /** Returns the one-way time of a packet sent now: queueing, transmission, link delay and jitter. */
   transitMs(from: SimNode, settings: LinkSettings, bytes: number): number {
     const nowMs = this.world.nowMs;
     const leavesMs = (from.egressFreeMs > nowMs ? from.egressFreeMs : nowMs) + bytes / EGRESS_BYTES_PER_MS;
@@ -157,7 +157,7 @@ export class Network implements Actor {
     return transitMs;
   }
 
-  /** `bytes`: of the packet, headers of UDP and IP excluded. */
+  /** `bytes` is the size of the packet without UDP and IP headers. */
   send(from: SimNode, to: Address, path: Path, payload: unknown, bytes: number): void {
     const target = this.#byAddress.get(to);
     if (this.isTraced)
@@ -218,7 +218,7 @@ export class Network implements Actor {
     }
     const key = from.index * 65_536 + to.index;
     let stream = this.#streams.get(key);
-    if (stream?.life !== from.life) {
+    if (stream?.incarnation !== from.incarnation) {
       stream = new Stream(this, from, to);
       this.#streams.set(key, stream);
     }

@@ -3,19 +3,19 @@ import type { Address, Path } from '../../src/underlay/message.js';
 import type { Actor } from './event-queue.js';
 import type { World } from './world.js';
 
-/** A program in the simulation. It is called one thing at a time and schedules itself by `nextWakeMs`. */
+/** A program in the simulation. Calls into it never overlap, and it schedules its own wake-ups through `nextWakeMs`. */
 export interface Process {
   receive(payload: unknown, from: Address, path: Path): void;
   unreachable(to: Address, path: Path): void;
   wake(): void;
-  /** On the node's monotonic clock; Infinity for never. */
+  /** Returns the next wake-up on the node's monotonic clock, or Infinity for none. */
   nextWakeMs(): number;
 }
 
 /** Wall clock of the world's beginning: Friday, 2 January 2026, noon UTC. */
 const EPOCH_MS = Date.UTC(2026, 0, 2, 12);
 
-/** What the kernel keeps for a process that does not read: about Linux's default socket buffers. */
+/** The kernel buffers this many bytes for a process that does not read. The values are close to Linux's defaults. */
 const HELD_DATAGRAM_BYTES_MAX = 212_992;
 const HELD_STREAM_BYTES_MAX = 1_048_576;
 
@@ -24,12 +24,12 @@ const TIMER_LATE_MS = 0.05;
 
 export class NodeClock implements Clock {
   readonly #world: World;
-  /** Added to the wall clock; a change is a jump. */
+  /** An offset of the wall clock. Changing it makes the clock jump. */
   skewMs = 0;
   readonly #rate: number;
   readonly #startMs: number;
 
-  /** `driftPpm`: microseconds that it gains in each second. */
+  /** `driftPpm` is the number of microseconds that the clock gains in each second. */
   constructor(world: World, startMs: number, skewMs: number, driftPpm: number) {
     this.#world = world;
     this.#startMs = startMs;
@@ -45,7 +45,7 @@ export class NodeClock implements Clock {
     return this.#startMs + this.#world.nowMs * this.#rate;
   }
 
-  /** When the monotonic clock will show it, in the world's time. */
+  /** Converts a reading of the monotonic clock to the world's time. */
   worldMs(monotonicMs: number): number {
     return (monotonicMs - this.#startMs) / this.#rate;
   }
@@ -57,19 +57,19 @@ interface Held {
   readonly path: Path;
 }
 
-/** An address in the network, at which processes live one after another. */
+/** An address in the network, at which one process runs at a time. */
 export class SimNode implements Actor {
   readonly index: number;
   readonly label: string;
   readonly address: Address;
   clock: NodeClock;
-  /** One more with each process that starts here; connections belong to one life. */
-  life = 0;
+  /** Counts the processes that have started here. A connection belongs to one incarnation. */
+  incarnation = 0;
   isPaused = false;
-  /** Headers of IP, UDP and TCP included. */
+  /** The bytes sent, including IP, UDP and TCP headers. */
   bytesSent = 0;
   packetsSent = 0;
-  /** When the line is free for the next byte to leave. */
+  /** The time at which the node's network interface can send the next byte. */
   egressFreeMs = 0;
   readonly #world: World;
   #process: Process | undefined;
@@ -90,13 +90,13 @@ export class SimNode implements Actor {
     return this.#process !== undefined;
   }
 
-  /** Up and not paused. */
+  /** True if a process is running and not paused. */
   get isResponsive(): boolean {
     return this.#process !== undefined && !this.isPaused;
   }
 
   start(process: Process): void {
-    this.life += 1;
+    this.incarnation += 1;
     this.#process = process;
     this.isPaused = false;
     this.settle();
@@ -108,12 +108,12 @@ export class SimNode implements Actor {
     this.#forget();
   }
 
-  /** SIGSTOP: what comes waits in the kernel as long as there is room, and timers fire late. */
+  /** Simulates SIGSTOP: incoming packets wait in the kernel while its buffer has space, and timers fire late. */
   pause(): void {
     this.isPaused = true;
   }
 
-  /** SIGCONT. */
+  /** Simulates SIGCONT. */
   resume(): void {
     if (!this.isPaused) return;
     this.isPaused = false;
@@ -126,7 +126,7 @@ export class SimNode implements Actor {
     this.settle();
   }
 
-  /** False when nobody lives here or the process does not read and its buffer is full. */
+  /** Delivers a packet. Returns false if no process runs here, or if the process is paused and its buffer is full. */
   arrive(payload: unknown, bytes: number, from: Address, path: Path): boolean {
     if (this.#process === undefined) return false;
     if (!this.isPaused) {
@@ -142,13 +142,13 @@ export class SimNode implements Actor {
   }
 
   unreachable(to: Address, path: Path): void {
-    // A paused process would hear of it on resuming; a hint that is lost does no harm.
+    // A real process would get this hint on resuming, but losing a hint does no harm.
     if (!this.isResponsive) return;
     this.#process?.unreachable(to, path);
     this.settle();
   }
 
-  /** Plans the wake-up that the process wants; to be called when something outside has moved it. */
+  /** Schedules the wake-up that the process wants. Call it after an outside call may have changed that time. */
   settle(): void {
     if (this.#process === undefined) return;
     const wantedMs = this.clock.worldMs(this.#process.nextWakeMs()) + TIMER_LATE_MS;

@@ -3,13 +3,13 @@ import type { World } from './world.js';
 
 export interface Outcome {
   readonly figures: readonly Figure[];
-  /** Why it failed, in words; undefined when all holds. */
+  /** The reason for the failure, or undefined if all checks held. */
   readonly failure: string | undefined;
   readonly trace: () => readonly string[];
   readonly virtualMs: number;
 }
 
-/** Plays a story to its end or its first failure, be it of a checker or an assertion in the product. */
+/** Plays a scenario to its end, or until a checker or an assertion in the product fails. */
 export function played(time: World, live: () => readonly Figure[]): Outcome {
   const outcome = (figures: readonly Figure[], failure: string | undefined): Outcome => ({
     figures,

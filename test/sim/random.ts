@@ -1,6 +1,6 @@
 import type { Random } from '../../src/base/env.js';
 
-/** A stream of numbers that its seed decides. Streams forked from one seed under different names are independent. */
+/** A stream of random numbers that depends only on its seed. Streams forked under different names are independent. */
 export class SeededRandom implements Random {
   #a: number;
   #b: number;
@@ -14,14 +14,17 @@ export class SeededRandom implements Random {
     for (let turn = 0; turn < 12; turn += 1) this.u32();
   }
 
-  /** A stream of its own: what one part of the world draws does not move what another one gets. */
+  /** Returns an independent stream, so that the draws of one part of the world do not affect those of another. */
   fork(name: string): SeededRandom {
     let hash = this.#a ^ Math.imul(this.#b, 3) ^ Math.imul(this.#c, 5);
     for (let at = 0; at < name.length; at += 1) hash = mix(hash ^ name.charCodeAt(at));
     return new SeededRandom(hash >>> 0);
   }
 
-  /** Three words of state stirred by a counter (the "small fast counting" family): long period, cheap in JavaScript. */
+  /**
+   * Uses the "small fast counting" generator (three words of state and a counter): it has a long period and is cheap in
+   * JavaScript.
+   */
   u32(): number {
     const sum = (this.#a + this.#b + this.#counter) | 0;
     this.#counter = (this.#counter + 1) | 0;
@@ -31,7 +34,7 @@ export class SeededRandom implements Random {
     return sum >>> 0;
   }
 
-  /** In [0, 1). */
+  /** Returns a number in [0, 1). */
   fraction(): number {
     return this.u32() / 2 ** 32;
   }
@@ -53,7 +56,7 @@ export class SeededRandom implements Random {
     return from[this.below(from.length)]!;
   }
 
-  /** `count` different ones, or all where there are fewer, in random order. */
+  /** Returns `count` distinct items in random order, or all items if there are fewer. */
   sample<T>(from: readonly T[], count: number): T[] {
     const all = [...from];
     const taken = Math.min(count, all.length);

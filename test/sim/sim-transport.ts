@@ -3,7 +3,9 @@ import { STREAM_PACKET_BYTES_MAX, type Transport, type TransportSink } from '../
 import type { Network } from './network.js';
 import type { Process, SimNode } from './node.js';
 
-/** The simulated network as the transport of bytes that the real sockets are; it lives at a node as a process does. */
+/**
+ * Offers the simulated network through the `Transport` interface of the real sockets. It runs on a node as a process.
+ */
 export class SimTransport implements Transport, Process {
   readonly #network: Network;
   readonly #node: SimNode;
@@ -23,7 +25,7 @@ export class SimTransport implements Transport, Process {
       this.#network.world.after(0, () => this.#node.unreachable(to, path));
       return;
     }
-    // The sender may write into its buffer again.
+    // The bytes are copied, because the sender may reuse its buffer.
     this.#network.send(this.#node, to, path, bytes.slice(), bytes.length);
   }
 

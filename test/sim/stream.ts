@@ -2,15 +2,15 @@ import type { Actor } from './event-queue.js';
 import type { Network } from './network.js';
 import type { SimNode } from './node.js';
 
-/** IPv4 and TCP with timestamps; a pure acknowledgement is this and nothing else. */
+/** The size of the IPv4 and TCP headers with timestamps, which is also the size of a pure acknowledgement. */
 const SEGMENT_HEADER_BYTES = 52;
 const SEGMENT_BYTES = 1_400;
-/** SYN, SYN-ACK and ACK with their options; what the sender sends of it, and what the receiver does. */
+/** The bytes of SYN, SYN-ACK and ACK with their options, split by the side that sends them. */
 const HANDSHAKE_BYTES_SENT = 112;
 const HANDSHAKE_BYTES_ANSWERED = 60;
 /** The driver's own length prefix. */
 const FRAME_HEADER_BYTES = 4;
-/** The receiving driver says how many frames it took, and the sender's kernel acknowledges that. */
+/** The receiving driver reports how many frames it took, and the sender's kernel acknowledges that report. */
 const TAKEN_BYTES = SEGMENT_HEADER_BYTES + 4;
 
 /** Linux's least retransmission timeout, and the first one of a SYN. */
@@ -18,11 +18,11 @@ const RETRANSMIT_MS = 200;
 const RETRANSMIT_MS_MAX = 3_200;
 const CONNECT_RETRY_MS = 1_000;
 
-/** The driver gives up and tells `unreachable`, as `src/underlay/io/stream-link.ts` does, whose limits these are. */
+/** At these limits the driver gives up and reports `unreachable`. They are those of underlay/io/stream-link.ts. */
 const CONNECT_TIMEOUT_MS = 5_000;
 const ACKNOWLEDGE_TIMEOUT_MS = 10_000;
 const WAITING_BYTES_MAX = 4_194_304;
-/** A connection on which nothing was sent for so long was closed; the next packet pays for a new one. */
+/** A connection that is idle for this long is closed, and the next packet pays for a new handshake. */
 const IDLE_MS = 15_000;
 
 const TRY = 0;
@@ -33,25 +33,25 @@ const CHECK = 3;
 interface Frame {
   readonly payload: unknown;
   readonly bytes: number;
-  /** Life of the receiver and number of the connection that it travels on. */
-  readonly toLife: number;
+  /** The receiver's incarnation and the number of the connection that carries the frame. */
+  readonly toIncarnation: number;
   readonly connection: number;
 }
 
-/** The connection that one life of a node keeps to another node: packets in order, or a reset. */
+/** The connection from one incarnation of a node to another node. It delivers packets in order, or is reset. */
 export class Stream implements Actor {
-  readonly life: number;
+  readonly incarnation: number;
   readonly #network: Network;
   readonly #from: SimNode;
   readonly #to: SimNode;
   #waiting: { readonly payload: unknown; readonly bytes: number }[] = [];
   #waitingBytes = 0;
-  /** Life of the receiver that accepted; 0 while there is no connection. */
-  #toLife = 0;
+  /** The incarnation of the receiver that accepted the connection, or 0 while there is no connection. */
+  #toIncarnation = 0;
   #connection = 0;
   #isTrying = false;
   #troubleSinceMs = -1;
-  /** A check is planned whether the other side answers again. */
+  /** True while a check is scheduled of whether the receiver answers again. */
   #isUnanswered = false;
   #retryMs = 0;
   #lastArrivalMs = 0;
@@ -61,7 +61,7 @@ export class Stream implements Actor {
     this.#network = network;
     this.#from = from;
     this.#to = to;
-    this.life = from.life;
+    this.incarnation = from.incarnation;
   }
 
   send(payload: unknown, bytes: number): void {
@@ -76,7 +76,7 @@ export class Stream implements Actor {
 
   happen(what: number, payload: unknown): void {
     if (what === ARRIVE) this.#arrive(payload as Frame);
-    else if (this.life !== this.#from.life || !this.#from.isUp) this.#drop();
+    else if (this.incarnation !== this.#from.incarnation || !this.#from.isUp) this.#drop();
     else if (what === TRY) {
       this.#isTrying = false;
       this.#try();
@@ -95,11 +95,11 @@ export class Stream implements Actor {
     this.#network.world.plan(this.#nowMs + delayMs, this, TRY, undefined);
   }
 
-  /** Goes on while the sending process is paused, too: what it wrote before is with the kernel. */
+  /** Continues while the sending process is paused, because the kernel already has the bytes. */
   #try(): void {
     if (this.#waiting.length === 0) return;
-    if (this.#toLife !== 0 && this.#nowMs - this.#lastSentMs > IDLE_MS) this.#toLife = 0;
-    if (this.#toLife === 0) this.#connect();
+    if (this.#toIncarnation !== 0 && this.#nowMs - this.#lastSentMs > IDLE_MS) this.#toIncarnation = 0;
+    if (this.#toIncarnation === 0) this.#connect();
     else this.#pump();
   }
 
@@ -126,19 +126,19 @@ export class Stream implements Actor {
       network.world.plan(this.#nowMs + roundTripMs, this, RESET, this.#connection);
       return;
     }
-    this.#toLife = this.#to.life;
+    this.#toIncarnation = this.#to.incarnation;
     this.#lastSentMs = this.#nowMs + roundTripMs;
     this.#planTry(roundTripMs);
   }
 
-  /** Nothing gets through: tries again later, or gives up when that has lasted too long. */
+  /** Handles a blocked link: retries later, or resets the connection after `timeoutMs`. */
   #suffer(firstRetryMs: number, timeoutMs: number): void {
     if (this.#troubleSinceMs < 0) {
       this.#troubleSinceMs = this.#nowMs;
       this.#retryMs = firstRetryMs;
     }
     const leftMs = this.#troubleSinceMs + timeoutMs - this.#nowMs;
-    // Sums of fractions: what is left may be too little to move the time at all.
+    // Rounding can leave a remainder that is too small to advance the time.
     if (leftMs < 0.1) return this.#reset();
     this.#planTry(this.#retryMs < leftMs ? this.#retryMs : leftMs);
     this.#retryMs = Math.min(2 * this.#retryMs, Math.max(firstRetryMs, RETRANSMIT_MS_MAX));
@@ -164,7 +164,12 @@ export class Stream implements Actor {
       this.#from.packetsSent += segments + 1;
       this.#to.bytesSent += Math.floor(segments / 2) * SEGMENT_HEADER_BYTES + TAKEN_BYTES;
       this.#to.packetsSent += Math.floor(segments / 2) + 1;
-      const frame: Frame = { payload, bytes, toLife: this.#toLife, connection: this.#connection };
+      const frame: Frame = {
+        payload,
+        bytes,
+        toIncarnation: this.#toIncarnation,
+        connection: this.#connection,
+      };
       network.world.plan(this.#lastArrivalMs, this, ARRIVE, frame);
     }
     this.#lastSentMs = this.#nowMs;
@@ -172,7 +177,7 @@ export class Stream implements Actor {
     this.#waitingBytes = 0;
   }
 
-  /** How much later a packet comes because segments of it were lost and sent again. */
+  /** Returns the extra delay of a packet whose segments are lost and retransmitted. */
   #repeatMs(segments: number, loss: number): number {
     let worst = 0;
     if (loss > 0) {
@@ -189,8 +194,9 @@ export class Stream implements Actor {
     return worst;
   }
 
-  #arrive({ payload, bytes, toLife, connection }: Frame): void {
-    const isTaken = this.#to.life === toLife && this.#to.arrive(payload, bytes, this.#from.address, 'stream');
+  #arrive({ payload, bytes, toIncarnation, connection }: Frame): void {
+    const isTaken =
+      this.#to.incarnation === toIncarnation && this.#to.arrive(payload, bytes, this.#from.address, 'stream');
     if (isTaken && this.#to.isPaused && connection === this.#connection) this.#planCheck();
     if (isTaken) return;
     this.#network.counters.unread += 1;
@@ -200,7 +206,10 @@ export class Stream implements Actor {
     this.#network.world.plan(this.#nowMs + backMs, this, RESET, connection);
   }
 
-  /** Packets get there, but nothing says so: the way back is cut, or the process is stopped. */
+  /**
+   * Schedules a time-out for packets that arrive but are not acknowledged, because the way back is cut or the receiver
+   * is paused.
+   */
   #planCheck(): void {
     if (this.#isUnanswered) return;
     this.#isUnanswered = true;
@@ -219,7 +228,7 @@ export class Stream implements Actor {
   }
 
   #drop(): void {
-    this.#toLife = 0;
+    this.#toIncarnation = 0;
     this.#connection += 1;
     this.#troubleSinceMs = -1;
     this.#isUnanswered = false;
@@ -228,6 +237,6 @@ export class Stream implements Actor {
   }
 
   #tell(): void {
-    if (this.life === this.#from.life) this.#from.unreachable(this.#to.address, 'stream');
+    if (this.incarnation === this.#from.incarnation) this.#from.unreachable(this.#to.address, 'stream');
   }
 }

@@ -1,4 +1,4 @@
-/** One thing that happened; written as text only when somebody reads it. */
+/** One event of a trace. It is formatted only when the trace is read. */
 interface Entry {
   readonly order: number;
   readonly atMs: number;
@@ -7,17 +7,17 @@ interface Entry {
   readonly about: unknown;
 }
 
-/** `packet`: one of very many; `event`: what people ask about. They are kept apart, so that packets push out no event. */
+/** Packets and events are kept in separate rings, so that the many packets do not push out the rarer events. */
 export type Loudness = 'packet' | 'event';
 
 const PACKETS_KEPT = 400;
 const EVENTS_KEPT = 600;
 
-/** The last things that happened in a world, bounded; printed when a checker fails. */
+/** A bounded record of the most recent events in a world, which is printed when a checker fails. */
 export class Trace {
-  /** How what an entry is about reads; the suites set it for their own packets. */
+  /** Formats the subject of an entry. Each suite sets it for its own packets. */
   format: (about: unknown) => string = String;
-  /** Given every line as it happens (`--trace`). */
+  /** Receives every line as it happens (`--trace`). */
   follow: ((line: string) => void) | undefined;
   readonly #now: () => number;
   readonly #packets: Entry[] = [];
@@ -33,7 +33,7 @@ export class Trace {
     this.#order += 1;
     const ring = loudness === 'packet' ? this.#packets : this.#events;
     const max = loudness === 'packet' ? PACKETS_KEPT : EVENTS_KEPT;
-    // Cutting half off now and then is cheaper than shifting each time.
+    // Dropping half of the ring now and then is cheaper than shifting it for each entry.
     if (ring.length >= 2 * max) ring.splice(0, max);
     ring.push(entry);
     this.follow?.(this.#line(entry));

@@ -7,7 +7,7 @@ import { NodeClock, type Process, type SimNode } from './node.js';
 import { SeededRandom } from './random.js';
 import { World } from './world.js';
 
-/** Says a number to everybody at intervals, by both paths, and writes down what it hears. */
+/** Sends a number to all nodes at intervals, on both paths, and records what it receives. */
 class Talker implements Process {
   readonly heard: {
     readonly atMs: number;
@@ -80,7 +80,7 @@ describe('EventQueue', () => {
         const fired: { readonly time: number; readonly order: number }[] = [];
         times.forEach((time, order) => {
           queue.add(time, { happen: what => fired.push({ time, order: what }) }, order, undefined);
-          // Taking some out in between moves slots to the free list and back.
+          // Firing some events in between moves slots to the free list and back.
           if (order % 5 === 4 && queue.firstMs === 0) queue.fire();
         });
         const early = fired.length;
@@ -118,7 +118,7 @@ describe('SeededRandom', () => {
 });
 
 describe('NodeClock', () => {
-  it('drifts, is skewed, and finds back to the time of the world', () => {
+  it('drifts, is skewed, and converts its readings to the time of the world', () => {
     const world = new World(1);
     const exact = new NodeClock(world, 0, 0, 0);
     const fast = new NodeClock(world, 5_000, 3_000, 100);
@@ -152,7 +152,7 @@ describe('Network', () => {
     expect(history(11)).not.toEqual(history(12));
   });
 
-  it('loses, doubles and disorders datagrams, while a stream is only late', () => {
+  it('loses, doubles and reorders datagrams, while a stream is only late', () => {
     const { world, network, nodes, programs } = talkers(2, 2, 10);
     network.settings = { delayMs: 5, jitterMs: 40, loss: 0.2, doubled: 0.1, straggling: 0 };
     world.run(10_000);
@@ -167,7 +167,7 @@ describe('Network', () => {
     expect(stream.length).toBeGreaterThan(800);
   });
 
-  it('keeps parts apart and loses nothing that a stream said before a short cut ended', () => {
+  it('keeps parts apart and loses no packet of a stream in a short cut', () => {
     const { world, network, nodes, programs } = talkers(3, 5);
     world.run(1_050);
     network.partition([nodes.slice(0, 2), nodes.slice(2)]);
@@ -243,7 +243,7 @@ describe('SimNode', () => {
     expect(network.counters.unread).toBe(788);
   });
 
-  it('refuses streams while nobody lives there, and knows a new life from the old one', () => {
+  it('refuses streams while no process runs, and tells a new incarnation from the old one', () => {
     const { world, network, nodes, programs } = talkers(9, 2);
     world.run(1_050);
     nodes[1]!.kill();

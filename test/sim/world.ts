@@ -1,24 +1,26 @@
 /**
- * The simulator: whole clusters in one thread, from one seed.
+ * The simulator runs whole clusters in one thread, from one seed. docs/simulation.md is its manual.
  *
- *   world.ts         virtual time and the queue of what will happen
- *   node.ts          an address where processes live one after another: killed, paused, started again; its clocks
- *   network.ts       datagrams and links: delay, loss, doubling, cuts, partitions, flapping
- *   stream.ts        the ordered path between two nodes: loss becomes delay, a lasting cut becomes a reset
- *   trace.ts         the last things that happened, for people
- *   sim-transport.ts the network as a `Transport` of bytes, which passes the contract suite of the real one
- *   underlay-*.ts    hosts of the underlay in such a world, what must hold for them, and the stories they live through
- *   run.ts           the command `npm run sim`
+ *   world.ts          virtual time and the queue of future events
+ *   node.ts           an address at which processes are started, paused and killed, and its clocks
+ *   network.ts        datagrams and links: delay, loss, duplication, cuts, partitions, flapping
+ *   stream.ts         the ordered path between two nodes: loss becomes delay, and a lasting cut becomes a reset
+ *   trace.ts          the most recent events, printed after a failure
+ *   sim-transport.ts  the network as a `Transport` of bytes, which passes the contract tests of the real transport
+ *   playable.ts       the interface of a suite; each suite has a folder with its model, checkers and scenarios
+ *   tiers.ts          the tests of each tier, made from the runs that plans.ts lists
+ *   mutants.ts        variants of the product that a suite must catch
+ *   run.ts            the command `npm run sim`
  *
  * Invariants:
- * - Nothing but the seed decides: no clock, no `Math.random`, no timer, no order of a hash table. Two runs of one seed
+ * - Only the seed decides a run: no real clock, `Math.random`, timer or hash table order does. Two runs of one seed
  *   give the same trace to the last line.
- * - Each part draws from a stream of its own, so that a change in one does not shuffle all the others.
- * - Events of the same time happen in the order in which they were planned.
- * - What is under way is bounded (events, packets held for a paused process, bytes of a stream): what would grow
- *   without end fails loudly.
+ * - Each part draws from its own random stream, so that a change in one part does not reshuffle the others. The names
+ *   of the streams are part of the seed: renaming one changes every recorded run.
+ * - Events with the same time happen in the order in which they were scheduled.
+ * - Events, packets held for a paused process, and the bytes of a stream are bounded, so unbounded growth fails a run.
  *
- * Limits: processing costs no virtual time, so that overload is not simulated, only delay, loss and bandwidth. A paused
+ * Limits: processing costs no virtual time, so delay, loss and bandwidth are simulated, but overload is not. A paused
  * process gets its overdue timers before the packets that waited, as an event loop does after SIGSTOP and SIGCONT.
  */
 import { assert } from '../../src/base/assert.js';
@@ -26,7 +28,7 @@ import { type Actor, EventQueue } from './event-queue.js';
 import { SeededRandom } from './random.js';
 import { Trace } from './trace.js';
 
-/** As many events without any progress of time mean that something waits for itself. */
+/** This many events at one point of virtual time indicate an endless loop. */
 const EVENTS_PER_MOMENT_MAX = 5_000_000;
 
 const CALL: Actor = {
@@ -52,7 +54,7 @@ export class World {
     return this.#nowMs;
   }
 
-  /** Events so far. */
+  /** The number of events that have happened. */
   get fired(): number {
     return this.#fired;
   }
@@ -66,7 +68,7 @@ export class World {
     this.plan(this.#nowMs + delayMs, CALL, 0, call);
   }
 
-  /** Lets this much time pass. */
+  /** Advances virtual time by `forMs`. */
   run(forMs: number): void {
     const untilMs = this.#nowMs + forMs;
     let inOneMoment = 0;
@@ -80,7 +82,10 @@ export class World {
     this.#nowMs = untilMs;
   }
 
-  /** Lets time pass until it holds, looking every `stepMs`; says how long that took, undefined when it never did. */
+  /**
+   * Advances time until `holds` is true, checking every `stepMs`. Returns the time taken, or undefined after
+   * `withinMs`.
+   */
   runUntil(holds: () => boolean, withinMs: number, stepMs = 100): number | undefined {
     const startMs = this.#nowMs;
     while (!holds()) {

@@ -3,7 +3,7 @@ import type { World } from '../world.js';
 import type { SimMatch } from './match-thread.js';
 import { peerOf, type SimNode } from './node.js';
 
-/** A cut holds what is sent from `from` to `to`; connections are made again up to so long after it. */
+/** A cut holds back all frames from `from` to `to`. Connections are restored up to `RETRY_MS` after it ends. */
 export interface Cut {
   readonly from: SimNode;
   readonly to: SimNode;
@@ -12,10 +12,10 @@ export interface Cut {
 }
 
 const RETRY_MS = 500;
-/** Frames that nobody has taken, from which on a link is congested: a thread that stands still takes none. */
+/** A link is congested once this many frames are unread. A paused thread reads none. */
 const FRAMES_MAX = 60;
 
-/** One way between two match threads: keeps order and loses nothing while both live. */
+/** One direction of a link between two match threads. It keeps order and loses nothing while both threads run. */
 class Way {
   lastMs = 0;
   underWay = 0;
@@ -28,15 +28,15 @@ interface Early {
   readonly deliver: () => void;
 }
 
-/** The links between the match threads of all nodes, as the deliverer promises them. */
+/** The links between the match threads of all nodes, with the guarantees that the deliverer gives. */
 export class SimLinks {
   readonly cuts: Cut[] = [];
   private readonly world: World;
   private readonly random: SeededRandom;
   private readonly ways = new Map<SimMatch, Map<SimMatch, Way>>();
-  /** By receiver: what came from nodes that it has not heard of. */
+  /** For each receiver, the frames from nodes that it does not know yet. */
   private readonly early = new Map<SimMatch, Early[]>();
-  /** The match thread that each one believes to be at the other end. */
+  /** For each match thread, the thread that it believes to be at the other end of each link. */
   private readonly ends = new Map<SimMatch, Map<SimNode, SimMatch>>();
 
   constructor(world: World) {
@@ -60,7 +60,7 @@ export class SimLinks {
     return end;
   }
 
-  /** When what is sent now arrives: behind all that was sent before. */
+  /** Returns the arrival time of a frame that is sent now, which is after all earlier frames. */
   private arrivalMs(from: SimNode, to: SimNode, way: Way): number {
     const { nowMs } = this.world;
     let startMs = nowMs;
@@ -100,7 +100,7 @@ export class SimLinks {
     );
   }
 
-  /** What comes from a thread that the receiver has not heard of waits until it has. */
+  /** A frame from an unknown node waits until the receiver has learned of that node. */
   private receive(early: Early, to: SimNode, end: SimMatch): void {
     const { from, match, deliver } = early;
     const number = to.numberOf(from);
@@ -117,7 +117,7 @@ export class SimLinks {
     return to !== undefined && this.way(match, this.endOf(match, to)).isCongested;
   }
 
-  /** A match thread has a new list of hosts. */
+  /** Retries the waiting frames after a match thread has received a new list of hosts. */
   listed(node: SimNode, match: SimMatch): void {
     const waiting = this.early.get(match);
     if (waiting === undefined) return;
@@ -125,7 +125,7 @@ export class SimLinks {
     for (const early of waiting) this.receive(early, node, match);
   }
 
-  /** All others find a new match thread at the other end, each when its connections are made again. */
+  /** Makes each other node discover a node's new match thread when its connections are restored. */
   replaced(node: SimNode, others: readonly SimNode[]): void {
     const successor = node.match;
     for (const other of others) {
@@ -134,14 +134,14 @@ export class SimLinks {
       const reset = () =>
         match.thread.run('link', () => {
           const number = other.numberOf(node);
-          // One that died during a cut never connects, though its successor did.
+          // A thread that died during a cut never connects, even if its successor does.
           if (number === undefined || other.match !== match || successor.thread.isDead) return;
           this.ends.get(match)?.set(node, successor);
           match.service.interest!.reset(peerOf(number));
         });
       const connectedMs = this.way(successor, match).lastMs - this.world.nowMs;
       this.world.after(connectedMs, reset);
-      // The connection that each of the two has opened finds it by itself.
+      // Each side has opened a connection, and each connection discovers the new thread separately.
       this.world.after(connectedMs + this.random.between(0, RETRY_MS), reset);
     }
   }

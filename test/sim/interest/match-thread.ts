@@ -14,7 +14,7 @@ import type { SimThread } from './thread.js';
 const KEYS = hashKeys(7);
 const COUNTERS = new CounterBlock();
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
-/** Of the store: nothing is stored, so only live subscriptions count. */
+/** The peer number of the store. Nothing is stored here, so only live subscriptions count. */
 const STORE_PEER = 99;
 const NOTHING_STORED = (() => {
   const writer = new ByteWriter(64)
@@ -27,13 +27,13 @@ const NOTHING_STORED = (() => {
   return writer.copy();
 })();
 
-/** One life of a match thread: the product's service of routes, in turns. */
+/** One incarnation of a match thread, which runs the product's route service in turns. */
 export class SimMatch {
   readonly thread: SimThread;
   readonly service: RoutesService;
   private readonly node: SimNode;
   private readonly attached = new Map<number, SimMqtt>();
-  /** Frames of mqtt threads that this one has not heard of. */
+  /** Frames from mqtt threads that this thread does not know yet. */
   private early: { readonly from: SimMqtt; readonly frame: Buffer }[] = [];
   private isTurnDue = false;
   private seconds = 0;
@@ -48,8 +48,12 @@ export class SimMatch {
     };
     const origin = new Origin(node.id);
     this.service = new RoutesService({
-      ...{ keys: KEYS, groupMembersMax: 1000, shardPeers: node.shardPeers, storePeers: [STORE_PEER] },
-      ...{ send: this.send, callIdSeed: node.random.u32() },
+      keys: KEYS,
+      groupMembersMax: 1000,
+      shardPeers: node.shardPeers,
+      storePeers: [STORE_PEER],
+      send: this.send,
+      callIdSeed: node.random.u32(),
       cluster: { env, counters: COUNTERS, origin, wire },
     });
     this.onFrame(STORE_PEER, NOTHING_STORED);
@@ -65,7 +69,7 @@ export class SimMatch {
     return true;
   };
 
-  /** An mqtt thread begins, at its peer's place. */
+  /** Attaches a new mqtt thread under its peer number. */
   attach(mqtt: SimMqtt): void {
     this.attached.set(mqtt.peer, mqtt);
     for (const { from, frame } of this.early.splice(0)) this.take(from, frame);

@@ -16,7 +16,7 @@ import type { SimMatch } from './match-thread.js';
 import type { SimNode } from './node.js';
 import type { SimThread } from './thread.js';
 
-/** The match thread, as an mqtt thread sees it. */
+/** The peer number by which an mqtt thread addresses the match thread. */
 export const ROUTES_PEER = 0;
 const TICK_MS = 100;
 const LIMITS = { topicCacheEntriesMax: 10_000, topicCacheBytesMax: 2 ** 26 };
@@ -27,7 +27,7 @@ const COUNTERS = new CounterBlock();
 export interface Published {
   readonly topic: string;
   readonly sentMs: number;
-  /** World's time when this thread read it. */
+  /** The world's time at which the mqtt thread read the message. */
   readMs: number;
 }
 
@@ -48,7 +48,7 @@ class SimPublisher extends Publisher {
   onStoreLost(): void {}
 }
 
-/** The product's router, which says where messages go instead of sending them. */
+/** The product's router, changed to report the receivers of a message instead of sending it. */
 class SimRouter extends Router {
   dispatched: (publication: Publication, publisher: SimPublisher) => void = () => undefined;
 
@@ -57,7 +57,7 @@ class SimRouter extends Router {
   }
 }
 
-/** One life of an mqtt thread: the product's router and publishers, without sessions. */
+/** One incarnation of an mqtt thread, with the product's router and publishers but without sessions. */
 export class SimMqtt {
   readonly thread: SimThread;
   readonly peer: number;
@@ -66,7 +66,7 @@ export class SimMqtt {
   private readonly router: SimRouter;
   private readonly tenant: Tenant;
   private match: SimMatch;
-  /** Frames of a match thread that this one has not heard of. */
+  /** Frames from a match thread that this thread does not know yet. */
   private early: { readonly from: SimMatch; readonly frame: Buffer }[] = [];
 
   constructor(node: SimNode, thread: SimThread, peer: number, match: SimMatch) {
@@ -83,8 +83,13 @@ export class SimMqtt {
     };
     this.caller = new Caller(wire, node.random.u32() >>> 1);
     const links: Links = {
-      ...{ node: `${node.id}`, shard: peer - 1, shards: node.shardPeers },
-      ...{ main: -1, routesPeer: ROUTES_PEER, store: -1, places: new Map() },
+      node: `${node.id}`,
+      shard: peer - 1,
+      shards: node.shardPeers,
+      main: -1,
+      routesPeer: ROUTES_PEER,
+      store: -1,
+      places: new Map(),
     };
     const wills = new WillNumbers(node.random.fork('wills'));
     this.router = new SimRouter(links, this.caller, COUNTERS, KEYS, wills, thread.nowMs, LIMITS);
@@ -112,7 +117,7 @@ export class SimMqtt {
     this.caller.send(ROUTES_PEER);
   }
 
-  /** The match thread was replaced. */
+  /** Handles the replacement of the match thread. */
   matchLost(match: SimMatch): void {
     this.match = match;
     this.router.routesReplaced();
@@ -130,7 +135,7 @@ export class SimMqtt {
     this.router.routes.removeSubscription(this.tenant, filter, '', false);
   }
 
-  /** A client's message is read from its socket. */
+  /** Handles a message that was read from a client's socket. */
   publish(published: Published): void {
     const { router, tenant, node } = this;
     router.cacheLease.check(this.thread.nowMs());

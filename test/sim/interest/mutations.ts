@@ -1,230 +1,183 @@
-import type { Mutation } from '../raft/mutations.js';
+import { edit, type Mutation } from '../mutation.js';
 
-type Rule = readonly [
-  name: string,
-  about: string,
-  scenario: string,
-  file: string,
-  /** Stands once in the source, and alike in what the compiler makes of it. */
-  from: string,
-  to: string,
+/** Mutants that each drop one rule of routes/interest.ts or mqtt/routing/cache-lease.ts. */
+export const MUTATIONS: readonly Mutation[] = [
+  {
+    name: 'suback-unawaited',
+    about: 'a SUBACK does not wait for any other node',
+    scenario: 'interest-calm',
+    edits: [edit('src/routes/interest', 'stream.seen >= seq || stream.isHolding', 'true')],
+  },
+  {
+    name: 'second-unawaited',
+    about: 'a second subscriber does not wait for a filter that is still being announced',
+    scenario: 'interest-calm',
+    edits: [edit('src/routes/origin', 'standing.announced > this.need', 'standing.announced > this.seq')],
+  },
+  {
+    name: 'seen-before-caches',
+    about:
+      'a node confirms a filter before its mqtt threads have dropped the matching topics from their caches',
+    scenario: 'interest-threads',
+    edits: [
+      edit(
+        'src/routes/service',
+        'this.caches.tell(changed, -1, done);',
+        'this.caches.tell(changed, -1, null), done();',
+      ),
+    ],
+  },
+  {
+    name: 'seen-out-of-order',
+    about: 'a node confirms all earlier filters with a later one, even if its caches are not clean yet',
+    scenario: 'interest-threads',
+    edits: [edit('src/routes/host-stream', '!arrival.isClean', 'false')],
+  },
+  {
+    name: 'silent-too-soon',
+    about: 'a SUBACK stops waiting for a node after half a second of silence',
+    scenario: 'interest-threads',
+    edits: [edit('src/routes/interest', 'SILENT_TICKS = 7', 'SILENT_TICKS = 3')],
+  },
+  {
+    name: 'unsent-is-silent',
+    about: 'a SUBACK does not wait for a silent node that has not been sent all changes',
+    scenario: 'interest-returns',
+    edits: [edit('src/routes/interest', 'stream.hasAll ? !this', 'stream !== null ? !this')],
+  },
+  {
+    name: 'overdue-awaited',
+    about: 'a SUBACK waits without limit for a node that lags',
+    scenario: 'interest-threads',
+    edits: [edit('src/routes/interest', 'this.ticks - first.tick < OVERDUE_TICKS', 'true')],
+  },
+  {
+    name: 'last-taken-back',
+    about:
+      'a filter is withdrawn half a minute after its last subscriber left, although a new one has subscribed',
+    scenario: 'interest-returns',
+    edits: [
+      edit(
+        'src/routes/origin',
+        'this.routes?.forget(tenant, filter) !== false',
+        '(this.routes?.forget(tenant, filter), true)',
+      ),
+    ],
+  },
+  {
+    name: 'told-early',
+    about: 'a match thread announces its filter set before all its mqtt threads have reported their routes',
+    scenario: 'interest-restarts',
+    edits: [edit('src/routes/service', 'this.options.shardPeers.every(', 'this.options.shardPeers.some(')],
+  },
+  {
+    name: 'changes-after-set',
+    about: 'changes that happen while a filter set is being sent are not announced',
+    scenario: 'interest-returns',
+    edits: [
+      edit('src/routes/interest', '!stream.isTold || stream.isBehind', '!stream.isSaid || stream.isBehind'),
+    ],
+  },
+  {
+    name: 'part-is-whole',
+    about: 'changes are confirmed while parts of the filter set are still missing',
+    scenario: 'interest-restarts',
+    edits: [edit('src/routes/interest', 'stream.isWhole ? seq : 0', 'seq')],
+  },
+  {
+    name: 'former-set-dropped',
+    about: 'the filter set of a previous incarnation is dropped before the new set is complete',
+    scenario: 'interest-restarts',
+    edits: [
+      edit(
+        'src/routes/host-stream',
+        'this.filters.match(tenant, topic, this.host, out);',
+        'if (this.next === null) this.filters.match(tenant, topic, this.host, out);',
+      ),
+    ],
+  },
+  {
+    name: 'full-link-forgotten',
+    about: 'changes that do not fit into a congested link are never sent',
+    scenario: 'interest-late',
+    edits: [
+      edit(
+        'src/routes/interest',
+        'this.wire.congested(stream.peer) || !this.send(stream)',
+        '!this.wire.congested(stream.peer) && !this.send(stream)',
+      ),
+    ],
+  },
+  {
+    name: 'greeted-again',
+    about: 'a match thread that was replaced does not get the filter set again',
+    scenario: 'interest-restarts',
+    edits: [edit('src/routes/interest', 'isAgain && this.isTold', 'false')],
+  },
+  {
+    name: 'silent-awaited',
+    about: 'a thread that was paused also waits for silent nodes',
+    scenario: 'interest-freezes',
+    edits: [edit('src/routes/interest', 'SILENT_TICKS = 7', 'SILENT_TICKS = 7000')],
+  },
+  {
+    name: 'resumes-unasked',
+    about: 'a match thread that was paused continues without asking the other nodes for changes',
+    scenario: 'interest-freezes',
+    edits: [edit('src/routes/interest', 'gapMs <= STANDSTILL_MS', 'gapMs <= 1e9')],
+  },
+  {
+    name: 'answers-behind',
+    about: 'a node answers a resumed peer before it has sent that peer all changes',
+    scenario: 'interest-chaos',
+    edits: [edit('src/routes/interest', '!stream.hasAll || stream.askedMs < 0', 'stream.askedMs < 0')],
+  },
+  {
+    name: 'stranger-is-silent',
+    about: 'a new match thread gives up on a host that it has never heard from as soon as on other hosts',
+    scenario: 'interest-strangers',
+    edits: [
+      edit(
+        'src/routes/interest',
+        'hasSpoken ? SILENT_TICKS : OVERDUE_TICKS',
+        'hasSpoken ? SILENT_TICKS : SILENT_TICKS',
+      ),
+    ],
+  },
+  {
+    name: 'opens-blind',
+    about: 'a match thread answers before it has the filter sets of all nodes',
+    scenario: 'interest-restarts',
+    edits: [edit('src/routes/interest', 'missing.length > 0 && !isLate', 'false')],
+  },
+  {
+    name: 'opens-unacquainted',
+    about: 'a match thread answers although other nodes list hosts that it does not know',
+    scenario: 'interest-restarts',
+    edits: [edit('src/routes/interest', 'this.ticks - this.listedTick < UNKNOWN_TICKS', 'false')],
+  },
+  {
+    name: 'stays-holding',
+    about: 'a node that has started routing is still treated as one that holds back all messages',
+    scenario: 'interest-restarts',
+    edits: [edit('src/routes/interest', 'stream.isHolding = false', 'stream.isBehind = false')],
+  },
+  {
+    name: 'trusts-for-ever',
+    about: 'an mqtt thread trusts its cache even if the match thread is unresponsive',
+    scenario: 'interest-threads',
+    edits: [edit('src/mqtt/routing/cache-lease', 'nowMs < this.trustedUntilMs', 'true')],
+  },
+  {
+    name: 'trusts-old-answers',
+    about: 'an mqtt thread accepts an answer that arrived while the thread was paused',
+    scenario: 'interest-threads',
+    edits: [edit('src/mqtt/routing/cache-lease', 'askedMs < this.resumedMs', 'false')],
+  },
+  {
+    name: 'trusts-old-receivers',
+    about: 'messages go to the receivers that an mqtt thread had looked up before it was paused',
+    scenario: 'interest-returns',
+    edits: [edit('src/mqtt/publish/publisher', '!this.router.cacheLease.isCurrent', 'false')],
+  },
 ];
-
-const INTEREST = 'src/routes/interest';
-const STREAM = 'src/routes/host-stream';
-const ORIGIN = 'src/routes/origin';
-const SERVICE = 'src/routes/service';
-const STANDSTILL = 'src/mqtt/routing/cache-lease';
-const PUBLISHER = 'src/mqtt/publish/publisher';
-
-/** When a SUBACK goes. */
-const SUBACK: readonly Rule[] = [
-  [
-    'suback-unawaited',
-    'a SUBACK waits for no other node',
-    'calm',
-    INTEREST,
-    'stream.seen >= seq || stream.isHolding',
-    'true',
-  ],
-  [
-    'second-unawaited',
-    'whoever subscribes to a filter that is being announced does not wait for it',
-    'calm',
-    ORIGIN,
-    'standing.announced > this.need',
-    'standing.announced > this.seq',
-  ],
-  [
-    'seen-before-caches',
-    'a node confirms a filter before its mqtt threads have dropped the topics that it matches',
-    'threads',
-    SERVICE,
-    'this.caches.tell(changed, -1, done);',
-    'this.caches.tell(changed, -1, null), done();',
-  ],
-  [
-    'seen-out-of-order',
-    'a node confirms with one filter all that came before, whether its caches are clean or not',
-    'threads',
-    STREAM,
-    '!arrival.isClean',
-    'false',
-  ],
-  [
-    'silent-too-soon',
-    'a node that is silent for half a second is not waited for',
-    'threads',
-    INTEREST,
-    'SILENT_TICKS = 7',
-    'SILENT_TICKS = 3',
-  ],
-  [
-    'unsent-is-silent',
-    'a silent node is not waited for, though it has not been sent all',
-    'returns',
-    INTEREST,
-    'stream.hasAll ? !this',
-    'stream !== null ? !this',
-  ],
-  [
-    'overdue-awaited',
-    'a SUBACK waits for a node that lags for as long as it takes',
-    'threads',
-    INTEREST,
-    'this.ticks - first.tick < OVERDUE_TICKS',
-    'true',
-  ],
-];
-
-/** What is said of filters. */
-const ANNOUNCEMENTS: readonly Rule[] = [
-  [
-    'last-taken-back',
-    'a filter is taken back half a minute after its last subscriber went, though another has come',
-    'returns',
-    ORIGIN,
-    'this.routes?.forget(tenant, filter) !== false',
-    '(this.routes?.forget(tenant, filter), true)',
-  ],
-  [
-    'told-early',
-    'a match thread says its set before all its mqtt threads have told it their routes',
-    'restarts',
-    SERVICE,
-    'this.options.shardPeers.every(',
-    'this.options.shardPeers.some(',
-  ],
-  [
-    'changes-after-set',
-    'what changes while a set is being said is not said',
-    'returns',
-    INTEREST,
-    '!stream.isTold || stream.isBehind',
-    '!stream.isSaid || stream.isBehind',
-  ],
-  [
-    'part-is-whole',
-    'changes are confirmed while parts of the set are still to come',
-    'restarts',
-    INTEREST,
-    'stream.isWhole ? seq : 0',
-    'seq',
-  ],
-  [
-    'former-set-dropped',
-    'the set of a former life counts only until the new one begins',
-    'restarts',
-    STREAM,
-    'this.filters.match(tenant, topic, this.host, out);',
-    'if (this.next === null) this.filters.match(tenant, topic, this.host, out);',
-  ],
-  [
-    'full-link-forgotten',
-    'changes for which a link has no room are never said',
-    'late',
-    INTEREST,
-    'this.wire.congested(stream.peer) || !this.send(stream)',
-    '!this.wire.congested(stream.peer) && !this.send(stream)',
-  ],
-  [
-    'greeted-again',
-    'a match thread that was replaced does not get the set again',
-    'restarts',
-    INTEREST,
-    'isAgain && this.isTold',
-    'false',
-  ],
-];
-
-/** Who hands on messages, and when. */
-const PUBLISHERS: readonly Rule[] = [
-  [
-    'silent-awaited',
-    'whoever stood still waits also for the silent',
-    'freezes',
-    INTEREST,
-    'SILENT_TICKS = 7',
-    'SILENT_TICKS = 7000',
-  ],
-  [
-    'resumes-unasked',
-    'a match thread that stood still goes on without asking the others',
-    'freezes',
-    INTEREST,
-    'gapMs <= STANDSTILL_MS',
-    'gapMs <= 1e9',
-  ],
-  [
-    'answers-behind',
-    'whoever asks is answered though it has not been sent all changes',
-    'chaos',
-    INTEREST,
-    '!stream.hasAll || stream.askedMs < 0',
-    'stream.askedMs < 0',
-  ],
-  [
-    'stranger-is-silent',
-    'a host that a new match thread has not heard of is given up as fast as others',
-    'strangers',
-    INTEREST,
-    'hasSpoken ? SILENT_TICKS : OVERDUE_TICKS',
-    'hasSpoken ? SILENT_TICKS : SILENT_TICKS',
-  ],
-  [
-    'opens-blind',
-    'a match thread answers before it has the sets of all',
-    'restarts',
-    INTEREST,
-    'missing.length > 0 && !isLate',
-    'false',
-  ],
-  [
-    'opens-unacquainted',
-    'a match thread answers though others know hosts that it does not',
-    'restarts',
-    INTEREST,
-    'this.ticks - this.listedTick < UNKNOWN_TICKS',
-    'false',
-  ],
-  [
-    'stays-holding',
-    'a node that has begun is still taken for one that holds all messages',
-    'restarts',
-    INTEREST,
-    'stream.isHolding = false',
-    'stream.isBehind = false',
-  ],
-  [
-    'trusts-for-ever',
-    'an mqtt thread trusts what it remembers whether the match thread lives or not',
-    'threads',
-    STANDSTILL,
-    'nowMs < this.trustedUntilMs',
-    'true',
-  ],
-  [
-    'trusts-old-answers',
-    'an answer counts that lay about while the mqtt thread stood still',
-    'threads',
-    STANDSTILL,
-    'askedMs < this.resumedMs',
-    'false',
-  ],
-  [
-    'trusts-old-receivers',
-    'messages go to the receivers that a topic had when the mqtt thread asked, and then stood still',
-    'returns',
-    PUBLISHER,
-    '!this.router.cacheLease.isCurrent',
-    'false',
-  ],
-];
-
-/** The rules that routes/interest.ts and mqtt/routing/cache-lease.ts state, each left out once. */
-export const ROUTE_MUTATIONS: readonly Mutation[] = [...SUBACK, ...ANNOUNCEMENTS, ...PUBLISHERS].map(
-  ([name, about, scenario, file, from, to]) => ({
-    ...{ name, about, scenario: `interest-${scenario}` },
-    edits: [{ file, from, to }],
-  }),
-);

@@ -9,12 +9,15 @@ const SHARDS = 2;
 const LONG_MS = 30_000;
 const LONG_LEVEL = 'x'.repeat(4_000);
 const DRIFT = 0.01;
-/** Between threads of a node. */
+/** The delay between two threads of a node. */
 const RING_MS = 0.02;
-/** Main takes this long to start a thread again. */
+/** The main thread takes this long to restart a thread. */
 const RESTART_MS = 200;
 
-/** One life of a node: main, match and two mqtt threads, which can stand still together or each on its own. */
+/**
+ * One incarnation of a node with a main thread, a match thread and two mqtt threads, which pause together or
+ * separately.
+ */
 export class SimNode {
   readonly world: InterestWorld;
   readonly id: number;
@@ -24,18 +27,18 @@ export class SimNode {
   match: SimMatch;
   readonly mqtt: SimMqtt[] = [];
   isDead = false;
-  /** It has found the others, or is the first. */
+  /** True once the node has joined the cluster, or if it is the first node. */
   isJoined = false;
   private hasOpened = false;
-  /** One-way delay that everything from and to this node has besides. */
+  /** An extra one-way delay of all traffic from and to this node. */
   lagMs = 0;
-  /** To the match threads of others. */
+  /** The bytes sent to the match threads of other nodes. */
   sentBytes = 0;
-  /** World's time when a thread of it last began or went on. */
+  /** The world's time at which one of the node's threads last started or resumed. */
   disturbedMs: number;
-  /** World's time when its match thread last began. */
+  /** The world's time at which the node's match thread last started. */
   beganMs: number;
-  /** What its main thread knows, and the numbers that it has given. */
+  /** The hosts that the main thread knows, and the numbers that it has given them. */
   private readonly known: SimNode[] = [];
   private readonly numbers = new Map<SimNode, number>();
   private readonly clock: { readonly rate: number; readonly offsetMs: number };
@@ -91,7 +94,7 @@ export class SimNode {
 
   // -- rings -------------------------------------------------------------------------------------------------
 
-  /** A thread that is replaced is another one to the others when they have heard of it, and not before. */
+  /** Delivers a frame to an mqtt thread. Other threads learn of a replaced thread only when they are notified. */
   toMqtt(from: SimMatch, peer: number, frame: Buffer): void {
     const to = this.mqtt[peer - 1];
     this.world.time.after(RING_MS, () => to?.thread.run('ring', () => to.take(from, frame)));
@@ -101,7 +104,7 @@ export class SimNode {
     this.world.time.after(RING_MS, () => to.thread.run('ring', () => to.take(from, frame)));
   }
 
-  // -- what main does ----------------------------------------------------------------------------------------
+  // -- Main thread -------------------------------------------------------------------------------------------
 
   get hosts(): readonly SimNode[] {
     return this.known;
@@ -115,7 +118,7 @@ export class SimNode {
     return this.known.find(node => this.numbers.get(node) === number);
   }
 
-  /** Main hears of a host. */
+  /** Tells the main thread that a host has joined. */
   learn(node: SimNode): void {
     this.main.run('link', () => {
       if (node === this || node.isDead || this.known.includes(node)) return;
@@ -125,7 +128,7 @@ export class SimNode {
     });
   }
 
-  /** Main hears that a host is gone. */
+  /** Tells the main thread that a host is gone. */
   forget(node: SimNode): void {
     this.main.run('link', () => {
       const at = this.known.indexOf(node);
@@ -137,8 +140,14 @@ export class SimNode {
 
   private get list(): HostList {
     const hosts = this.known.map(node => ({
-      ...{ number: this.numbers.get(node)!, id: node.id, name: node.label, address: '' },
-      ...{ matchPort: 1, mqttPorts: [1], storePort: 0, level: 1 },
+      number: this.numbers.get(node)!,
+      id: node.id,
+      name: node.label,
+      address: '',
+      matchPort: 1,
+      mqttPorts: [1],
+      storePort: 0,
+      level: 1,
     }));
     return { kind: 'hosts', self: { id: this.id, name: this.label }, newest: this.numbers.size, hosts };
   }
@@ -153,13 +162,13 @@ export class SimNode {
     );
   }
 
-  /** Its listeners are open: they open once, when it knows the subscriptions of all others. */
+  /** True once the listeners are open. They open when the node first knows the subscriptions of all other nodes. */
   get isServing(): boolean {
     if (this.match.service.interest!.isOpen) this.hasOpened = true;
     return this.hasOpened;
   }
 
-  // -- what happens to it ------------------------------------------------------------------------------------
+  // -- Faults ------------------------------------------------------------------------------------------------
 
   pause(forMs: number): void {
     for (const thread of this.threads) thread.pause(forMs);

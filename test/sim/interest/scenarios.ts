@@ -6,16 +6,16 @@ import { InterestWorld } from './world.js';
 
 type Fault = (world: InterestWorld) => void;
 
-/** Longer than a SUBACK waits for anybody. */
-const STANDSTILL_MS_MAX = 6_000;
+/** The longest pause, which is longer than a SUBACK waits for any node. */
+const PAUSE_MS_MAX = 6_000;
 
 const some = (world: InterestWorld) => world.time.random.pick(world.live);
-/** For clients. */
+/** Picks a node that accepts clients. */
 const serving = (world: InterestWorld) => {
   const open = world.live.filter(({ isServing }) => isServing);
   return open.length === 0 ? undefined : world.time.random.pick(open);
 };
-const longMs = (world: InterestWorld) => world.time.random.fraction() * STANDSTILL_MS_MAX;
+const longMs = (world: InterestWorld) => world.time.random.fraction() * PAUSE_MS_MAX;
 
 const freeze: Fault = world => some(world).pause(longMs(world));
 
@@ -24,7 +24,7 @@ const freezeThread: Fault = world => {
   node.pauseThread(world.time.random.pick(node.threads), longMs(world));
 };
 
-/** Each too short to be noticed by the thread itself. */
+/** Pauses mqtt threads several times, each time too briefly for the thread to notice. */
 const hiccups: Fault = world => {
   const { random } = world.time;
   const node = some(world);
@@ -34,7 +34,7 @@ const hiccups: Fault = world => {
     );
 };
 
-/** Two or three threads of a node, shortly after one another. */
+/** Pauses two or three threads of a node shortly after one another. */
 const stagger: Fault = world => {
   const { random } = world.time;
   const node = some(world);
@@ -97,29 +97,31 @@ interface InterestScenario {
   readonly name: string;
   readonly about: string;
   readonly faults: readonly Fault[];
-  /** Milliseconds, at most, until somebody subscribes again to a topic that was given up. */
+  /** The longest time until a client subscribes again to a topic that was unsubscribed. */
   readonly awayMsMax?: number;
-  /** Of each mqtt thread: with few a node has said its whole set before it hears a word. */
+  /**
+   * The number of long filters of each mqtt thread. With few, a node sends its whole set before it receives anything.
+   */
   readonly longFilters?: number;
 }
 
 export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
   { name: 'interest-calm', about: 'subscriptions and messages, nothing goes wrong', faults: [] },
-  { name: 'interest-freezes', about: 'nodes stand still for up to 4.5 s', faults: [freeze] },
+  { name: 'interest-freezes', about: 'nodes pause for up to 6 s', faults: [freeze] },
   {
     name: 'interest-threads',
-    about: 'threads of one node stand still apart from each other',
+    about: 'the threads of one node pause independently',
     faults: [freezeThread, stagger, hiccups],
   },
   { name: 'interest-cuts', about: 'cuts between nodes, one way and both', faults: [cut] },
   {
     name: 'interest-late',
-    about: 'one node is late for seconds, and nodes stand still',
+    about: 'the traffic of one node is delayed for some seconds, and nodes pause',
     faults: [late, late, freeze],
   },
   {
     name: 'interest-restarts',
-    about: 'nodes come and die, threads start again',
+    about: 'nodes join and die, and threads restart',
     faults: [join, kill, restartMatch, restartMqtt],
   },
   {
@@ -130,18 +132,21 @@ export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
   },
   {
     name: 'interest-strangers',
-    about: 'match threads are replaced, and some hear of the others late',
+    about: 'match threads are replaced, and some learn of the other nodes late',
     faults: [late, restartMatch, restartMatch],
     longFilters: 10,
   },
   {
     name: 'interest-chaos',
-    about: 'all of it',
+    about: 'all faults at once',
     faults: [freeze, freezeThread, stagger, hiccups, cut, late, join, kill, restartMatch, restartMqtt],
   },
 ];
 
-/** One topic's life: known to caches before anybody subscribes, subscribed to, published to, given up, taken up again. */
+/**
+ * Plays one topic: it enters the caches before it has subscribers, and is then subscribed to, published to,
+ * unsubscribed and subscribed again.
+ */
 class Topic {
   private readonly world: InterestWorld;
   private readonly name: string;
@@ -165,7 +170,7 @@ class Topic {
     const node = serving(this.world);
     if (node === undefined) return;
     this.subscribeAt(node, time.random.pick(node.mqtt), times);
-    // Somebody else may ask for the same while it is being announced.
+    // Another client may subscribe to the same filter while it is being announced.
     if (time.random.chance(0.2))
       time.after(time.random.between(0, 3), () => this.subscribeAt(node, time.random.pick(node.mqtt), 1));
   }
@@ -178,8 +183,13 @@ class Topic {
     mqtt.thread.run('socket', () =>
       mqtt.subscribe(name, () => {
         const subscribed = {
-          ...{ node, mqtt, filter: name, askedMs, ackedMs: time.nowMs },
-          ...{ laggards: world.laggards(askedMs), endedMs: Infinity },
+          node,
+          mqtt,
+          filter: name,
+          askedMs,
+          ackedMs: time.nowMs,
+          laggards: world.laggards(askedMs),
+          endedMs: Infinity,
         };
         world.acked(subscribed);
         for (const delayMs of [0.01, 0.5, 3, 30, 300, 1200, 2500, 5000])
@@ -208,7 +218,7 @@ function publishSoon(world: InterestWorld, topic: string, afterMs: number): void
 export interface InterestSettings {
   readonly seed: number;
   readonly nodes?: number;
-  /** How long they live. */
+  /** The simulated duration, without the time that clients stay away. */
   readonly forMs?: number;
 }
 
@@ -229,7 +239,7 @@ export function playInterest(
     for (let n = nodes ?? 3 + random.below(2); n > 0; n--)
       time.after(random.between(0, 300), () => world.start());
     let topics = 0;
-    // As many topics in all, however long they take.
+    // The number of topics is the same however long clients stay away.
     const lastsMs = forMs + awayMsMax;
     const everyMs = (EVERY_MS * lastsMs) / (forMs + AWAY_MS_MAX);
     const clients = () => {

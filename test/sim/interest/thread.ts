@@ -1,18 +1,18 @@
 import type { SeededRandom } from '../random.js';
 import type { World } from '../world.js';
 
-/** Where work comes from: each source keeps its order, but a thread takes up the sources in any. */
+/** A source of work. Each source keeps its own order, but a thread reads the sources in any order. */
 export type SourceName = 'ring' | 'link' | 'socket' | 'port';
 
 /**
- * A thread of a simulated node: stands still on its own or with its node. What comes meanwhile waits; when it goes on, its
- * timer rings once, and then each source is read to its end, one after the other in random order.
+ * A thread of a simulated node, which pauses alone or with its node. Work waits during a pause. When the thread
+ * resumes, each timer fires once, and then the sources are drained one after the other in random order.
  */
 export class SimThread {
   readonly label: string;
   isDead = false;
-  /** World's times between which it stood still. */
-  readonly standstills: { readonly sinceMs: number; untilMs: number }[] = [];
+  /** The intervals of the world's time in which the thread was paused. */
+  readonly pauses: { readonly sinceMs: number; untilMs: number }[] = [];
   private readonly world: World;
   private readonly random: SeededRandom;
   private readonly clock: { readonly rate: number; readonly offsetMs: number };
@@ -28,7 +28,7 @@ export class SimThread {
   nowMs = () => this.clock.offsetMs + this.world.nowMs * this.clock.rate;
 
   get isPaused(): boolean {
-    return this.world.nowMs < (this.standstills.at(-1)?.untilMs ?? 0);
+    return this.world.nowMs < (this.pauses.at(-1)?.untilMs ?? 0);
   }
 
   run(source: SourceName, work: () => void): void {
@@ -63,11 +63,11 @@ export class SimThread {
   pause(forMs: number): void {
     if (this.isDead) return;
     const untilMs = this.world.nowMs + forMs;
-    const last = this.standstills.at(-1);
-    if (last === undefined || !this.isPaused) this.standstills.push({ sinceMs: this.world.nowMs, untilMs });
+    const last = this.pauses.at(-1);
+    if (last === undefined || !this.isPaused) this.pauses.push({ sinceMs: this.world.nowMs, untilMs });
     else if (untilMs > last.untilMs) last.untilMs = untilMs;
     else return;
-    this.world.trace.note('event', this.label, `stands still for ${forMs.toFixed(0)} ms`);
+    this.world.trace.note('event', this.label, `pauses for ${forMs.toFixed(0)} ms`);
     this.world.after(forMs, () => this.resume());
   }
 

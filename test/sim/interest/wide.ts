@@ -6,7 +6,7 @@ import { type Figure, seconds } from '../underlay/story.js';
 import { SimNode } from './node.js';
 import { InterestWorld } from './world.js';
 
-/** Of each node's clients. */
+/** The number of filters that the clients of each node subscribe to. */
 const FILTERS = 100;
 const LISTED_MS = 1_000;
 const KNOWN_MS_MAX = 60_000;
@@ -16,7 +16,7 @@ const ACK_MS_MAX = 5_000;
 
 export const WIDE = {
   name: 'interest-wide',
-  about: 'what a node of a large cluster says to all others, and holds of them (100 hosts)',
+  about: 'the traffic and memory that a node of a large cluster spends on all others',
   hosts: 100,
   hostsMin: 2,
 };
@@ -27,8 +27,8 @@ export interface WideSettings {
 }
 
 /**
- * What a node of a large cluster says to all others and holds of them. All nodes do the same, so one of them has streams to all
- * others here, and these to nobody but it.
+ * Measures the traffic and the memory that a node of a large cluster spends on all other nodes. All nodes behave alike,
+ * so only one node has streams to all others here, and the others have a stream only to it.
  */
 export function playWide({ seed, nodes }: WideSettings, follow?: (line: string) => void): Outcome {
   const world = new InterestWorld(seed, 0);
@@ -95,7 +95,7 @@ setFlagsFromString('--expose-gc');
 const collectGarbage = runInNewContext('gc') as () => void;
 
 function usedBytes(): number {
-  // What buffers held is counted as free by the next round only.
+  // The memory of buffers counts as free only after a further collection.
   for (let round = 0; round < 3; round++) collectGarbage();
   const { heapUsed, external } = process.memoryUsage();
   return heapUsed + external;

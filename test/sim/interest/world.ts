@@ -5,40 +5,43 @@ import type { SimMatch } from './match-thread.js';
 import type { Published, SimMqtt } from './mqtt-thread.js';
 import { SimNode } from './node.js';
 
-/** A subscription that its client was told of. */
+/** A subscription whose client has received the SUBACK. */
 export interface Subscribed {
   readonly node: SimNode;
   readonly mqtt: SimMqtt;
   readonly filter: string;
   readonly askedMs: number;
   readonly ackedMs: number;
-  /** Nodes that it was not waited for any longer. */
+  /** The nodes that the SUBACK had stopped waiting for. */
   readonly laggards: ReadonlySet<SimNode>;
   endedMs: number;
 }
 
-/** How long two nodes need, once both run and reach each other, until each knows all of the other. */
+/** The time that two running, connected nodes need to learn all filters of each other. */
 const SETTLED_MS = 5_000;
-/** The bound of the barrier, less what clocks and beats may differ. */
+/** The longest wait of a SUBACK, less the tolerance for clocks and heartbeats. */
 const LAGGING_MS = 4_600;
-/** Nobody is waited for longer than 5 s; clocks drift. */
+/** A SUBACK waits at most 5 s for any node. The rest allows for clock drift. */
 const ACK_MS_MAX = 5_400;
-/** A match thread that begins answers after 10 s at the latest, whatever sets it lacks. */
-const BEGUN_MS = 10_400;
-/** A node that stood still waits for the silent this long at most, besides their delay. */
+/** A new match thread answers after at most 10 s, even if it still lacks filter sets. */
+const STARTUP_MS = 10_400;
+/** After a pause, a node waits at most this long for silent nodes, plus their delay. */
 const CAUGHT_UP_MS = 2_200;
 const JOIN_AGAIN_MS = 500;
 const LONG_FILTERS = 50;
-/** Within a node a question takes next to nothing. */
+/** A lookup within a node takes less than this. */
 const HELD_MS = 20;
 
-/** Nodes with clients that subscribe and publish; says when a message misses a subscription, or waits for another node. */
+/**
+ * A world of nodes whose clients subscribe and publish. It fails if a message misses a subscription, or waits for
+ * another node.
+ */
 export class InterestWorld {
   readonly time: World;
   readonly links: SimLinks;
   /**
-   * Subscriptions of each mqtt thread, so long that the set of a node comes in many parts. It begins with half of them; the
-   * others come by and by, so that those of the topics stand in all parts.
+   * The number of filters of each mqtt thread that are long enough to split a node's set into many parts. A thread
+   * starts with half of them and adds the rest gradually, so that the filters of the topics end up in all parts.
    */
   readonly longFilters: number;
   nodes: SimNode[] = [];
@@ -62,7 +65,7 @@ export class InterestWorld {
 
   // -- nodes -------------------------------------------------------------------------------------------------
 
-  /** A node starts, joins through one that is there, and the others hear of it by and by. */
+  /** Starts a node. It joins through an existing node, and the others learn of it gradually. */
   start(): SimNode {
     const node = new SimNode(this, ++this.lastId);
     this.note(node.label, 'starts');
@@ -75,7 +78,7 @@ export class InterestWorld {
     return node;
   }
 
-  /** Asks one after the other until somebody answers who belongs to the cluster itself. */
+  /** Asks random members of the cluster until one answers. */
   private join(node: SimNode): void {
     const seeds = this.nodes.filter(({ isJoined }) => isJoined);
     if (node.isJoined || node.isDead) return;
@@ -127,7 +130,7 @@ export class InterestWorld {
   cut(from: SimNode, to: SimNode, forMs: number): void {
     const { nowMs } = this.time;
     this.note(from.label, `cannot send to ${to.label} for ${forMs.toFixed(0)} ms`);
-    // What follows a cut before both have settled goes on with it.
+    // A cut that starts before the nodes have recovered from the previous one counts as its continuation.
     const former = this.links.cuts.find(
       cut => cut.from === from && cut.to === to && nowMs < cut.untilMs + SETTLED_MS,
     );
@@ -138,7 +141,7 @@ export class InterestWorld {
     this.time.trace.note('event', who, what);
   }
 
-  // -- what must hold ----------------------------------------------------------------------------------------
+  // -- Checks ------------------------------------------------------------------------------------------------
 
   acked(subscribed: Subscribed): void {
     this.subscribed.push(subscribed);
@@ -146,14 +149,14 @@ export class InterestWorld {
     const waitedMs = ackedMs - askedMs;
     this.longestAckMs = Math.max(this.longestAckMs, waitedMs);
     if (waitedMs > ACK_MS_MAX && node.disturbedMs < askedMs)
-      fail(`a SUBACK for ${filter} takes ${waitedMs.toFixed(0)} ms, and ${node.label} did not stand still`);
+      fail(`a SUBACK for ${filter} takes ${waitedMs.toFixed(0)} ms, and ${node.label} did not pause`);
   }
 
-  /** Nodes that a SUBACK which goes now need not have waited for: they had their 5 s, with it or before. */
+  /** Returns the nodes that a SUBACK sent now need not have waited for, because they have lagged for 5 s. */
   laggards(askedMs: number): ReadonlySet<SimNode> {
     const { nowMs } = this.time;
     const hasLagged = ({ match }: SimNode) =>
-      match.thread.standstills.some(
+      match.thread.pauses.some(
         ({ sinceMs, untilMs }) =>
           Math.min(nowMs, untilMs) > sinceMs + LAGGING_MS && untilMs + 2 * this.slowestMs > askedMs,
       );
@@ -165,7 +168,7 @@ export class InterestWorld {
     this.subscribed.splice(this.subscribed.indexOf(subscribed), 1);
   }
 
-  /** A message of a client of `node` goes to these. */
+  /** Checks the receivers that `node` has chosen for a message of one of its clients. */
   dispatched(
     node: SimNode,
     mqtt: SimMqtt,
@@ -198,7 +201,10 @@ export class InterestWorld {
     );
   }
 
-  /** The two exceptions: subscriptions younger than a cut between the two, and nodes that lag by more than 5 s. */
+  /**
+   * A miss is allowed if the subscription is newer than a cut between the two nodes, or if the publisher's node lagged
+   * for over 5 s.
+   */
   private isExcused(node: SimNode, { node: to, ackedMs, laggards }: Subscribed): boolean {
     const { nowMs } = this.time;
     const disturbedMs = Math.max(node.disturbedMs, to.disturbedMs);
@@ -212,18 +218,16 @@ export class InterestWorld {
     );
   }
 
-  /** Nobody's messages wait because another node is slow or gone. */
+  /** Checks that no message waits because another node is slow or gone. */
   private checkHeld(node: SimNode, { readMs, topic }: Published): void {
     const heldMs = this.time.nowMs - readMs;
     if (heldMs < HELD_MS) return;
     const { cuts } = this.links;
     const isCut = cuts.some(({ from, untilMs }) => from === node && untilMs > node.disturbedMs);
     const waitMs = isCut ? SETTLED_MS + HELD_MS : CAUGHT_UP_MS + 4 * this.slowestMs;
-    let begunMs = node.beganMs + BEGUN_MS;
-    for (const { sinceMs, untilMs } of node.match.thread.standstills) begunMs += untilMs - sinceMs;
-    if (this.time.nowMs < Math.max(node.disturbedMs + waitMs, begunMs)) return;
-    fail(
-      `${node.label} holds a message to ${topic} for ${heldMs.toFixed(0)} ms, and did not stand still itself`,
-    );
+    let startedUpMs = node.beganMs + STARTUP_MS;
+    for (const { sinceMs, untilMs } of node.match.thread.pauses) startedUpMs += untilMs - sinceMs;
+    if (this.time.nowMs < Math.max(node.disturbedMs + waitMs, startedUpMs)) return;
+    fail(`${node.label} holds a message to ${topic} for ${heldMs.toFixed(0)} ms, and did not pause itself`);
   }
 }

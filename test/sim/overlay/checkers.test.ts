@@ -16,10 +16,10 @@ import { Mail } from './mail.js';
 import { Riders } from './riders.js';
 import { OVERLAY_SCENARIOS, playOverlay } from './scenarios.js';
 
-/** What an overlay tells, changed on its way to the rider. */
+/** Changes the outputs of an overlay on their way to the rider. */
 type Change = (outputs: readonly AgentOutput[]) => readonly AgentOutput[];
 
-/** Riders on overlays that are not to be trusted. */
+/** Riders whose overlays report wrong outputs. */
 class Misled extends Riders {
   private readonly change: Change;
 
@@ -46,7 +46,7 @@ function failureOf(name: string, riders: Riders, seed = 1): string | undefined {
   return playOverlay(scenario, { hosts: HOSTS, seed }, undefined, riders).failure;
 }
 
-/** Drops, or repeats, what is of that kind. */
+/** Drops the outputs of one kind. */
 function without(kind: AgentOutput['kind']): Change {
   return outputs => outputs.filter(output => output.kind !== kind);
 }
@@ -55,7 +55,7 @@ function twice(kind: AgentOutput['kind']): Change {
   return outputs => outputs.flatMap(output => (output.kind === kind ? [output, output] : [output]));
 }
 
-/** Every third message comes behind the next one of its sender. */
+/** Delivers every third message after the next one from the same sender. */
 function swapped(): Change {
   let count = 0;
   let held: Message | undefined;
@@ -82,9 +82,9 @@ afterEach(() => {
 describe('the checkers of the overlay find', { tags: 'long' }, () => {
   it.each<[string, Change, RegExp]>([
     ['an event that is missing', without('member-updated'), /differs/],
-    ['a host that is not told of', without('host-left'), /differ from the events/],
+    ['a host whose departure is not reported', without('host-left'), /differ from the events/],
     ['an event that comes twice', twice('member-joined'), /impossible|not later/],
-    ['a change of a map that is not told', without('map-changed'), /nothing was told/],
+    ['a change of a map that is not reported', without('map-changed'), /nothing was told/],
     ['messages that are lost', without('message'), /have not arrived|acknowledged and never arrived/],
     ['messages that come twice', twice('message'), /doubled or out of order/],
     ['messages out of order', swapped(), /of which nothing was told|doubled or out of order/],
@@ -92,7 +92,7 @@ describe('the checkers of the overlay find', { tags: 'long' }, () => {
     expect(failureOf('chaos', new Misled(change), 2)).toMatch(words);
   });
 
-  /** One part of the overlay does nothing, or the wrong thing. */
+  /** Each case disables or breaks one part of the overlay. */
   it.each<[string, string, () => void, RegExp]>([
     [
       'registrations that are not written again after a cut',
@@ -122,13 +122,13 @@ describe('the checkers of the overlay find', { tags: 'long' }, () => {
       /holds \d+ messages|have not arrived/,
     ],
     [
-      'a receiver that takes what it has had',
+      'a receiver that accepts duplicates',
       'flapping-cut',
       () => void vi.spyOn(InLink.prototype, 'take').mockImplementation(() => true),
       /doubled or out of order|of which nothing was told/,
     ],
     [
-      'an overlay that says undelivered of nothing',
+      'an overlay that never reports undelivered messages',
       'flapping-cut',
       () => {
         const onLeft = Links.prototype.onLeft;
@@ -195,21 +195,21 @@ describe('the checkers of the overlay find', { tags: 'long' }, () => {
   });
 });
 
-/** What classes keep to themselves. */
+/** The private methods that the tests replace. */
 interface Parts {
   attend(): void;
   held(): undefined;
   planMesh(): void;
 }
 
-describe('the account of the mail', () => {
+describe('the checker of reliable messages', () => {
   const sent = (...numbers: number[]) => {
     const mail = new Mail();
     for (const number of numbers) mail.onSent('a', 1, 2, number);
     return mail;
   };
 
-  it('balances when all has arrived, or was told as undelivered', () => {
+  it('accepts messages that arrived or were reported as undelivered', () => {
     const mail = sent(1, 2, 3);
     mail.onArrived('a', 1, 2, 1, 'x');
     mail.onUndelivered('a', 1, 2, 2, 'x');
@@ -230,7 +230,7 @@ describe('the account of the mail', () => {
     ['never sent', mail => mail.onArrived('a', 1, 2, 9, 'x'), /never sent/],
     ['missing', mail => mail.mustBeThrough('a', 1, 2, 'x'), /3 reliable messages have not arrived/],
     ['acknowledged', mail => mail.onUndelivered('a', 1, 2, 1, 'x'), /2 messages count as acknowledged/],
-  ])('does not otherwise: %s', (_what, happens, words) => {
+  ])('rejects: %s', (_what, happens, words) => {
     expect(() => happens(sent(1, 2, 3))).toThrow(words);
   });
 });

@@ -1,20 +1,23 @@
 import type { HostId } from '../../../src/underlay/message.js';
 import { fail } from '../underlay/checkers.js';
 
-/** What one host has sent reliably to one other under one agent, by number, and how much of it has arrived. */
+/** The numbers of the reliable messages from one host to another under one agent, and how many have arrived. */
 interface Route {
-  /** Numbers in the order of sending, from the last one that arrived on. */
+  /** The numbers that were sent after the last one that arrived, in order. */
   open: number[];
-  /** How many of the first of `open` were told as undelivered: each may arrive or not. */
+  /**
+   * The number of messages at the start of `open` that were reported as undelivered. Each of them may or may not
+   * arrive.
+   */
   doubtful: number;
   last: number;
 }
 
-/** Every reliable message of a world: once, in order, and none missing but what was told. */
+/** Checks that every reliable message arrives once and in order, unless it was reported as undelivered. */
 export class Mail {
   sent = 0;
   arrived = 0;
-  /** Told as undelivered. */
+  /** The number of messages that were reported as undelivered. */
   lost = 0;
   private readonly routes = new Map<string, Route>();
 
@@ -40,18 +43,21 @@ export class Mail {
     this.arrived += 1;
   }
 
-  /** The last `messages` that were sent may not have arrived. Those before them have. */
+  /** Records that the last `messages` messages may not have arrived. All earlier ones must have. */
   onUndelivered(agent: string, from: HostId, to: HostId, messages: number, words: string): void {
     const route = this.route(agent, from, to);
     this.lost += messages;
-    // What arrived and was not acknowledged is among the messages, but not open any more.
+    // A message that arrived without being acknowledged counts among `messages`, but is no longer open.
     const acknowledged = route.open.length - route.doubtful - messages;
     if (acknowledged > 0)
       fail(`${words}: ${acknowledged} messages count as acknowledged and never arrived at ${to}`);
     route.doubtful = route.open.length;
   }
 
-  /** Both live, can talk, and have had time: nothing is open but what was told. */
+  /**
+   * Checks that only messages reported as undelivered are still open. Both hosts must have been connected for long
+   * enough.
+   */
   mustBeThrough(agent: string, from: HostId, to: HostId, words: string): void {
     const route = this.routes.get(`${agent} ${from} ${to}`);
     if (route !== undefined && route.open.length > route.doubtful)

@@ -6,26 +6,29 @@ import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import type { Mail } from './mail.js';
 
-/** Everybody carries the first and, most of the time, the second. */
+/** Every host runs the first agent, and most of the time also the second. */
 export const AGENTS = ['dist', 'inbox'] as const;
 export type AgentName = (typeof AGENTS)[number];
 
-/** A member that each host registers under each agent for as long as it carries it. */
+/** Each host registers this member under each agent that it runs. */
 const PEER = 'peer';
 const MAP = 'stores';
-/** Keys that all write. */
+/** The number of keys that all hosts write. */
 const SHARED_KEYS = 12;
 const OTHER_MEMBERS = 3;
 
-/** What the rider of one host has registered under one agent, and expects all others to see. */
+/** The registrations of one rider under one agent, which all other hosts must see. */
 interface Carried {
   readonly members: Map<string, string>;
-  /** Of its own keys. */
+  /** The value of the rider's own keys. */
   value: string | undefined;
   replay: Replay;
 }
 
-/** The application on one host: it registers, writes and sends at random, and checks what it is told. */
+/**
+ * A rider is the application on one host. It registers, writes and sends at random, and checks the events that it
+ * receives.
+ */
 export class Rider {
   readonly overlay: Overlay;
   readonly label: string;
@@ -59,7 +62,7 @@ export class Rider {
     return this.overlay.self.id;
   }
 
-  // -- What it does ------------------------------------------------------------------------------------------
+  // -- Actions -----------------------------------------------------------------------------------------------
 
   carry(name: AgentName): void {
     const agent = this.overlay.host(name);
@@ -146,9 +149,9 @@ export class Rider {
     }
   }
 
-  // -- What it is told ---------------------------------------------------------------------------------------
+  // -- Events ------------------------------------------------------------------------------------------------
 
-  /** `isReachable`: whether what that host registers has a way to here. */
+  /** `isReachable` says whether the registrations of a host can reach this one. */
   onTurn(agents: readonly AgentOutput[], isReachable: (host: HostId) => boolean): void {
     if (agents.length === 0) return;
     for (const output of agents) this.onOutput(output);
@@ -160,7 +163,7 @@ export class Rider {
     for (const name of this.carried.keys()) this.compare(name);
   }
 
-  /** The events say what is seen, and nothing else. */
+  /** Checks that the overlay's view equals the state rebuilt from its events. */
   compare(name: AgentName): void {
     const { replay } = this.carried.get(name)!;
     const agent = this.overlay.host(name);
@@ -191,7 +194,7 @@ export class Rider {
     }
   }
 
-  /** A member of a host that is here may only go because its host withdrew it. */
+  /** Checks that a member of a present host disappears only because that host withdrew it. */
   private judge({ agent, member }: Extract<AgentOutput, { readonly member: unknown }>): void {
     const { replay } = this.carried.get(agent as AgentName) ?? {};
     if (replay === undefined || !replay.hosts.has(member.host)) return;
@@ -203,9 +206,9 @@ export class Rider {
     fail(`${this.label} ${agent}: "${member.name}" of ${member.host} went, and its host has it registered`);
   }
 
-  // -- What must be in the end -------------------------------------------------------------------------------
+  // -- Final checks ------------------------------------------------------------------------------------------
 
-  /** All that is seen under the agent, in words. */
+  /** Describes everything that the host sees under the agent. */
   picture(name: AgentName): string {
     const agent = this.overlay.host(name);
     const map = agent.map(MAP);
@@ -218,7 +221,7 @@ export class Rider {
     return [`hosts ${agent.hosts().join(' ')}`, ...members, ...entries].join('\n');
   }
 
-  /** What it has registered is in the picture. */
+  /** Describes a registration of this rider that its own host does not see, if there is one. */
   missing(name: AgentName): string | undefined {
     const { members, value } = this.carried.get(name)!;
     const agent = this.overlay.host(name);

@@ -12,7 +12,7 @@ import { Mail } from './mail.js';
 import { AGENTS, type AgentName, Rider } from './rider.js';
 import { Services } from './services.js';
 
-/** An overlay whose lists are counted together with those of the underlay that it stands on. */
+/** An overlay that reports the sizes of its lists together with those of its underlay. */
 class SimOverlay extends Overlay {
   readonly surroundings: Env;
   readonly #below: Underlay;
@@ -28,23 +28,23 @@ class SimOverlay extends Overlay {
   }
 }
 
-/** One action of each rider in about so long, milliseconds; in large clusters longer. */
+/** The approximate time between two actions of a rider. It is longer in large clusters. */
 const PAUSE_MS = 1_000;
 const STRICT_HOSTS_MAX = 20;
 
-/** After strange cuts some entries may have been out of the map, and held, for long. */
+/** After irregular cuts, entries may be missing from the map, and held back, for this long. */
 const MURKY_MS = 30_000;
 
-/** A rider on every host of a cluster, and what must hold for all of them together. */
+/** Puts a rider on every host of a cluster, and checks the properties that involve all of them. */
 export class Riders implements Upper {
   readonly mail = new Mail();
   readonly riders = new Map<HostId, Rider>();
-  /** By host; none when idle. */
+  /** The services of each host. The map is empty if the riders are idle. */
   readonly services = new Map<HostId, Services>();
-  /** Nothing is done any more; what was done goes round. */
+  /** True once riders have stopped acting, while their earlier changes still spread. */
   isCalm = false;
   isIdle = false;
-  /** Nobody leaves or joins an agent: each time, the host's incarnation rises. */
+  /** If true, no rider joins or leaves an agent, because either would raise its host's incarnation. */
   isSteady = false;
   private murkyMs = Number.NEGATIVE_INFINITY;
   private cluster!: Cluster;
@@ -69,7 +69,7 @@ export class Riders implements Upper {
     const seat = this.seatOf(host);
     const isStrict = this.cluster.hostCount <= STRICT_HOSTS_MAX;
     const overlay = host.machine as SimOverlay;
-    const label = `${host.node.label}.${host.node.life}`;
+    const label = `${host.node.label}.${host.node.incarnation}`;
     const rider = new Rider(overlay, label, this.riders, this.mail, this.random, {
       isStrict,
       isSteady: this.isSteady,
@@ -95,7 +95,7 @@ export class Riders implements Upper {
     this.services.get(host.options.id)?.onTurn(agents);
   }
 
-  /** Whether registrations of the host `id` have had a way to `host` for a while. */
+  /** Returns true if the registrations of the host `id` have been able to reach `host` for a while. */
   private isReachable(host: SimHost, id: HostId): boolean {
     const { cluster } = this;
     const { nowMs } = cluster.world;
@@ -152,9 +152,9 @@ export class Riders implements Upper {
     this.cluster.drive(this.seatOf(host));
   }
 
-  // -- What must hold ----------------------------------------------------------------------------------------
+  // -- Checks ------------------------------------------------------------------------------------------------
 
-  /** Hosts that are expected to see each other, with the agent. */
+  /** Returns the groups of riders that run the agent and are expected to see each other. */
   private groups(name?: AgentName): Rider[][] {
     const groups = new Map<string, Rider[]>();
     for (const seat of this.cluster.seats) {
@@ -167,7 +167,9 @@ export class Riders implements Upper {
     return [...groups.values()];
   }
 
-  /** Why not all of one group see the same; undefined when they do, and what is registered is seen. */
+  /**
+   * Describes a disagreement within a group, or a registration that is not seen. Returns undefined if there is neither.
+   */
   disagreement(): string | undefined {
     for (const name of AGENTS) {
       for (const group of this.groups(name)) {
@@ -207,7 +209,7 @@ export class Riders implements Upper {
     return tookMs;
   }
 
-  /** What hosts have left behind that are not in the view any more is removed. */
+  /** Checks that the entries of hosts that have left the view are removed. */
   mustHaveForgotten(withinMs: number, what: string): void {
     const remembering = () =>
       this.cluster.seats.find(
@@ -220,7 +222,7 @@ export class Riders implements Upper {
     fail(`${what}: ${remembering()!.node.label} has entries of hosts that are gone`);
   }
 
-  /** Events and views are the same, nothing is left to be sent, all has arrived. */
+  /** Checks that events and views agree, that nothing waits to be sent, and that all messages have arrived. */
   mustBeQuiet(what: string): void {
     for (const name of AGENTS) {
       for (const group of this.groups(name)) {

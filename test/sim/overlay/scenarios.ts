@@ -15,24 +15,24 @@ import { Cluster, type ClusterSettings } from '../underlay/world.js';
 import { AGENTS } from './rider.js';
 import { Riders } from './riders.js';
 
-/** Stories that measure the underlay alone, or write the records that the overlay writes. */
+/** These scenarios measure the underlay alone, or write the same records as the overlay. */
 const NOT_OURS: ReadonlySet<string> = new Set(['idle', 'agents']);
 
 /**
- * Stories in which hosts must not come back to those that cannot reach them: a host that changes its record is taken
- * back until it is found out again that it cannot be reached.
+ * In these scenarios hosts must not change their records, because a changed record readmits a host until it is found
+ * unreachable again.
  */
 const STEADY: ReadonlySet<string> = new Set(['one-way-group']);
 
-/** What one agent may send in a quiet cluster, bytes a second and host. */
+/** The bytes per second and host that one agent may send in a quiet cluster. */
 const AGENT_BYTES_MAX = 400;
 
 const AGREEMENT_MS = MINUTE_MS;
 
-/** Entries that came back are removed later each time. */
+/** The time allowed for removing stale entries. An entry that reappears is removed later each time. */
 const FORGOTTEN_MS = 5 * MINUTE_MS;
 
-/** A story, and what riders do meanwhile: anything, or nothing but what they do at the start. */
+/** A scenario of the overlay. If `isIdle` is set, riders only do their initial registrations. */
 export interface OverlayScenario extends Omit<Scenario, 'play'> {
   readonly isIdle: boolean;
   play(cluster: Cluster, riders: Riders): readonly Figure[];
@@ -41,7 +41,7 @@ export interface OverlayScenario extends Omit<Scenario, 'play'> {
 export const OVERLAY_SCENARIOS: readonly OverlayScenario[] = [
   {
     name: 'registration',
-    about: 'how long a registration takes to all hosts, and what an idle agent costs',
+    about: 'measures the time until all hosts see a registration, and the traffic of an idle agent',
     hosts: 10,
     hostsMin: 2,
     isIdle: true,
@@ -80,7 +80,7 @@ function end(cluster: Cluster, riders: Riders): Figure[] {
   riders.mustAgree(0, 'a minute later');
   riders.mustBeQuiet('at the end');
   riders.mustHaveForgotten(FORGOTTEN_MS, 'at the end');
-  const max = 24 * cluster.lives + 1_024;
+  const max = 24 * cluster.hostsStarted + 1_024;
   for (const { host, node } of cluster.seats) {
     for (const [list, count] of Object.entries(host?.machine.entries() ?? {}))
       if (count > max)
@@ -99,7 +99,7 @@ function end(cluster: Cluster, riders: Riders): Figure[] {
   ];
 }
 
-/** The middle and the slowest of ten registrations, and bytes with and without agents. */
+/** Measures the median and the slowest of ten registrations, and the traffic with and without agents. */
 function registration(cluster: Cluster, riders: Riders): readonly Figure[] {
   cluster.startAll();
   cluster.mustConverge(joinMaxMs(cluster.hostCount), 'the first join');

@@ -6,7 +6,7 @@ import { defineService, nothing, unary } from '../../../src/rpc/service.js';
 import type { RpcChannel } from '../../../src/rpc/transport.js';
 import type { SeededRandom } from '../random.js';
 
-/** Nobody calls it: what is played is who knows whom. */
+/** The service is never called, because the simulation covers only service discovery. */
 const service = defineService('sim', {
   ping: unary({ request: nothing, response: nothing, balance: 'weighted-random' }),
 });
@@ -23,7 +23,7 @@ export class Services {
   private server: RunningServer;
   private servers = 0;
 
-  /** `used`: the overlay has something to send. */
+  /** `used` is called when the overlay has something to send. */
   constructor(overlay: Overlay, env: Env, label: string, used: () => void) {
     this.label = label;
     this.address = `${overlay.self.address.replace(/:\d+$/, '')}:${overlay.self.id % 60_000}`;
@@ -56,7 +56,7 @@ export class Services {
     this.settle();
   }
 
-  /** What this host knows of the service, in words. */
+  /** Describes this host's view of the service. */
   picture(): string {
     const view = this.rpc.view(service.name);
     const servers = view.servers().map(({ host, announcement }) => {
@@ -67,7 +67,10 @@ export class Services {
     return [...servers.sort(), ...traffic].join('\n');
   }
 
-  /** Why the own server is not in the picture, or more is kept than is in it. */
+  /**
+   * Reports that the host does not see its own server, or keeps more state than its view needs. Returns undefined
+   * otherwise.
+   */
   fault(): string | undefined {
     const servers = this.rpc.view(service.name).servers();
     const own = servers.filter(({ isLocal }) => isLocal).map(({ announcement }) => announcement.id);

@@ -12,36 +12,39 @@ interface Open {
   attempts: number;
 }
 
-/** How long it waits for one answer before it asks again, elsewhere or not. */
-const PATIENCE_MS_MIN = 300;
-const PATIENCE_MS_MAX = 3_000;
+/** The range of times that a client waits for an answer before it retries, possibly on another store. */
+const TIMEOUT_MS_MIN = 300;
+const TIMEOUT_MS_MAX = 3_000;
 const REFUSED_PAUSE_MS = 60;
 
 /**
- * One operation after the other, each asked again under the same session and sequence until it is answered or its
- * deadline passes. What has no answer then is open forever, and the next one begins.
+ * A client that runs one operation at a time. It retries each under the same session and sequence number until it gets
+ * an answer or the deadline passes. An operation without an answer stays open for ever, and the next one starts.
  */
 export class KvClient {
-  /** Started, ended or not; the order is that of the ends. */
+  /** The finished and the abandoned operations, in the order in which they ended. */
   readonly history: KeyedOperation[] = [];
   readonly #world: KvWorld;
   readonly #random: SeededRandom;
   readonly #session: number;
-  /** The store it asks as long as a replica is there: an application on that machine. Others look for the leader. */
-  readonly #home: KvStore | undefined;
+  /**
+   * The store that the client prefers while it has a replica, like an application on that machine. Other clients look
+   * for the leader.
+   */
+  readonly #localStore: KvStore | undefined;
   readonly #reads: number;
   readonly #leaderStore = new Map<number, KvStore>();
-  /** What it last knew of each register. */
+  /** The last value that the client saw in each register. */
   readonly #known = new Map<number, number>();
   #sequence = 0;
   #open: Open | undefined;
 
-  /** `reads`: which share of its operations are. */
-  constructor(world: KvWorld, session: number, reads: number, home: KvStore | undefined) {
+  /** `reads` is the share of the client's operations that are reads. */
+  constructor(world: KvWorld, session: number, reads: number, localStore: KvStore | undefined) {
     this.#world = world;
     this.#reads = reads;
     this.#session = session;
-    this.#home = home;
+    this.#localStore = localStore;
     this.#random = world.random.fork(`client ${session}`);
   }
 
@@ -49,7 +52,7 @@ export class KvClient {
     return this.#open === undefined;
   }
 
-  /** What it waits for now, as operations without an end. */
+  /** The operation in flight, which has no end time yet. */
   get open(): KeyedOperation | undefined {
     return this.#open?.operation;
   }
@@ -61,7 +64,7 @@ export class KvClient {
     return `client ${this.#session}: operation ${sequence} on ${operation.key}, ${attempts} tries since ${operation.startedAt.toFixed(0)} ms`;
   }
 
-  /** Begins the next operation after a while, as long as the world wants work. */
+  /** Starts the next operation after a random pause, as long as the world wants clients to work. */
   live(): void {
     const { thinkMs } = this.#world;
     this.#world.time.after(this.#random.between(0, 2 * thinkMs), () => {
@@ -99,7 +102,7 @@ export class KvClient {
     }
     open.attempts += 1;
     const group = this.#world.groupOfKey(open.operation.key);
-    // What lives at home may be a replica that nobody feeds any more.
+    // Every fourth attempt avoids the local store, whose replica may have been removed from the group.
     const store = this.#storeFor(group, open.attempts % 4 !== 0);
     const isLease = settings.timing.clockDriftMax !== undefined && this.#random.chance(0.7);
     const { attempts } = open;
@@ -116,16 +119,17 @@ export class KvClient {
       time.after(this.#wayMs(), () =>
         store.node.arrive({ kind: 'request', request }, 100, 'client', 'datagram'),
       );
-    time.after(this.#random.between(PATIENCE_MS_MIN, PATIENCE_MS_MAX), () => {
+    time.after(this.#random.between(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX), () => {
       if (this.#open !== open || open.attempts !== attempts) return;
       this.#leaderStore.delete(group);
       this.#try(open);
     });
   }
 
-  #storeFor(group: number, prefersHome: boolean): KvStore | undefined {
-    const home = this.#home;
-    if (prefersHome && home !== undefined && this.#world.replicasOn(home, group).length > 0) return home;
+  #storeFor(group: number, prefersLocal: boolean): KvStore | undefined {
+    const localStore = this.#localStore;
+    if (prefersLocal && localStore !== undefined && this.#world.replicasOn(localStore, group).length > 0)
+      return localStore;
     return this.#leaderStore.get(group) ?? this.#world.someStore(group, this.#random);
   }
 
@@ -159,7 +163,7 @@ export class KvClient {
     else if (kind === OPERATION.WRITE || (kind === OPERATION.SWAP && seen === expected))
       this.#known.set(key, value);
     else if (seen !== undefined) this.#known.set(key, seen);
-    // What a write saw is nobody's answer, but known to the simulation: one more thing that must fit.
+    // A real client does not learn the value that a write replaced, but the simulation does, and checks it too.
     this.history.push({ ...operation, endedAt, seen });
     this.#open = undefined;
     this.live();

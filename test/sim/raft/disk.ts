@@ -3,13 +3,13 @@ import type { SeededRandom } from '../random.js';
 import type { World } from '../world.js';
 import { ReplicaStorage, type Write } from './storage.js';
 
-/** What one turn of a store has written; it is on the disk whole or not at all. */
+/** The writes of one turn of a store, which reach the disk atomically. */
 interface Transaction {
   readonly writes: readonly Write[];
   readonly durable: () => void;
 }
 
-/** How long a flush takes, milliseconds: uniform, but for some that hang. */
+/** The duration of a flush in milliseconds. It is uniformly distributed, except that some flushes hang. */
 export interface DiskSettings {
   readonly flushMsMin: number;
   readonly flushMsMax: number;
@@ -20,13 +20,13 @@ export interface DiskSettings {
 export const GOOD_DISK: DiskSettings = { flushMsMin: 0.3, flushMsMax: 3, hanging: 0.001, hangMsMax: 50 };
 
 /**
- * A store's disk: transactions are seen at once and are durable after a flush, which takes along all that was written
- * before it began. A crash keeps any prefix of those that no flush had told: more than was promised, or the promise
- * exactly. What it was writing then has a torn tail; its checksum tells, so it counts as not written.
+ * A store's disk. A transaction is visible at once, and durable after a flush, which covers everything written before
+ * it started. A crash keeps all flushed transactions and a random prefix of the others. A torn transaction fails its
+ * checksum, so it counts as not written.
  */
 export class Disk {
   settings = GOOD_DISK;
-  /** As a reader of the running store sees it. */
+  /** The storage as the running store sees it. */
   seen = new Map<ReplicaId, ReplicaStorage>();
   readonly #durable = new Map<ReplicaId, ReplicaStorage>();
   readonly #world: World;
@@ -34,8 +34,8 @@ export class Disk {
   readonly #becameDurable: (write: Write) => void;
   #pending: Transaction[] = [];
   #isFlushing = false;
-  /** Counts crashes: a flush of an earlier life tells nothing. */
-  #life = 0;
+  /** Counts crashes, so that a flush of an earlier incarnation is ignored. */
+  #incarnation = 0;
 
   constructor(world: World, random: SeededRandom, becameDurable: (write: Write) => void) {
     this.#world = world;
@@ -47,25 +47,25 @@ export class Disk {
     return this.#pending.length;
   }
 
-  /** What a crash would leave at least. */
+  /** Returns the storage that is certain to survive a crash. */
   durable(replica: ReplicaId): ReplicaStorage | undefined {
     return this.#durable.get(replica);
   }
 
-  /** To what is seen; a transaction that contains it must follow in the same turn. */
+  /** Applies a write to the visible storage. A transaction that contains the write must follow in the same turn. */
   see(write: Write): void {
     change(this.seen, write);
   }
 
-  /** `writes` have been seen. */
+  /** Commits writes that `see` has already applied. */
   commit(writes: readonly Write[], durable: () => void): void {
     this.#pending.push({ writes, durable });
     if (!this.#isFlushing) this.#flush();
   }
 
-  /** How many transactions of those not flushed survived. */
+  /** Simulates a crash, and returns how many unflushed transactions survived and how many were lost. */
   crash(): { readonly survived: number; readonly lost: number } {
-    this.#life += 1;
+    this.#incarnation += 1;
     this.#isFlushing = false;
     const pending = this.#pending;
     this.#pending = [];
@@ -83,10 +83,10 @@ export class Disk {
     const { flushMsMin, flushMsMax, hanging, hangMsMax } = this.settings;
     let takesMs = this.#random.between(flushMsMin, flushMsMax);
     if (this.#random.chance(hanging)) takesMs += this.#random.between(0, hangMsMax);
-    const life = this.#life;
+    const incarnation = this.#incarnation;
     this.#isFlushing = true;
     this.#world.after(takesMs, () => {
-      if (life !== this.#life) return;
+      if (incarnation !== this.#incarnation) return;
       this.#isFlushing = false;
       const flushed = this.#pending.splice(0, count);
       for (const transaction of flushed) this.#settle(transaction);

@@ -5,7 +5,7 @@ import type { KvReplica } from './replica.js';
 import type { KvStore } from './store.js';
 import type { KvWorld } from './world.js';
 
-/** One thing that happens; it plans its own end, `forMs` from now at the latest. */
+/** Injects a fault and schedules its end. `forMs` is the suggested duration. */
 export type Fault = (world: KvWorld, forMs: number) => void;
 
 function indexes(stores: readonly KvStore[]): ReadonlySet<number> {
@@ -20,13 +20,13 @@ function up(world: KvWorld): KvStore[] {
   return world.stores.filter(({ node }) => node.isResponsive);
 }
 
-/** The store of some group's leader. */
+/** Returns the leader of a random group, and its store. */
 function leading(world: KvWorld): { readonly leader: KvReplica; readonly store: KvStore } | undefined {
   const leader = world.leaders(world.random.below(world.settings.groups))[0];
   return leader === undefined ? undefined : { leader, store: world.storeOf(leader.id)! };
 }
 
-/** A leader's store as often as any. */
+/** Picks a leader's store in half of the cases, and any running store otherwise. */
 function victim(world: KvWorld): KvStore | undefined {
   if (world.random.chance(0.5)) return leading(world)?.store;
   const stores = up(world);
@@ -41,14 +41,14 @@ function crashFor(world: KvWorld, store: KvStore, downMs: number): void {
   });
 }
 
-/** Mostly back at once, before anybody has missed it. */
+/** Crashes a store. It usually restarts before the others notice. */
 export function crash(world: KvWorld, forMs: number): void {
   const store = victim(world);
   if (store === undefined) return;
   crashFor(world, store, world.random.chance(0.6) ? world.random.between(1, 500) : forMs);
 }
 
-/** The power of several at once, or of all. */
+/** Crashes several or all stores at once, as a power failure would. */
 export function blackout(world: KvWorld, forMs: number): void {
   const { random, stores } = world;
   const count = random.chance(0.3) ? stores.length : 2 + random.below(stores.length - 1);
@@ -56,7 +56,7 @@ export function blackout(world: KvWorld, forMs: number): void {
     if (store.isUp) crashFor(world, store, random.between(1, random.chance(0.6) ? 1_000 : forMs));
 }
 
-/** One after the other, each back before the next one goes. */
+/** Crashes all stores one after the other, each for a moment. */
 export function rollingCrashes(world: KvWorld): void {
   const { random, stores } = world;
   random.sample(stores, stores.length).forEach((store, at) => {
@@ -80,7 +80,7 @@ export function resume(world: KvWorld, store: KvStore): void {
   store.node.resume();
 }
 
-/** Nothing from these to those; for both directions two of them. */
+/** Cuts the links from some stores to others, in that direction only. */
 function cut(world: KvWorld, from: readonly KvStore[], to: readonly KvStore[], forMs: number): void {
   if (world.isCalm) return;
   const words = `${names(from)} cannot send to ${names(to)}`;
@@ -113,7 +113,7 @@ export function halves(world: KvWorld, forMs: number): void {
   cutBoth(world, some, without(world, some), forMs);
 }
 
-/** Two parts, and one store that hears both. */
+/** Partitions the stores into two parts and one store that reaches both. */
 export function bridge(world: KvWorld, forMs: number): void {
   const shuffled = world.random.sample(world.stores, world.stores.length);
   const middle = Math.ceil((shuffled.length - 1) / 2);
@@ -182,7 +182,7 @@ export function loseClients(world: KvWorld, forMs: number): void {
   });
 }
 
-/** Some messages come seconds late: connections that hang, and go on. */
+/** Delays some messages by seconds, as a connection does that hangs and then continues. */
 export function lateMail(world: KvWorld, forMs: number): void {
   world.lateness = world.random.between(0.01, 0.2);
   world.time.trace.note(
@@ -195,7 +195,7 @@ export function lateMail(world: KvWorld, forMs: number): void {
   });
 }
 
-/** What is large is lost, what is small passes: leaders are elected and cannot replicate much. */
+/** Drops most appends but no small messages, so that leaders are elected and cannot replicate much. */
 export function blackHole(world: KvWorld, forMs: number): void {
   const lastsMs = Math.max(forMs, 8_000);
   world.appendLoss = world.random.between(0.5, 0.98);
@@ -207,10 +207,10 @@ export function blackHole(world: KvWorld, forMs: number): void {
   world.time.after(lastsMs, () => {
     world.appendLoss = 0;
   });
-  regicide(world, lastsMs);
+  crashLeaders(world, lastsMs);
 }
 
-/** Nobody asks anything, so that groups go quiet; then all at once. */
+/** Stops all clients so that the groups quiesce, and then resumes them together. */
 export function silence(world: KvWorld, forMs: number): void {
   world.isWorking = false;
   world.time.after(Math.min(forMs, 15_000), () => {
@@ -236,7 +236,7 @@ export function transfer(world: KvWorld): void {
   store.command(leader, () => leader.raft.transfer(to));
 }
 
-/** Any configuration that differs from the present one in one to three members. */
+/** Proposes a random configuration that differs from the current one in up to three steps. */
 export function changeMembers(world: KvWorld): void {
   const group = world.random.below(world.settings.groups);
   const leader = world.leaders(group)[0];
@@ -249,7 +249,7 @@ function changeAt(world: KvWorld, leader: KvReplica): void {
   let voters = [...configuration.voters];
   let learners = [...configuration.learners];
   for (let step = 1 + random.below(3); step > 0; step -= 1) {
-    // Towards three voters: one alone cannot differ with anybody.
+    // Small groups tend to grow to three voters, because a single voter cannot disagree with anybody.
     const draw = voters.length < 3 && random.chance(0.5) ? 0 : random.fraction();
     if (draw < 0.3) voters.push(...newSeats(world, leader));
     else if (draw < 0.45) learners.push(...newSeats(world, leader));
@@ -265,7 +265,7 @@ function changeAt(world: KvWorld, leader: KvReplica): void {
   world.change(leader, voters, learners);
 }
 
-/** A change that its leader has in its log and can tell to few, or to nobody. */
+/** Makes a leader append a configuration change that it can replicate to at most one other store. */
 export function strandChange(world: KvWorld, forMs: number): void {
   const found = leading(world);
   if (found === undefined) return;
@@ -278,7 +278,7 @@ export function strandChange(world: KvWorld, forMs: number): void {
   });
 }
 
-/** A leader that is cut off from the other voters, and just then is to go on with newcomers in their place. */
+/** Cuts a leader off from the other voters, and at that moment asks it to replace them with new replicas. */
 export function emigrate(world: KvWorld, forMs: number): void {
   const found = leading(world);
   if (found === undefined) return;
@@ -294,7 +294,7 @@ export function emigrate(world: KvWorld, forMs: number): void {
     const seats = world.random
       .sample(places, 2)
       .map(one => world.seat(leader.group, one, leader.raft.lastIndex + 1));
-    // One who stays is not enough for a majority of the former ones.
+    // The voters that remain are too few for a majority of the old configuration.
     world.change(
       leader,
       sorted([leader.id, ...others.slice(0, Math.max(0, voters.length - 4)), ...seats]),
@@ -303,7 +303,7 @@ export function emigrate(world: KvWorld, forMs: number): void {
   });
 }
 
-/** A leader that hears what the others said seconds ago, and is not heard. */
+/** Delays all messages to a leader by seconds, and then drops all messages from it. */
 export function hearThePast(world: KvWorld): void {
   const found = leading(world);
   if (found === undefined) return;
@@ -321,14 +321,14 @@ function sorted(ids: readonly ReplicaId[]): ReplicaId[] {
   return [...new Set(ids)].sort((left, right) => left - right);
 }
 
-/** On a store that has no replica of the group; none when all have. */
+/** Allocates a replica id on a store that has no replica of the group. Returns none if every store has one. */
 function newSeats(world: KvWorld, leader: KvReplica): ReplicaId[] {
   const { group } = leader;
   const free = world.stores.filter(store => world.replicasOn(store, group).length === 0);
   return free.length === 0 ? [] : [world.seat(group, world.random.pick(free), leader.raft.lastIndex + 1)];
 }
 
-/** A leader that hands over and is cut off at that moment, while others ask it on. */
+/** Cuts a leader off just as it transfers its leadership, while clients keep sending it requests. */
 export function handOverAndVanish(world: KvWorld, forMs: number): void {
   const found = leading(world);
   if (found === undefined) return;
@@ -343,7 +343,10 @@ export function handOverAndVanish(world: KvWorld, forMs: number): void {
   world.time.after(lateMs, () => cutBoth(world, [store], without(world, [store]), Math.min(forMs, 4_000)));
 }
 
-/** Nobody asks anything, so that no log is behind, until there is a newer leader; then everybody asks all of them. */
+/**
+ * Stops all clients, so that no log falls behind, until there is a newer leader. Then clients send requests to both
+ * leaders.
+ */
 function askOnceUsurped(world: KvWorld, leader: KvReplica, withinMs: number): void {
   const endMs = world.time.nowMs + withinMs;
   const { term } = leader.raft;
@@ -363,8 +366,8 @@ function askOnceUsurped(world: KvWorld, leader: KvReplica, withinMs: number): vo
 }
 
 /**
- * A leader that only one voter vouches for; that one forgets it by a crash, and is cut from it, while the others look
- * for a new one.
+ * Leaves a leader with a bare majority. Its supporters then crash, forget their lease and are cut off from it, while
+ * the other voters look for a new leader.
  */
 export function forgetLeader(world: KvWorld): void {
   const found = leading(world);
@@ -383,7 +386,7 @@ export function forgetLeader(world: KvWorld): void {
   });
 }
 
-/** A voter that is cut off from its leader alone campaigns among the others, who hear both. */
+/** Cuts one voter off from the leader only, so that it campaigns among voters that still hear the leader. */
 export function usurp(world: KvWorld): void {
   const found = leading(world);
   if (found === undefined) return;
@@ -394,7 +397,7 @@ export function usurp(world: KvWorld): void {
   askOnceUsurped(world, leader, 5_000);
 }
 
-/** One that misses much, under load, so that it needs a state and not the log. */
+/** Makes a store miss so many entries that it needs a snapshot. */
 export function leaveBehind(world: KvWorld, forMs: number): void {
   const store = victim(world);
   if (store === undefined) return;
@@ -403,8 +406,8 @@ export function leaveBehind(world: KvWorld, forMs: number): void {
   else cutBoth(world, [store], without(world, [store]), Math.min(forMs, 6_000));
 }
 
-/** Crashes leader after leader, each shortly after it has begun. */
-export function regicide(world: KvWorld, forMs: number): void {
+/** Crashes one leader after another, each shortly after its election. */
+export function crashLeaders(world: KvWorld, forMs: number): void {
   const group = world.random.below(world.settings.groups);
   const endMs = world.time.nowMs + Math.min(forMs, 20_000);
   const step = () => {
@@ -417,8 +420,8 @@ export function regicide(world: KvWorld, forMs: number): void {
 }
 
 /**
- * A leader whose disk hangs, so that others have its entries before itself; it crashes and forgets them, and who has
- * them is cut off, so that those decide who do not.
+ * Stalls a leader's disk, so that followers have its entries before it does. The leader then crashes and loses the
+ * entries, and those followers are cut off, so that replicas without the entries decide.
  */
 export function forgetOwn(world: KvWorld): void {
   const found = leading(world);
@@ -438,7 +441,7 @@ export function forgetOwn(world: KvWorld): void {
   });
 }
 
-/** Leaders that speak to a minority of their own, again and again: entries that some have and nobody commits. */
+/** Repeatedly confines the leader to a minority, which leaves entries that some replicas have and nobody commits. */
 export function strandEntries(world: KvWorld, forMs: number): void {
   const group = world.random.below(world.settings.groups);
   const endMs = world.time.nowMs + Math.min(forMs, 30_000);
@@ -463,7 +466,10 @@ export function strandEntries(world: KvWorld, forMs: number): void {
   step();
 }
 
-/** A leader is cut off with entries of its own, and hears the others again, unheard, before they fall silent without it. */
+/**
+ * Cuts off a leader that has uncommitted entries. It then hears the others again but cannot answer, and they quiesce
+ * without it.
+ */
 export function strandThenSilence(world: KvWorld): void {
   const leader = world.leaders(world.random.below(world.settings.groups))[0];
   const store = leader === undefined ? undefined : world.storeOf(leader.id);
@@ -474,10 +480,13 @@ export function strandThenSilence(world: KvWorld): void {
   world.time.after(world.random.between(100, 1_000), () => silence(world, 15_000));
 }
 
-/** Shorter than what a log that keeps a single entry lets a follower fall behind between two operations. */
+/**
+ * Without faults a snapshot must arrive between two operations, or a log that keeps one entry leaves the follower
+ * behind again.
+ */
 const CALM_STATE_MS = 100;
 
-/** Nothing is wrong any more. */
+/** Ends all faults. */
 export function heal(world: KvWorld): void {
   world.isCalm = true;
   world.network.heal();

@@ -1,39 +1,14 @@
-/** One change of a built file: `from` stands in it exactly once. */
-export interface Edit {
-  /** From the root, without its ending. */
-  readonly file: string;
-  readonly from: string;
-  readonly to: string;
-}
+import { edit, type Mutation } from '../mutation.js';
 
-/** A program that breaks one rule. */
-export interface Mutation {
-  readonly name: string;
-  readonly about: string;
-  /** Where it is looked for first; the chaos of its suite otherwise. */
-  readonly scenario?: string;
-  readonly edits: readonly Edit[];
-}
-
-const RAFT = 'src/kv/raft';
-
-/** The text is the same in the source and in what the compiler makes of it, so that a test can find it in either. */
-function edit(file: string, from: string, to: string): Edit {
-  return { file: `${RAFT}/${file}`, from, to };
-}
-
-function driver(file: string, from: string, to: string): Edit {
-  return { file: `test/sim/${file}`, from, to };
-}
-
+/** Mutants of Raft, and of the model of a store around it. */
 export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'votes-twice',
-    about: 'votes for whoever asks, whomever it has voted for in the term',
+    about: 'a replica votes for every candidate, even if it has voted in the term',
     scenario: 'elections',
     edits: [
       edit(
-        'election',
+        'src/kv/raft/election',
         'core.vote === to || (core.vote === NOBODY && core.leader === NOBODY);',
         'to !== NOBODY;',
       ),
@@ -41,17 +16,17 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'vote-forgotten',
-    about: 'writes the term but not the vote',
+    about: 'a replica persists its term but not its vote',
     scenario: 'crashes',
-    edits: [edit('raft', 'return { term, vote, commit', 'return { term, vote: NOBODY, commit')],
+    edits: [edit('src/kv/raft/raft', 'return { term, vote, commit', 'return { term, vote: NOBODY, commit')],
   },
   {
     name: 'vote-before-durable',
-    about: 'its vote leaves before it is on the disk',
+    about: 'a replica sends its vote before the vote is on disk',
     scenario: 'crashes',
     edits: [
       edit(
-        'core',
+        'src/kv/raft/core',
         '(mustBeDurable || !isKnown ?',
         '((mustBeDurable || !isKnown) && message.kind !== MESSAGE.VOTE_ANSWER ?',
       ),
@@ -59,11 +34,11 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'answer-before-durable',
-    about: 'confirms entries before they are on the disk',
+    about: 'a follower acknowledges entries before they are on disk',
     scenario: 'crashes',
     edits: [
       edit(
-        'core',
+        'src/kv/raft/core',
         '(mustBeDurable || !isKnown ?',
         '((mustBeDurable || !isKnown) && message.kind !== MESSAGE.APPEND_ANSWER ?',
       ),
@@ -73,27 +48,33 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'leader-counts-itself',
     about: 'the leader counts its own entries before they are on its disk',
     scenario: 'crashes',
-    edits: [edit('core', 'id === this.id ? this.log.durableIndex', 'id === this.id ? this.log.lastIndex')],
+    edits: [
+      edit(
+        'src/kv/raft/core',
+        'id === this.id ? this.log.durableIndex',
+        'id === this.id ? this.log.lastIndex',
+      ),
+    ],
   },
   {
     name: 'old-log-elected',
-    about: 'votes for candidates whose log lacks entries',
+    about: 'a replica votes for candidates whose log lacks entries',
     scenario: 'elections',
-    edits: [edit('log', 'return lastTerm > this.lastTerm ||', 'return lastTerm >= 0 ||')],
+    edits: [edit('src/kv/raft/log', 'return lastTerm > this.lastTerm ||', 'return lastTerm >= 0 ||')],
   },
   {
     name: 'old-term-counted',
-    about: 'commits entries of earlier terms by counting (paper, figure 8)',
+    about: 'the leader commits entries of earlier terms by counting replicas (Raft paper, figure 8)',
     scenario: 'crashes',
-    edits: [edit('replication', ' || index < core.termStartIndex)', ')')],
+    edits: [edit('src/kv/raft/replication', ' || index < core.termStartIndex)', ')')],
   },
   {
     name: 'pre-vote-suffices',
-    about: 'leads once the pre-vote is won',
+    about: 'a candidate becomes leader as soon as it wins the pre-vote',
     scenario: 'elections',
     edits: [
       edit(
-        'election',
+        'src/kv/raft/election',
         'startElection(core, false)',
         '(core.setTerm(core.term + 1, core.id), becomeLeader(core))',
       ),
@@ -101,108 +82,118 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'pre-votes-kept',
-    about: 'counts pre-votes as votes',
+    about: 'a candidate counts pre-votes as votes',
     scenario: 'elections',
-    edits: [edit('election', 'votes.clear();', '')],
+    edits: [edit('src/kv/raft/election', 'votes.clear();', '')],
   },
   {
     name: 'old-messages-taken',
-    about: 'acts on messages of earlier terms',
+    about: 'a replica acts on messages of earlier terms',
     scenario: 'elections',
-    edits: [edit('reception', 'return answerOld(core, message)', 'return true')],
+    edits: [edit('src/kv/raft/reception', 'return answerOld(core, message)', 'return true')],
   },
   {
     name: 'matching-entries-cut',
-    about: 'an append that comes twice cuts off what followed it',
+    about: 'a duplicate append truncates the entries that followed it',
     scenario: 'elections',
-    edits: [edit('log', 'this.term(entry.index) === entry.term', 'entry.index === 0')],
+    edits: [edit('src/kv/raft/log', 'this.term(entry.index) === entry.term', 'entry.index === 0')],
   },
   {
     name: 'conflicts-kept',
-    about: 'keeps its own entries where the leader sends others',
+    about: 'a follower keeps its own entries where they conflict with those of the leader',
     scenario: 'crashes',
-    edits: [edit('log', 'this.term(entry.index) === entry.term', 'entry.index > 0')],
+    edits: [edit('src/kv/raft/log', 'this.term(entry.index) === entry.term', 'entry.index > 0')],
   },
   {
     name: 'previous-unchecked',
-    about: 'takes entries without looking at the one before',
+    about: 'a follower appends entries without checking the term of the previous entry',
     scenario: 'crashes',
-    edits: [edit('log', 'this.term(previousIndex) !== previousTerm', 'previousIndex > this.lastIndex')],
+    edits: [
+      edit('src/kv/raft/log', 'this.term(previousIndex) !== previousTerm', 'previousIndex > this.lastIndex'),
+    ],
   },
   {
     name: 'heartbeat-commit-unbounded',
-    about: 'heartbeats tell a commit index beyond what the follower is known to have',
+    about: 'heartbeats carry a commit index beyond the match index of the follower',
     scenario: 'partitions',
-    edits: [edit('core', 'Math.min(follower.match, this.log.commitIndex)', 'this.log.commitIndex')],
+    edits: [
+      edit('src/kv/raft/core', 'Math.min(follower.match, this.log.commitIndex)', 'this.log.commitIndex'),
+    ],
   },
   {
     name: 'quiet-commit-unbounded',
-    about: 'a leader that falls silent tells those it has given up how far the others are',
+    about: 'a leader that quiesces sends its commit index to followers that lag',
     scenario: 'partitions',
-    edits: [edit('quiescence', 'if (match === lastIndex)', '')],
+    edits: [edit('src/kv/raft/quiescence', 'if (match === lastIndex)', '')],
   },
   {
     name: 'lease-unchecked',
-    about: 'answers lease reads without a lease',
+    about: 'the leader answers lease reads without a valid lease',
     scenario: 'partitions',
-    edits: [edit('reads', 'lease && core.nowMs < leaseUntilMs(core)', 'lease')],
+    edits: [edit('src/kv/raft/reads', 'lease && core.nowMs < leaseUntilMs(core)', 'lease')],
   },
   {
     name: 'read-unconfirmed',
-    about: 'answers reads before a quorum has confirmed the round',
+    about: 'the leader answers reads before a quorum has confirmed the round',
     scenario: 'partitions',
-    edits: [edit('reads', 'const confirmed = core.quorumRound();', 'const confirmed = core.round;')],
+    edits: [
+      edit('src/kv/raft/reads', 'const confirmed = core.quorumRound();', 'const confirmed = core.round;'),
+    ],
   },
   {
     name: 'read-before-first-commit',
-    about: 'a new leader reads before it has committed an entry of its term',
+    about: 'a new leader answers reads before it has committed an entry of its term',
     scenario: 'elections',
-    edits: [edit('reads', 'if (!core.hasCommittedInTerm)', 'if (!core.isLeader)')],
+    edits: [edit('src/kv/raft/reads', 'if (!core.hasCommittedInTerm)', 'if (!core.isLeader)')],
   },
   {
     name: 'lease-kept-in-transfer',
-    about: 'keeps its lease when it has another one campaign',
+    about: 'the leader keeps its lease during a leadership transfer',
     scenario: 'transfer',
-    edits: [edit('transfer', 'core.isLeaseGivenUp = true;', '')],
+    edits: [edit('src/kv/raft/transfer', 'core.isLeaseGivenUp = true;', '')],
   },
   {
     name: 'lease-from-answer',
-    about: 'the lease begins when the answer comes, not when the round was sent',
+    about: 'the lease starts when the answer arrives, not when the round was sent',
     scenario: 'partitions',
-    edits: [edit('replication', 'core.roundSentMs(round)', 'core.nowMs')],
+    edits: [edit('src/kv/raft/replication', 'core.roundSentMs(round)', 'core.nowMs')],
   },
   {
     name: 'restarted-votes-at-once',
-    about: 'a restarted follower votes although it may have vouched for a leader',
+    about: 'a restarted follower votes although it may have granted a lease before the restart',
     scenario: 'transfer',
-    edits: [edit('core', 'this.nowMs + timing.electionTimeoutMinMs', 'Number.NEGATIVE_INFINITY')],
+    edits: [edit('src/kv/raft/core', 'this.nowMs + timing.electionTimeoutMinMs', 'Number.NEGATIVE_INFINITY')],
   },
   {
     name: 'disloyal',
-    about: 'votes for others while it hears its leader',
+    about: 'a follower votes for other candidates while it still hears from its leader',
     scenario: 'partitions',
-    edits: [edit('election', 'core.nowMs < core.loyalUntilMs', 'core.nowMs < 0')],
+    edits: [edit('src/kv/raft/election', 'core.nowMs < core.loyalUntilMs', 'core.nowMs < 0')],
   },
   {
     name: 'joint-union',
-    about: 'in a joint configuration a majority of the union commits',
+    about: 'in a joint configuration, a majority of the union of both sets commits',
     scenario: 'membership',
     edits: [
       edit(
-        'quorum',
+        'src/kv/raft/quorum',
         'const incoming = majorityReached(configuration.voters, reached);',
         'const incoming = majorityReached([...new Set([...configuration.voters, ...configuration.outgoing])], reached);',
       ),
-      edit('quorum', 'if (configuration.outgoing.length === 0)', 'if (configuration.outgoing.length >= 0)'),
+      edit(
+        'src/kv/raft/quorum',
+        'if (configuration.outgoing.length === 0)',
+        'if (configuration.outgoing.length >= 0)',
+      ),
     ],
   },
   {
     name: 'joint-incoming-only',
-    about: 'in a joint configuration elections need the new majority only',
+    about: 'in a joint configuration, elections need only a majority of the new voters',
     scenario: 'membership',
     edits: [
       edit(
-        'quorum',
+        'src/kv/raft/quorum',
         'const outgoing = tallyMajority(configuration.outgoing, votes);',
         "const outgoing = 'won';",
       ),
@@ -210,12 +201,12 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'configuration-kept',
-    about: 'a configuration stays in force when its entry is cut off',
+    about: 'a configuration stays in force after its entry is truncated',
     scenario: 'membership',
     edits: [
-      edit('log', 'this.configurations.truncate(index);', ''),
+      edit('src/kv/raft/log', 'this.configurations.truncate(index);', ''),
       edit(
-        'configuration-history',
+        'src/kv/raft/configuration-history',
         "assert(index > this.currentIndex, 'configurations come in the order of the log');",
         '',
       ),
@@ -223,11 +214,11 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'joint-left-early',
-    about: 'leaves a joint configuration before it is committed',
+    about: 'the leader leaves a joint configuration before it is committed',
     scenario: 'membership',
     edits: [
       edit(
-        'membership',
+        'src/kv/raft/membership',
         'if (currentIndex > commitIndex || !core.hasCommittedInTerm)',
         'if (!core.hasCommittedInTerm)',
       ),
@@ -235,21 +226,21 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'state-goes-back',
-    about: 'takes a received state that is older than its own',
+    about: 'a follower installs a snapshot that is older than its own state',
     scenario: 'snapshots',
     edits: [
-      edit('raft', 'core.isLeader || meta.index <= log.commitIndex', 'core.isLeader'),
-      edit('raft', 'log.term(meta.index) === meta.term', 'meta.index < 0'),
-      edit('log', "assert(index > this.commitIndex, 'a snapshot goes forward');", ''),
+      edit('src/kv/raft/raft', 'core.isLeader || meta.index <= log.commitIndex', 'core.isLeader'),
+      edit('src/kv/raft/raft', 'log.term(meta.index) === meta.term', 'meta.index < 0'),
+      edit('src/kv/raft/log', "assert(index > this.commitIndex, 'a snapshot goes forward');", ''),
     ],
   },
   {
     name: 'applied-twice',
-    about: 'hands out after a restart what was applied before',
+    about: 'a restarted replica applies entries again that it had applied before',
     scenario: 'crashes',
     edits: [
       edit(
-        'log',
+        'src/kv/raft/log',
         'this.appliedIndex = this.applyingIndex = applied;',
         'this.appliedIndex = this.applyingIndex = snapshot.index;',
       ),
@@ -257,14 +248,16 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'sessions-not-sent',
-    about: 'a sent state lacks the table of what was applied',
+    about: 'a snapshot lacks the table of applied proposals',
     scenario: 'snapshots',
-    edits: [driver('raft/storage', 'sessions: new Sessions(this.sessions),', 'sessions: new Sessions(),')],
+    edits: [
+      edit('test/sim/raft/storage', 'sessions: new Sessions(this.sessions),', 'sessions: new Sessions(),'),
+    ],
   },
   {
     name: 'repetitions-applied',
-    about: 'applies a proposal that was made again',
+    about: 'a replica applies a repeated proposal again',
     scenario: 'elections',
-    edits: [driver('raft/sessions', 'if (this.has(id, sequence))', 'if (id < 0)')],
+    edits: [edit('test/sim/raft/sessions', 'if (this.has(id, sequence))', 'if (id < 0)')],
   },
 ];

@@ -1,7 +1,7 @@
 import type { Entry } from '../../../src/kv/raft/ready.js';
 import { OPERATION } from '../linearizability.js';
 
-/** What a client wants done to one register. */
+/** A client's operation on one register. */
 export interface Command {
   /** One of `OPERATION` of linearizability.ts. */
   readonly kind: number;
@@ -40,8 +40,8 @@ interface Answered {
 }
 
 /**
- * The state of a simulated range: registers, and what each session was answered last, for one that asks again. The
- * hash follows every change, and is equal where the states are.
+ * The state of a simulated range: its registers, and the last answer of each session for a client that retries. The
+ * hash is updated with every change, and equal states have equal hashes.
  */
 export class Registers {
   hash = 0;
@@ -58,7 +58,7 @@ export class Registers {
     return this.#values.get(key) ?? INITIAL;
   }
 
-  /** What the last operation of the session saw; undefined for an older one. */
+  /** Returns the value that the session's last operation saw, or undefined for an older operation. */
   answered(session: number, sequence: number): number | undefined {
     const last = this.#answered.get(session);
     return last?.sequence === sequence ? last.seen : undefined;
@@ -82,7 +82,7 @@ export class Registers {
   }
 }
 
-/** 32 bits of two numbers below 2^53, well mixed. */
+/** Hashes two numbers below 2^53 to 32 bits. */
 export function mix(left: number, right: number): number {
   let mixed = Math.imul((left % 2 ** 32) ^ Math.imul(Math.floor(left / 2 ** 32), 0x85ebca6b), 0x9e3779b1);
   mixed = Math.imul(mixed ^ (mixed >>> 15) ^ (right % 2 ** 32), 0xc2b2ae35);
@@ -90,7 +90,7 @@ export function mix(left: number, right: number): number {
   return mixed ^ (mixed >>> 16);
 }
 
-/** Of all that makes an entry what it is. */
+/** Hashes all fields of an entry. */
 export function entryHash({ term, index, kind, session, sequence, data }: Entry): number {
   let hash = mix(mix(mix(term, index), mix(kind, session)), sequence);
   for (const byte of data) hash = Math.imul(hash ^ byte, 0x01000193);

@@ -8,13 +8,13 @@ import { type Command, encodeCommand } from './registers.js';
 import type { ReplicaStorage, State, Write } from './storage.js';
 import type { KvStore } from './store.js';
 
-/** One try of a client. */
+/** One attempt of a client's operation. */
 export interface Request {
   readonly group: number;
   readonly session: number;
   readonly sequence: number;
   readonly command: Command;
-  /** Of a read. */
+  /** The mode of a read. */
   readonly mode: 'index' | 'lease';
   readonly untilMs: number;
   readonly answer: (answer: Answer) => void;
@@ -28,7 +28,7 @@ const READIES_PER_TURN_MAX = 1_000;
 const WAITING_MAX = 256;
 const LOG_ENTRIES_MAX = 20_000;
 
-/** What a driver does: obeys the machine's `Ready` over the simulated disk, and answers clients. */
+/** Drives one Raft replica: it carries out each `Ready` on the simulated disk, and answers clients. */
 export class KvReplica {
   readonly id: ReplicaId;
   readonly group: number;
@@ -38,16 +38,18 @@ export class KvReplica {
   readonly #proposals = new Map<string, Request[]>();
   readonly #reads = new Map<number, Request>();
   #contexts = 0;
-  /** Reads that wait until enough is applied. */
+  /** Reads that wait until their index is applied. */
   #readable: { readonly index: number; readonly request: Request }[] = [];
-  /** Committed, to be applied later. */
+  /** Committed entries that will be applied later. */
   #toApply: Entry[] = [];
   #staged: State | undefined;
   #commitBefore = 0;
   #termBefore = 0;
-  /** Own entries are durable up to here. */
+  /** The replica's log is durable up to this index. */
   #durableIndex: number;
-  /** Entries up to here were committed by nobody but this replica's own disk: their effects wait for it. */
+  /**
+   * Entries up to this index were committed by this replica's disk alone, so their effects wait until they are durable.
+   */
   #hiddenIndex = 0;
   #hidden: { readonly untilIndex: number; readonly effect: () => void }[] = [];
 
@@ -61,7 +63,10 @@ export class KvReplica {
     this.raft = new Raft({ id: this.id, log: storage, timing, limits, env: store.env });
   }
 
-  /** What only its own disk has committed, and no one was told before a crash, is committed all the same. */
+  /**
+   * Reports applied entries to the checker. An entry that only this replica's disk committed before a crash still
+   * counts as committed.
+   */
   tellApplied(): void {
     const truth = this.#store.truth(this.group);
     for (let index = truth.lastCommitted + 1; index <= this.storage.applied; index += 1)
@@ -87,7 +92,7 @@ export class KvReplica {
     this.raft.propose(session, sequence, encodeCommand(command));
   }
 
-  /** The state has come whole. */
+  /** Installs a snapshot that has arrived completely. */
   receive(state: State): void {
     this.#staged = state;
     this.raft.snapshotReceived(state.meta);
@@ -98,7 +103,7 @@ export class KvReplica {
     if (this.#proposals.size + this.#reads.size + this.#readable.length > WAITING_MAX) this.#forgetLate();
   }
 
-  /** Does what the machine wants; what it writes goes into the store's transaction. */
+  /** Carries out Raft's `Ready`, and adds its writes to the store's transaction. */
   turn(writes: Write[], durable: (() => void)[]): void {
     this.observe();
     for (let at = 0; ; at += 1) {
@@ -113,7 +118,7 @@ export class KvReplica {
     if (this.isLeader) this.#store.truth(this.group).leads(this.storage, this.raft.term);
   }
 
-  /** Applies what waits; `count` entries at most. */
+  /** Applies at most `count` waiting entries. */
   applySome(count: number, writes: Write[]): void {
     const entries = this.#toApply.splice(0, count);
     if (entries.length > 0) this.#apply(entries, writes);
@@ -123,7 +128,7 @@ export class KvReplica {
     return this.#toApply.length > 0;
   }
 
-  /** What holds after every input. */
+  /** Checks the invariants that must hold after every input. */
   observe(): void {
     const { raft } = this;
     if (raft.commitIndex < this.#commitBefore || raft.term < this.#termBefore)
@@ -155,7 +160,7 @@ export class KvReplica {
     }
     this.#answerReads();
     for (const refusal of ready.refusals) this.#refuse(refusal);
-    // What was only told by the own disk may be lost with it, and must not be sent as committed.
+    // A commit that rests only on this replica's unflushed disk may be lost, and must not be sent as committed.
     const state = ready.snapshotsWanted.length > 0 ? this.storage.state() : undefined;
     const { lastIndex } = this.storage;
     durable.push(() => {
@@ -249,7 +254,7 @@ export class KvReplica {
     }
   }
 
-  /** Now, or once it cannot be lost any more. */
+  /** Runs `effect` now, or as soon as the entries behind it can no longer be lost. */
   #show(effect: () => void): void {
     if (this.#hiddenIndex <= this.#durableIndex) effect();
     else this.#hidden.push({ untilIndex: this.#hiddenIndex, effect });

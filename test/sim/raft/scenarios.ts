@@ -9,6 +9,7 @@ import {
   bridge,
   changeMembers,
   crash,
+  crashLeaders,
   cutLink,
   emigrate,
   type Fault,
@@ -24,7 +25,6 @@ import {
   leaveBehind,
   loseClients,
   pause,
-  regicide,
   rollingCrashes,
   silence,
   slowDisk,
@@ -41,11 +41,11 @@ import { type KvSettings, KvWorld } from './world.js';
 export interface KvScenario {
   readonly name: string;
   readonly about: string;
-  /** What happens, each as often as it stands here. */
+  /** The faults to draw from. A fault that is listed twice is twice as likely. */
   readonly faults: readonly Fault[];
-  /** Between two faults, on average. */
+  /** The mean time between two faults. */
   readonly everyMs: number;
-  /** Changes what the seed has drawn. */
+  /** Adjusts the settings that the seed has drawn. */
   readonly adjust?: (settings: KvSettings) => KvSettings;
 }
 
@@ -56,7 +56,7 @@ const CRASHES: readonly Fault[] = [
   crash,
   blackout,
   rollingCrashes,
-  regicide,
+  crashLeaders,
   slowDisk,
   blackHole,
   forgetOwn,
@@ -72,7 +72,7 @@ export const KV_SCENARIOS: readonly KvScenario[] = [
       pause,
       pause,
       crash,
-      regicide,
+      crashLeaders,
       blackHole,
       weather,
       lateMail,
@@ -84,7 +84,7 @@ export const KV_SCENARIOS: readonly KvScenario[] = [
   },
   {
     name: 'partitions',
-    about: 'halves, one-way cuts, isolated leaders, bridges, flapping links, bad weather',
+    about: 'halves, one-way cuts, isolated leaders, bridges, flapping links, loss and delay',
     faults: [
       ...CUTS,
       ...CUTS,
@@ -118,14 +118,14 @@ export const KV_SCENARIOS: readonly KvScenario[] = [
       isolate,
       halves,
       pause,
-      regicide,
+      crashLeaders,
     ],
     everyMs: 4_000,
   },
   {
     name: 'snapshots',
-    about: 'short logs, replicas left behind, states sent twice and late, crashes in between',
-    faults: [leaveBehind, leaveBehind, crash, isolate, changeMembers, storm, weather, regicide],
+    about: 'short logs, lagging replicas, snapshots that arrive twice or late, crashes in between',
+    faults: [leaveBehind, leaveBehind, crash, isolate, changeMembers, storm, weather, crashLeaders],
     everyMs: 8_000,
     adjust: settings => ({
       ...settings,
@@ -135,7 +135,7 @@ export const KV_SCENARIOS: readonly KvScenario[] = [
   },
   {
     name: 'transfer',
-    about: 'leaders hand over, are cut off while they do, and are asked on',
+    about: 'leaders are cut off during a leadership transfer, and keep receiving requests',
     faults: [
       transfer,
       transfer,
@@ -152,7 +152,7 @@ export const KV_SCENARIOS: readonly KvScenario[] = [
   },
   {
     name: 'chaos',
-    about: 'all of it at once',
+    about: 'all faults at once',
     faults: [
       ...CUTS,
       ...CRASHES,
@@ -178,7 +178,10 @@ export const KV_SCENARIOS: readonly KvScenario[] = [
 
 const TOTAL_MS = 10 * MINUTE_MS;
 const CALM_MS = MINUTE_MS;
-/** Faults have stopped: within this all groups have leaders, are out of joint states, and have the same everywhere. */
+/**
+ * Within this time after the last fault, all groups must have a leader, have left joint configurations, and agree on
+ * their state.
+ */
 const CONVERGE_MS = 30_000;
 const DEADLINE_MS = 10_000;
 
@@ -189,10 +192,13 @@ export interface KvPlay {
   readonly isEncoded?: boolean;
 }
 
-/** Slower than the defaults, which the suite `ranges` plays: the seeds that found something were found with these. */
+/**
+ * These timings are slower than the defaults, which the suite `ranges` uses, because the fixed seeds were found with
+ * them.
+ */
 const TIMING = { heartbeatMs: 500, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 2_500 };
 
-/** What the seed decides about the world before it begins. */
+/** Draws the settings of the world from the seed. */
 function settingsOf({ seed, stores, isTraced, isEncoded }: KvPlay): KvSettings {
   const random = new SeededRandom(seed).fork('settings');
   const hasLease = random.chance(0.8);
@@ -230,13 +236,13 @@ function settingsOf({ seed, stores, isTraced, isEncoded }: KvPlay): KvSettings {
     compactAfter: random.pick([1, 10, 50, 500]),
     stateMsMax: random.pick([10, 1_000, 6_000]),
     stateDoubled: 0.2,
-    // Without leases no safety may rest on clocks.
+    // Without leases, safety must not depend on clocks.
     drift: hasLease ? drift : 0.3,
     deadlineMs: DEADLINE_MS,
   };
 }
 
-/** Plays one scenario to its end or its first failure, be it of a checker or an assertion in the machine. */
+/** Plays one scenario to its end, or until a checker or an assertion in the product fails. */
 export function playKv(scenario: KvScenario, play: KvPlay, follow?: (line: string) => void): Outcome {
   const drawn = settingsOf(play);
   const world = new KvWorld(play.seed, scenario.adjust?.(drawn) ?? drawn);
@@ -250,7 +256,7 @@ function live(world: KvWorld, scenario: KvScenario): readonly Figure[] {
   const calmMs = TOTAL_MS - CALM_MS;
   for (let atMs = 3_000; atMs < calmMs; atMs += random.between(0, 2 * scenario.everyMs)) {
     const fault = random.pick(scenario.faults);
-    // Most are short.
+    // Most faults are short.
     const forMs = Math.min(random.between(0, 1) ** 2 * 30_000, calmMs - atMs);
     time.after(atMs, () => fault(world, forMs));
   }

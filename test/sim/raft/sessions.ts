@@ -4,13 +4,13 @@ import { mix } from './registers.js';
 const KEPT = 64;
 
 interface Session {
-  /** Up to here nothing is applied any more: what comes that late may have been. */
+  /** Sequence numbers up to this one are rejected, because they may have been applied already. */
   floor: number;
-  /** Applied ones above, in their order. */
+  /** The applied sequence numbers above the floor, in order. */
   readonly applied: number[];
 }
 
-/** Which operations of which session are applied. */
+/** Records which operations of each session have been applied. */
 export class Sessions {
   hash = 0;
   readonly #sessions = new Map<number, Session>();
@@ -27,7 +27,7 @@ export class Sessions {
     return session !== undefined && (sequence <= session.floor || session.applied.includes(sequence));
   }
 
-  /** False when it was applied before, or is too old to know. */
+  /** Records an entry. Returns false if it was applied before, or is too old to tell. */
   apply({ session: id, sequence }: Entry): boolean {
     if (id === 0) return true;
     if (this.has(id, sequence)) return false;

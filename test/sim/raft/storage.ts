@@ -10,16 +10,16 @@ import {
 import { mix, Registers } from './registers.js';
 import { Sessions } from './sessions.js';
 
-/** The state of a replica as it is sent to another one. */
+/** A snapshot of a replica, as it is sent to another replica. */
 export interface State {
   readonly meta: SnapshotMeta;
   readonly registers: Registers;
   readonly sessions: Sessions;
-  /** Hash over all entries up to it (truth.ts). */
+  /** The hash of all entries up to the snapshot's index (truth.ts). */
   readonly chain: number;
 }
 
-/** One change of a replica's storage, done once to what is seen and once more to what is durable. */
+/** One change of a replica's storage. It is applied first to the visible copy and later to the durable copy. */
 export type Write =
   | { readonly kind: 'create'; readonly replica: ReplicaId; readonly group: number; readonly state: State }
   | { readonly kind: 'destroy'; readonly replica: ReplicaId }
@@ -41,18 +41,18 @@ export function emptyState(configuration: Configuration): State {
   return { meta, registers: new Registers(), sessions: new Sessions(), chain: 0 };
 }
 
-/** What one replica has stored: its log and its registers. */
+/** The stored log and registers of one replica. */
 export class ReplicaStorage implements StoredLog {
   readonly replica: ReplicaId;
   readonly group: number;
   hardState: HardState = { term: 0, vote: 0, commit: 0 };
   snapshot: SnapshotMeta;
   applied: number;
-  /** Of the entries up to `applied`. */
+  /** The configuration as of the entry `applied`. */
   configuration: Configuration;
   registers: Registers;
   sessions: Sessions;
-  /** Of entries up to snapshot.index. */
+  /** The hash of the entries up to `snapshot.index`. */
   #base: number;
   #entries: Entry[] = [];
   #chains: number[] = [];
@@ -78,7 +78,7 @@ export class ReplicaStorage implements StoredLog {
     return copy;
   }
 
-  /** As of `applied`. */
+  /** Returns a snapshot as of the entry `applied`. */
   state(): State {
     const { applied, configuration } = this;
     return {
@@ -93,7 +93,7 @@ export class ReplicaStorage implements StoredLog {
     return this.snapshot.index + this.#entries.length;
   }
 
-  /** Of all that replicas must agree on. */
+  /** The hash of all state that replicas must agree on. */
   get hash(): number {
     return mix(this.registers.hash, this.sessions.hash);
   }
@@ -110,7 +110,7 @@ export class ReplicaStorage implements StoredLog {
     return index === this.snapshot.index ? this.snapshot.term : this.entry(index)?.term;
   }
 
-  /** Hash over all entries from the first one to this; undefined where the log does not reach. */
+  /** Returns the hash of all entries up to `index`, or undefined if the log does not contain that index. */
   chain(index: number): number | undefined {
     return index === this.snapshot.index ? this.#base : this.#chains[index - this.snapshot.index - 1];
   }
@@ -172,7 +172,7 @@ export class ReplicaStorage implements StoredLog {
     if (isNew && entry.kind === ENTRY.COMMAND) this.registers.apply(entry);
   }
 
-  /** The configuration is that of `index`, which may be before what is applied. */
+  /** Compacts the log. The snapshot gets the configuration at `index`, which may be below the applied index. */
   #compact(index: number): void {
     const count = index - this.snapshot.index;
     if (count <= 0) return;

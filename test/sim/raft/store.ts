@@ -10,7 +10,7 @@ import { messageWords } from './trace.js';
 import type { GroupTruth } from './truth.js';
 import type { KvWorld } from './world.js';
 
-/** What stores send each other, and clients to them. */
+/** A message to a store, from another store or from a client. */
 export type Parcel =
   | { readonly kind: 'raft'; readonly group: number; readonly message: Message }
   | { readonly kind: 'alive'; readonly store: number }
@@ -20,7 +20,7 @@ export type Parcel =
 
 const ALIVE_EVERY_MS = 500;
 const DEAD_AFTER_MS = 2_000;
-/** A state that was not answered by then did not arrive. */
+/** A snapshot that is not acknowledged within this time counts as lost. */
 const STATE_ANSWER_MS = 8_000;
 const PARCEL_BYTES = 100;
 const LATE_MS_MAX = 8_000;
@@ -37,14 +37,14 @@ export class KvStore implements Process {
   readonly env: Env;
   readonly replicas = new Map<ReplicaId, KvReplica>();
   readonly #replicaOf = new Map<number, KvReplica>();
-  /** Replicas that something has happened to in this turn. */
+  /** The replicas that have had input in this turn. */
   readonly #dirty = new Set<KvReplica>();
-  /** When each store was heard, by the own clock. */
+  /** The time at which each store was last heard, on this store's clock. */
   #heardMs: number[] = [];
   #dead: boolean[] = [];
   #nextTickMs = 0;
   #nextAliveMs = 0;
-  /** What the disk has told while the process was stopped. */
+  /** Callbacks of the disk that became due while the process was paused. */
   #told: (() => void)[] = [];
   #isTurnPlanned = false;
   readonly #outgoing = new Map<string, { readonly replica: KvReplica; readonly to: ReplicaId }>();
@@ -117,7 +117,7 @@ export class KvStore implements Process {
     );
   }
 
-  /** An operator's hand on one of the replicas. */
+  /** Runs an operator's command on one of the replicas. */
   command(replica: KvReplica, act: () => void): void {
     if (!this.node.isResponsive) return;
     act();
@@ -203,7 +203,7 @@ export class KvStore implements Process {
     this.#post(store, { kind: 'raft', group, message: this.world.passed(message) }, PARCEL_BYTES);
   }
 
-  /** Beside the messages: it takes its time, and may be lost, or come twice. */
+  /** Sends a snapshot apart from the Raft messages. It takes longer, and may be lost or duplicated. */
   sendState(from: KvReplica, to: ReplicaId, state: State): void {
     const { index } = state.meta;
     const key = `${from.id}/${to}/${index}`;
@@ -229,7 +229,7 @@ export class KvStore implements Process {
       this.world.network.send(this.node, store.node.address, 'datagram', parcel, bytes);
       return;
     }
-    // It was on its way before anything was cut, and comes when nobody expects it any more.
+    // The message was in flight before any cut, and arrives when it is no longer expected.
     this.world.time.after(this.random.between(0, LATE_MS_MAX), () => {
       if (this.world.isCalm) return;
       this.world.time.trace.note('packet', store.label, 'comes late', { to: store.label, payload: parcel });
@@ -269,7 +269,7 @@ export class KvStore implements Process {
     this.#touch(replica);
   }
 
-  /** A replica that was added here begins with the first that is heard of it. */
+  /** Finds a replica. A newly added replica is created when the first message for it arrives. */
   #find(group: number, id: ReplicaId): KvReplica | undefined {
     const known = this.replicas.get(id);
     if (known !== undefined) return known;
@@ -285,7 +285,7 @@ export class KvStore implements Process {
 
   #open(replica: KvReplica): void {
     this.replicas.set(replica.id, replica);
-    // Of two, the newer: the older one is on its way out.
+    // If a group has two replicas here, the newer one counts, because the older one is being removed.
     const known = this.#replicaOf.get(replica.group);
     if (known === undefined || known.id < replica.id) this.#replicaOf.set(replica.group, replica);
     this.#touch(replica);
@@ -318,7 +318,7 @@ export class KvStore implements Process {
     this.#dirty.add(replica);
   }
 
-  /** At once, or a bit later together with what comes until then. */
+  /** Schedules a turn at once, or a little later so that it batches the input that arrives meanwhile. */
   #planTurn(): void {
     const { turnMsMax } = this.world.settings;
     if (turnMsMax === 0) {
@@ -327,11 +327,11 @@ export class KvStore implements Process {
     }
     if (this.#isTurnPlanned) return;
     this.#isTurnPlanned = true;
-    const { life } = this.node;
+    const { incarnation } = this.node;
     this.world.time.after(this.random.between(0, turnMsMax), () => {
-      if (life !== this.node.life || !this.isUp) return;
+      if (incarnation !== this.node.incarnation || !this.isUp) return;
       this.#isTurnPlanned = false;
-      // The wake-up after a pause will do it.
+      // A paused process takes its turn when it resumes.
       if (!this.node.isPaused) this.#turn();
     });
   }
@@ -347,13 +347,13 @@ export class KvStore implements Process {
     }
     this.#applyLater(dirty);
     if (writes.length === 0 && durable.length === 0) return;
-    const { life } = this.node;
+    const { incarnation } = this.node;
     const tell = () => {
       for (const call of durable) call();
       for (const replica of dirty) this.#touch(replica);
     };
     this.disk.commit(writes, () => {
-      if (life !== this.node.life || !this.isUp) return;
+      if (incarnation !== this.node.incarnation || !this.isUp) return;
       if (this.node.isPaused) this.#told.push(tell);
       else {
         tell();
@@ -365,9 +365,9 @@ export class KvStore implements Process {
   #applyLater(dirty: readonly KvReplica[]): void {
     for (const replica of dirty) {
       if (!replica.isApplying) continue;
-      const { life } = this.node;
+      const { incarnation } = this.node;
       this.world.time.after(this.random.between(0, 1) ** 4 * this.world.settings.applyMsMax, () => {
-        if (life !== this.node.life || !this.isUp || this.node.isPaused) return;
+        if (incarnation !== this.node.incarnation || !this.isUp || this.node.isPaused) return;
         if (this.replicas.get(replica.id) !== replica) return;
         const writes: Write[] = [];
         replica.applySome(1 + this.random.below(64), writes);

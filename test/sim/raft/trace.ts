@@ -3,13 +3,13 @@ import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
 import type { Entry } from '../../../src/kv/raft/ready.js';
 import type { Parcel } from './store.js';
 
-/** What the trace keeps of a packet: network.ts notes it so. */
+/** A packet as network.ts records it in the trace. */
 interface Sent {
   readonly to: string;
   readonly payload: unknown;
 }
 
-/** How parcels between stores read in a trace. */
+/** Formats a message between stores for the trace. */
 export function kvFormat(about: unknown): string {
   if (typeof about !== 'object' || about === null) return String(about);
   const { to, payload } = about as Sent;

@@ -11,12 +11,14 @@ import { configurationWords } from './trace.js';
 interface Committed {
   readonly term: number;
   readonly hash: number;
-  /** The term of the replica that told it first: leaders of later terms must have the entry. */
+  /** The term of the first replica that reported the commit. Leaders of later terms must have the entry. */
   readonly toldTerm: number;
   readonly by: ReplicaId;
 }
 
-/** Of a log up to an entry: whose it was last, and whether it is on a disk or in two logs. */
+/**
+ * The hash of a log up to an entry, the replica that last wrote it, and whether the entry is on a disk or in two logs.
+ */
 interface Chain {
   readonly chain: number;
   readonly by: ReplicaId;
@@ -28,27 +30,27 @@ function chainKey({ term, index }: Entry): number {
 }
 
 /**
- * What is known to all of one group, which no replica knows: what is committed, who led which term, who voted for whom.
- * Every step of every replica is held against it. Figure 3.2 of the Raft thesis lists what must hold.
+ * The global history of one group, which no single replica knows: the committed entries, the leader of each term, and
+ * all votes. Every step of every replica is checked against it. Figure 3.2 of the Raft thesis lists the properties.
  */
 export class GroupTruth {
   readonly group: number;
-  /** Entry n at n - 1. */
+  /** Entry n is at position n - 1. */
   readonly #committed: Committed[] = [];
   readonly #leaders = new Map<number, ReplicaId>();
-  /** By replica and term, as it became durable. */
+  /** The durable votes, by replica and term. */
   readonly #votes = new Map<string, ReplicaId>();
-  /** The same, as it was told to candidates. */
+  /** The votes that were sent to candidates, by replica and term. */
   readonly #granted = new Map<string, ReplicaId>();
   /** Hash over a log up to an entry, by the entry's term and index: equal in all logs that have the entry. */
   readonly #chains = new Map<number, Chain>();
   /** Hash of the registers and sessions at an applied index. */
   readonly #states: number[] = [];
-  /** Index at which a session's operation was applied, by both. */
+  /** The index at which each operation was applied, by session and sequence number. */
   readonly #appliedAt = new Map<string, number>();
   readonly #durableCommit = new Map<ReplicaId, number>();
 
-  /** The last one committed. */
+  /** The last committed configuration. */
   #configuration: Configuration;
 
   constructor(group: number, configuration: Configuration) {
@@ -73,7 +75,7 @@ export class GroupTruth {
     if (known !== undefined)
       this.#fail(`election safety: ${known} and ${replica} are both leader of term ${term}`);
     this.#leaders.set(term, replica);
-    // What earlier leaders have committed is in the log of every later one.
+    // Every leader's log must contain the entries that earlier leaders committed.
     let index = this.#committed.length;
     while (index > 0 && this.#committed[index - 1]!.toldTerm >= term) index -= 1;
     if (index === 0 || index <= storage.snapshot.index) return;
@@ -85,7 +87,7 @@ export class GroupTruth {
       );
   }
 
-  /** Entries about to be written; the chains to write with them. */
+  /** Checks entries that are about to be written, and returns the hashes to store with them. */
   appends(storage: ReplicaStorage, entries: readonly Entry[]): number[] {
     const first = entries[0]!;
     let chain = storage.chain(first.index - 1);
@@ -102,7 +104,8 @@ export class GroupTruth {
       const key = chainKey(entry);
       const known = this.#chains.get(key);
       const isSame = known?.chain === chain;
-      // What a crash took from the only one who had it, term and all, may be written otherwise.
+      // If a crash erased an entry and its term from the only replica that had it, a different entry may take its
+      // place.
       const isOpen = known === undefined || (!known.isLasting && known.by === storage.replica);
       if (!isSame && !isOpen)
         this.#fail(
@@ -115,7 +118,7 @@ export class GroupTruth {
     });
   }
 
-  /** A replica at `term` is told that it may apply the entry. */
+  /** Checks an entry that a replica at `term` reports as committed. */
   commits(replica: ReplicaId, term: number, entry: Entry): void {
     const { index } = entry;
     const hash = entryHash(entry);
@@ -134,7 +137,7 @@ export class GroupTruth {
       );
   }
 
-  /** From one configuration to the next only by a joint one of both (thesis, 4.3). */
+  /** Checks that a configuration follows its predecessor only through a joint configuration of both (thesis, 4.3). */
   #follows(index: number, next: Configuration): void {
     const last = this.#configuration;
     const { voters, outgoing } = next;
@@ -150,7 +153,10 @@ export class GroupTruth {
     this.#configuration = next;
   }
 
-  /** The replica has applied the entry, which gave a state of this hash; `isNew` when it was not taken for a repetition. */
+  /**
+   * Checks the state hash after a replica has applied an entry. `isNew` is false if the replica treated the entry as a
+   * duplicate.
+   */
   applied(replica: ReplicaId, hash: number, { index, session, sequence }: Entry, isNew: boolean): void {
     const known = this.#states[index];
     if (known === undefined) this.#states[index] = hash;
@@ -166,7 +172,7 @@ export class GroupTruth {
       );
   }
 
-  /** A received state is about to take the place of the replica's own. */
+  /** Checks a snapshot that is about to replace the replica's state. */
   installs(storage: ReplicaStorage, index: number, term: number): void {
     if (index < storage.applied)
       this.#fail(`state goes back: ${storage.replica} from ${storage.applied} to a state of ${index}`);
@@ -175,7 +181,10 @@ export class GroupTruth {
       this.#fail(`${storage.replica} gets a state of entry ${index}, term ${term}, which is not committed`);
   }
 
-  /** A message leaves: what it promises must be on the sender's disk already (Raft's figure 2, "before responding"). */
+  /**
+   * Checks that everything an outgoing message promises is on the sender's disk (Raft paper, figure 2, "before
+   * responding").
+   */
   says(message: Message, seen: ReplicaStorage, durable: ReplicaStorage | undefined): void {
     const { kind, from, to, term } = message;
     if (kind === MESSAGE.VOTE_ANSWER && message.granted) {
@@ -205,7 +214,7 @@ export class GroupTruth {
     );
   }
 
-  /** What can no longer be lost. */
+  /** Records a write that can no longer be lost. */
   becameDurable(write: Write): void {
     if (write.kind === 'append') {
       write.entries.forEach((entry, at) => {

@@ -29,16 +29,19 @@ export interface KvSettings {
   readonly isEncoded: boolean;
   /** Each packet is noted in the trace. */
   readonly isTraced: boolean;
-  /** Committed entries are applied in the transaction that a ready asks for, or in a later one within this time. */
+  /**
+   * If true, committed entries are applied in a later transaction, within `applyMsMax`, and not in that of their
+   * `Ready`.
+   */
   readonly isAppliedLater: boolean;
   readonly applyMsMax: number;
-  /** What comes within this time is one turn. */
+  /** Input that arrives within this time is handled in one turn. */
   readonly turnMsMax: number;
-  /** Applied entries that a log keeps at most, about. */
+  /** The approximate number of applied entries that a log keeps. */
   readonly compactAfter: number;
   readonly stateMsMax: number;
   readonly stateDoubled: number;
-  /** How far a clock is from the true rate, at most. */
+  /** The largest deviation of a clock from the true rate. */
   readonly drift: number;
   readonly deadlineMs: number;
 }
@@ -46,17 +49,17 @@ export interface KvSettings {
 interface Seat {
   readonly group: number;
   readonly store: KvStore;
-  /** Once a configuration behind this is committed, it is known whether the seat is taken. */
+  /** Once a configuration after this index is committed, it is known whether the replica was added. */
   readonly askedIndex: number;
   hasBeenIn: boolean;
-  /** Is in no configuration any more, or never was in one and never will be. */
+  /** True if the replica has been removed, or was never added and never will be. */
   isOut: boolean;
   isGone: boolean;
 }
 
 const OPERATOR_SESSION = 1_000_000;
 
-/** Stores with replicas of several groups, their clients, and the truth about all of it. */
+/** A world of stores with replicas of several groups, their clients, and the checkers of the groups. */
 export class KvWorld {
   readonly time: World;
   readonly network: Network;
@@ -67,7 +70,7 @@ export class KvWorld {
   readonly clients: KvClient[] = [];
   /** The latest committed configuration of each group. */
   readonly configurations: { index: number; configuration: Configuration }[] = [];
-  /** Clients begin new operations. */
+  /** True while clients start new operations. */
   isWorking = true;
   thinkMs = 400;
   /** Probability that a request or an answer is lost between client and store. */
@@ -76,11 +79,14 @@ export class KvWorld {
   lateness = 0;
   /** Probability that a message with entries is lost, while all small ones pass. */
   appendLoss = 0;
-  /** How long a state is on its way at most; a network that is too slow for states is a fault, which ends in the calm. */
+  /**
+   * The longest transfer time of a snapshot. A network that is too slow for snapshots is a fault, and ends with the
+   * other faults.
+   */
   stateMsMax: number;
-  /** Faults that were planned come no more. */
+  /** True once the faults have ended. Faults that are still scheduled do nothing. */
   isCalm = false;
-  /** From when on no operation may remain without an answer. */
+  /** Every operation that starts after this time must get an answer. */
   calmSinceMs = Number.POSITIVE_INFINITY;
   messages = 0;
   unknownCount = 0;
@@ -106,15 +112,15 @@ export class KvWorld {
     }
     for (let group = 0; group < settings.groups; group += 1) this.#found(group);
     for (let at = 0; at < settings.clients; at += 1) {
-      const home = at % 2 === 0 ? this.random.pick(this.stores) : undefined;
-      this.clients.push(new KvClient(this, at + 1, 0.3, home));
+      const localStore = at % 2 === 0 ? this.random.pick(this.stores) : undefined;
+      this.clients.push(new KvClient(this, at + 1, 0.3, localStore));
     }
-    // Somebody reads everywhere: who was forgotten by the others is still asked.
+    // Every store gets a reader, so that even a replica that the others have removed is still asked.
     for (const store of this.stores)
       this.clients.push(new KvClient(this, this.clients.length + 1, 0.95, store));
   }
 
-  /** A new group on one to five stores. */
+  /** Creates a group on one to five stores. */
   #found(group: number): void {
     const wanted = this.random.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5]);
     const stores = this.random.sample(this.stores, wanted);
@@ -131,14 +137,17 @@ export class KvWorld {
   }
 
   start(): void {
-    // What was founded is on the disks.
+    // This lets the initial state of the groups reach the disks.
     this.time.run(1_000);
     for (const store of this.stores) store.start();
     for (const client of this.clients) client.live();
     this.#sweep();
   }
 
-  /** A name for a replica that will be asked for in entry `askedIndex`; it begins to live when it is first written to. */
+  /**
+   * Allocates the id of a replica that the entry `askedIndex` will add. The replica is created when the first message
+   * for it arrives.
+   */
   seat(group: number, store: KvStore, askedIndex: number): ReplicaId {
     this.#lastReplica += 1;
     const seat = { group, store, askedIndex, isOut: false, hasBeenIn: false, isGone: false };
@@ -169,7 +178,7 @@ export class KvWorld {
     return found;
   }
 
-  /** Who believes to lead the group, the one of the highest term first. */
+  /** Returns the replicas that consider themselves leader of the group, highest term first. */
   leaders(group: number): KvReplica[] {
     return this.stores
       .flatMap(store => [...store.replicas.values()])
@@ -183,7 +192,7 @@ export class KvWorld {
     return this.storeOf(random.pick(members(configuration)));
   }
 
-  /** An entry with a configuration is applied somewhere. */
+  /** Records that a replica has applied a configuration entry. */
   configured(group: number, index: number, configuration: Configuration): void {
     const latest = this.configurations[group]!;
     if (index <= latest.index) return;
@@ -207,7 +216,7 @@ export class KvWorld {
     store.command(leader, () => leader.raft.change({ voters, learners }, OPERATOR_SESSION, this.#lastChange));
   }
 
-  /** Now and then removed replicas go; until then they may disturb. */
+  /** Deletes removed replicas from time to time. Until then they may disturb their group. */
   #sweep(): void {
     this.time.after(this.random.between(1_000, 15_000), () => {
       for (const [replica, seat] of this.#seats) {
@@ -227,7 +236,7 @@ export class KvWorld {
     return random.below(this.settings.groups) * 100 + random.below(this.settings.keysPerGroup);
   }
 
-  /** Each value is written once. */
+  /** Returns a value that no other operation writes. */
   newValue(): number {
     this.#lastValue += 1;
     return this.#lastValue;
@@ -238,7 +247,7 @@ export class KvWorld {
     if (message.from === message.to) fail(`replica ${message.from} sends itself a message`);
   }
 
-  /** As the receiver reads it. */
+  /** Returns the message as its receiver decodes it. */
   passed(message: Message): Message {
     if (!this.settings.isEncoded) return message;
     const writer = new VarintWriter(256);
@@ -249,14 +258,14 @@ export class KvWorld {
     return read;
   }
 
-  /** A client gave up. */
+  /** Records that a client has abandoned an operation. */
   unknown(words: string, { startedAt }: KeyedOperation): void {
     this.unknownCount += 1;
     this.time.trace.note('event', 'client', `gives up: ${words}`);
     if (startedAt >= this.calmSinceMs) fail(`liveness: in the calm ${words}, and was not answered`);
   }
 
-  /** What must hold of all answers so far. */
+  /** Checks that all answers so far are linearizable. */
   checkHistories(): void {
     const history = this.clients.flatMap(client =>
       client.open === undefined ? client.history : [...client.history, client.open],
@@ -265,7 +274,7 @@ export class KvWorld {
     if (wrong !== undefined) fail(`the history of register ${wrong.key} is ${verdictWords(wrong.verdict)}`);
   }
 
-  /** In words where replicas of a group are not the same; undefined when all are. */
+  /** Describes how the replicas of a group differ, or returns undefined if they are equal. */
   difference(): string | undefined {
     for (const [group, { configuration }] of this.configurations.entries()) {
       if (configuration.outgoing.length > 0) return `group ${group} is in a joint configuration`;

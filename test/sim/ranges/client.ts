@@ -14,11 +14,11 @@ import type { RangeWorld } from './world.js';
 const LOOK_MS = 200;
 const LATE_MS_MAX = 20_000;
 
-/** Does one operation after another on registers, by the product's own client. */
+/** A client that runs operations on registers through the product's `KvClient`. */
 export class RangeClient implements Process {
   readonly history: RangeOperation[] = [];
   readonly node: SimNode;
-  /** Under way. */
+  /** The operations in flight. */
   readonly open = new Set<RangeOperation>();
   unknown = 0;
   refused = 0;
@@ -30,13 +30,13 @@ export class RangeClient implements Process {
   readonly #random: SeededRandom;
   readonly #client: KvClient;
   readonly #route = new RangeCache();
-  readonly #accounts: StoreStatuses;
+  readonly #statuses: StoreStatuses;
   readonly #gossip: Gossip;
   #seen: unknown;
   #nextLookMs = 0;
   #nextOperationMs = 0;
   readonly #known = new Map<number, number>();
-  readonly #patience = new Map<number, { store: number; untilMs: number }>();
+  readonly #timeouts = new Map<number, { store: number; untilMs: number }>();
 
   constructor(world: RangeWorld, node: SimNode, session: number) {
     this.#world = world;
@@ -45,8 +45,8 @@ export class RangeClient implements Process {
     this.#random = world.random.fork(node.label);
     this.#gossip = new Gossip(this.#random, 1, node.index);
     const clock = { wallMs: () => node.clock.wallMs(), monotonicMs: () => node.clock.monotonicMs() };
-    this.#accounts = new StoreStatuses(clock);
-    this.#gossip.onEntry = (key, bytes) => this.#accounts.applyEntry(key, bytes);
+    this.#statuses = new StoreStatuses(clock);
+    this.#gossip.onEntry = (key, bytes) => this.#statuses.applyEntry(key, bytes);
     const wire = { send: (store: number, attempt: Attempt) => this.#send(store, attempt) };
     this.#client = new KvClient(session, this.#route, wire, { clock, random: this.#random });
   }
@@ -62,14 +62,14 @@ export class RangeClient implements Process {
     const parcel = (): Parcel => ({ kind: 'attempt', attempt, client: this.node, hasCome: false });
     const { network, time, lateness } = this.#world;
     network.send(this.node, to.address, 'datagram', parcel(), 80);
-    // A copy that was held up somewhere, until long after its answer. Of what was answered only: what comes by a stream
-    // comes once, and the client counts on that when it gives what was not done another number, or says that it was not.
+    // Sends a duplicate long after the answer. Only answered attempts are duplicated: a stream delivers once, and the
+    // client relies on that when it renumbers an unapplied operation or reports it as not done.
     if (this.#random.chance(lateness))
       time.after(this.#random.between(100, LATE_MS_MAX), () => {
         if (this.#done.has(attempt.sequence)) network.send(this.node, to.address, 'datagram', parcel(), 80);
       });
     const untilMs = this.node.clock.monotonicMs() + this.#random.between(300, 3000);
-    this.#patience.set(attempt.sequence, { store, untilMs });
+    this.#timeouts.set(attempt.sequence, { store, untilMs });
     return true;
   }
 
@@ -78,11 +78,12 @@ export class RangeClient implements Process {
     if (parcel.kind === 'gossip') this.#gossip.hear(parcel.entries);
     else if (parcel.kind === 'answer') {
       const { sequence, outcome, output, places } = parcel.answer;
-      // What was given up stands for a stream that broke: nothing more comes of it.
-      if (this.#patience.get(sequence)?.store !== parcel.store) return;
-      this.#patience.delete(sequence);
+      // An attempt that timed out stands for a broken stream, so its answer is dropped.
+      if (this.#timeouts.get(sequence)?.store !== parcel.store) return;
+      this.#timeouts.delete(sequence);
       const isOpen = [...this.open].some(operation => operation.sequence === sequence);
-      // Ranges are told the lowest number without answer, and here nobody has nearly as many above it as they keep.
+      // Ranges know the lowest unanswered number, and no client here has nearly as many numbers above it as a range
+      // remembers.
       if (isOpen && outcome === OUTCOME.FORGOTTEN)
         fail(`a range has forgotten number ${sequence}, which has no answer`);
       this.#client.answered(parcel.store, sequence, outcome, output, places);
@@ -99,20 +100,20 @@ export class RangeClient implements Process {
     const nowMs = this.node.clock.monotonicMs();
     if (nowMs >= this.#nextLookMs) {
       this.#nextLookMs = nowMs + LOOK_MS;
-      this.#accounts.setHosts(this.#gossip.hostsAlive(nowMs));
-      const picture = this.#accounts.view();
+      this.#statuses.setHosts(this.#gossip.hostsAlive(nowMs));
+      const picture = this.#statuses.view();
       if (picture !== this.#seen) {
         this.#seen = picture;
         this.#route.update(picture);
         this.#client.rangesChanged();
       }
-      for (const [sequence, { store, untilMs }] of this.#patience) {
+      for (const [sequence, { store, untilMs }] of this.#timeouts) {
         if (nowMs < untilMs) continue;
-        this.#patience.delete(sequence);
+        this.#timeouts.delete(sequence);
         this.#client.lost(store, () => true);
       }
-      const hasRoom = this.open.size < this.#world.settings.pipeline;
-      if (hasRoom && nowMs >= this.#nextOperationMs && this.#world.isWorking) this.#begin(nowMs);
+      const hasCapacity = this.open.size < this.#world.settings.pipeline;
+      if (hasCapacity && nowMs >= this.#nextOperationMs && this.#world.isWorking) this.#begin(nowMs);
     }
     this.#client.tick();
   }
@@ -123,11 +124,16 @@ export class RangeClient implements Process {
     const draw = this.#random.fraction();
     const kind = draw < 0.4 ? OPERATION.READ : draw < 0.75 ? OPERATION.WRITE : OPERATION.SWAP;
     const operation: RangeOperation = {
-      ...{ session: this.#session, number: ++this.#lastNumber, sequence: 0 },
-      ...{ kind, key },
+      session: this.#session,
+      number: ++this.#lastNumber,
+      sequence: 0,
+      kind,
+      key,
       value: kind === OPERATION.READ ? 0 : this.#world.newValue(),
       expected: kind === OPERATION.SWAP ? (this.#known.get(key) ?? 0) : 0,
-      ...{ seen: undefined, startedAt: time.nowMs, endedAt: Number.POSITIVE_INFINITY },
+      seen: undefined,
+      startedAt: time.nowMs,
+      endedAt: Number.POSITIVE_INFINITY,
     };
     this.open.add(operation);
     const { value, expected } = operation;
@@ -142,7 +148,7 @@ export class RangeClient implements Process {
         this.#byBody.delete(body);
         this.#end(operation, { ...operation, seen, endedAt: time.nowMs });
       },
-      // It never was and never will be.
+      // The operation was not applied and never will be.
       notDone: () => {
         this.refused++;
         this.#world.notDone(operation);

@@ -12,7 +12,7 @@ import type { World } from '../world.js';
 
 interface Change {
   readonly key: Uint8Array;
-  /** Undefined: the key is removed. */
+  /** The new value, or undefined to remove the key. */
   readonly value: Uint8Array | undefined;
 }
 
@@ -22,16 +22,19 @@ interface Transaction {
   readonly isHeld: boolean;
 }
 
-/** A transaction without room fails within so many changes, or when it is committed. */
-const ROOM_CHANGES = 20;
+/** On a full disk, a transaction fails within this many changes, or at its commit. */
+const FULL_WITHIN_CHANGES = 20;
 
-/** What outlives the processes of a store: a crash keeps any prefix of the transactions that were not flushed. */
+/**
+ * A store's disk, which outlives its processes. A crash keeps a random prefix of the transactions that were not
+ * flushed.
+ */
 export class RangeDisk {
   settings: DiskSettings = GOOD_DISK;
-  /** Chance that a transaction finds no room. */
+  /** The probability that a transaction fails because the disk is full. */
   full = 0;
-  /** Services that were seen with something in them. */
-  readonly begun = new Set<number>();
+  /** The services that the store has seen with data in them. */
+  readonly bootstrapped = new Set<number>();
   readonly world: World;
   readonly random: SeededRandom;
   #engine: DiskEngine | undefined;
@@ -42,7 +45,7 @@ export class RangeDisk {
     this.random = random;
   }
 
-  /** For the process that begins now. `run` has what the disk tells done by the process. */
+  /** Opens the disk for a new process. `run` executes the disk's callbacks in that process. */
   open(run: (tell: () => void) => void): SnapshotEngine {
     this.#engine = new DiskEngine(this, this.#durable, run);
     return this.#engine;
@@ -96,7 +99,9 @@ class DiskEngine implements SnapshotEngine {
     if (!this.#isFlushing) this.#flush();
   }
 
-  /** Waits for the next write's flush; a crash may keep it all the same, or what was held before it. */
+  /**
+   * Held changes wait for the next write's flush. A crash may still keep them, or only those that were held earlier.
+   */
   hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
     const changes: Change[] = [];
     const transaction = { changes, durable: () => ended(true), isHeld: true };
@@ -108,10 +113,10 @@ class DiskEngine implements SnapshotEngine {
     this.#pending.push(transaction);
   }
 
-  /** There may be no more room at any of its changes, or at the commit. */
+  /** Wraps a transaction so that it may run out of space at any change, or at the commit. */
   #bounded(work: (writer: KvWriter) => void, changes: Change[]): (writer: KvWriter) => void {
     const { random, full } = this.#disk;
-    let room = random.chance(full) ? random.below(ROOM_CHANGES) : Number.POSITIVE_INFINITY;
+    let room = random.chance(full) ? random.below(FULL_WITHIN_CHANGES) : Number.POSITIVE_INFINITY;
     const change = () => {
       if (room-- <= 0) throw new ShoalError('SHOAL_STORAGE_FULL', 'the simulated disk is full');
     };
@@ -130,7 +135,8 @@ class DiskEngine implements SnapshotEngine {
           writer.remove(key);
         },
       });
-      if (room < ROOM_CHANGES) throw new ShoalError('SHOAL_STORAGE_FULL', 'the simulated disk is full');
+      if (room < FULL_WITHIN_CHANGES)
+        throw new ShoalError('SHOAL_STORAGE_FULL', 'the simulated disk is full');
     };
   }
 

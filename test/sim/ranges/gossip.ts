@@ -4,18 +4,18 @@ import type { Attempt } from '../../../src/kv/client/client.js';
 import type { SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 
-/** One key of the shared map, or a host's heartbeat: the higher version counts. */
+/** One key of the shared map, or a host's heartbeat. The higher version wins. */
 export interface GossipEntry {
   readonly key: string;
   readonly version: number;
   readonly bytes: Uint8Array | undefined;
 }
 
-/** What goes between the processes of this world. */
+/** A message between the processes of this world. */
 export type Parcel =
   | { readonly kind: 'frame'; readonly from: number; readonly bytes: Uint8Array }
   | { readonly kind: 'gossip'; readonly entries: readonly GossipEntry[] }
-  /** `hasCome`: by a stream it comes once, also where the network doubles packets. */
+  /** `hasCome` makes an attempt arrive once, as on a stream, even if the network duplicates the packet. */
   | { readonly kind: 'attempt'; readonly attempt: Attempt; readonly client: SimNode; hasCome: boolean }
   | { readonly kind: 'answer'; readonly store: number; readonly answer: AttemptAnswer };
 
@@ -24,29 +24,29 @@ const HEART = 'heart/';
 const HOST_LOST_MS = 6000;
 
 /**
- * What the overlay's shared map and the underlay's view are to a store, made as simply as can be: everybody tells
- * everything to somebody now and then. A key is written by one process only, so a counter is version enough.
+ * A minimal stand-in for the overlay's shared map and the underlay's view: each process periodically sends all its
+ * entries to some others. Only one process writes each key, so a counter suffices as its version.
  */
 export class Gossip {
   /** The underlay's id of this process. */
   readonly host: number;
   readonly #entries = new Map<string, GossipEntry>();
   readonly #heardMs = new Map<number, { beat: number; ms: number }>();
-  readonly #life: number;
+  readonly #incarnation: number;
   #version: number;
   onEntry: (key: string, bytes: Uint8Array | undefined) => void = () => undefined;
 
-  constructor(_random: Random | SeededRandom, life: number, index: number) {
-    this.#life = life;
-    this.host = index * 1000 + life;
-    this.#version = this.#life * 1_000_000;
+  constructor(_random: Random | SeededRandom, incarnation: number, index: number) {
+    this.#incarnation = incarnation;
+    this.host = index * 1000 + incarnation;
+    this.#version = this.#incarnation * 1_000_000;
   }
 
   put(key: string, bytes: Uint8Array | undefined): void {
     this.#entries.set(key, { key, version: ++this.#version, bytes });
   }
 
-  /** An entry that nobody owns: whoever writes it says which version that is. */
+  /** Writes an entry that has no owner, so the caller supplies the version. */
   write(key: string, bytes: Uint8Array, version: number): void {
     this.hear([{ key, version, bytes }]);
   }
@@ -68,7 +68,7 @@ export class Gossip {
     }
   }
 
-  /** Hosts whose heart was heard to beat lately, this one included. */
+  /** Returns the hosts with a recent heartbeat, including this one. */
   hostsAlive(nowMs: number): ReadonlySet<number> {
     const alive = new Set<number>([this.host]);
     for (const { key, version } of this.#entries.values()) {

@@ -9,48 +9,48 @@ import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 
-/** One of those of which every store has a replica. */
+/** The ledger uses a service of which every store has a replica. */
 export const LEDGER = SERVICE.RETAINED;
 export const WHOLE_LEDGER = wholeService(LEDGER);
-const COMMAND = { LANE: 0, LINE: 1 } as const;
-/** A line may be this long without any word, whatever happens: the time without a range, and a tick. */
+const COMMAND = { QUEUE: 0, LINE: 1 } as const;
+/** The longest time without an answer to a line, whatever the faults: the wait for a range, plus a tick. */
 const SILENCE_MS_MAX = 31_000;
-/** In the calm it is done within this. */
-const PATIENCE_MS = 5_000;
+/** Without faults, a line is applied within this time. */
+const TIMEOUT_MS = 5_000;
 const WAIT_MS = 3_000;
 const BURST = 5;
 const OPEN_MAX = 200;
 
 /**
- * What all lanes together have made of the ledger: for each the numbers of its lines, in the order in which they were
- * applied. Replicas apply the same, so whoever is first says what the others have to do.
+ * Records, for each proposal queue, the numbers of its lines in the order of application. All replicas must apply the
+ * same lines, so the first replica to apply one sets the expectation for the others.
  */
 export class LedgerTruth {
-  /** Quorums are given up: what was done may be lost. Then only that order is kept is checked. */
+  /** True if forced recoveries may lose applied lines. Only the order of the lines is checked then. */
   mayLose = false;
   readonly #lines = new Map<number, number[]>();
 
-  does(lane: number, count: number, number: number): void {
+  does(queue: number, count: number, number: number): void {
     if (this.mayLose) return;
-    const lines = this.linesOf(lane);
-    if (count > lines.length + 1) fail(`ledger: line ${count} of a lane comes behind line ${lines.length}`);
+    const lines = this.linesOf(queue);
+    if (count > lines.length + 1) fail(`ledger: line ${count} of a queue comes behind line ${lines.length}`);
     if (count === lines.length + 1) lines.push(number);
     else if (lines[count - 1] !== number)
       fail(`ledger: line ${count} is ${number} here and ${lines[count - 1]} elsewhere`);
   }
 
-  linesOf(lane: number): number[] {
-    let lines = this.#lines.get(lane);
-    if (lines === undefined) this.#lines.set(lane, (lines = []));
+  linesOf(queue: number): number[] {
+    let lines = this.#lines.get(queue);
+    if (lines === undefined) this.#lines.set(queue, (lines = []));
     return lines;
   }
 }
 
-/** Keeps of each lane its last line, and how many there were. */
+/** A coprocessor that stores the last line and the number of lines of each proposal queue. */
 export class LedgerRange implements Coprocessor {
   readonly #truth: LedgerTruth;
   readonly #value = new ByteWriter(16);
-  #lane = 0;
+  #queue = 0;
 
   constructor(truth: LedgerTruth) {
     this.#truth = truth;
@@ -59,15 +59,15 @@ export class LedgerRange implements Coprocessor {
   query(): void {}
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    if (input.u8() === COMMAND.LANE) {
-      this.#lane = input.u53();
+    if (input.u8() === COMMAND.QUEUE) {
+      this.#queue = input.u53();
       return;
     }
     const number = input.u32();
-    const key = this.#value.reset().u8(LEDGER).u53(this.#lane).copy();
+    const key = this.#value.reset().u8(LEDGER).u53(this.#queue).copy();
     const { last, count } = lineAt(writer, key);
     if (number <= last) fail(`ledger: ${number} is done behind ${last}`);
-    this.#truth.does(this.#lane, count + 1, number);
+    this.#truth.does(this.#queue, count + 1, number);
     writer.put(
       key,
       this.#value
@@ -91,30 +91,30 @@ function lineAt(reader: KvReader, key: Uint8Array): { readonly last: number; rea
   return { last: bytes.readUInt32LE(0), count: bytes.readUInt32LE(4) };
 }
 
-/** Whether a line is one that is done though it was refused. */
+/** Returns true for the lines that must be applied even after they were refused. */
 function mustBe(number: number): boolean {
   return number % 5 === 0;
 }
 
 interface Line {
   readonly atMs: number;
-  readonly asker: number;
+  readonly caller: number;
 }
 
-/** The lane of one process, and what becomes of its lines. */
+/** Writes lines through the proposal queue of one process, and checks their outcomes. */
 export class LedgerWriter implements ProposalQueueOwner {
-  readonly lane: ProposalQueue;
+  readonly queue: ProposalQueue;
   readonly #label: string;
   readonly #truth: LedgerTruth;
   readonly #random: SeededRandom;
   readonly #clock: Pick<Clock, 'monotonicMs'>;
-  /** Neither done nor refused, by number. */
+  /** The lines that are neither applied nor refused, by number. */
   readonly #open = new Map<number, Line>();
-  /** Refused, and to be done all the same. */
+  /** The lines that were refused and must still be applied. */
   readonly #owed = new Set<number>();
-  /** Refused, with the last line that there was then. */
+  /** Maps each refused line to the last line that had been written when it was refused. */
   readonly #refused = new Map<number, number>();
-  #asker = 1;
+  #caller = 1;
   #last = 0;
   #lastDone = 0;
   #heard = 0;
@@ -131,32 +131,32 @@ export class LedgerWriter implements ProposalQueueOwner {
     this.#random = random;
     this.#clock = clock;
     const find = () => [...store.replicas].find(({ descriptor }) => descriptor?.service === LEDGER);
-    this.lane = new ProposalQueue(randomU53(random) || 1, store, find, this, clock);
-    this.lane.prelude = new ByteWriter(16).u8(COMMAND.LANE).u53(this.lane.session).copy();
+    this.queue = new ProposalQueue(randomU53(random) || 1, store, find, this, clock);
+    this.queue.prelude = new ByteWriter(16).u8(COMMAND.QUEUE).u53(this.queue.session).copy();
   }
 
-  /** Some lines of one turn. */
+  /** Writes a few lines in one turn. */
   write(): void {
     const atMs = this.#clock.monotonicMs();
     for (let left = 1 + this.#random.below(BURST); left > 0 && this.#open.size < OPEN_MAX; left--) {
       const number = ++this.#last;
-      this.#open.set(number, { atMs, asker: this.#asker });
-      this.lane.begin(this.#asker, number).u8(COMMAND.LINE).u32(number);
-      this.lane.end(this.#random.chance(0.3));
+      this.#open.set(number, { atMs, caller: this.#caller });
+      this.queue.begin(this.#caller, number).u8(COMMAND.LINE).u32(number);
+      this.queue.end(this.#random.chance(0.3));
     }
     if (this.#random.chance(0.01)) this.#forget();
     if (this.#random.chance(0.05)) this.#wait(atMs);
   }
 
-  /** Whoever asked is gone, and another one begins. */
+  /** Replaces the caller with a new one, as if it had died. */
   #forget(): void {
-    this.lane.forget(this.#asker++);
+    this.queue.forget(this.#caller++);
     this.#open.clear();
   }
 
   #wait(atMs: number): void {
     const upTo = this.#last;
-    this.lane.whenDone(() => {
+    this.queue.whenDone(() => {
       if (this.#clock.monotonicMs() - atMs >= WAIT_MS) return;
       for (const number of this.#open.keys())
         if (number <= upTo) this.#fail(`all up to ${upTo} is said to be done, and ${number} is not`);
@@ -167,31 +167,32 @@ export class LedgerWriter implements ProposalQueueOwner {
     fail(`ledger of ${this.#label}: ${words}`);
   }
 
-  applied(asker: number, _callId: number, command: ByteReader, output: ByteReader | undefined): void {
+  applied(caller: number, _callId: number, command: ByteReader, output: ByteReader | undefined): void {
     if (command.u8() !== COMMAND.LINE) return;
     const number = command.u32();
     if (number <= this.#lastDone) this.#fail(`${number} is told behind ${this.#lastDone}`);
     this.#lastDone = number;
-    // Refused, and what became of it is lost: it may not be done.
+    // A refused line whose result was lost may not have been applied.
     const isOpen = output === undefined && this.#refused.has(number);
-    if (isOpen && !this.#truth.mayLose && this.#truth.linesOf(this.lane.session)[this.#heard] !== number) {
+    if (isOpen && !this.#truth.mayLose && this.#truth.linesOf(this.queue.session)[this.#heard] !== number) {
       this.#refused.delete(number);
       return;
     }
     this.#heard++;
     this.#checkRefused(number);
     const line = this.#open.get(number);
-    if (asker >= 0 && line?.asker !== asker) this.#fail(`${number} is told to ${asker}, who does not wait`);
-    if (asker < 0 && line !== undefined) this.#fail(`${number} is done, and nobody is told`);
+    if (caller >= 0 && line?.caller !== caller)
+      this.#fail(`${number} is told to ${caller}, who is not waiting`);
+    if (caller < 0 && line !== undefined) this.#fail(`${number} is done, and nobody is told`);
     this.#open.delete(number);
     if (this.#truth.mayLose) return;
-    const done = this.#truth.linesOf(this.lane.session)[this.#heard - 1];
+    const done = this.#truth.linesOf(this.queue.session)[this.#heard - 1];
     if (done !== number) this.#fail(`${number} is told as line ${this.#heard}, which is ${done}`);
     if (output !== undefined && output.u32() !== this.#heard) this.#fail(`${number} has another's answer`);
   }
 
-  timedOut(asker: number, callId: number): boolean {
-    if (asker >= 0 && this.#open.get(callId)?.asker !== asker)
+  timedOut(caller: number, callId: number): boolean {
+    if (caller >= 0 && this.#open.get(callId)?.caller !== caller)
       this.#fail(`${callId} is refused, and nobody waits for it`);
     this.#open.delete(callId);
     if (mustBe(callId)) this.#owed.add(callId);
@@ -199,7 +200,10 @@ export class LedgerWriter implements ProposalQueueOwner {
     return mustBe(callId);
   }
 
-  /** Whoever is refused may ask again: what was given behind that, and before the refusal, is then not to stand before it. */
+  /**
+   * A refused caller may retry, so a line written between the refused line and its refusal must not be applied without
+   * it.
+   */
   #checkRefused(done: number): void {
     this.#owed.delete(done);
     this.#refused.delete(done);
@@ -210,21 +214,21 @@ export class LedgerWriter implements ProposalQueueOwner {
     }
   }
 
-  /** `calmMs`: for how long nothing has been broken. */
+  /** `calmMs` is the time since the last fault ended. */
   check(calmMs: number): void {
     const nowMs = this.#clock.monotonicMs();
     for (const [number, { atMs }] of this.#open) {
       const forMs = nowMs - atMs;
-      if (forMs > SILENCE_MS_MAX || (forMs > PATIENCE_MS && calmMs > forMs))
+      if (forMs > SILENCE_MS_MAX || (forMs > TIMEOUT_MS && calmMs > forMs))
         this.#fail(`liveness: nothing is heard of ${number} for ${forMs.toFixed(0)} ms`);
     }
   }
 
-  /** What is not as it has to be when nothing is written any more. */
+  /** Describes a deviation from the expected state after the last write, or returns undefined if there is none. */
   difference(): string | undefined {
     if (this.#owed.size > 0) return `${this.#label} waits for lines that have to be done`;
-    if (!this.lane.isEmpty) return `the lane of ${this.#label} is not empty`;
-    const { length } = this.#truth.linesOf(this.lane.session);
+    if (!this.queue.isEmpty) return `the proposal queue of ${this.#label} is not empty`;
+    const { length } = this.#truth.linesOf(this.queue.session);
     if (!this.#truth.mayLose && length !== this.#heard)
       return `${this.#label} has heard of ${this.#heard} lines, and ${length} are done`;
     return undefined;

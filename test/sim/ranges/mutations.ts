@@ -1,158 +1,195 @@
-import type { Mutation } from '../raft/mutations.js';
+import { edit, type Mutation } from '../mutation.js';
 
-function variant(
-  name: string,
-  about: string,
-  scenario: string,
-  ...edits: readonly (readonly [file: string, from: string, to: string])[]
-): Mutation {
-  return {
-    ...{ name, about, scenario },
-    edits: edits.map(([file, from, to]) => ({ file: `src/kv/${file}`, from, to })),
-  };
-}
-
-/** Stores that break one rule; see raft/mutations.ts. */
-export const STORE_MUTATIONS: readonly Mutation[] = [
-  variant(
-    'lane-out-of-order',
-    'commands of a lane are applied though others that came before them are not',
-    'range-parts',
-    [
-      'replicated/state',
-      'head.isInOrder && !this.sessions.isNext(session, sequence, head.lowest)',
-      'head.epoch < 0',
+/** Mutants of the replicated store and of its proposal queues. */
+export const MUTATIONS: readonly Mutation[] = [
+  {
+    name: 'lane-out-of-order',
+    about: 'commands of a proposal queue are applied although earlier ones are not',
+    scenario: 'range-parts',
+    edits: [
+      edit(
+        'src/kv/replicated/state',
+        'head.isInOrder && !this.sessions.isNext(session, sequence, head.lowest)',
+        'head.epoch < 0',
+      ),
     ],
-  ),
-  variant(
-    'lane-asks-once',
-    'a lane proposes nothing anew, whoever leads and however long it hears nothing',
-    'range-crashes',
-    ['replicated/lane', 'this.pauseMs = Math.min(this.pauseMs * 2, REPEAT_MS_MAX);', 'return;'],
-  ),
-  variant(
-    'lane-last-alone',
-    'a lane that hears that one entry is done says nothing of those before it',
-    'range-crashes',
-    ['replicated/lane', 'this.finish(undefined);', 'this.underWay.shift();'],
-  ),
-  variant(
-    'lane-refuses-one',
-    'what has waited for too long is refused alone, and what came behind it is done',
-    'range-parts',
-    [
-      'replicated/lane',
-      'const kept = batch.isLate ?',
-      'const kept = batch.isLate || batch.dueMs > this.clock.monotonicMs() ?',
+  },
+  {
+    name: 'lane-asks-once',
+    about: 'a proposal queue never repeats a proposal, even after a time-out or a change of leader',
+    scenario: 'range-crashes',
+    edits: [
+      edit(
+        'src/kv/propose/proposal-queue',
+        'this.pauseMs = Math.min(this.pauseMs * 2, REPEAT_MS_MAX);',
+        'return;',
+      ),
     ],
-  ),
-  variant('lane-drops-all', 'of what was refused that is forgotten too which has to be done', 'range-parts', [
-    'replicated/lane',
-    'if (kept.length === preludes)',
-    'if (kept.length >= preludes)',
-  ]),
-  variant(
-    'lane-without-prelude',
-    'only the first entry of a lane says what its commands count on',
-    'housekeeping',
-    [
-      'replicated/lane',
-      'this.askers.length === 0) {',
-      'this.lastNumber === 0 && this.askers.length === 0) {',
+  },
+  {
+    name: 'lane-last-alone',
+    about: 'when an entry is applied, a proposal queue does not answer the callers of earlier entries',
+    scenario: 'range-crashes',
+    edits: [edit('src/kv/propose/proposal-queue', 'this.finish(undefined);', 'this.underWay.shift();')],
+  },
+  {
+    name: 'lane-refuses-one',
+    about: 'a batch that has timed out is refused alone, and later batches are still applied',
+    scenario: 'range-parts',
+    edits: [
+      edit(
+        'src/kv/propose/proposal-queue',
+        'const kept = batch.isLate ?',
+        'const kept = batch.isLate || batch.dueMs > this.clock.monotonicMs() ?',
+      ),
     ],
-  ),
-  variant('lane-never-late', 'a lane without a majority lets everybody wait', 'range-parts', [
-    'replicated/lane',
-    'first.dueMs <= nowMs',
-    'first.dueMs <= 0',
-  ]),
-  variant('lowest-forgotten', 'forgets one number too many: the lowest that has no answer', 'range-crashes', [
-    'replicated/sessions',
-    'raiseFloor(session, lowest - 1);',
-    'raiseFloor(session, lowest);',
-  ]),
-  variant(
-    'answered-is-new',
-    'of the numbers that have an answer it keeps nothing, not even that they had one',
-    'range-parts',
-    ['replicated/sessions', 'session.floor = floor;', ''],
-  ),
-  variant('sessions-not-divided', 'the upper half of a split does not know what was applied', 'range-parts', [
-    'replicated/replica-table',
-    'replica.state.sessions.merge(parent.sessions, writer);',
-    '',
-  ]),
-  variant(
-    'sessions-not-merged',
-    'what has absorbed its neighbour does not know what was applied there',
-    'range-parts',
-    ['replicated/transitions', 'state.sessions.merge(source.sessions, turn.writer);', ''],
-  ),
-  variant(
-    'command-epoch-unchecked',
-    'a command is applied at whatever epoch the range has by then',
-    'housekeeping',
-    [
-      'replicated/state',
-      'head.epoch !== this.descriptor.epoch && command !== COMMAND.RECOVER',
-      'head.epoch < 0',
+  },
+  {
+    name: 'lane-drops-all',
+    about: 'a refusal also drops the commands that must be applied in any case',
+    scenario: 'range-parts',
+    edits: [
+      edit('src/kv/propose/proposal-queue', 'if (kept.length === preludes)', 'if (kept.length >= preludes)'),
     ],
-  ),
-  variant('split-without-epoch', 'the lower half of a split keeps its epoch', 'range-parts', [
-    'replicated/transitions',
-    'state.change({ epoch: epoch + 1, boundary: {',
-    'state.change({ epoch, boundary: {',
-  ]),
-  variant(
-    'query-epoch-unchecked',
-    'a question is answered at whatever epoch the range has by then',
-    'range-crashes',
-    ['replicated/raft-store', '|| state.descriptor.epoch !== epoch)', '|| epoch < 0)'],
-  ),
-  variant(
-    'merge-without-all',
-    'a merge is committed before all replicas have what comes before it',
-    'range-crashes',
-    ['replicated/driver', 'follower !== id && match < index', 'follower === 0 && match < index'],
-  ),
-  variant(
-    'merge-not-fenced',
-    'a source that gives up its merge does not wait until nobody can commit it',
-    'range-parts',
-    [
-      'replicated/driver',
-      ': held.epoch > targetEpoch || held.membersAt > targetMembersAt;',
-      ': held.epoch >= targetEpoch;',
+  },
+  {
+    name: 'lane-without-prelude',
+    about: 'only the first entry of a proposal queue carries the prelude that its commands depend on',
+    scenario: 'housekeeping',
+    edits: [
+      edit(
+        'src/kv/propose/proposal-queue',
+        'this.askers.length === 0) {',
+        'this.lastNumber === 0 && this.askers.length === 0) {',
+      ),
     ],
-  ),
-  variant(
-    'recovered-in-two-breaths',
-    'who goes on alone says so to its log first, and only later to its members',
-    'range-recovery',
-    ['replicated/driver', 'this.propose(replica, recoverCommand(epoch));', ''],
-  ),
-  variant(
-    'recovered-under-old-ids',
-    'newcomers of a recovered range get ids that the lost may have given already',
-    'range-recovery',
-    ['replicated/transitions', 'nextReplica: descriptor.nextReplica + RECOVERY_STEP,', ''],
-  ),
-  variant(
-    'recovered-at-old-epoch',
-    'a recovered range goes on at an epoch that the lost may have reached',
-    'range-recovery',
-    ['replicated/transitions', 'epoch: descriptor.epoch + RECOVERY_STEP,', ''],
-    [
-      'replicated/driver',
-      'if (descriptor.epoch - this',
-      'if (descriptor.members.length === 1 || descriptor.epoch - this',
+  },
+  {
+    name: 'lane-never-late',
+    about: 'a proposal queue without a majority lets its callers wait for ever',
+    scenario: 'range-parts',
+    edits: [edit('src/kv/propose/proposal-queue', 'first.dueMs <= nowMs', 'first.dueMs <= 0')],
+  },
+  {
+    name: 'lowest-forgotten',
+    about: 'deduplication also forgets the lowest sequence number that is still unanswered',
+    scenario: 'range-crashes',
+    edits: [
+      edit(
+        'src/kv/replicated/proposal-dedup',
+        'raiseFloor(session, lowest - 1);',
+        'raiseFloor(session, lowest);',
+      ),
     ],
-  ),
-  variant(
-    'lost-not-told',
-    'whoever comes back after it was given up is not told that it is out',
-    'range-recovery',
-    ['replicated/mailroom', 'if (this.isGone(replica, message.from))', 'if (message.from < 0)'],
-    ['replicated/mailroom', ': this.isGone(replica, id))', ': id < 0)'],
-  ),
+  },
+  {
+    name: 'answered-is-new',
+    about: 'deduplication treats sequence numbers that were answered and forgotten as new',
+    scenario: 'range-parts',
+    edits: [edit('src/kv/replicated/proposal-dedup', 'session.floor = floor;', '')],
+  },
+  {
+    name: 'sessions-not-divided',
+    about: 'the upper half of a split does not know which proposals were applied',
+    scenario: 'range-parts',
+    edits: [
+      edit('src/kv/replicated/replica-table', 'replica.state!.sessions.merge(parent.sessions, writer);', ''),
+    ],
+  },
+  {
+    name: 'sessions-not-merged',
+    about: 'a merged range does not know which proposals the absorbed range had applied',
+    scenario: 'range-parts',
+    edits: [edit('src/kv/replicated/transitions', 'state.sessions.merge(source.sessions, turn.writer);', '')],
+  },
+  {
+    name: 'command-epoch-unchecked',
+    about: 'a command is applied even if the epoch of the range has changed',
+    scenario: 'housekeeping',
+    edits: [
+      edit(
+        'src/kv/replicated/state',
+        'head.epoch !== this.descriptor.epoch && command !== COMMAND.RECOVER',
+        'head.epoch < 0',
+      ),
+    ],
+  },
+  {
+    name: 'split-without-epoch',
+    about: 'the lower half of a split keeps its epoch',
+    scenario: 'range-parts',
+    edits: [
+      edit(
+        'src/kv/replicated/transitions',
+        'state.change({ epoch: epoch + 1, boundary: {',
+        'state.change({ epoch, boundary: {',
+      ),
+    ],
+  },
+  {
+    name: 'query-epoch-unchecked',
+    about: 'a query is answered even if the epoch of the range has changed',
+    scenario: 'range-crashes',
+    edits: [edit('src/kv/replicated/raft-store', '|| state.descriptor.epoch !== epoch)', '|| epoch < 0)')],
+  },
+  {
+    name: 'merge-without-all',
+    about: 'a merge is committed before all replicas have the entries that precede it',
+    scenario: 'range-crashes',
+    edits: [
+      edit(
+        'src/kv/replicated/reconfigurer',
+        'follower !== id && match < index',
+        'follower === 0 && match < index',
+      ),
+    ],
+  },
+  {
+    name: 'merge-not-fenced',
+    about: 'a source range aborts its merge while the target can still commit it',
+    scenario: 'range-parts',
+    edits: [
+      edit(
+        'src/kv/replicated/reconfigurer',
+        ': held.epoch > targetEpoch || held.membersAt > targetMembersAt;',
+        ': held.epoch >= targetEpoch;',
+      ),
+    ],
+  },
+  {
+    name: 'recovered-in-two-breaths',
+    about: 'a forced recovery changes the Raft configuration but not the members in the range descriptor',
+    scenario: 'range-recovery',
+    edits: [edit('src/kv/replicated/reconfigurer', 'this.propose(replica, recoverCommand(epoch));', '')],
+  },
+  {
+    name: 'recovered-under-old-ids',
+    about: 'a recovered range gives new replicas ids that the lost majority may have given out',
+    scenario: 'range-recovery',
+    edits: [
+      edit('src/kv/replicated/transitions', 'nextReplica: descriptor.nextReplica + RECOVERY_STEP,', ''),
+    ],
+  },
+  {
+    name: 'recovered-at-old-epoch',
+    about: 'a recovered range continues at an epoch that the lost majority may have reached',
+    scenario: 'range-recovery',
+    edits: [
+      edit('src/kv/replicated/transitions', 'epoch: descriptor.epoch + RECOVERY_STEP,', ''),
+      edit(
+        'src/kv/replicated/reconfigurer',
+        'if (descriptor.epoch - this',
+        'if (descriptor.members.length === 1 || descriptor.epoch - this',
+      ),
+    ],
+  },
+  {
+    name: 'lost-not-told',
+    about: 'a replica that returns after it was removed is not told of its removal',
+    scenario: 'range-recovery',
+    edits: [
+      edit('src/kv/replicated/dispatch', 'if (this.isGone(replica, message.from))', 'if (message.from < 0)'),
+      edit('src/kv/replicated/dispatch', ': this.isGone(replica, id))', ': id < 0)'),
+    ],
+  },
 ];

@@ -3,7 +3,7 @@ import type { Rules } from '../../../src/kv/balance/rules.js';
 import { registerKey } from './store.js';
 import type { RangeWorld } from './world.js';
 
-/** Those that can be without for a while. */
+/** The balancers that a cluster can do without for a while. */
 const BALANCERS = [
   'replica-count',
   'leader-spread',
@@ -14,7 +14,9 @@ const BALANCERS = [
   'redundant',
 ];
 
-/** An operator's word to some store about some range, sensible or not: beside what the balancers do. */
+/**
+ * Sends a store an operator's order about a random range. The order may make no sense, and competes with the balancers.
+ */
 export function order(world: RangeWorld): void {
   const { random } = world;
   const living = world.stores.filter(({ node }) => node.isResponsive);
@@ -36,7 +38,6 @@ export function order(world: RangeWorld): void {
     () => ({ kind: 'merge', range }),
     () => ({ kind: 'merge', range }),
     () => ({ kind: 'move', range, from: random.chance(0.8) ? member() : some(), to: some() }),
-    // Not forced: refused wherever there is a leader, or could be.
     () => ({ kind: 'balancers' }),
   ];
   const wanted = random.pick(kinds)();
@@ -46,7 +47,7 @@ export function order(world: RangeWorld): void {
   store.node.settle();
 }
 
-/** The rules of all change while everything runs, and some balancers stop. */
+/** Changes the cluster's balancing rules at run time, and stops some balancers. */
 export function changeRules(world: RangeWorld): void {
   const { random } = world;
   const choices: readonly Partial<Rules>[] = [

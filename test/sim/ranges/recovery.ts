@@ -14,9 +14,9 @@ import type { RangeWorld } from './world.js';
 /** An operation, and the number under which its client asked for it. */
 export interface RangeOperation extends KeyedOperation {
   readonly session: number;
-  /** Of its client's operations. */
+  /** The position among the operations of the same client. */
   readonly number: number;
-  /** Of its last attempt. */
+  /** The sequence number of the last attempt. */
   sequence: number;
 }
 
@@ -25,29 +25,29 @@ interface Recovery {
   readonly atMs: number;
   readonly epoch: number;
   readonly boundary: Boundary;
-  /** What the survivor had in its registers. */
+  /** The values of the survivor's registers. */
   readonly values: ReadonlyMap<number, number>;
-  /** Operations begun before that it had not applied: they may be, once, by a copy that comes late. */
+  /** The earlier operations that the survivor had not applied. A late duplicate may still apply each of them once. */
   readonly undone: ReadonlySet<string>;
 }
 
-/** An epoch does not rise by so much otherwise. */
+/** Only a recovery raises an epoch by this much. */
 const EPOCH_LEAP = 2 ** 19;
-/** A history's time is in milliseconds, and no two things happen within this. */
+/** A time in milliseconds that is shorter than the gap between any two events. */
 const MOMENT_MS = 1e-6;
 
 const nameOf = ({ session, number }: RangeOperation) => `${session}/${number}`;
 
 /**
- * What may be expected of ranges whose quorum was given up, and is checked.
+ * Checks the guarantees that hold for ranges after a forced recovery.
  *
- * At a recovery the survivor's log, all of it, is what the range has been: for each register the history is cut there.
- * Before, it must be linearizable. After, it must be so again, beginning with what the survivor held; an operation from
- * before may still take effect, once, if the survivor had not applied it, and not if it had. What was acknowledged before and
- * the survivor did not have is lost: nobody can promise more.
+ * A recovery makes the survivor's whole log the history of the range, so the history of each register is cut at that
+ * point. The part before must be linearizable. The part after must be linearizable too, starting from the survivor's
+ * value. An earlier operation may still take effect once, but only if the survivor had not applied it. An acknowledged
+ * write that the survivor lacked is lost.
  *
- * From then on no store answers for the range's keys under an epoch from before; that holds as long as those who come
- * back can hear the survivor. (A majority that comes back cut off from it would take itself for the range.)
+ * After the recovery, no store may answer for the range's keys under an earlier epoch. This holds as long as returning
+ * stores can reach the survivor: a majority that returns while cut off from it would consider itself the range.
  */
 export class Recoveries {
   readonly #world: RangeWorld;
@@ -62,7 +62,7 @@ export class Recoveries {
     return this.#all.length;
   }
 
-  /** A replica as it is between turns. */
+  /** Observes a replica between turns, and records a recovery if its epoch has leapt. */
   sees(at: RangeStoreNode, { rangeId, state, isLeader }: Replica, { epoch, boundary }: Descriptor): void {
     const key = `${at.node.label} ${rangeId}`;
     const before = this.#epochs.get(key);
@@ -89,7 +89,7 @@ export class Recoveries {
     this.#world.note(at.node.label, `has recovered range ${rangeId.toString(36)} at epoch ${epoch}`);
   }
 
-  /** A store has done what an attempt wants. */
+  /** Checks the epoch of an attempt that a store has served. */
   serves({ range, epoch, body }: Attempt, who: string): void {
     const key = registerKey(Buffer.from(body).readUInt16BE(1));
     for (const recovery of this.#all)
@@ -100,7 +100,7 @@ export class Recoveries {
         );
   }
 
-  /** All that was asked of one register, cut at its recoveries. */
+  /** Checks the history of one register, cut at its recoveries. */
   check(key: number, history: readonly RangeOperation[]): void {
     const cuts = this.#all.filter(({ values }) => values.has(key));
     let sinceMs = Number.NEGATIVE_INFINITY;
@@ -132,7 +132,7 @@ function endedBy(operation: RangeOperation, untilMs: number): KeyedOperation {
   return operation.endedAt <= untilMs ? operation : { ...operation, ...OPEN };
 }
 
-/** What had its answer before may be done once more all the same, by a copy: the survivor does not know that it was. */
+/** A duplicate may apply an answered operation again, because the survivor does not know that it was applied. */
 function lateCopy(operation: RangeOperation, sinceMs: number): KeyedOperation {
   return operation.endedAt > sinceMs
     ? { ...operation, startedAt: sinceMs }
@@ -141,8 +141,13 @@ function lateCopy(operation: RangeOperation, sinceMs: number): KeyedOperation {
 
 function beginning(key: number, { atMs, values }: Recovery): KeyedOperation {
   return {
-    ...{ kind: OPERATION.WRITE, key, value: values.get(key)!, expected: 0, seen: undefined },
-    ...{ startedAt: atMs - 2 * MOMENT_MS, endedAt: atMs - MOMENT_MS },
+    kind: OPERATION.WRITE,
+    key,
+    value: values.get(key)!,
+    expected: 0,
+    seen: undefined,
+    startedAt: atMs - 2 * MOMENT_MS,
+    endedAt: atMs - MOMENT_MS,
   };
 }
 
@@ -153,7 +158,7 @@ function isInside({ start, end }: Boundary, key: Uint8Array): boolean {
 // -- The operator --------------------------------------------------------------------------------------------
 
 /**
- * Whatever range nobody leads goes on at the living store that has the most of it; as an operator reads it off. Gives the
+ * Recovers each leaderless range on the live store with the most advanced replica, as an operator would. Returns the
  * stores that were asked.
  */
 export function recoverAll(world: RangeWorld): ReadonlySet<RangeStoreNode> {
@@ -170,7 +175,7 @@ export function recoverAll(world: RangeWorld): ReadonlySet<RangeStoreNode> {
   }
   for (const { store, replica } of best.values()) {
     const { id: range, boundary } = replica.descriptor!;
-    // A part of it has been another range's since, or all of it: what is left here is of the past.
+    // This replica is stale, because another range has taken over some or all of its keys.
     if (led.some(other => overlap(other.replica.descriptor!.boundary, boundary))) continue;
     if (statusOf(store.manager.statuses.view(), store.store.id) === undefined) continue;
     const answer = decodeAnswer(store.manager.order(encodeOrder({ kind: 'recover', range, forced: false })));

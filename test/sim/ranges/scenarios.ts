@@ -62,7 +62,7 @@ function cut(
   world.time.after(forMs, world.network.addRule(rule, `${names(from)} cannot send to ${names(to)}`));
 }
 
-/** Some from the others; clients reach all. */
+/** Cuts some stores off from the others. Clients still reach all stores. */
 function parts(world: RangeWorld, forMs: number): void {
   const some = world.random.sample(world.stores, 1 + world.random.below(world.stores.length - 1));
   const others = world.stores.filter(store => !some.includes(store));
@@ -107,7 +107,7 @@ function slowDisk(world: RangeWorld, forMs: number): void {
   });
 }
 
-/** Transactions find no room now and then, or none does. */
+/** Makes some or all transactions of a store fail for lack of space. */
 function fullDisk(world: RangeWorld, forMs: number): void {
   const { random } = world;
   const store = random.pick(world.stores);
@@ -119,7 +119,10 @@ function fullDisk(world: RangeWorld, forMs: number): void {
   });
 }
 
-/** Past the product's commands and what they refuse: what its log has to refuse. */
+/**
+ * Calls a store directly, without the checks of the operator's commands, so that the range itself must refuse invalid
+ * changes.
+ */
 function operate(world: RangeWorld): void {
   const { random } = world;
   const leaders = up(world).flatMap(store =>
@@ -159,33 +162,35 @@ export interface RangeScenario {
   readonly name: string;
   readonly about: string;
   readonly faults: readonly Fault[];
-  /** Milliseconds between two faults, in the mean. */
+  /** The mean time between two faults. */
   readonly everyMs: number;
   /**
-   * When the first comes. A cluster that is cut while it begins may begin twice; what then holds data in both parts is
-   * kept, and an operator's affair.
+   * The time of the first fault. A cluster that is partitioned while it starts may bootstrap twice. If both parts then
+   * hold data, both are kept for an operator to resolve.
    */
   readonly fromMs: number;
-  /** A majority of many ranges is lost, and an operator gives it up. */
+  /** Many ranges lose their majority, and an operator forces their recovery. */
   readonly hasDisasters?: true;
-  /** The last comes before; clients begin half a minute later. Undefined: clients work from the start. */
+  /**
+   * Faults end at this time, and clients start half a minute later. If it is undefined, clients work from the start.
+   */
   readonly bornMs?: number;
 }
 
-/** By then there is a first range, and everybody has heard of it. */
-const BEGUN_MS = 20_000;
+/** By this time the first range exists, and all stores know of it. */
+const STARTUP_MS = 20_000;
 
 export const RANGE_SCENARIOS: readonly RangeScenario[] = [
   {
     name: 'housekeeping',
-    about: 'no faults: ranges begin, spread, divide, and come together',
+    about: 'no faults: ranges are bootstrapped, replicated, split and merged',
     faults: [operate, order, order, changeRules],
     everyMs: 15_000,
-    fromMs: BEGUN_MS,
+    fromMs: STARTUP_MS,
   },
   {
     name: 'range-birth',
-    about: 'cut and crashing from the first moment, so that several first ranges are made; one is left',
+    about: 'cuts and crashes from the start bootstrap several first ranges, of which one must remain',
     faults: [parts, parts, crash, blackout, pause],
     everyMs: 1500,
     fromMs: 0,
@@ -196,22 +201,21 @@ export const RANGE_SCENARIOS: readonly RangeScenario[] = [
     about: 'stores crash at any point, also all at once',
     faults: [crash, crash, crash, blackout, operate, operate, order],
     everyMs: 8000,
-    fromMs: BEGUN_MS,
+    fromMs: STARTUP_MS,
   },
   {
     name: 'range-full',
-    about: 'disks without room, for a while or now and then, while stores crash and ranges change',
+    about: 'disks are full, for a while or now and then, while stores crash and ranges change',
     faults: [fullDisk, fullDisk, fullDisk, slowDisk, crash, operate, order],
     everyMs: 8000,
-    fromMs: BEGUN_MS,
+    fromMs: STARTUP_MS,
   },
   {
     name: 'range-recovery',
-    about:
-      'most of a cluster is lost at once, and an operator has what is left go on alone; the lost come back',
+    about: 'a majority is lost at once, an operator forces a recovery, and the lost stores return',
     faults: [crash, order, order, operate],
     everyMs: 15_000,
-    fromMs: BEGUN_MS,
+    fromMs: STARTUP_MS,
     hasDisasters: true,
   },
   {
@@ -219,21 +223,34 @@ export const RANGE_SCENARIOS: readonly RangeScenario[] = [
     about: 'cuts in one direction and in both, lost and late packets',
     faults: [parts, parts, weather, lateMail, lateMail, operate, operate, order, changeRules],
     everyMs: 8000,
-    fromMs: BEGUN_MS,
+    fromMs: STARTUP_MS,
   },
   {
     name: 'range-chaos',
-    about: 'all of it at once',
+    about: 'all faults at once',
     faults: [
-      ...[crash, crash, blackout, pause, parts, parts, weather, lateMail, slowDisk, fullDisk],
-      ...[operate, operate, order, order, changeRules],
+      crash,
+      crash,
+      blackout,
+      pause,
+      parts,
+      parts,
+      weather,
+      lateMail,
+      slowDisk,
+      fullDisk,
+      operate,
+      operate,
+      order,
+      order,
+      changeRules,
     ],
     everyMs: 5000,
-    fromMs: BEGUN_MS,
+    fromMs: STARTUP_MS,
   },
 ];
 
-/** In the midst of what it was asked. */
+/** Crashes a store while it carries out an order. */
 function crashSoon(world: RangeWorld, store: RangeStoreNode): void {
   world.time.after(world.random.between(0, 1) ** 2 * 100, () => {
     store.crash();
@@ -243,15 +260,15 @@ function crashSoon(world: RangeWorld, store: RangeStoreNode): void {
   });
 }
 
-/** When most is lost, and until when nothing else goes wrong. */
+/** The times at which a majority is lost. No other fault is injected for `DISASTER_MS` after each. */
 const DISASTERS_MS: readonly number[] = [100_000, 300_000];
 const DISASTER_MS = 140_000;
 const NOTICED_MS = 12_000;
 
 /**
- * So many stores are lost that some ranges have no majority left, and none is without a replica; an operator waits until all
- * know that they are gone, and recovers what is left. Then the lost come back, at once or one by one, with their disks or
- * with new ones; the network is well meanwhile.
+ * Crashes so many stores that some ranges lose their majority, though each keeps a replica. An operator waits until the
+ * survivors have noticed, and recovers the ranges. The lost stores then return, together or one by one, with their old
+ * disks or with empty ones. The network has no faults meanwhile.
  */
 function disaster(world: RangeWorld, atMs: number): void {
   const { random, time } = world;
@@ -280,13 +297,13 @@ function disaster(world: RangeWorld, atMs: number): void {
 const TOTAL_MS = 10 * MINUTE_MS;
 const CALM_MS = 2 * MINUTE_MS;
 const DEADLINE_MS = 10_000;
-/** Faults have stopped: within this every operation is answered in time again. */
+/** Within this time after the last fault, operations must be answered in time again. */
 const READY_MS = 30_000;
 
 export interface RangePlay {
   readonly seed: number;
   readonly stores?: number;
-  /** Of virtual time, the last {@link CALM_MS} without faults; ten minutes otherwise. */
+  /** The simulated duration, whose last {@link CALM_MS} have no faults. The default is ten minutes. */
   readonly forMs?: number;
 }
 

@@ -18,19 +18,19 @@ import { Gossip, type Parcel } from './gossip.js';
 import { LEDGER, LedgerRange, LedgerWriter, WHOLE_LEDGER } from './ledger.js';
 import type { RangeWorld } from './world.js';
 
-/** A register's key begins with this. */
+/** The first byte of every register's key. */
 export const SERVICE = 0x72;
 export const WHOLE: Boundary = { start: Uint8Array.of(SERVICE), end: Uint8Array.of(SERVICE + 1) };
 const MANAGER_MS = 500;
 const TICK_MS = 100;
-/** Between two writes to the ledger, at most. */
+/** The longest time between two writes to the ledger. */
 const LEDGER_MS_MAX = 200;
 
 export function registerKey(register: number): Uint8Array {
   return Uint8Array.of(SERVICE, register >>> 8, register & 255);
 }
 
-/** What a client wants of a register: kind, register, value, expected. */
+/** Encodes a client's operation on a register. */
 export function encodeOperation(kind: number, register: number, value: number, expected: number): Uint8Array {
   const bytes = Buffer.alloc(19);
   bytes[0] = kind;
@@ -40,7 +40,7 @@ export function encodeOperation(kind: number, register: number, value: number, e
   return bytes;
 }
 
-/** Registers, a key each; an answer is what the register held before. */
+/** A coprocessor with one key for each register. It answers with the register's previous value. */
 class Registers implements Coprocessor {
   readonly store: RangeStoreNode;
   boundary: Boundary = WHOLE;
@@ -80,7 +80,7 @@ function registerAt(reader: KvReader, key: Uint8Array): number {
   return value === undefined ? 0 : Buffer.from(value).readDoubleLE(0);
 }
 
-/** A store's process with all that stands on it, and its disk. */
+/** A store's process with all its components, and its disk. */
 export class RangeStoreNode implements Process {
   readonly world: RangeWorld;
   readonly node: SimNode;
@@ -96,7 +96,7 @@ export class RangeStoreNode implements Process {
   #nextTickMs = 0;
   #nextManagerMs = 0;
   #nextLedgerMs = 0;
-  /** Some range is not what it was at the last check. */
+  /** True if a range has changed since the last check. */
   #isChanged = false;
   readonly #registers = new Map<number, Registers>();
 
@@ -115,12 +115,12 @@ export class RangeStoreNode implements Process {
     const { world, node, random } = this;
     const env: Env = {
       clock: { wallMs: () => node.clock.wallMs(), monotonicMs: () => node.clock.monotonicMs() },
-      random: random.fork(`life ${node.life + 1}`),
+      random: random.fork(`life ${node.incarnation + 1}`),
       log: { debug() {}, info() {}, warn() {}, error() {} },
     };
-    const life = node.life + 1;
+    const incarnation = node.incarnation + 1;
     this.#engine = this.disk.open(tell => {
-      if (node.life !== life || !node.isUp) return;
+      if (node.incarnation !== incarnation || !node.isUp) return;
       tell();
       this.#turn();
     });
@@ -130,10 +130,15 @@ export class RangeStoreNode implements Process {
     this.#attempts = new Attempts(env.clock, mode);
     const { timing, limits, snapshots } = world.settings;
     const { full } = this.disk;
-    // Who finds no room at its start ends, and is started again.
+    // A real process that starts on a full disk exits and is restarted, so the model frees the disk first.
     this.disk.full = 0;
     this.store = new RaftStore({
-      ...{ engine: this.#engine, env, sink: this.#sink, timing, limits, snapshots },
+      engine: this.#engine,
+      env,
+      sink: this.#sink,
+      timing,
+      limits,
+      snapshots,
       coprocessors: (service, id) => this.#coprocessorOf(service, id),
       send: (to, frame) => this.#sendFrame(to, frame),
     });
@@ -147,8 +152,8 @@ export class RangeStoreNode implements Process {
       },
     });
     world.named(this.store.id, node);
-    this.gossip = new Gossip(env.random, life, node.index);
-    const { begun } = this.disk;
+    this.gossip = new Gossip(env.random, incarnation, node.index);
+    const { bootstrapped } = this.disk;
     this.manager = new StoreManager({
       store: this.store,
       env,
@@ -161,7 +166,7 @@ export class RangeStoreNode implements Process {
         level: 2,
       },
       get services() {
-        return [WHOLE, WHOLE_LEDGER].filter(({ start }) => !begun.has(start[0]!));
+        return [WHOLE, WHOLE_LEDGER].filter(({ start }) => !bootstrapped.has(start[0]!));
       },
       loadOf: range => this.#loadOf(range),
       publish: changes => {
@@ -171,7 +176,7 @@ export class RangeStoreNode implements Process {
     this.manager.rules = world.settings.rules;
     this.manager.isSettled = true;
     this.gossip.onEntry = (key, bytes) => {
-      this.#noteBegun(key, bytes);
+      this.#noteBootstrapped(key, bytes);
       this.manager.statuses.applyEntry(key, bytes);
     };
     this.#nextTickMs = env.clock.monotonicMs() + random.between(0, TICK_MS);
@@ -181,11 +186,11 @@ export class RangeStoreNode implements Process {
     this.#turn();
   }
 
-  /** As nodes do (node/cluster/bootstrap-marker.ts): a service that has ever been seen with something in it is begun nowhere anew. */
-  #noteBegun(key: string, bytes: Uint8Array | undefined): void {
+  /** A service that was ever seen with data is never bootstrapped again, as in node/cluster/bootstrap-marker.ts. */
+  #noteBootstrapped(key: string, bytes: Uint8Array | undefined): void {
     const isReplica = bytes !== undefined && (statusKey(key)?.range ?? 0) !== 0;
     const account = isReplica ? decodeReplica(bytes) : undefined;
-    if (account?.pristine === false) this.disk.begun.add(account.boundary.start[0]!);
+    if (account?.pristine === false) this.disk.bootstrapped.add(account.boundary.start[0]!);
   }
 
   get replicas(): readonly Replica[] {
@@ -198,14 +203,14 @@ export class RangeStoreNode implements Process {
 
   readonly #sink: RangeSink = {
     outcome: (range, session, sequence, outcome, bytes, start, end) => {
-      if (session === this.#writer?.lane.session)
-        this.ledger.lane.outcome(sequence, outcome, bytes, start, end);
+      if (session === this.#writer?.queue.session)
+        this.ledger.queue.outcome(sequence, outcome, bytes, start, end);
       else this.#attempts.outcome(range, session, sequence, outcome, bytes, start, end);
     },
     readable: (range, context) => this.#attempts.readable(range, context),
     readRefused: (range, context, reason) => this.#attempts.readRefused(range, context, reason),
     changed: () => {
-      this.#writer?.lane.changed();
+      this.#writer?.queue.changed();
       this.#attempts.changed();
     },
   };
@@ -222,9 +227,9 @@ export class RangeStoreNode implements Process {
     if (to !== undefined) this.#post(to, { kind: 'frame', from: this.store.id, bytes: frame }, frame.length);
   }
 
-  /** What it had is lost for good: the next process begins as another store. */
+  /** Discards the disk for good, so that the next process starts as a new store. */
   replaceDisk(): void {
-    this.disk = new RangeDisk(this.world.time, this.random.fork(`disk ${this.node.life}`));
+    this.disk = new RangeDisk(this.world.time, this.random.fork(`disk ${this.node.incarnation}`));
   }
 
   crash(): void {
@@ -271,7 +276,7 @@ export class RangeStoreNode implements Process {
     if (nowMs >= this.#nextTickMs) {
       this.#nextTickMs = nowMs + TICK_MS;
       this.store.tick();
-      this.ledger.lane.tick();
+      this.ledger.queue.tick();
       this.ledger.check(this.world.isCalm ? this.world.time.nowMs - this.world.calmSinceMs : 0);
     }
     if (nowMs >= this.#nextLedgerMs) {
@@ -291,7 +296,7 @@ export class RangeStoreNode implements Process {
 
   #turn(): void {
     do {
-      this.ledger.lane.flush();
+      this.ledger.queue.flush();
       this.store.turn();
     } while (this.store.pending);
     if (this.#isChanged) this.#check();
@@ -299,7 +304,7 @@ export class RangeStoreNode implements Process {
     this.node.settle();
   }
 
-  /** No key belongs to two replicas of a store. */
+  /** Checks that no key belongs to two replicas of one store. */
   #check(): void {
     const held = this.replicas.flatMap(({ descriptor }) => (descriptor === undefined ? [] : [descriptor]));
     held.sort((a, b) => Buffer.compare(a.boundary.start, b.boundary.start));

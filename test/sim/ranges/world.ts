@@ -30,7 +30,7 @@ export interface RangeSettings {
   readonly deadlineMs: number;
 }
 
-/** Small enough that a few dozen registers make several ranges, which come together again. */
+/** These limits are so small that a few dozen registers split into several ranges, which later merge again. */
 export const BUSY_RULES: Rules = {
   ...DEFAULT_RULES,
   replaceAfterMs: 20_000,
@@ -41,7 +41,7 @@ export const BUSY_RULES: Rules = {
   settleMs: 15_000,
 };
 
-/** Stores with all that keeps their ranges, and clients; everything is the product's but the disk and the network. */
+/** A world of stores and clients that run the product's code on a simulated disk and network. */
 export class RangeWorld {
   readonly time: World;
   readonly network: Network;
@@ -51,7 +51,7 @@ export class RangeWorld {
   readonly clients: RangeClient[] = [];
   isWorking = true;
   thinkMs = 300;
-  /** Share of the clients' attempts that come once more, late. */
+  /** The share of the clients' attempts that arrive a second time, late. */
   lateness = 0;
   isCalm = false;
   calmSinceMs = Number.POSITIVE_INFINITY;
@@ -98,7 +98,7 @@ export class RangeWorld {
     return this.#byStore.get(store);
   }
 
-  /** Each value is written once. */
+  /** Returns a value that no other operation writes. */
   newValue(): number {
     return ++this.#lastValue;
   }
@@ -127,7 +127,7 @@ export class RangeWorld {
     return new Set(this.stores.flatMap(({ replicas }) => replicas.map(({ rangeId }) => rangeId))).size;
   }
 
-  /** Written by an operator, on some node. */
+  /** Publishes rule overrides on some node, as an operator would. */
   steer(steering: Omit<RuleOverrides, 'atMs'>): void {
     const living = this.stores.filter(({ node }) => node.isResponsive);
     if (living.length === 0) return;
@@ -137,7 +137,7 @@ export class RangeWorld {
     this.note(node.label, `is told new rules: ${JSON.stringify(steering)}`);
   }
 
-  /** A store did what the attempt wants. */
+  /** Checks an attempt that a store has served. */
   serves(attempt: Attempt, who: string): void {
     this.recoveries.serves(attempt, who);
   }
@@ -155,7 +155,7 @@ export class RangeWorld {
       );
   }
 
-  /** What is not as it has to be when all is calm; undefined if nothing is. */
+  /** Describes the first deviation from the expected final state, or returns undefined if there is none. */
   difference(): string | undefined {
     const wanted = Math.min(this.settings.rules.voters, this.settings.stores);
     let covered: Uint8Array = WHOLE.start;
@@ -186,7 +186,7 @@ export class RangeWorld {
     return this.stores.map(({ ledger }) => ledger.difference()).find(words => words !== undefined);
   }
 
-  /** All that a replica stores beside its log, as a text. */
+  /** Returns everything that a replica stores apart from its log, as text. */
   private stateAt(store: number, range: number, index: number): string {
     const node = this.stores.find(one => one.store.id === store);
     const replica = node?.store.replica(range);

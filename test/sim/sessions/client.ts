@@ -7,20 +7,20 @@ import type { SessionWorld } from './world.js';
 
 const THINK_MS = 400;
 const CONNECT_MS_MAX = 20_000;
-/** Without any answer to what it has asked a client gives its connection up. */
-const PATIENCE_MS = 14_000;
-/** So long after it was given up an attempt may still take the session. */
+/** A client closes its connection after waiting this long without any answer. */
+const TIMEOUT_MS = 14_000;
+/** An abandoned connection attempt may still take over the session for this long. */
 const GHOST_MS = 30_000;
 const OPEN_MAX = 4;
-/** Few, so that what is left of one is met again. */
+/** Clients use few packet ids, so that stale state of an id is soon met again. */
 const PACKET_IDS = 40;
 const TOPICS = 3;
 const WILL_DELAY_SECONDS = 5;
 export const EXPIRY_SECONDS = 3600;
-/** What a client comes back within, so that its session must be there. */
+/** A short session expiry. Without faults a client reconnects within it, so its session must still exist. */
 const SHORT_EXPIRY_SECONDS = 20;
 
-/** A publication under way. */
+/** A publication in flight. */
 interface Open {
   readonly id: number;
   readonly sent: Sent;
@@ -31,14 +31,14 @@ interface Open {
 interface Attempt {
   readonly link: Link;
   readonly atMs: number;
-  readonly patienceMs: number;
+  readonly timeoutMs: number;
   readonly clean: boolean;
 }
 
 interface GivenUp {
   readonly atMs: number;
   readonly expiry: number;
-  /** The will that would be kept for it. */
+  /** The text of the delayed will that the cluster would keep for the attempt. */
   readonly text: string | undefined;
 }
 
@@ -50,22 +50,22 @@ interface Question {
 /** A client with a session, which connects anywhere, and comes back whenever its connection breaks. */
 export class Client {
   readonly id: string;
-  /** Of its connection, once it is accepted. */
+  /** The client's connection, once the broker has accepted it. */
   link: Link | undefined;
-  life: Incarnation | undefined;
-  /** Until nothing is broken any more. */
+  incarnation: Incarnation | undefined;
+  /** True while the client stays disconnected until the faults have ended. */
   isAway = false;
-  /** It leaves its connection for good. */
+  /** True if the client will not reconnect after its connection ends. */
   #isLeaving = false;
   readonly #world: SessionWorld;
   readonly #random: SeededRandom;
-  /** Once it has a subscription it says nothing any more by itself. */
+  /** A listener sends no more requests once it has a subscription. */
   readonly #isListener: boolean;
   #trying: Attempt | undefined;
-  /** It has asked for a new session, and does not know whether it has one. */
+  /** True if the client has asked for a clean start and does not know whether it took effect. */
   #mustClean = true;
   #expiry = EXPIRY_SECONDS;
-  /** Of all attempts since it was connected last, and of that. */
+  /** The shortest session expiry of the last connection and of all attempts since. */
   #shortestExpiry = EXPIRY_SECONDS;
   #leftMs = 0;
   #open: Open[] = [];
@@ -73,18 +73,20 @@ export class Client {
   /** Packet ids of QoS 2 that are not released. */
   readonly #received = new Set<number>();
   readonly #questions = new Map<number, Question>();
-  /** They may be answered in another order: one that finds much takes several pages. */
+  /**
+   * The open lookups of retained messages. They may finish out of order, because a large result takes several pages.
+   */
   readonly #looks = new Map<number, (texts: ReadonlyMap<string, string>) => void>();
   #lastLook = 0;
   /** A topic that has one message so far. */
   #only: string | undefined;
-  /** One that has none, for all that is known: its value was refused. */
+  /** The refused message of a topic that, as far as the client knows, has no retained message. */
   #refused: Sent | undefined;
   #wills = 0;
-  /** Of the connection at hand, and of the one before while its delay lasts. */
+  /** The will of the current connection, and below it the will of the previous connection while its delay runs. */
   #will: Will | undefined;
   #delayed: LeftWill | undefined;
-  /** It comes if the client does not: left when things were broken. */
+  /** A will that was left during a fault. It must be published if the client does not return. */
   #owed: LeftWill | undefined;
   /** Attempts to connect that may still take the session. */
   #givenUp: GivenUp[] = [];
@@ -92,9 +94,9 @@ export class Client {
   #heardMs = 0;
   #connectedMs = 0;
   #connections = 0;
-  /** What ranges have called its last connection. */
+  /** The attachment number that the ranges gave to the client's last connection. */
   #lastAttachment = 0;
-  /** The session was its own until then, at least. */
+  /** The client is known to have owned its session until this time. */
   #ownMs = 0;
 
   constructor(world: SessionWorld, id: string) {
@@ -115,7 +117,7 @@ export class Client {
     });
   }
 
-  /** Its will has to come if it goes, but not at once. */
+  /** True if the client has a delayed will that must be published should the client leave now. */
   get hasLaterWill(): boolean {
     return this.link !== undefined && (this.#will?.delaySeconds ?? 0) > 0 && this.#ghosts.length === 0;
   }
@@ -128,7 +130,7 @@ export class Client {
     return this.#world.time.nowMs;
   }
 
-  /** For a CONNACK, or for the acknowledgement of a message. */
+  /** How long the client has waited for a CONNACK or for the acknowledgement of a message. */
   get #waitedMs(): number {
     if (this.link === undefined) return this.#nowMs - (this.#trying?.atMs ?? this.#nowMs);
     const oldest = this.#open.find(({ isReceived }) => !isReceived);
@@ -143,12 +145,12 @@ export class Client {
       if (this.isAway && !this.#world.isCalm) return;
       this.isAway = false;
       if (this.#trying === undefined) this.#connect();
-      else if (this.#nowMs - this.#trying.atMs > this.#trying.patienceMs) this.#trying.link.break();
+      else if (this.#nowMs - this.#trying.atMs > this.#trying.timeoutMs) this.#trying.link.break();
       return;
     }
     const isWaiting = this.#open.length + this.#questions.size > 0;
-    if (isWaiting && this.#nowMs - this.#heardMs > PATIENCE_MS) return link.break();
-    if (!this.#world.isWorking || (this.#isListener && this.life!.isSubscribed)) return;
+    if (isWaiting && this.#nowMs - this.#heardMs > TIMEOUT_MS) return link.break();
+    if (!this.#world.isWorking || (this.#isListener && this.incarnation!.isSubscribed)) return;
     if (this.#questions.size + OPEN_MAX >= PACKET_IDS) return;
     const draw = this.#random.fraction();
     if (draw < 0.6) this.#publish(link);
@@ -168,12 +170,13 @@ export class Client {
     const link = new Link(this, at, this.#random);
     const clean = this.#mustClean || (!isCalm && this.#random.chance(0.03));
     if (clean) {
-      this.life = undefined;
+      this.incarnation = undefined;
       this.#mustClean = true;
     }
-    // A node that stood still takes a CONNECT for new that its client has given up: with a clean start that ends its session.
-    const patienceMs = clean ? CONNECT_MS_MAX : this.#random.between(0, CONNECT_MS_MAX);
-    this.#trying = { link, atMs: this.#nowMs, patienceMs, clean };
+    // A node that was paused treats an abandoned CONNECT as new. With a clean start that would end the session, so the
+    // client waits longest then.
+    const timeoutMs = clean ? CONNECT_MS_MAX : this.#random.between(0, CONNECT_MS_MAX);
+    this.#trying = { link, atMs: this.#nowMs, timeoutMs, clean };
     this.#expiry = this.#world.isCalm || this.#random.chance(0.9) ? EXPIRY_SECONDS : SHORT_EXPIRY_SECONDS;
     this.#shortestExpiry = Math.min(this.#shortestExpiry, this.#expiry);
     const will = this.#random.chance(0.6) ? this.#newWill() : undefined;
@@ -217,16 +220,18 @@ export class Client {
       this.#shortestExpiry === EXPIRY_SECONDS ||
       (this.#world.isCalm && awayMs < (SHORT_EXPIRY_SECONDS - 1) * 1000);
     this.#shortestExpiry = Math.min(this.#expiry, ...this.#ghosts.map(({ expiry }) => expiry));
-    if (!isPresent && this.life !== undefined && isInTime)
+    if (!isPresent && this.incarnation !== undefined && isInTime)
       fail(`the session of ${this.id} is gone after ${awayMs.toFixed(0)} ms`);
-    if (!isPresent || this.life === undefined) this.#begin();
+    if (!isPresent || this.incarnation === undefined) this.#begin();
     this.#mustClean = false;
     for (const { id, sent, isReceived } of this.#open)
       if (isReceived) link.up({ kind: 'pubrel', id });
       else this.#send(link, id, sent);
   }
 
-  /** Ranges tell a former connection from a later one by its number alone. */
+  /**
+   * Checks that attachment numbers rise, since ranges tell an earlier connection from a later one by the number alone.
+   */
   #count({ at }: Link): void {
     this.#connections++;
     const sessions = [...at.ranges.inbox.memory.attached.values()];
@@ -236,9 +241,9 @@ export class Client {
     this.#lastAttachment = number;
   }
 
-  /** A new session: what was under way is given up. */
+  /** Starts a new session and abandons the publications in flight. */
   #begin(): void {
-    this.life = new Incarnation(this.id);
+    this.incarnation = new Incarnation(this.id);
     this.#received.clear();
     for (const { sent } of this.#open) sent.isAbandoned = true;
     this.#open = [];
@@ -273,10 +278,10 @@ export class Client {
     return this.#givenUp;
   }
 
-  /** It has not come back, as far as it knows. */
+  /** Handles a connection attempt that failed, as far as the client can tell. */
   #failed(): void {
     this.#trying = undefined;
-    // Its session may have ended by then, and this attempt have begun another one.
+    // The session may have expired, and this attempt may have started another one.
     if (this.#shortestExpiry !== EXPIRY_SECONDS) this.#mustClean = true;
     const text = this.#will !== undefined && this.#will.delaySeconds > 0 ? this.#will.text : undefined;
     this.#givenUp.push({ atMs: this.#nowMs, expiry: this.#expiry, text });
@@ -284,7 +289,10 @@ export class Client {
     this.#mayStayAway();
   }
 
-  /** By the will of an attempt that was given up, which may have taken the session. */
+  /**
+   * Records that the owed will may have been replaced by that of an abandoned attempt, which may have taken over the
+   * session.
+   */
   #mayBeReplaced(text: string | undefined): void {
     if (text === undefined) this.#owed = undefined;
     else this.#owed?.heirs.push(text);
@@ -306,7 +314,7 @@ export class Client {
     this.link!.break();
   }
 
-  /** In good order. */
+  /** Disconnects with a DISCONNECT packet. */
   #leave(link: Link): void {
     if (this.#open.length > 0 || link.isBroken) return;
     link.up({ kind: 'disconnect' });
@@ -314,7 +322,7 @@ export class Client {
     this.#world.time.after(3, () => link.break());
   }
 
-  // -- What it asks --------------------------------------------------------------------------------------------
+  // -- Requests -------------------------------------------------------------------------------------------------
 
   #nextId(): number {
     do this.#lastId = (this.#lastId % PACKET_IDS) + 1;
@@ -336,7 +344,7 @@ export class Client {
     if (this.#world.isAmbushed) ambushPublisher(this.#world, this);
   }
 
-  /** Of these topics there are few messages, so that nothing later hides which of them is retained. */
+  /** Returns a topic that gets very few messages, so that no later message hides which one is retained. */
   #onlyTopic(): string {
     const refused = this.#refused;
     if (refused !== undefined && this.#nowMs > refused.underWayMs) {
@@ -359,16 +367,17 @@ export class Client {
   }
 
   #subscribe(link: Link): void {
-    const life = this.life!;
+    const incarnation = this.incarnation!;
     const { clients } = this.#world;
     const filter = this.#random.pick([
       `t/${this.#random.pick(clients).id}/#`,
       `t/+/${this.#random.below(TOPICS)}`,
       'will/+',
     ]);
-    if (life.wanted.some(one => one.filter === filter && one.endedMs === Number.POSITIVE_INFINITY)) return;
+    if (incarnation.wanted.some(one => one.filter === filter && one.endedMs === Number.POSITIVE_INFINITY))
+      return;
     const qos = this.#random.pick([1, 2]);
-    const wanted = life.asks(filter, qos, this.#nowMs);
+    const wanted = incarnation.asks(filter, qos, this.#nowMs);
     const id = this.#ask(() => {
       wanted.sinceMs = this.#nowMs;
       const { isCalm } = this.#world;
@@ -380,7 +389,7 @@ export class Client {
   }
 
   #unsubscribe(link: Link): void {
-    const held = this.life!.wanted.filter(({ sinceMs, endAskedMs }) => sinceMs < endAskedMs);
+    const held = this.incarnation!.wanted.filter(({ sinceMs, endAskedMs }) => sinceMs < endAskedMs);
     if (held.length < 3) return;
     const wanted = this.#random.pick(held);
     if (wanted.endAskedMs !== Number.POSITIVE_INFINITY) return;
@@ -391,7 +400,10 @@ export class Client {
     link.up({ kind: 'unsubscribe', id, filter: wanted.filter });
   }
 
-  /** What is retained must be as new as what was acknowledged before the question, unless nodes do not hear each other. */
+  /**
+   * Looks up retained messages. Without faults, each must be at least as new as the last one acknowledged before the
+   * lookup.
+   */
   #look(link: Link): void {
     const { truth, isCalm } = this.#world;
     const filter = this.#random.pick([`t/+/${this.#random.below(TOPICS)}`, 'only/#']);
@@ -410,7 +422,7 @@ export class Client {
     link.up({ kind: 'look', id, filter });
   }
 
-  // -- What it hears -------------------------------------------------------------------------------------------
+  // -- Answers -------------------------------------------------------------------------------------------------
 
   packet(link: Link, packet: Packet): void {
     if (this.#trying?.link === link) {

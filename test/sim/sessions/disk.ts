@@ -7,15 +7,15 @@ import type {
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import type { SeededRandom } from '../random.js';
 
-/** Ends the process in the midst of what it does. */
+/** Thrown to kill the simulated process in the middle of its work. */
 export class Killed extends Error {}
 
 /**
- * A store's disk, which outlives its processes. Its thread stands still while it writes, as that of LMDB does, so a
- * process dies before a transaction, or behind it with nobody told. What was held and never flushed is lost with it.
+ * A store's disk, which outlives its processes. Writes block the thread, as they do with LMDB, so a process dies either
+ * before a transaction, or after it but before anybody is notified. Held changes that were never flushed are lost.
  */
 export class NodeDisk implements SnapshotEngine {
-  /** The process dies at one of its next writes, with this chance for each. */
+  /** The probability that the process dies at each of its next writes. */
   deadliness = 0;
   readonly #engine = new MemoryEngine();
   readonly #random: SeededRandom;
@@ -49,7 +49,7 @@ export class NodeDisk implements SnapshotEngine {
     this.#engine.hold(work, ended);
   }
 
-  /** The process has died. */
+  /** Discards the held changes after the process has died. */
   crash(): void {
     this.deadliness = 0;
     try {

@@ -7,7 +7,7 @@ import { TENANT } from './front.js';
 import type { StoreNode } from './node.js';
 import type { SessionWorld } from './world.js';
 
-/** Breaks something, for that long at most. */
+/** Injects a fault that lasts at most `forMs`. */
 export type Fault = (world: SessionWorld, forMs: number) => void;
 
 const names = (some: readonly StoreNode[]) => some.map(({ node }) => node.label).join(' ');
@@ -26,10 +26,10 @@ export function crash(world: SessionWorld, forMs: number): void {
   startAgain(world, store, world.random.chance(0.6) ? world.random.between(1, 500) : forMs);
 }
 
-/** For a node to have caught up, and for the votes to be where they belong. */
+/** The time that a restarted node needs to catch up, and the balancers need to place the voters. */
 const RECOVERY_MS = 10_000;
 
-/** One node at a time. */
+/** Crashes a node, unless the cluster is still recovering from the previous outage. */
 export function outage(world: SessionWorld, forMs: number): void {
   if (world.time.nowMs < world.wholeMs) return;
   world.wholeMs = world.time.nowMs + forMs + RECOVERY_MS;
@@ -38,7 +38,7 @@ export function outage(world: SessionWorld, forMs: number): void {
   startAgain(world, store, forMs);
 }
 
-/** Dies while it writes, and with it maybe what it writes. */
+/** Makes a node die during one of its next writes, which may or may not reach the disk. */
 export function crashInWriting(world: SessionWorld): void {
   world.random.pick(world.stores).disk.deadliness = world.random.pick([0.02, 1]);
 }
@@ -52,12 +52,12 @@ export function blackout(world: SessionWorld): void {
 
 const STORES_MAX = 6;
 
-/** One more node, which has nothing yet. */
+/** Adds a node with an empty disk. */
 export function join(world: SessionWorld): void {
   if (world.stores.length < STORES_MAX) world.join().start();
 }
 
-/** All threads of a node. */
+/** Pauses all threads of a node. */
 export function freeze(world: SessionWorld, forMs: number): void {
   const { node } = world.random.pick(world.stores);
   if (node.isPaused || !node.isUp) return;
@@ -69,15 +69,15 @@ export function freeze(world: SessionWorld, forMs: number): void {
   });
 }
 
-/** The store thread alone. */
+/** Pauses only the store thread of a node. */
 export function freezeStore(world: SessionWorld, forMs: number): void {
   const store = world.random.pick(world.stores);
-  store.isStill = true;
-  world.note(store.node.label, 'its store thread stands still');
+  store.isStorePaused = true;
+  world.note(store.node.label, 'its store thread pauses');
   world.time.after(Math.min(forMs, world.random.between(50, 10_000)), () => store.goOn());
 }
 
-/** Some nodes from the others, in one direction or in both; clients reach all. */
+/** Cuts some nodes off from the others, in one direction or in both. Clients still reach all nodes. */
 export function parts(world: SessionWorld, forMs: number): void {
   const some = world.random.sample(world.stores, 1 + world.random.below(world.stores.length - 1));
   const others = world.stores.filter(store => !some.includes(store));
@@ -90,14 +90,16 @@ export function parts(world: SessionWorld, forMs: number): void {
   if (shape !== 1) cut(others, some);
 }
 
-/** From all others, in one direction. */
+/** Cuts a node off from all others in one direction. */
 export function cutOff(world: SessionWorld, store: StoreNode, how: 'mute' | 'deaf', forMs: number): void {
   const [one, others] = [indexes([store]), indexes(world.stores.filter(other => other !== store))];
   const way = how === 'mute' ? { from: one, to: others } : { from: others, to: one };
   world.time.after(forMs, world.network.addRule({ ...way, isCut: true }, `${store.node.label} is ${how}`));
 }
 
-/** A node misses what becomes of its commands: at once, or when it is back for a moment after it was taken for gone. */
+/**
+ * Makes a node miss the results of its commands, either at once or just after it returns from being considered dead.
+ */
 export function fallBehind(world: SessionWorld): void {
   const { random, stores, time } = world;
   const store = random.pick(stores);
@@ -107,12 +109,15 @@ export function fallBehind(world: SessionWorld): void {
   time.after(muteMs, () => cutOff(world, store, 'deaf', random.between(1000, 3000)));
 }
 
-/** Until all that waits is refused. */
+/** Returns a time after which every waiting request has been refused. */
 const refusedMs = ({ random }: SessionWorld) => random.between(11_000, 20_000);
 
-/** Somebody goes for good whose will has to come by that, though nobody can note it now. Gives the node that knows it. */
+/**
+ * Disconnects a client with a delayed will for good, at a time when no range can record that. Returns the client's
+ * node.
+ */
 function loseClient({ clients, random }: SessionWorld): StoreNode | undefined {
-  const some = clients.filter(({ hasLaterWill, link }) => hasLaterWill && !link!.at.isStill);
+  const some = clients.filter(({ hasLaterWill, link }) => hasLaterWill && !link!.at.isStorePaused);
   const isEnough = clients.filter(({ isAway }) => isAway).length >= clients.length / 2;
   if (some.length === 0 || isEnough) return undefined;
   const client = random.pick(some);
@@ -120,21 +125,21 @@ function loseClient({ clients, random }: SessionWorld): StoreNode | undefined {
   return client.link!.at;
 }
 
-/** Each from all others: nobody has a majority. */
+/** Cuts every node off from all others, so that there is no majority. */
 export function apart(world: SessionWorld): void {
   const forMs = refusedMs(world);
   loseClient(world);
   for (const store of world.stores) cutOff(world, store, 'mute', forMs);
 }
 
-/** Most store threads stand still, as with disks that hang: nobody has a majority, and nobody counts as gone. */
+/** Pauses most store threads, as hanging disks would. There is no majority, but no node is considered dead. */
 export function stall(world: SessionWorld): void {
   const forMs = refusedMs(world);
   const { stores } = world;
-  const witness = loseClient(world);
-  const others = stores.filter(store => store !== witness);
+  const detector = loseClient(world);
+  const others = stores.filter(store => store !== detector);
   for (const store of world.random.sample(others, Math.floor(stores.length / 2) + 1)) {
-    store.isStill = true;
+    store.isStorePaused = true;
     world.note(store.node.label, 'its store thread hangs');
     world.time.after(forMs, () => store.goOn());
   }
@@ -154,7 +159,7 @@ export function weather(world: SessionWorld, forMs: number): void {
   world.time.after(forMs, world.network.addRule({ from: 'all', to: 'all', settings }, words));
 }
 
-/** Divides a range at some client or topic, or beside the tenant, or merges it with the next; asked at any of its stores. */
+/** Asks any store to split a range at a client, a topic or a tenant's edge, or to merge a range with its neighbour. */
 export function reshape(world: SessionWorld): void {
   const { random } = world;
   const store = random.pick(world.stores);
@@ -162,20 +167,20 @@ export function reshape(world: SessionWorld): void {
   const service = random.pick([SERVICE.SESSIONS, SERVICE.SESSIONS, SERVICE.RETAINED]);
   const { raft } = store.ranges;
   const { ranges } = store.ranges.serviceOf(service).proposer;
-  const asker = 1 + random.u32();
+  const caller = 1 + random.u32();
   if (random.chance((ranges.length - 1) / 2.5)) {
     const at = random.below(ranges.length - 1);
-    raft.merge(ranges[at + 1]!.rangeId, ranges[at]!.rangeId, asker, 1);
+    raft.merge(ranges[at + 1]!.rangeId, ranges[at]!.rangeId, caller, 1);
     return;
   }
   const { id } = random.pick(world.clients);
   const within = `${TENANT}/${service === SERVICE.SESSIONS ? id : random.pick([`t/${id}/1`, `only/${id}`])}`;
   const key = keyOf(service, random.chance(0.15) ? random.pick([TENANT, 'e']) : within);
   const range = ranges.find(({ heldBoundary }) => contains(heldBoundary!, key));
-  if (range !== undefined) raft.split(range.rangeId, range.descriptor!.epoch, asker, 1, key);
+  if (range !== undefined) raft.split(range.rangeId, range.descriptor!.epoch, caller, 1, key);
 }
 
-/** A node of the former release starts with this one. */
+/** Restarts a node of an older release with the current release. */
 export function upgrade(store: StoreNode): void {
   store.level = RANGE_VERSION;
   if (!store.node.isUp) return;

@@ -18,9 +18,12 @@ import type { Link, Packet } from './link.js';
 import { fromMqtt, toMqtt } from './mqtt.js';
 import type { StoreNode } from './node.js';
 
-/** That of clients who do not say who they are. */
+/** The tenant of anonymous clients. */
 export const TENANT = 'default';
-/** Of the mesh. Looks for retained messages come from a thread of their own, since MQTT does not tell where they end. */
+/**
+ * The peer numbers of the threads. Lookups of retained messages come from their own peer, since MQTT does not signal
+ * their end.
+ */
 export const PEER = { MAIN: 0, MQTT: 1, MATCH: 2, STORE: 3, LOOKS: 4 } as const;
 const PAGE = { messagesMax: 50, bytesMax: 1 << 20 };
 const { limits, features } = configSchema.parse({});
@@ -28,8 +31,9 @@ const { limits, features } = configSchema.parse({});
 type Look = Extract<Packet, { kind: 'look' }>;
 
 /**
- * The mqtt thread of a node, which is the product's, with sockets for links. Its match thread takes every topic for one that stored
- * sessions want (the suite `interest` plays how that is found out), and client ids are known within the node alone.
+ * The product's mqtt thread of one node, with simulated links as sockets. Its match thread is a stub that reports
+ * stored sessions for every topic (the suite `interest` covers the real one), and client ids are known only within the
+ * node.
  */
 export class Front {
   readonly #at: StoreNode;
@@ -57,13 +61,24 @@ export class Front {
     };
     this.#shard = new Shard({
       env: { ...env, log: { ...env.log, error: (_, message) => fail(message) } },
-      ...{ limits, features, counters: new CounterBlock(), keys: hashKeys(env.random.u32()) },
+      limits,
+      features,
+      counters: new CounterBlock(),
+      keys: hashKeys(env.random.u32()),
       links: {
-        ...{ node: at.node.label, shard: 0, shards: [PEER.MQTT] },
-        ...{ main: PEER.MAIN, routesPeer: PEER.MATCH, store: PEER.STORE, places: new Map() },
+        node: at.node.label,
+        shard: 0,
+        shards: [PEER.MQTT],
+        main: PEER.MAIN,
+        routesPeer: PEER.MATCH,
+        store: PEER.STORE,
+        places: new Map(),
       },
       wire: { send, publish: () => undefined, congested: false },
-      ...{ authenticator: acceptAll, authorizer: permitAll, observer: null, takeConnect: () => true },
+      authenticator: acceptAll,
+      authorizer: permitAll,
+      observer: null,
+      takeConnect: () => true,
       schedule: () => {
         this.#isDue = true;
       },
@@ -78,7 +93,7 @@ export class Front {
     this.#shard.tick();
   }
 
-  /** Until the thread would sleep. */
+  /** Runs turns until the thread would sleep. */
   turn(): void {
     while (this.#isDue || this.#later.length > 0) {
       this.#isDue = false;
@@ -107,7 +122,7 @@ export class Front {
     this.#answer(PEER.MATCH, reply.copy());
   }
 
-  /** From the store. */
+  /** Receives a frame from the store thread. */
   frame(to: number, frame: Buffer): void {
     if (to === PEER.MQTT) return this.#answer(PEER.STORE, frame);
     const reader = new ByteReader(frame, 1);

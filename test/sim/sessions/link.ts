@@ -9,7 +9,7 @@ export interface Will {
   readonly delaySeconds: number;
 }
 
-/** What MQTT says, as far as it matters here. */
+/** The MQTT packets, reduced to the fields that the simulation needs. */
 export type Packet =
   | { readonly kind: 'connect'; readonly clean: boolean; readonly expiry: number; readonly will?: Will }
   | { readonly kind: 'connack'; readonly ok: boolean; readonly present: boolean }
@@ -20,11 +20,11 @@ export type Packet =
       readonly topic: string;
       readonly text: string;
       readonly retain: boolean;
-      /** Counts the connections of its publisher: the one on which this copy was sent. */
+      /** The number of the publisher's connection on which this copy was sent. */
       readonly via: number;
       readonly dup?: boolean;
     }
-  /** `isRefused`: not kept, as far as anybody knows. */
+  /** `isRefused` means that the message was not stored, as far as the node knows. */
   | { readonly kind: 'puback' | 'pubrec'; readonly id: number; readonly isRefused: boolean }
   | { readonly kind: 'pubrel' | 'pubcomp'; readonly id: number }
   | { readonly kind: 'subscribe'; readonly id: number; readonly filter: string; readonly qos: number }
@@ -39,7 +39,7 @@ export type Packet =
 export type Publish = Extract<Packet, { kind: 'publish' }>;
 
 const DELAY_MS_MAX = 1.5;
-/** Until a server notices that a client is gone whose end never came. */
+/** The time that a server needs to notice a client that vanished without closing its connection. */
 const KEEP_ALIVE_MS = 15_000;
 const PACKET_BYTES = 100;
 
@@ -47,22 +47,22 @@ const PACKET_BYTES = 100;
 export class Link {
   readonly client: Client;
   readonly at: StoreNode;
-  readonly #life: number;
+  readonly #incarnation: number;
   readonly #random: SeededRandom;
   #upMs = 0;
   #downMs = 0;
   isBroken = false;
-  /** That came with its CONNECT. */
+  /** The will of the connection's CONNECT. */
   #will: Will | undefined;
 
   constructor(client: Client, at: StoreNode, random: SeededRandom) {
     this.client = client;
     this.at = at;
-    this.#life = at.node.life;
+    this.#incarnation = at.node.incarnation;
     this.#random = random;
   }
 
-  /** To the node. */
+  /** Sends a packet to the node. */
   up(packet: Packet): void {
     const { time } = this.at.world;
     if (packet.kind === 'connect') this.#will = packet.will;
@@ -74,11 +74,11 @@ export class Link {
 
   #arrive(packet: Packet): void {
     const { node } = this.at;
-    if (node.life !== this.#life || !node.isUp) this.break();
+    if (node.incarnation !== this.#incarnation || !node.isUp) this.break();
     else node.arrive({ kind: 'packet', link: this, packet }, PACKET_BYTES, node.address, 'stream');
   }
 
-  /** To the client. */
+  /** Sends a packet to the client. */
   down(packet: Packet): void {
     const { time } = this.at.world;
     this.#downMs = Math.max(this.#downMs, time.nowMs + this.#random.between(0.1, DELAY_MS_MAX));
@@ -87,12 +87,12 @@ export class Link {
     });
   }
 
-  /** The node ends it for reasons of its own, and gives the client a minute to come back. */
+  /** Records that the node has closed the connection for its own reasons, and gives the client a minute to return. */
   isSentAway(): void {
     if (this.#will !== undefined) this.at.world.truth.wills.get(this.#will.text)!.isPutOff = true;
   }
 
-  /** What is on its way is lost; both ends hear of it, the node sometimes late. */
+  /** Breaks the connection and loses the packets in flight. Both ends notice, the node sometimes late. */
   break(): void {
     if (this.isBroken) return;
     this.isBroken = true;
@@ -101,7 +101,7 @@ export class Link {
     const lateMs = this.#random.chance(0.2) ? KEEP_ALIVE_MS : 1;
     time.after(lateMs, () => {
       const { node } = this.at;
-      if (node.life === this.#life && node.isUp)
+      if (node.incarnation === this.#incarnation && node.isUp)
         node.arrive({ kind: 'packet', link: this, packet: { kind: 'closed' } }, 0, node.address, 'stream');
     });
   }

@@ -1,9 +1,9 @@
-/** What model clients say and hear, as packets of mqtt-packet. */
+/** Converts the packets of the model clients to and from those of mqtt-packet. */
 import type { AnyPacket } from '../../mqtt/fake-peer.js';
 import type { Packet } from './link.js';
 
 const RECEIVE_MAX = 20;
-/** Retained messages are looked for apart. */
+/** Subscriptions ask for no retained messages, because clients look those up separately. */
 const NO_RETAINED = 2;
 
 export function toMqtt(clientId: string, packet: Packet): AnyPacket {
@@ -11,7 +11,10 @@ export function toMqtt(clientId: string, packet: Packet): AnyPacket {
   if (cmd === 'connect') {
     const properties = { sessionExpiryInterval: packet.expiry, receiveMaximum: RECEIVE_MAX };
     const will = packet.will && {
-      ...{ topic: packet.will.topic, payload: packet.will.text, qos: 2, retain: packet.will.retain },
+      topic: packet.will.topic,
+      payload: packet.will.text,
+      qos: 2,
+      retain: packet.will.retain,
       properties: { willDelayInterval: packet.will.delaySeconds },
     };
     return { cmd, protocolVersion: 5, clientId, clean: packet.clean, keepalive: 0, properties, will };

@@ -1,196 +1,252 @@
-import type { Mutation } from '../raft/mutations.js';
+import { edit, type Mutation } from '../mutation.js';
 
-function variant(
-  name: string,
-  about: string,
-  scenario: string,
-  ...edits: readonly (readonly [file: string, from: string, to: string])[]
-): Mutation {
-  return {
-    ...{ name, about, scenario },
-    edits: edits.map(([file, from, to]) => ({ file: `src/${file}`, from, to })),
-  };
-}
-
-/** Nodes that break one rule; see raft/mutations.ts. */
-export const SESSION_MUTATIONS: readonly Mutation[] = [
-  variant(
-    'outrun-let-in',
-    'a connection that was held up takes the session back from a later one',
-    'session-parts',
-    ['inbox/state/lifecycle', 'session.lastAttachment > seen', 'session.lastAttachment < 0'],
-  ),
-  variant(
-    'former-owner-heard',
-    'QoS 1 of a connection that has lost its session is let in',
-    'session-ambushes',
-    ['inbox/state/insertion', 'if (source !== 0 &&', 'if (packetId !== 0 &&'],
-  ),
-  variant('mark-forgotten', 'that a QoS 2 message has come is not noted', 'session-crashes', [
-    'inbox/state/insertion',
-    'writer.put(keys.received(session, packetId), note);',
-    '',
-  ]),
-  variant('own-settings', 'a replica numbers attachments by what its own node has drawn', 'session-peace', [
-    'inbox/state/lifecycle',
-    'const lastAttachment = this.own.nextNumber();',
-    'const lastAttachment = this.own.nextNumber() + (this.sessions.hashKeys[0] & 1);',
-  ]),
-  variant('sent-again-as-new', 'what was pushed to a lost connection is not pushed again', 'session-peace', [
-    'inbox/service/dispatcher',
-    'if (seq > sentSeq && this.isExpired(value))',
-    'if (seq <= sentSeq)',
-  ]),
-  variant('begins-twice', 'every node writes to its range at once, wanted or not', 'session-birth', [
-    'inbox/service/service',
-    'if (!isLeft)',
-    'if (self < 0)',
-  ]),
-  variant(
-    'former-life-kept',
-    'a node that starts again leaves its clients as they were: their wills never come',
-    'session-crashes',
-    ['inbox/service/service', 'if (!isLeft)', 'if (self > 0)'],
-  ),
-  variant(
-    'will-outlives-return',
-    'a client that is back has its will published all the same',
-    'session-peace',
-    [
-      'inbox/state/lifecycle',
-      'this.unscheduleWill(session, writer);\n        writer.remove(this.willKey(KIND.WILL, session));\n        session.hasWill = session.isWillPutOff = false;',
-      '',
+/** Mutants of the inbox, of the retained store and of the code that calls them. */
+export const MUTATIONS: readonly Mutation[] = [
+  {
+    name: 'outrun-let-in',
+    about: 'a delayed connection takes the session back from a later connection',
+    scenario: 'session-parts',
+    edits: [edit('src/inbox/state/lifecycle', 'session.lastAttachment > seen', 'session.lastAttachment < 0')],
+  },
+  {
+    name: 'former-owner-heard',
+    about: 'a QoS 1 message is accepted from a connection that has lost its session',
+    scenario: 'session-ambushes',
+    edits: [edit('src/inbox/state/insertion', 'if (source !== 0 &&', 'if (packetId !== 0 &&')],
+  },
+  {
+    name: 'mark-forgotten',
+    about: 'the receipt of a QoS 2 message is not recorded',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/insertion', 'writer.put(keys.received(session, packetId), note);', '')],
+  },
+  {
+    name: 'own-settings',
+    about: 'the attachment numbers of a replica depend on a random value of its own node',
+    scenario: 'session-peace',
+    edits: [
+      edit(
+        'src/inbox/state/lifecycle',
+        'const lastAttachment = this.own.nextNumber();',
+        'const lastAttachment = this.own.nextNumber() + (this.sessions.hashKeys[0] & 1);',
+      ),
     ],
-  ),
-  variant(
-    'refused-is-dropped',
-    'the end of a connection is forgotten when there is no majority',
-    'session-freezes',
-    ['inbox/service/service', 'return !WANTED.has(kind);', 'return false;'],
-  ),
-  variant('clean-keeps-queue', 'a clean start keeps the session that there was', 'session-peace', [
-    'inbox/state/lifecycle',
-    '(cleanStart || session.isExpired(nowMs))',
-    'session.isExpired(nowMs)',
-  ]),
-  variant('pubrec-not-kept', 'that a client has a QoS 2 message is not noted', 'session-peace', [
-    'inbox/state/queue',
-    'this.unqueue(session, seq, writer);\n            if (seq < session.nextSeq)',
-    'if (seq < 0)',
-  ]),
-  variant(
-    'lane-out-of-order',
-    'commands of a lane are applied though others that came before them are not',
-    'session-parts',
-    [
-      'kv/replicated/state',
-      'head.isInOrder && !this.sessions.isNext(session, sequence, head.lowest)',
-      'head.epoch < 0',
+  },
+  {
+    name: 'sent-again-as-new',
+    about: 'messages that were sent to a lost connection are not sent again',
+    scenario: 'session-peace',
+    edits: [
+      edit(
+        'src/inbox/service/dispatcher',
+        'if (seq > sentSeq && this.isExpired(value))',
+        'if (seq <= sentSeq)',
+      ),
     ],
-  ),
-  variant(
-    'subscriptions-forgotten',
-    'a session that is taken up again has no subscriptions',
-    'session-crashes',
-    ['inbox/state/sessions', 'of filters.splice(0)', 'of []'],
-  ),
-  variant(
-    'looks-at-once',
-    'what is retained is looked up though more is on its way into the range',
-    'session-peace',
-    ['retain/service', 'this.options.fence.after(() => this.looks.push(look))', 'this.looks.push(look)'],
-  ),
-  variant(
-    'listeners-not-told',
-    'connections of a node that was cut off are not told that their sessions were taken',
-    'session-parts',
-    ['inbox/service/service', 'if (this.lost.length > 0)', 'if (this.claims < 0)'],
-  ),
-  variant(
-    'last-share-forgotten',
-    'a message for many sessions does not reach the last share of them',
-    'session-peace',
-    [
-      'inbox/service/chunked-fanout',
-      '++wide.sharesDone > wide.bounds.length',
-      '++wide.sharesDone >= wide.bounds.length',
+  },
+  {
+    name: 'begins-twice',
+    about: 'every node writes to its range at start, even if it has no sessions to detach',
+    scenario: 'session-birth',
+    edits: [edit('src/inbox/service/service', 'if (!isLeft)', 'if (self < 0)')],
+  },
+  {
+    name: 'former-life-kept',
+    about:
+      'a restarted node does not detach the clients of its previous incarnation, so their wills are never published',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/service/service', 'if (!isLeft)', 'if (self > 0)')],
+  },
+  {
+    name: 'will-outlives-return',
+    about: 'the will of a client is published although the client has reconnected',
+    scenario: 'session-peace',
+    edits: [
+      edit(
+        'src/inbox/state/lifecycle',
+        'this.unscheduleWill(session, writer);\n        writer.remove(this.willKey(KIND.WILL, session));\n        session.hasWill = session.isWillPutOff = false;',
+        '',
+      ),
     ],
-  ),
-  variant(
-    'refused-goes-on',
-    'what was refused for want of a majority is proposed on and on',
-    'session-parts',
-    ['kv/propose/proposal-queue', 'batch.proposal = Buffer.concat(kept);', ''],
-  ),
-  variant(
-    'ended-lane-repeated',
-    'what a range had applied before it was divided is given to its halves again',
-    'session-ambushes',
-    ['kv/propose/proposal-queue', 'sessions.look(session, sequence) === KNOWN.NEW', 'true'],
-  ),
-  variant(
-    'piece-widened',
-    'what one half had not applied is given to all of the merged range',
-    'session-ambushes',
-    ['kv/propose/range-proposer', 'const scope = intersection(boundary, span);', 'const scope = boundary;'],
-  ),
-  variant(
-    'reach-forgotten',
-    'a range does not note whom a QoS 2 message from another one has reached',
-    'session-ambushes',
-    ['inbox/state/insertion', 'publishers.reach(stamp, packetId,', 'void ('],
-  ),
-  variant(
-    'shares-forgotten',
-    'a session does not note which shares its QoS 2 message has reached',
-    'session-ambushes',
-    ['inbox/state/insertion', 'join(readDeliveredSet(mark),', 'join(NOBODY,'],
-  ),
-  variant('will-forgotten', 'a range does not note whom a will has reached', 'session-ambushes', [
-    'inbox/state/insertion',
-    'bytesOf(join(before, now))',
-    'bytesOf(before)',
-  ]),
-  variant('reach-kept', 'only the range of the publisher releases a packet id', 'session-peace', [
-    'inbox/state/publisher-dedup',
-    'this.release(stamp, input.u16(), writer);',
-    'input.u16();',
-  ]),
-  variant('attachments-collide', 'each range numbers attachments by itself', 'session-peace', [
-    'inbox/state/lifecycle',
-    'given ?? lastAttachment',
-    'lastAttachment',
-  ]),
-  variant(
-    'merge-counts-back',
-    'a merged range goes on with the numbers of its lower half',
-    'session-ambushes',
-    ['inbox/inbox', 'this.own.absorb(absorbed, writer);', ''],
-  ),
-  variant('merge-waits-for-dead', 'a merge holds up its keys for a node that is down', 'session-outages', [
-    'kv/replicated/reconfigurer',
-    'this.timing.gatherTimeoutMs;',
-    'this.timing.mergeTimeoutMs;',
-  ]),
-  variant(
-    'unheard-refusal-releases',
-    'whom a QoS 2 message has reached is forgotten, though its client has gone before the refusal',
-    'session-ambushes',
-    ['mqtt/session/session', 'version < 5 || this.ended)', 'version < 5)'],
-  ),
-  variant(
-    'gone-is-unfenced',
-    'what waits when its connection ends is let in, whoever has the session',
-    'session-ambushes',
-    [
-      'mqtt/publish/store-calls',
-      'this.publication.isWill ? 0',
-      'this.publication.isWill || (this.publisher.ended && this.mark === 0) ? 0',
+  },
+  {
+    name: 'refused-is-dropped',
+    about: 'the end of a connection is not recorded if there is no majority at the time',
+    scenario: 'session-freezes',
+    edits: [edit('src/inbox/service/service', 'return !WANTED.has(kind);', 'return false;')],
+  },
+  {
+    name: 'clean-keeps-queue',
+    about: 'a clean start keeps the existing session',
+    scenario: 'session-peace',
+    edits: [
+      edit(
+        'src/inbox/state/lifecycle',
+        '(cleanStart || session.isExpired(nowMs))',
+        'session.isExpired(nowMs)',
+      ),
     ],
-  ),
-  variant('rekey-loses', 'a session is moved to its new keys without what it has', 'session-crashes', [
-    'inbox/state/rekey',
-    'writer.put(moved(key), value);',
-    '',
-  ]),
+  },
+  {
+    name: 'pubrec-not-kept',
+    about: 'the PUBREC of a subscriber is not recorded',
+    scenario: 'session-peace',
+    edits: [
+      edit(
+        'src/inbox/state/queue',
+        'this.unqueue(session, seq, writer);\n            if (seq < session.nextSeq)',
+        'if (seq < 0)',
+      ),
+    ],
+  },
+  {
+    name: 'lane-out-of-order',
+    about: 'commands of a proposal queue are applied although earlier ones are not',
+    scenario: 'session-parts',
+    edits: [
+      edit(
+        'src/kv/replicated/state',
+        'head.isInOrder && !this.sessions.isNext(session, sequence, head.lowest)',
+        'head.epoch < 0',
+      ),
+    ],
+  },
+  {
+    name: 'subscriptions-forgotten',
+    about: 'a session that is loaded from disk has no subscriptions',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/sessions', 'of filters.splice(0)', 'of []')],
+  },
+  {
+    name: 'looks-at-once',
+    about: 'retained messages are looked up while writes to the range are still in flight',
+    scenario: 'session-peace',
+    edits: [
+      edit(
+        'src/retain/service',
+        'this.options.fence.after(() => this.looks.push(look))',
+        'this.looks.push(look)',
+      ),
+    ],
+  },
+  {
+    name: 'listeners-not-told',
+    about: 'connections of a node that was cut off are not told that their sessions were detached',
+    scenario: 'session-parts',
+    edits: [edit('src/inbox/service/service', 'if (this.lost.length > 0)', 'if (this.claims < 0)')],
+  },
+  {
+    name: 'last-share-forgotten',
+    about: 'a fan-out to many sessions skips its last chunk',
+    scenario: 'session-peace',
+    edits: [
+      edit(
+        'src/inbox/service/chunked-fanout',
+        '++wide.sharesDone > wide.bounds!.length',
+        '++wide.sharesDone >= wide.bounds!.length',
+      ),
+    ],
+  },
+  {
+    name: 'refused-goes-on',
+    about: 'a command that was refused for lack of a majority is still proposed',
+    scenario: 'session-parts',
+    edits: [edit('src/kv/propose/proposal-queue', 'batch.proposal = Buffer.concat(kept);', '')],
+  },
+  {
+    name: 'ended-lane-repeated',
+    about: 'commands that a range had applied before it was split are proposed to its halves again',
+    scenario: 'session-ambushes',
+    edits: [
+      edit(
+        'src/kv/propose/proposal-queue',
+        'sessions.lookup(session, sequence) === SEQUENCE_STATE.NEW',
+        'true',
+      ),
+    ],
+  },
+  {
+    name: 'piece-widened',
+    about: 'a command that one half had not applied is proposed to the whole merged range',
+    scenario: 'session-ambushes',
+    edits: [
+      edit(
+        'src/kv/propose/range-proposer',
+        'const scope = intersection(boundary, span);',
+        'const scope = boundary;',
+      ),
+    ],
+  },
+  {
+    name: 'reach-forgotten',
+    about: 'a range does not record which sessions have received a QoS 2 message from another range',
+    scenario: 'session-ambushes',
+    edits: [edit('src/inbox/state/insertion', 'publishers.reach(stamp, packetId,', 'void (')],
+  },
+  {
+    name: 'shares-forgotten',
+    about: 'a session does not record which chunks of a fan-out have received its QoS 2 message',
+    scenario: 'session-ambushes',
+    edits: [edit('src/inbox/state/insertion', 'join(readDeliveredSet(mark),', 'join(NOBODY,')],
+  },
+  {
+    name: 'will-forgotten',
+    about: 'a range does not record which sessions have received a will',
+    scenario: 'session-ambushes',
+    edits: [edit('src/inbox/state/insertion', 'bytesOf(join(before, now))', 'bytesOf(before)')],
+  },
+  {
+    name: 'reach-kept',
+    about: 'only the range of the publisher releases a packet id',
+    scenario: 'session-peace',
+    edits: [
+      edit('src/inbox/state/publisher-dedup', 'this.release(stamp, input.u16(), writer);', 'input.u16();'),
+    ],
+  },
+  {
+    name: 'attachments-collide',
+    about: 'each range numbers attachments independently',
+    scenario: 'session-peace',
+    edits: [edit('src/inbox/state/lifecycle', 'given ?? lastAttachment', 'lastAttachment')],
+  },
+  {
+    name: 'merge-counts-back',
+    about: 'a merged range continues with the counters of its lower half',
+    scenario: 'session-ambushes',
+    edits: [edit('src/inbox/inbox', 'this.own.absorb(absorbed, writer);', '')],
+  },
+  {
+    name: 'merge-waits-for-dead',
+    about: 'a merge blocks its keys while it waits for a node that is down',
+    scenario: 'session-outages',
+    edits: [
+      edit('src/kv/replicated/reconfigurer', 'this.timing.gatherTimeoutMs;', 'this.timing.mergeTimeoutMs;'),
+    ],
+  },
+  {
+    name: 'unheard-refusal-releases',
+    about:
+      'a refusal releases the packet id of a QoS 2 message although the client disconnected before the refusal',
+    scenario: 'session-ambushes',
+    edits: [edit('src/mqtt/session/session', 'version < 5 || this.ended)', 'version < 5)')],
+  },
+  {
+    name: 'gone-is-unfenced',
+    about:
+      'a message that is waiting when its connection ends is accepted even if the session has a new owner',
+    scenario: 'session-ambushes',
+    edits: [
+      edit(
+        'src/mqtt/publish/store-calls',
+        'this.publication.isWill ? 0',
+        'this.publication.isWill || (this.publisher.ended && this.mark === 0) ? 0',
+      ),
+    ],
+  },
+  {
+    name: 'rekey-loses',
+    about: 'a session is moved to its new keys without its data',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/rekey', 'writer.put(moved(key), value);', '')],
+  },
 ];

@@ -17,7 +17,7 @@ import { Front, PEER } from './front.js';
 import type { Link, Packet } from './link.js';
 import type { SessionWorld } from './world.js';
 
-/** What comes to a node. */
+/** A message that arrives at a node. */
 export type Parcel =
   | { readonly kind: 'frame'; readonly from: number; readonly bytes: Uint8Array }
   | { readonly kind: 'gossip'; readonly entries: readonly GossipEntry[] }
@@ -36,22 +36,24 @@ export class StoreNode implements Process {
   readonly node: SimNode;
   readonly random: SeededRandom;
   readonly limits: InboxLimits;
-  /** Of the release that it runs from its next start on. */
+  /** The range version of the release that the node runs from its next start on. */
   level = RANGE_VERSION;
   disk: NodeDisk;
   ranges!: StoreRanges;
   manager!: StoreManager;
   gossip!: Gossip;
   front!: Front;
-  /** Its store thread does nothing, while the mqtt thread goes on. */
-  isStill = false;
+  /** True while the store thread is paused and the mqtt thread keeps running. */
+  isStorePaused = false;
   /** Rings between the threads. */
   #toStore: [from: number, frame: Buffer][] = [];
   #toFront: [to: number, frame: Buffer][] = [];
   readonly #rings = { polls: 0, more: false, pollsMax: 1 };
   #peers = new Set<number>();
-  /** As src/node/cluster/bootstrap-marker.ts: it outlives a crash. */
-  readonly #begun = new Set<number>();
+  /**
+   * The services that are known to be bootstrapped. The set survives a crash, as in node/cluster/bootstrap-marker.ts.
+   */
+  readonly #bootstrapped = new Set<number>();
   #nextTickMs = 0;
   #nextManagerMs = 0;
   #ticks = 0;
@@ -61,7 +63,7 @@ export class StoreNode implements Process {
     this.node = node;
     this.random = world.random.fork(node.label);
     this.disk = new NodeDisk(this.random.fork('disk'));
-    // Each node has settings of its own, and none of them may tell in what is stored.
+    // Each node has its own limits, and none of them may affect the replicated state.
     this.limits = {
       queueMessagesMax: this.random.pick([100_000, 1_000_000]),
       queueBytesMax: this.random.pick([2 ** 30, 2 ** 40]),
@@ -84,20 +86,25 @@ export class StoreNode implements Process {
     const { world, node, random } = this;
     const env: Env = {
       clock: { wallMs: () => node.clock.wallMs(), monotonicMs: () => node.clock.monotonicMs() },
-      random: random.fork(`life ${node.life + 1}`),
+      random: random.fork(`life ${node.incarnation + 1}`),
       log: { debug() {}, info() {}, warn() {}, error() {} },
     };
     this.#toStore = [];
     this.#toFront = [];
     this.#peers = new Set();
-    this.isStill = false;
-    this.gossip = new Gossip(env.random, node.life + 1, node.index);
+    this.isStorePaused = false;
+    this.gossip = new Gossip(env.random, node.incarnation + 1, node.index);
     this.ranges = new StoreRanges({
-      ...{ engine: this.disk, env, rings: this.#rings, isLone: false, tuning: world.settings.tuning },
+      engine: this.disk,
+      env,
+      rings: this.#rings,
+      isLone: false,
+      tuning: world.settings.tuning,
       nowMs: () => node.clock.wallMs(),
       limits: { inbox: this.limits, retain: { messagesMax: 1_000_000, bytesMax: 2 ** 40 } },
       hashKeys: hashKeys(random.u32()),
-      ...{ mqttPeers: [PEER.MQTT], matchPeer: PEER.MATCH },
+      mqttPeers: [PEER.MQTT],
+      matchPeer: PEER.MATCH,
       send: (peer, bytes, start, end) => {
         if (peer !== PEER.MATCH) this.#toFront.push([peer, Buffer.from(bytes.subarray(start, end))]);
         return true;
@@ -107,15 +114,17 @@ export class StoreNode implements Process {
         const to = world.nodeOf(store);
         if (to !== undefined) this.#post(to, { kind: 'frame', from: this.ranges.raft.id, bytes: frame });
       },
-      writeBarrierWire: this.#fenceWire,
+      writeBarrierWire: this.#writeBarrierWire,
       flush: () => undefined,
       isGone: store => this.manager.statuses.isGone(store),
     });
     const { raft, attempts } = this.ranges;
-    const begun = this.#begun;
+    const bootstrapped = this.#bootstrapped;
     world.named(raft.id, node);
     this.manager = new StoreManager({
-      ...{ store: raft, env, loadOf: () => ({ ...NO_HINTS, ...attempts.load.of(0) }) },
+      store: raft,
+      env,
+      loadOf: () => ({ ...NO_HINTS, ...attempts.load.of(0) }),
       status: {
         host: this.gossip.host,
         name: node.label,
@@ -125,7 +134,7 @@ export class StoreNode implements Process {
         level: this.level,
       },
       get services() {
-        return SERVICES.filter(service => !begun.has(service)).map(wholeService);
+        return SERVICES.filter(service => !bootstrapped.has(service)).map(wholeService);
       },
       publish: changes => {
         for (const { key, bytes } of changes) this.gossip.put(key, bytes);
@@ -162,13 +171,13 @@ export class StoreNode implements Process {
     return [...this.ranges.raft.replicas];
   }
 
-  readonly #fenceWire: WriteBarrierWire = {
+  readonly #writeBarrierWire: WriteBarrierWire = {
     peers: () => this.#peers,
     ask: (peer, round) => this.#toPeer(peer, { kind: 'fence', from: this.#peer, round }),
     answer: (peer, round, marks) => this.#toPeer(peer, { kind: 'fenced', from: this.#peer, round, marks }),
   };
 
-  /** What other stores call this one; 0 is what a fence calls its own. */
+  /** The peer number of this store. A write barrier uses 0 for its own store. */
   get #peer(): number {
     return this.node.index + 1;
   }
@@ -212,7 +221,7 @@ export class StoreNode implements Process {
   #tick(nowMs: number): void {
     this.#nextTickMs = nowMs + TICK_MS;
     this.front.tick();
-    if (this.isStill) return;
+    if (this.isStorePaused) return;
     this.ranges.raft.tick();
     this.ranges.tick();
     if (++this.#ticks % 10 === 0) this.ranges.second();
@@ -226,22 +235,24 @@ export class StoreNode implements Process {
     peers.delete(this.#peer);
     for (const peer of this.#peers) if (!peers.has(peer)) this.ranges.writeBarrier.lost(peer);
     this.#peers = peers;
-    // One that comes later has seeds, and waits for them longer than a cut lasts here (node/cluster/bootstrap-gate.ts).
+    // A node that joins later has seeds, and waits for them longer than any cut lasts here
+    // (node/cluster/bootstrap-gate.ts).
     if (peers.size > 0) this.manager.isSettled = true;
     this.manager.statuses.setHosts(hosts);
     this.manager.tick();
     for (const { replicas } of this.manager.statuses.view().stores)
-      for (const { pristine, boundary } of replicas) if (!pristine) this.#begun.add(boundary.start[0]!);
+      for (const { pristine, boundary } of replicas)
+        if (!pristine) this.#bootstrapped.add(boundary.start[0]!);
     for (const { node } of this.random.sample(this.world.stores, 2))
       if (node !== this.node) this.#post(node, { kind: 'gossip', entries: this.gossip.all() });
   }
 
-  /** Takes its part of a turn of both threads, and more of them until nothing is left to do. */
+  /** Runs `work`, and then turns of both threads until neither has anything left to do. */
   #run(work: () => void): void {
     try {
       work();
       this.front.turn();
-      if (!this.isStill) this.#turns();
+      if (!this.isStorePaused) this.#turns();
     } catch (error) {
       if (!(error instanceof Killed)) throw error;
       this.crash();
@@ -264,10 +275,10 @@ export class StoreNode implements Process {
     } while (this.ranges.pending || this.#toStore.length > 0);
   }
 
-  /** Its store thread goes on. */
+  /** Resumes the store thread. */
   goOn(): void {
-    if (!this.isStill) return;
-    this.isStill = false;
+    if (!this.isStorePaused) return;
+    this.isStorePaused = false;
     this.world.note(this.node.label, 'its store thread goes on');
     if (this.node.isUp) this.#run(() => undefined);
   }

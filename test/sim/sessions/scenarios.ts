@@ -26,17 +26,17 @@ export interface SessionScenario {
   readonly name: string;
   readonly about: string;
   readonly faults: readonly Fault[];
-  /** Milliseconds between two faults, in the mean. */
+  /** The mean time between two faults. */
   readonly everyMs: number;
-  /** Nobody has begun when the first comes. */
+  /** Faults start before any range is bootstrapped. */
   readonly isBirth?: true;
   /** Clients work for an eighth of the time. */
   readonly isBrief?: true;
-  /** Logs are so short that who misses a little is sent the whole state. */
+  /** Logs are so short that a replica that misses a few entries needs a snapshot. */
   readonly isForgetful?: true;
   /** Faults come when messages and wills are half done (ambushes.ts). */
   readonly hasAmbushes?: true;
-  /** A majority is always there, so nobody may wait for long. */
+  /** The longest wait that a client may see. Only scenarios that always keep a majority set it. */
   readonly waitMsMax?: number;
 }
 
@@ -49,7 +49,7 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
   },
   {
     name: 'session-birth',
-    about: 'a cluster that begins while its nodes are cut off from each other, and crash',
+    about: 'a cluster bootstraps while its nodes are cut off from each other and crash',
     faults: [parts, parts, crash, blackout, freeze],
     everyMs: 1500,
     isBirth: true,
@@ -63,13 +63,13 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
   },
   {
     name: 'session-crashes',
-    about: 'nodes crash at any point, also in the midst of a write, and all at once',
+    about: 'nodes crash at any point, also during a write, and all at once',
     faults: [crash, crash, crashInWriting, crashInWriting, blackout, join],
     everyMs: 10_000,
   },
   {
     name: 'session-freezes',
-    about: 'nodes stand still, or their store threads alone, one or most of them',
+    about: 'whole nodes or only their store threads pause, one or a majority of them',
     faults: [freeze, freeze, freezeStore, freezeStore, stall],
     everyMs: 6_000,
   },
@@ -81,7 +81,7 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
   },
   {
     name: 'session-laggards',
-    about: 'nodes fall behind while they wait for answers, and are sent states instead',
+    about: 'nodes fall behind while they wait for answers, and catch up by snapshot',
     faults: [fallBehind, fallBehind, fallBehind, freezeStore],
     everyMs: 4_000,
     isBrief: true,
@@ -98,22 +98,22 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
   },
   {
     name: 'session-chaos',
-    about: 'all of it at once',
+    about: 'all faults at once',
     faults: [crash, crashInWriting, blackout, freeze, freezeStore, join, parts, parts, weather],
     everyMs: 5_000,
   },
   {
     name: 'session-squall',
-    about: 'the same, brief and dense',
+    about: 'all faults at once, in a brief and dense run',
     faults: [crash, crashInWriting, blackout, freeze, freezeStore, join, parts, parts, weather],
     everyMs: 3_000,
     isBrief: true,
   },
 ];
 
-const BEGUN_MS = 20_000;
+const STARTUP_MS = 20_000;
 const BIRTH_MS = 40_000;
-/** Until of several first ranges one is left. */
+/** The time until only one of several separately bootstrapped ranges is left. */
 const ONE_LEFT_MS = 30_000;
 const WORK_MS = 2 * MINUTE_MS;
 const GOT_OVER_MS = 40_000;
@@ -123,6 +123,8 @@ const QUIET_MS = MINUTE_MS;
 export interface SessionPlay {
   readonly seed: number;
   readonly stores?: number;
+  /** The simulated time with faults. The default is two minutes, or an eighth of that in a brief scenario. */
+  readonly forMs?: number;
 }
 
 function settingsOf(
@@ -154,10 +156,10 @@ export function playSessions(
 ): Outcome {
   const world = new SessionWorld(play.seed, settingsOf(scenario, play));
   world.time.trace.follow = follow;
-  return played(world.time, () => live(world, scenario));
+  return played(world.time, () => live(world, scenario, play));
 }
 
-/** Lets everything go wrong for as long. */
+/** Injects the scenario's faults for `totalMs`, and then repairs everything. */
 function trouble(world: SessionWorld, { faults, everyMs }: SessionScenario, totalMs: number): void {
   const { random, time } = world;
   if (faults.length > 0)
@@ -185,26 +187,26 @@ function keepReshaping(world: SessionWorld): void {
   });
 }
 
-function live(world: SessionWorld, scenario: SessionScenario): readonly Figure[] {
+function live(world: SessionWorld, scenario: SessionScenario, { forMs }: SessionPlay): readonly Figure[] {
   const { time } = world;
-  const share = scenario.isBrief === true ? 1 / 8 : 1;
+  const share = forMs !== undefined ? forMs / WORK_MS : scenario.isBrief === true ? 1 / 8 : 1;
   if (scenario.faults.includes(join) && world.random.chance(0.5)) {
     const old = world.stores[0]!;
     old.level = world.random.pick([SPLIT_VERSION - 1, ONCE_VERSION - 1]);
     world.isMixed = true;
-    time.after(BEGUN_MS + (share * WORK_MS) / 4, () => upgrade(old));
+    time.after(STARTUP_MS + (share * WORK_MS) / 4, () => upgrade(old));
   }
   for (const store of world.stores) store.start();
   if (scenario.isBirth === true) {
     trouble(world, scenario, BIRTH_MS);
     time.run(ONE_LEFT_MS);
   }
-  time.run(BEGUN_MS);
+  time.run(STARTUP_MS);
   for (const client of world.clients) client.start();
   if (world.settings.reshapeMs > 0) keepReshaping(world);
   if (scenario.isBirth === true) time.run(CALM_MS);
   else trouble(world, scenario, share * WORK_MS);
-  world.isWorking = share === 1;
+  world.isWorking = share >= 1;
   time.run(GOT_OVER_MS);
   world.isCalm = world.isWorking = true;
   time.run(share * CALM_MS);

@@ -1,72 +1,78 @@
 import { fail } from '../underlay/checkers.js';
 import type { Publish } from './link.js';
 
-/** One publication, whatever it took to bring it to the cluster. */
+/** One publication, however many times its client had to send it. */
 export interface Sent {
   readonly text: string;
   readonly topic: string;
-  /** Of its topic: rising. */
+  /** The position of the message among those of its topic. */
   readonly number: number;
   readonly qos: number;
   readonly retain: boolean;
   readonly atMs: number;
-  /** When its publisher was told that it is kept. */
+  /** The time at which the publisher received the acknowledgement. */
   ackedMs: number;
-  /** Its publisher has given it up: it may come at any time, or never. */
+  /** The publisher has given the message up, so it may arrive at any time, or never. */
   isAbandoned: boolean;
-  /** Until then a copy may be under way that was given to a connection which has ended, or was refused. */
+  /** Until this time a copy may be in flight that was refused, or was sent on a connection that has ended. */
   underWayMs: number;
 }
 
-/** A node refuses after ten seconds what has no majority, and brings it no more. */
+/** A node refuses a message after ten seconds without a majority, and stops proposing it. */
 const COPY_MS = 12_000;
-/** What it has refused may have been passed on before. */
+/** A node may have forwarded a message before it refused it. */
 const PASSED_ON_MS = 2_000;
 
-/** What the end of a connection makes of its will. */
+/** Says whether a will must be published after its connection has ended. */
 export const FATE = {
-  /** Nobody can say: something was broken then, or its time had nearly come. */
+  /** Either outcome is allowed, because a fault was active or the will delay had almost passed. */
   OPEN: 0,
   NEVER: 1,
-  /** Once. */
+  /** The will must be published exactly once. */
   DUE: 2,
-  /** Once, or more often among nodes of a former release: something was broken then. */
+  /**
+   * The will was left during a fault. It must be published once, or at least once if nodes of an older release take
+   * part.
+   */
   OWED: 3,
 } as const;
 
 export interface LeftWill {
   readonly text: string;
   readonly topic: string;
-  /** It has not gone before; never, while the connection stands. */
+  /** The earliest time at which the will can be published. It is Infinity while the connection is open. */
   atMs: number;
   fate: number;
-  /** For longer than its client stays away. */
+  /** The node has postponed the will for longer than its client stays away. */
   isPutOff?: true;
-  /** Wills with which its client has tried to come back: one of them may stand for it. */
+  /** The wills of the client's later connection attempts. One of them may be published instead of this will. */
   readonly heirs: string[];
 }
 
 interface Wanted {
   readonly filter: string;
   readonly qos: number;
-  /** SUBSCRIBE was sent, SUBACK has come; the same of the end. */
+  /** The times at which SUBSCRIBE was sent and SUBACK arrived, followed by the same for UNSUBSCRIBE. */
   readonly askedMs: number;
   sinceMs: number;
   endAskedMs: number;
   endedMs: number;
-  /** What was retained when it was new, by topic; undefined if that was not looked up while all was well. */
+  /**
+   * The retained messages at the time of subscribing, by topic. Undefined unless they were looked up while no fault was
+   * active.
+   */
   retained: ReadonlyMap<string, string> | undefined;
 }
 
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** A session from its beginning to its end, and what its client has had by it. */
+/** One session of a client from its start to its end, with the messages that the client received in it. */
 export class Incarnation {
   readonly client: string;
   readonly wanted: Wanted[] = [];
   readonly got = new Map<string, number>();
   readonly #last = new Map<string, number>();
-  /** By publisher, the newest of its connections that something has come from. */
+  /** For each publisher, its newest connection from which a message has arrived. */
   readonly #newest = new Map<string, number>();
   readonly #copies = new Set<string>();
 
@@ -85,7 +91,7 @@ export class Incarnation {
     return this.wanted.some(({ sinceMs, endAskedMs }) => sinceMs < endAskedMs);
   }
 
-  /** The client takes it for a new one. */
+  /** Checks a message that the client treats as new. */
   receives(sent: Sent, qos: number, nowMs: number): void {
     const { text, topic, number } = sent;
     const count = (this.got.get(text) ?? 0) + 1;
@@ -93,14 +99,17 @@ export class Incarnation {
     const fits = this.wanted.some(({ filter, endedMs }) => matches(filter, topic) && endedMs >= sent.atMs);
     if (!fits) fail(`${this.client} gets ${text}, which it has not asked for`);
     if (count > 1 && qos === 2) fail(`${this.client} gets ${text} twice at QoS 2`);
-    // What is sent again comes to those also who have subscribed since, and then behind what was sent after it.
+    // A resent message also reaches sessions that have subscribed since, and then arrives after later messages.
     if (count > 1 || sent.isAbandoned || !this.#wants(topic, sent.atMs, nowMs)) return;
     const last = this.#last.get(topic) ?? 0;
     if (number <= last) fail(`${this.client} gets ${text} behind number ${last}, at ${nowMs.toFixed(0)} ms`);
     this.#last.set(topic, number);
   }
 
-  /** Each PUBLISH is queued once, at QoS 1 too; what a former connection of its publisher still sends is refused. */
+  /**
+   * Checks that each PUBLISH is queued once, even at QoS 1, and that a publisher's previous connection cannot overtake
+   * its new one.
+   */
   receivesCopy({ text, topic }: Sent, { via, dup }: Publish): void {
     const publisher = topic.split('/')[1]!;
     const newest = this.#newest.get(publisher) ?? 0;
@@ -119,7 +128,7 @@ export class Incarnation {
     if ((fate === FATE.DUE || !isMixed) && count > 1 && qos === 2) fail(`${this.client} gets ${text} twice`);
   }
 
-  /** A will that was due and has not come. */
+  /** Returns a will that was due and has not arrived. */
   missingWill(wills: ReadonlyMap<string, LeftWill>): LeftWill | undefined {
     for (const will of wills.values()) {
       const isDue = will.fate === FATE.DUE || will.fate === FATE.OWED;
@@ -138,7 +147,7 @@ export class Incarnation {
     );
   }
 
-  /** What was acknowledged while the session wanted it, and has not come. */
+  /** Returns a message that was acknowledged while the session was subscribed, and has not arrived. */
   missing(truth: Truth): Sent | undefined {
     for (const sent of truth.sent.values()) {
       if (sent.ackedMs === NEVER || this.got.has(sent.text)) continue;
@@ -148,7 +157,7 @@ export class Incarnation {
     return undefined;
   }
 
-  /** What is retained was there when the subscription was new, or it comes by that: nothing falls between the two. */
+  /** A retained message must either be found when the subscription is made, or arrive through the subscription. */
   #hasMissed(sent: Sent, truth: Truth): boolean {
     return this.wanted.some(
       ({ filter, retained, endAskedMs }) =>
@@ -169,10 +178,10 @@ export function matches(filter: string, topic: string): boolean {
   return want.length === have.length;
 }
 
-/** All that was ever published, by its text, and what must be retained. */
+/** Records every published message by its text, and knows which ones must be retained. */
 export class Truth {
   readonly sent = new Map<string, Sent>();
-  /** Of connections that have ended or will. */
+  /** The wills of all connections, open or ended. */
   readonly wills = new Map<string, LeftWill>();
   readonly #numbers = new Map<string, number>();
 
@@ -186,7 +195,7 @@ export class Truth {
     return sent;
   }
 
-  /** The last message of each topic that was retained and acknowledged before. */
+  /** Returns the last retained message of each topic that was acknowledged before `beforeMs`. */
   retained(beforeMs: number): ReadonlyMap<string, Sent> {
     const last = new Map<string, Sent>();
     for (const sent of this.sent.values())
@@ -194,18 +203,21 @@ export class Truth {
     return last;
   }
 
-  /** Its connection has ended before an answer came. */
+  /** Records that the message's connection ended before an answer arrived. */
   leaves(sent: Sent, nowMs: number): void {
     sent.underWayMs = nowMs + COPY_MS;
   }
 
-  /** A node has said that it does not keep it. */
+  /** Records that a node has refused the message. */
   isRefused(sent: Sent, nowMs: number): void {
     sent.isAbandoned = true;
     sent.underWayMs = Math.max(sent.underWayMs, nowMs + PASSED_ON_MS);
   }
 
-  /** Whether a topic may hold this: nothing newer was acknowledged, or that was sent when a copy of this was under way. */
+  /**
+   * A topic may hold `held` if no newer message was acknowledged, or if the newer one was sent while a copy of `held`
+   * was in flight.
+   */
   mayHold(held: string | undefined, newest: Sent): boolean {
     const sent = held === undefined ? undefined : this.sent.get(held);
     return sent !== undefined && (sent.number >= newest.number || newest.atMs < sent.underWayMs);

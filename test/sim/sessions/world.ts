@@ -19,7 +19,7 @@ export interface SessionSettings {
   readonly stores: number;
   readonly clients: number;
   readonly rules: Rules;
-  /** Between two divisions or merges, in the mean; 0: there are none. */
+  /** The mean time between two splits or merges, or 0 for none. */
   readonly reshapeMs: number;
   readonly tuning: StoreTuning;
   /** How long a client may have to wait for an answer. */
@@ -40,16 +40,16 @@ export class SessionWorld {
   readonly truth = new Truth();
   isWorking = true;
   isInTrouble = false;
-  /** Nothing is broken any more, and all that was has been got over. */
+  /** True once all faults have ended and the cluster has had time to recover. */
   isCalm = false;
-  /** It has begun with a node of a former release. */
+  /** True if the cluster started with a node of an older release. */
   isMixed = false;
-  /** From then on the last outage is got over. */
+  /** The time by which the cluster has recovered from the last outage. */
   wholeMs = 0;
   deliveries = 0;
   leaderChanges = 0;
   readonly #leaders = new Map<string, string>();
-  /** Between nodes, when nothing is broken. */
+  /** The settings of the links between nodes while no fault is active. */
   readonly link: LinkSettings;
   readonly #clocks: SeededRandom;
   readonly #byStore = new Map<number, SimNode>();
@@ -67,7 +67,7 @@ export class SessionWorld {
     for (let at = 1; at <= settings.clients; at++) this.clients.push(new Client(this, `c${at}`));
   }
 
-  /** A node more, which is to be started. */
+  /** Adds a node. The caller starts it. */
   join(): StoreNode {
     const label = `s${this.stores.length + 1}`;
     const node = this.network.addNode(label, label);
@@ -77,7 +77,10 @@ export class SessionWorld {
     return store;
   }
 
-  /** Whether one more client may: most are to be there, and who goes late would be back too soon. */
+  /**
+   * True if one more client may stay away. Most clients must remain, and one that left after the faults would return
+   * too soon.
+   */
   get mayBeAway(): boolean {
     return this.isInTrouble && this.clients.filter(({ isAway }) => isAway).length < this.clients.length / 4;
   }
@@ -109,7 +112,7 @@ export class SessionWorld {
     return this.#byStore.get(store);
   }
 
-  /** A store that has died by itself is started again. */
+  /** Restarts a store that died during a write. */
   revive(store: StoreNode): void {
     this.time.after(this.random.between(1, 2000), () => {
       if (!store.node.isUp) store.start();
@@ -121,25 +124,27 @@ export class SessionWorld {
     this.deliveries++;
     if (text.startsWith('will/')) {
       const will = this.truth.wills.get(text);
-      if (will !== undefined) client.life!.receivesWill(will, qos, this.isMixed);
+      if (will !== undefined) client.incarnation!.receivesWill(will, qos, this.isMixed);
       if (this.isAmbushed) ambushWill(this);
       return;
     }
     const sent = this.truth.sent.get(text);
     if (sent === undefined) fail(`${client.id} gets "${text}", which nobody has published`);
-    client.life!.receives(sent, qos, this.time.nowMs);
-    client.life!.receivesCopy(sent, packet);
+    client.incarnation!.receives(sent, qos, this.time.nowMs);
+    client.incarnation!.receivesCopy(sent, packet);
   }
 
-  // -- When all is quiet ---------------------------------------------------------------------------------------
+  // -- Final checks --------------------------------------------------------------------------------------------
 
-  /** What is not as it has to be; undefined if nothing is. */
+  /** Describes the first deviation from the expected final state, or returns undefined if there is none. */
   difference(): string | undefined {
     return this.#unequal() ?? this.#unserved() ?? this.#owners();
   }
 
   #unequal(): string | undefined {
-    const lacking = this.stores.find(({ ranges }) => [...FULLY_REPLICATED].some(service => !ranges.has(service)));
+    const lacking = this.stores.find(({ ranges }) =>
+      [...FULLY_REPLICATED].some(service => !ranges.has(service)),
+    );
     if (lacking !== undefined) return `${lacking.node.label} lacks a range`;
     for (const { rangeId } of this.stores[0]!.replicas.filter(({ state }) => state !== undefined)) {
       const held = this.stores.flatMap(store =>
@@ -171,8 +176,8 @@ export class SessionWorld {
   #unserved(): string | undefined {
     for (const client of this.clients) {
       if (!client.isIdle) return `${client.id} waits`;
-      const missing = client.life!.missing(this.truth);
-      const will = client.life!.missingWill(this.truth.wills);
+      const missing = client.incarnation!.missing(this.truth);
+      const will = client.incarnation!.missingWill(this.truth.wills);
       if (will !== undefined) return `${client.id} has not got ${will.text}`;
       if (missing !== undefined)
         return `${client.id} has not got ${missing.text}, acknowledged at ${missing.ackedMs.toFixed(0)} ms`;
@@ -180,7 +185,7 @@ export class SessionWorld {
     return undefined;
   }
 
-  /** Every session is attached to the connection that its client has. */
+  /** Checks that every session is attached to its client's current connection. */
   #owners(): string | undefined {
     for (const store of this.stores) {
       const sessions = store.ranges.inbox.memory;

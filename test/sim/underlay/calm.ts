@@ -1,8 +1,8 @@
 import { fail } from './checkers.js';
 import {
   type Figure,
-  FUSE_MS,
   joinMaxMs,
+  MERGE_MS,
   MINUTE_MS,
   quietBytesMax,
   type Scenario,
@@ -11,7 +11,7 @@ import {
 } from './story.js';
 import type { Cluster, Seat } from './world.js';
 
-/** Joining, merging, keeping out, leaving, idling: stories in which nothing breaks. */
+/** Scenarios without failures: joining, merging, refusing, leaving and idling. */
 export const CALM_STORIES: readonly Scenario[] = [
   {
     name: 'join',
@@ -35,7 +35,7 @@ export const CALM_STORIES: readonly Scenario[] = [
         cluster.world.after(cluster.random.between(0, MINUTE_MS), () => cluster.start(seat));
       }
       cluster.world.run(MINUTE_MS);
-      const tookMs = cluster.mustConverge(FUSE_MS, 'after the last start');
+      const tookMs = cluster.mustConverge(MERGE_MS, 'after the last start');
       cluster.mustHaveNoFalseEvictions('joining');
       return [{ what: 'all see all', text: seconds(tookMs) }];
     },
@@ -49,7 +49,7 @@ export const CALM_STORIES: readonly Scenario[] = [
   },
   {
     name: 'merge',
-    about: 'two clusters fuse when one host is told of a seed of the other',
+    about: 'two clusters merge when one host is given a seed of the other',
     hosts: 20,
     hostsMin: 4,
     play: merge,
@@ -63,14 +63,14 @@ export const CALM_STORIES: readonly Scenario[] = [
   },
   {
     name: 'leave',
-    about: 'hosts say goodbye, and all hear that it was no failure',
+    about: 'hosts leave, and all others learn that it was not a failure',
     hosts: 10,
     hostsMin: 3,
     play: leave,
   },
   {
     name: 'agents',
-    about: 'hosts change what they carry, and all hear of it',
+    about: 'hosts change their agents, and all others learn of it',
     hosts: 20,
     hostsMin: 2,
     play: agents,
@@ -126,7 +126,7 @@ function merge(cluster: Cluster): readonly Figure[] {
   const messenger = cluster.seats.at(-1)!;
   messenger.host!.machine.setSeeds([first.node.address]);
   cluster.drive(messenger);
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after one host was told of the other cluster');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after one host was told of the other cluster');
   cluster.mustHaveNoFalseEvictions('merging');
   return [{ what: 'one cluster', text: seconds(tookMs) }];
 }
@@ -206,11 +206,11 @@ function clocks(cluster: Cluster): readonly Figure[] {
     cluster.random.pick(cluster.seats).node.clock.skewMs += cluster.random.between(-86_400_000, 86_400_000);
     cluster.mustStayConverged(MINUTE_MS, 'after a clock has jumped');
   }
-  // A restart is a newer identity even where the clock says that it is older.
+  // A restarted host must count as newer even if its clock says that it is older.
   const seat = cluster.random.pick(cluster.seats);
   seat.skewMs = -86_400_000;
   cluster.start(seat);
-  cluster.mustConverge(FUSE_MS, 'after a restart with a clock a day late');
+  cluster.mustConverge(MERGE_MS, 'after a restart with a clock a day late');
   cluster.mustStayConverged(MINUTE_MS, 'after a restart with a clock a day late');
   return [{ what: 'all see all', text: seconds(tookMs) }];
 }

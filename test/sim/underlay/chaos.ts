@@ -1,8 +1,8 @@
 import { LAN } from '../network.js';
-import { type Figure, FUSE_MS, indexes, MINUTE_MS, randomParts, type Scenario, seconds } from './story.js';
+import { type Figure, indexes, MERGE_MS, MINUTE_MS, randomParts, type Scenario, seconds } from './story.js';
 import type { Cluster, Seat } from './world.js';
 
-/** Anything at any time, then calm: whatever has happened, the cluster must be one again. */
+/** Scenarios with random faults, after which the cluster must converge. */
 export const CHAOS_STORIES: readonly Scenario[] = [
   {
     name: 'chaos',
@@ -13,10 +13,13 @@ export const CHAOS_STORIES: readonly Scenario[] = [
   },
 ];
 
-/** After the calm has come. Hosts that start with it may find a seed that does not know yet who is gone. */
-const CALM_MS = FUSE_MS + 10_000;
+/**
+ * The time to converge after the last fault. A host that starts then may reach a seed that does not know yet which
+ * hosts are gone.
+ */
+const CALM_MS = MERGE_MS + 10_000;
 
-/** One thing that happens; it plans its own end. `forMs`: how long it lasts. */
+/** Injects a fault and schedules its end after `forMs`. */
 type Fault = (cluster: Cluster, forMs: number) => void;
 
 const FAULTS: readonly Fault[] = [
@@ -56,7 +59,7 @@ function chaos(cluster: Cluster): readonly Figure[] {
   for (let at = 0; at < faults; at += 1) {
     const fault = cluster.random.pick(FAULTS);
     const atMs = cluster.random.between(0, calmMs);
-    // Most are short; a few last until the calm.
+    // Most faults are short, and a few last until all faults end.
     const forMs = cluster.random.between(0, 1) ** 3 * calmMs;
     cluster.world.after(atMs, () => fault(cluster, Math.min(forMs, calmMs - atMs)));
   }
@@ -74,7 +77,7 @@ function calm(cluster: Cluster, seeds: readonly string[]): void {
   for (const seat of cluster.seats) {
     cluster.resume(seat);
     const isSeed = seeds.includes(seat.node.address);
-    // Without any seed two hosts that never met have no way to each other.
+    // The seeds must run, because two hosts that never met cannot find each other without one.
     if (seat.host === undefined ? isSeed || cluster.random.chance(0.5) : seat.isOut) cluster.start(seat);
   }
 }
@@ -108,7 +111,7 @@ function restart(cluster: Cluster): void {
   if (seat !== undefined) cluster.start(seat);
 }
 
-/** Dies for good; another host starts at an address where nobody lives. */
+/** Kills a host for good, and starts another one at an unused address. */
 function move(cluster: Cluster): void {
   const seat = someUp(cluster);
   const empty = cluster.seats.filter(({ host }) => host === undefined);
@@ -131,7 +134,7 @@ function cutGroup(cluster: Cluster, forMs: number): void {
   cluster.world.after(forMs, mend);
 }
 
-/** By rules and not by `partition`, so that several cuts can overlap. */
+/** Uses link rules instead of `partition`, so that several cuts can overlap. */
 function cutParts(cluster: Cluster, forMs: number): void {
   const parts = randomParts(cluster, cluster.random.chance(0.5) ? [0.5, 0.5] : [0.4, 0.3, 0.3]);
   for (const part of parts) {

@@ -33,7 +33,7 @@ describe('ViewReplay', () => {
   const suspected: HostEvent = { kind: 'suspected', host: record(2) };
   const gone: HostEvent = { kind: 'gone', host: record(2), reason: 'failed' };
 
-  it('takes a life from joining to going', () => {
+  it('follows a host from its join to its departure', () => {
     const replay = replayed(joined, suspected, { kind: 'trusted', host: record(2, 1) });
     replay.compare([view(record(SELF)), view(record(2, 1))]);
     expect(replay.size).toBe(2);

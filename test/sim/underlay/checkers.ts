@@ -1,7 +1,10 @@
 import type { HostId, HostRecord } from '../../../src/underlay/message.js';
 import type { HostEvent, HostView } from '../../../src/underlay/underlay.js';
 
-/** What must hold does not. The message names the host and the moment; the runner adds seed and trace. */
+/**
+ * Thrown when a checked property is violated. The message names the host and the time, and the runner adds the seed and
+ * the trace.
+ */
 export class CheckFailure extends Error {
   override readonly name = 'CheckFailure';
 }
@@ -16,14 +19,14 @@ interface Replayed {
 }
 
 /**
- * The view as the event stream alone tells it. Each event must be possible where it stands: exactly one for a change,
- * none without one.
+ * Rebuilds a host's view from its events alone, and checks that each change has exactly one event, and each event a
+ * change.
  */
 export class ViewReplay {
   readonly #who: string;
   readonly #self: HostId;
   readonly #hosts = new Map<HostId, Replayed>();
-  /** Changes with every id that comes or goes: two views of equal digest and size are the same view. */
+  /** A digest of the ids in the view. Two views with equal digest and size are the same. */
   digest: number;
   suspects = 0;
   isSelfEvicted = false;
@@ -34,7 +37,7 @@ export class ViewReplay {
     this.digest = idHash(self);
   }
 
-  /** The host itself included. */
+  /** The number of hosts in the view, including the host itself. */
   get size(): number {
     return this.#hosts.size + 1;
   }
@@ -85,7 +88,7 @@ export class ViewReplay {
     known.record = host;
   }
 
-  /** The machine's own list says the same. */
+  /** Checks that the underlay's own list of hosts equals the rebuilt view. */
   compare(views: readonly HostView[]): void {
     const seen = new Set<HostId>();
     for (const { record, state } of views) {
@@ -127,14 +130,14 @@ function isSameRecord(left: HostRecord, right: HostRecord): boolean {
   );
 }
 
-/** 32 bits out of 53, well mixed: digests are sums without carry of them. */
+/** Hashes a 53-bit id to 32 bits. A digest is the XOR of such hashes. */
 export function idHash(id: HostId): number {
   let mixed = Math.imul((id % 2 ** 32) ^ Math.imul(Math.floor(id / 2 ** 32), 0x85ebca6b), 0x9e3779b1);
   mixed = Math.imul(mixed ^ (mixed >>> 15), 0xc2b2ae35);
   return mixed ^ (mixed >>> 13);
 }
 
-/** The value below which this share of the values lies; NaN when there are none. */
+/** Returns the value below which `share` of the values lie, or NaN if there are no values. */
 export function percentile(values: readonly number[], share: number): number {
   const sorted = [...values].sort((left, right) => left - right);
   return sorted[Math.min(sorted.length - 1, Math.ceil(share * sorted.length) - 1)] ?? Number.NaN;

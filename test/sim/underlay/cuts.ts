@@ -1,8 +1,8 @@
 import { fail } from './checkers.js';
 import {
   type Figure,
-  FUSE_MS,
   indexes,
+  MERGE_MS,
   MINUTE_MS,
   randomParts,
   type Scenario,
@@ -11,7 +11,7 @@ import {
 } from './story.js';
 import type { Cluster, Seat } from './world.js';
 
-/** Links that are cut, in one direction or both, for long or again and again. */
+/** Scenarios in which links are cut in one direction or both, for a long time or repeatedly. */
 export const CUT_STORIES: readonly Scenario[] = [
   {
     name: 'halves',
@@ -48,7 +48,7 @@ export const CUT_STORIES: readonly Scenario[] = [
   {
     name: 'one-way-group',
     about:
-      'a third of the hosts cannot send to the others for five minutes, and hears them: nothing oscillates',
+      'a third of the hosts can receive from the others but not send to them for five minutes: nothing oscillates',
     hosts: 10,
     hostsMin: 3,
     play: oneWayGroup,
@@ -62,7 +62,7 @@ export const CUT_STORIES: readonly Scenario[] = [
   },
   {
     name: 'flapping-link',
-    about: 'a link between two hosts goes every few seconds for five minutes: nobody is evicted',
+    about: 'a link between two hosts fails every few seconds for five minutes: nobody is evicted',
     hosts: 10,
     hostsMin: 3,
     play: flappingLink,
@@ -90,7 +90,7 @@ export const CUT_STORIES: readonly Scenario[] = [
   },
 ];
 
-/** A host that hears hardly anybody blames itself first, and takes its time to give the others up. */
+/** A host that hears from few others suspects its own network first, so it is slow to evict them. */
 const APART_MS = 4 * MINUTE_MS;
 
 function parts(cluster: Cluster, shares: readonly number[]): readonly Figure[] {
@@ -100,12 +100,12 @@ function parts(cluster: Cluster, shares: readonly number[]): readonly Figure[] {
   const { counters } = cluster.network;
   const blocked = counters.blocked;
   const apartMs = cluster.world.runUntil(() => cluster.isConverged(), 10 * MINUTE_MS);
-  // A host that is nearly alone takes its time, and may still be at it when the parts are joined.
+  // A nearly isolated host evicts slowly, and may not have finished when the partition heals.
   if (apartMs !== undefined) cluster.mustStayConverged(10 * MINUTE_MS - apartMs, 'parts, each for itself');
   if (counters.blocked === blocked) fail('nobody was cut off from anybody');
   cluster.heal();
   const before = cluster.tally.gone;
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the parts were joined');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the parts were joined');
   cluster.mustStayConverged(2 * MINUTE_MS, 'after the parts were joined');
   cluster.mustHaveNoFalseEvictions('parts and their joining');
   const back = cluster.tally.gone - before;
@@ -132,12 +132,13 @@ function oneWayLink(cluster: Cluster): readonly Figure[] {
   const [from, to] = cluster.random.sample(cluster.seats, 2) as [Seat, Seat];
   const words = `${from.node.label} cannot send to ${to.node.label}`;
   const mend = cluster.network.addRule({ from: indexes([from]), to: indexes([to]), isCut: true }, words);
-  // Time for each to probe the other three times, a second for each host and probe; in very large clusters too much.
+  // Each host needs time to probe the other three times, at one second per host and probe. That is too long in very
+  // large clusters.
   const isSeen = cluster.hostCount <= 200;
   mustNotEvict(cluster, Math.max(5 * MINUTE_MS, isSeen ? 6_000 * cluster.hostCount : 0), words);
   if (isSeen && !seesOneWay(from, to) && !seesOneWay(to, from)) fail(`${words}, and neither of them says so`);
   mend();
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the link was mended');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the link was mended');
   cluster.world.run(MINUTE_MS + (isSeen ? 2_000 * cluster.hostCount : 0));
   if (isSeen && (seesOneWay(from, to) || seesOneWay(to, from)))
     fail('a link that was mended still counts as one-way');
@@ -147,7 +148,7 @@ function oneWayLink(cluster: Cluster): readonly Figure[] {
   ];
 }
 
-/** Either side hears of the other at most once more: coming back again and again is what must not be. */
+/** Checks that neither side readmits the other more than once, so that membership does not oscillate. */
 function oneWayGroup(cluster: Cluster): readonly Figure[] {
   up(cluster);
   cluster.forgetSeedsAtTimes();
@@ -162,7 +163,7 @@ function oneWayGroup(cluster: Cluster): readonly Figure[] {
   const pairs = mute.length * others.length;
   if (returns > pairs) fail(`${returns} joins in four minutes over ${pairs} pairs of hosts that cannot talk`);
   mend();
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the links were mended');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the links were mended');
   cluster.mustStayConverged(2 * MINUTE_MS, 'after the links were mended');
   return [
     { what: 'one cluster', text: seconds(tookMs) },
@@ -179,7 +180,7 @@ function noDatagrams(cluster: Cluster): readonly Figure[] {
   cluster.network.addRule({ from: 'all', to: self, path: 'datagram', isCut: true }, words);
   mustNotEvict(cluster, 5 * MINUTE_MS, words);
   cluster.heal();
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the firewall let datagrams through');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the firewall let datagrams through');
   return [{ what: 'one cluster', text: seconds(tookMs) }];
 }
 
@@ -197,7 +198,7 @@ function flappingLink(cluster: Cluster): readonly Figure[] {
   cluster.network.addRule({ from: others, to: ones, flapping }, words);
   mustNotEvict(cluster, 5 * MINUTE_MS, words);
   cluster.heal();
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the link was mended');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the link was mended');
   return [{ what: 'one cluster', text: seconds(tookMs) }];
 }
 
@@ -216,14 +217,14 @@ function flappingCut(cluster: Cluster): readonly Figure[] {
   cluster.network.addRule({ from: others, to: ones, flapping }, words);
   const rounds = 8;
   cluster.world.run(rounds * 40_000);
-  // The last cut ends it when its twenty seconds are over.
+  // The scenario continues until the twenty seconds of the last cut are over.
   cluster.world.run((59_900 - (cluster.world.nowMs % 40_000)) % 40_000);
   const gone = cluster.tally.gone - before;
   const pairs = 2 * ones.size * others.size;
   if (gone > 1.2 * (rounds + 1) * pairs)
     fail(`${gone} evictions in ${rounds + 1} cuts over ${pairs} pairs: once each is enough`);
   cluster.heal();
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the last cut');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the last cut');
   cluster.mustStayConverged(2 * MINUTE_MS, 'after the last cut');
   return [
     { what: 'one cluster', text: seconds(tookMs) },
@@ -237,7 +238,8 @@ function evictApart(cluster: Cluster): readonly Figure[] {
   const [here, there] = randomParts(cluster, [0.5, 0.5]) as [Seat[], Seat[]];
   const victim = there[0]!;
   cluster.partition([here, there]);
-  // Before the failure is known: afterwards nobody here has the victim in the view.
+  // The eviction must come before the failure is detected, because afterwards no host on this side has the victim in
+  // its view.
   if (!cluster.evict(here[0]!, victim))
     fail('the operator evicts a host of the view, and the machine does not know it');
   victim.isOut = false;
@@ -245,7 +247,7 @@ function evictApart(cluster: Cluster): readonly Figure[] {
   cluster.mustStayConverged(5 * MINUTE_MS - apartMs, 'halves, each for itself');
   victim.isOut = true;
   cluster.heal();
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the halves were joined');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the halves were joined');
   cluster.mustStayConverged(2 * MINUTE_MS, 'after the halves were joined');
   if (!victim.host!.replay.isSelfEvicted) fail('the evicted host has not heard of it');
   return [{ what: 'one cluster without it', text: seconds(tookMs) }];
@@ -261,7 +263,7 @@ function restartApart(cluster: Cluster): readonly Figure[] {
     if (cluster.random.chance(0.5)) cluster.start(seat);
   cluster.world.run(4 * MINUTE_MS);
   cluster.heal();
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the halves were joined');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the halves were joined');
   cluster.mustStayConverged(2 * MINUTE_MS, 'after the halves were joined');
   return [{ what: 'one cluster', text: seconds(tookMs) }];
 }

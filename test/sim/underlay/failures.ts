@@ -1,14 +1,14 @@
 import type { HostId } from '../../../src/underlay/message.js';
 import { LAN } from '../network.js';
 import { fail, percentile } from './checkers.js';
-import { type Figure, FUSE_MS, joinMaxMs, MINUTE_MS, type Scenario, seconds, up } from './story.js';
+import { type Figure, joinMaxMs, MERGE_MS, MINUTE_MS, type Scenario, seconds, up } from './story.js';
 import type { Cluster, Seat } from './world.js';
 
-/** Hosts that die, stop, come back and are put out, and networks that lose: all links are there. */
+/** Scenarios without cuts, in which hosts die, pause, return or are evicted, or packets are lost. */
 export const FAILURE_STORIES: readonly Scenario[] = [
   {
     name: 'kill',
-    about: 'hosts die one after another; how fast it is known',
+    about: 'hosts die one after another; measures the time to detect it',
     hosts: 10,
     hostsMin: 3,
     play: kill,
@@ -36,7 +36,7 @@ export const FAILURE_STORIES: readonly Scenario[] = [
   },
   {
     name: 'churn',
-    about: 'for an hour hosts die without a word and others start at addresses never seen before',
+    about: 'for an hour, hosts die silently and others start at new addresses',
     hosts: 10,
     hostsMin: 3,
     play: churn,
@@ -51,7 +51,7 @@ export const FAILURE_STORIES: readonly Scenario[] = [
   },
   {
     name: 'stop',
-    about: 'hosts stop for 20 s and for minutes, and are taken in again',
+    about: 'hosts stop for 20 s and for minutes, and are readmitted',
     hosts: 10,
     hostsMin: 3,
     play: stop,
@@ -81,13 +81,13 @@ export const FAILURE_STORIES: readonly Scenario[] = [
   },
 ];
 
-/** Enough for a p99 that means something at small sizes, and for an end at large ones. */
+/** Returns enough kills for a meaningful p99 in small clusters, and few enough to finish in large ones. */
 function kills(cluster: Cluster): number {
   if (!cluster.isThorough) return cluster.hostCount <= 20 ? 40 : 10;
   return cluster.hostCount <= 10 ? 200 : cluster.hostCount <= 100 ? 100 : 20;
 }
 
-/** Half of them die as a process does (connections are refused), half as a machine does (nothing answers). */
+/** Half of the victims die like a process (connections are refused), and half like a machine (nothing answers). */
 function kill(cluster: Cluster): readonly Figure[] {
   up(cluster);
   const suspectedMs: number[] = [];
@@ -118,7 +118,7 @@ function kill(cluster: Cluster): readonly Figure[] {
     cluster.watch = undefined;
     plugIn();
     cluster.start(victim);
-    cluster.mustConverge(FUSE_MS, `after the restart of ${victim.node.label}`);
+    cluster.mustConverge(MERGE_MS, `after the restart of ${victim.node.label}`);
     cluster.world.run(cluster.random.between(0, 3_000));
   }
   cluster.mustHaveNoFalseEvictions('hosts dying');
@@ -142,7 +142,7 @@ function killTenth(cluster: Cluster): readonly Figure[] {
     Math.max(1, Math.round(cluster.hostCount / 10)),
   );
   for (const victim of victims) cluster.kill(victim);
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after the death of a tenth');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after the death of a tenth');
   cluster.mustStayConverged(MINUTE_MS, 'after the death of a tenth');
   cluster.mustHaveNoFalseEvictions('a tenth dying');
   return [{ what: 'all converged', text: seconds(tookMs) }];
@@ -168,7 +168,7 @@ function loss(cluster: Cluster): readonly Figure[] {
 function wan(cluster: Cluster): readonly Figure[] {
   cluster.network.settings = { delayMs: 150, jitterMs: 60, loss: 0.02, doubled: 0.005, straggling: 0.01 };
   cluster.startAll();
-  const tookMs = cluster.mustConverge(FUSE_MS, 'the first join');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'the first join');
   cluster.world.run(30 * MINUTE_MS);
   cluster.mustHaveNoFalseEvictions('half an hour between continents');
   cluster.network.heal();
@@ -178,7 +178,7 @@ function wan(cluster: Cluster): readonly Figure[] {
   ];
 }
 
-/** Every dead host stays on the lists of lost ones: what they cost must stay small, however many they become. */
+/** Every dead host stays on the lists of lost hosts, whose cost must remain small however long they grow. */
 function churn(cluster: Cluster): readonly Figure[] {
   const seeds = cluster.seats.slice(0, 2).map(({ node }) => node.address);
   for (const seat of cluster.seats) seat.seeds = seeds;
@@ -191,7 +191,7 @@ function churn(cluster: Cluster): readonly Figure[] {
     else cluster.vanish(victim);
     cluster.start(heir);
     cluster.world.run(MINUTE_MS);
-    if (!cluster.isConverged()) cluster.mustConverge(FUSE_MS, 'a minute after a change');
+    if (!cluster.isConverged()) cluster.mustConverge(MERGE_MS, 'a minute after a change');
   }
   cluster.mustHaveNoFalseEvictions('churn');
   const lost = cluster.seats[0]!.host!.machine.lostHosts().length;
@@ -213,7 +213,7 @@ function pauses(cluster: Cluster): readonly Figure[] {
     cluster.world.run(50_000);
   }
   cluster.mustHaveNoFalseEvictions('others pausing');
-  cluster.mustConverge(FUSE_MS, 'after the last pause');
+  cluster.mustConverge(MERGE_MS, 'after the last pause');
   return [
     { what: 'false evictions of healthy hosts', text: String(cluster.falseEvictionCount) },
     { what: 'hosts that lost a paused one, times', text: String(evictions) },
@@ -228,7 +228,7 @@ function stop(cluster: Cluster): readonly Figure[] {
     for (const seat of seats) cluster.pause(seat);
     cluster.world.run(pauseMs);
     for (const seat of seats) cluster.resume(seat);
-    slowestMs = Math.max(slowestMs, cluster.mustConverge(FUSE_MS, `after a stop of ${seconds(pauseMs)}`));
+    slowestMs = Math.max(slowestMs, cluster.mustConverge(MERGE_MS, `after a stop of ${seconds(pauseMs)}`));
   }
   cluster.mustHaveNoFalseEvictions('others stopping');
   return [{ what: 'taken in again', text: seconds(slowestMs) }];
@@ -283,7 +283,7 @@ function rolling(cluster: Cluster): readonly Figure[] {
     cluster.start(seat);
     cluster.world.run(cluster.random.between(500, 5_000));
   }
-  const tookMs = cluster.mustConverge(FUSE_MS, 'after a rolling restart');
+  const tookMs = cluster.mustConverge(MERGE_MS, 'after a rolling restart');
   return [{ what: 'after the last one', text: seconds(tookMs) }];
 }
 
@@ -305,7 +305,7 @@ function move(cluster: Cluster): readonly Figure[] {
     cluster.kill(victim);
     cluster.world.run(cluster.random.between(0, 20_000));
     cluster.start(heir);
-    slowestMs = Math.max(slowestMs, cluster.mustConverge(FUSE_MS, 'after a move'));
+    slowestMs = Math.max(slowestMs, cluster.mustConverge(MERGE_MS, 'after a move'));
   }
   cluster.mustStayConverged(3 * MINUTE_MS, 'after all moves');
   cluster.mustHaveNoFalseEvictions('moves');
@@ -324,7 +324,7 @@ function evict(cluster: Cluster): readonly Figure[] {
   cluster.world.run(MINUTE_MS);
   if (victim.host!.packetsSent > before) fail('an evicted host is not silent');
   cluster.start(victim);
-  cluster.mustConverge(FUSE_MS, 'after the restart of the evicted host');
+  cluster.mustConverge(MERGE_MS, 'after the restart of the evicted host');
   cluster.mustStayConverged(MINUTE_MS, 'after the restart of the evicted host');
   return [{ what: 'all informed', text: seconds(tookMs) }];
 }

@@ -18,10 +18,10 @@ import type { Network } from '../network.js';
 import type { Process, SimNode } from '../node.js';
 import { ViewReplay } from './checkers.js';
 
-/** Form, hint, time, nonce and tag of a sealed packet: what the codec's bytes lack on the wire. */
+/** The bytes that sealing adds to an encoded packet: format, hint, time, nonce and tag. */
 export const SEAL_BYTES = 34;
 
-/** Told of everything that happens to one host. */
+/** Observes everything that happens to one host. */
 export interface HostSink {
   event(host: SimHost, event: HostEvent): void;
   fault(host: SimHost, words: string): void;
@@ -29,15 +29,17 @@ export interface HostSink {
 
 export type SimMachine = UnderlayMachine & { entries(): Readonly<Record<string, number>> };
 
-/** What a suite of a layer above does to hosts: its machine stands on the underlay, and is driven in its place. */
+/**
+ * Lets the suite of a higher layer wrap each host's underlay in its own state machine, which is then driven instead.
+ */
 export interface Upper {
   wrap(underlay: Underlay, env: Env, clock: HybridClock): SimMachine;
-  /** The host runs. */
+  /** Called once the host is running. */
   started(host: SimHost): void;
   turn(host: SimHost, ready: Ready): void;
 }
 
-/** One life of a host: the machine, and the simulated driver that obeys it. */
+/** One incarnation of a host: its state machine, and the simulated driver that carries out the machine's output. */
 export class SimHost implements Process {
   readonly node: SimNode;
   readonly machine: SimMachine;
@@ -45,11 +47,11 @@ export class SimHost implements Process {
   readonly options: UnderlayOptions;
   readonly startedMs: number;
   readonly time: CommonTime;
-  /** World's time of the end of the last pause. */
+  /** The world's time at which the last pause ended. */
   resumedMs = Number.NEGATIVE_INFINITY;
   packetsSent = 0;
   logLines = 0;
-  /** Views and events are compared at each event: for small clusters. */
+  /** If true, the view is compared with the events after each event, which only small clusters can afford. */
   readonly #isStrict: boolean;
   readonly #isEncoded: boolean;
   readonly #network: Network;
@@ -114,7 +116,7 @@ export class SimHost implements Process {
     return this.machine.nextDeadlineMs();
   }
 
-  /** Does what the machine wants; to be called after each call into it. */
+  /** Carries out the state machine's output. Call it after each call into the machine. */
   obey(): void {
     const ready = this.machine.ready();
     for (const send of ready.sends) this.#send(send);
@@ -159,7 +161,7 @@ export class SimHost implements Process {
     const bytes = encoded === undefined ? bytesGuessed : encoded.length + SEAL_BYTES;
     const bytesMax = path === 'datagram' ? DATAGRAM_BYTES_MAX : STREAM_PACKET_BYTES_MAX;
     if (bytes > bytesMax && messages.length > 1) {
-      // Sizes were estimates: the driver finds out and makes two packets of it.
+      // The sizes were estimates. Like the real driver, this one splits a packet that turns out too large.
       const half = messages.length >> 1;
       this.#sendPacket(to, path, messages.slice(0, half), bytesGuessed);
       this.#sendPacket(to, path, messages.slice(half), bytesGuessed);

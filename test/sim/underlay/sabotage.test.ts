@@ -6,16 +6,16 @@ import type { SimMachine, Upper } from './host.js';
 import { play, SCENARIOS } from './scenarios.js';
 
 /**
- * Checkers that cannot fail prove nothing: here machines do what they must not, one thing each, and each scenario has to
- * say so in its own words.
+ * Shows that the checkers can fail. Each test gives the underlay one defect, and the scenario must report it with the
+ * expected message. The seeds are fixed, because a defect does not show with every seed.
  */
 
-/** How one machine is spoiled; what it leaves out is done as ever. */
+/** Returns the methods that replace those of one underlay. All other methods work as usual. */
 type Spoiler = (underlay: Underlay, env: Env) => Partial<SimMachine>;
 
 const viewOf = (underlay: Underlay) => (underlay as unknown as { view: View }).view;
 
-/** All machines are spoiled, or the first one that is made. */
+/** Applies the spoiler to all hosts, or only to the first host that starts. */
 function spoiled(spoiler: Spoiler, who: 'all' | 'first'): Upper {
   let made = 0;
   return {
@@ -35,7 +35,7 @@ function spoiled(spoiler: Spoiler, who: 'all' | 'first'): Upper {
   };
 }
 
-/** Its events pass through `change`: none, one, or several for each. */
+/** Passes the host's events through `change`, which returns any number of events for each. */
 const eventsChanged =
   (change: (event: HostEvent) => readonly HostEvent[]): Spoiler =>
   underlay => ({
@@ -48,7 +48,7 @@ const eventsChanged =
 const reasonChanged = (from: string, to: 'failed' | 'left'): Spoiler =>
   eventsChanged(event => [event.kind === 'gone' && event.reason === from ? { ...event, reason: to } : event]);
 
-/** Does it once, so long after the machine was made. */
+/** Calls `act` once, `afterMs` after the host has started. */
 const later =
   (afterMs: number, act: (underlay: Underlay) => void): Spoiler =>
   (underlay, { clock }) => {
@@ -65,7 +65,7 @@ const later =
     };
   };
 
-/** Without asking anybody. */
+/** Evicts a host without probing it. */
 const givesUpOne = (afterMs: number) =>
   later(afterMs, underlay => {
     const { record } = underlay.hosts()[1]!;
@@ -79,7 +79,7 @@ const suspectsOne = later(90_000, underlay => {
 
 const isAboutH2 = (event: HostEvent) => 'host' in event && event.host.name === 'h2';
 
-/** h2 comes into its view, and it tells nobody. */
+/** Suppresses all events about the host h2. */
 const silent = eventsChanged(event => (isAboutH2(event) ? [] : [event]));
 
 const blind: Spoiler = (underlay, env) => ({
@@ -87,7 +87,7 @@ const blind: Spoiler = (underlay, env) => ({
   hosts: () => underlay.hosts().filter(({ record }) => record.name !== 'h2'),
 });
 
-/** It believes whoever is said to be alive, however often that one was given up. */
+/** Accepts every claim that a host is alive, however often that host was evicted. */
 const forgets: Spoiler = underlay => ({
   receive(packet, from, path): void {
     (viewOf(underlay).members as unknown as { gone: Map<number, unknown> }).gone.clear();
@@ -115,7 +115,7 @@ const overfills: Spoiler = underlay => ({
   },
 });
 
-/** It does not take the word of an operator, and speaks on. */
+/** Ignores the host's own eviction by an operator, and keeps sending. */
 const stays: Spoiler = (underlay, env) => {
   underlay.onSelfEvicted = () => undefined;
   return forgets(underlay, env);
@@ -133,9 +133,9 @@ const givesLostUp: Spoiler = underlay => {
   return {};
 };
 
-interface Crime {
+interface Sabotage {
   readonly scenario: string;
-  readonly crime: string;
+  readonly defect: string;
   readonly words: string;
   readonly spoiler?: Spoiler;
   readonly who?: 'first';
@@ -144,145 +144,147 @@ interface Crime {
   readonly seed?: number;
 }
 
-const CRIMES: readonly Crime[] = [
+const SABOTAGES: readonly Sabotage[] = [
   {
     scenario: 'join',
-    crime: 'one does not see another',
+    defect: 'one does not see another',
     words: 'not converged',
     spoiler: blind,
     who: 'first',
   },
   {
     scenario: 'join',
-    crime: 'a host comes into the view without an event',
+    defect: 'a host comes into the view without an event',
     words: 'no event has said so',
     spoiler: silent,
     who: 'first',
   },
   {
     scenario: 'join',
-    crime: 'an event is told twice',
+    defect: 'an event is reported twice',
     words: 'it was in the view already',
     spoiler: eventsChanged(event => (event.kind === 'joined' ? [event, event] : [event])),
   },
   {
     scenario: 'join',
-    crime: 'a live host is given up in a calm cluster',
+    defect: 'a live host is evicted in a calm cluster',
     words: 'hosts came or went',
     spoiler: givesUpOne(30_000),
     who: 'first',
   },
   {
     scenario: 'join',
-    crime: 'a list grows',
+    defect: 'a list grows',
     words: 'entries in its list of hoard',
     spoiler: underlay => ({ entries: () => ({ ...underlay.entries(), hoard: 1_000 }) }),
   },
-  { scenario: 'join', crime: 'a quiet cluster is loud', words: 'bytes/s a host', spoiler: chatters },
-  { scenario: 'join', crime: 'a datagram is too large', words: 'a datagram packet of', spoiler: overfills },
-  { scenario: 'idle', crime: 'a quiet cluster is loud', words: 'bytes/s a host', spoiler: chatters },
+  { scenario: 'join', defect: 'an idle cluster sends too much', words: 'bytes/s a host', spoiler: chatters },
+  { scenario: 'join', defect: 'a datagram is too large', words: 'a datagram packet of', spoiler: overfills },
+  { scenario: 'idle', defect: 'an idle cluster sends too much', words: 'bytes/s a host', spoiler: chatters },
   {
     scenario: 'idle',
-    crime: 'a host is suspected for nothing',
+    defect: 'a host is suspected for nothing',
     words: 'suspected in a faultless network',
     spoiler: suspectsOne,
     who: 'first',
   },
   ...['loss', 'wan', 'kill-tenth', 'churn', 'stop', 'restart', 'pauses'].map(scenario => ({
     scenario,
-    crime: 'a live host is given up',
+    defect: 'a live host is evicted',
     words: scenario === 'kill-tenth' ? 'hosts came or went' : 'false evictions',
     spoiler: givesUpOne(scenario === 'restart' ? 12_000 : scenario === 'kill-tenth' ? 40_000 : 75_000),
     who: 'first' as const,
   })),
   ...['one-way-link', 'no-datagrams', 'flapping-link'].map(scenario => ({
     scenario,
-    crime: 'a host with a bad link is given up',
+    defect: 'a host with a bad link is evicted',
     words: 'evictions, expected none',
     spoiler: givesUpOne(75_000),
     who: 'first' as const,
   })),
   {
     scenario: 'kill',
-    crime: 'death is noticed late',
+    defect: 'death is noticed late',
     words: 'expected below 10 s',
     timing: { probeIntervalMs: 4_000 },
     hosts: 3,
   },
   {
     scenario: 'kill',
-    crime: 'death is noticed very late',
+    defect: 'death is noticed very late',
     words: 'not converged within 40 s',
     timing: { probeIntervalMs: 20_000 },
   },
   {
     scenario: 'leave',
-    crime: 'goodbye is taken for failure',
+    defect: 'a leave is reported as a failure',
     words: 'are gone as failed',
     spoiler: reasonChanged('left', 'failed'),
   },
   {
     scenario: 'restart',
-    crime: 'the old identity is given up, not replaced',
+    defect: 'the old identity is given up, not replaced',
     words: 'expected replaced',
     spoiler: reasonChanged('replaced', 'failed'),
   },
   {
     scenario: 'evict',
-    crime: 'an evicted host does not say so',
+    defect: 'an evicted host does not say so',
     words: 'has not heard of it',
     spoiler: eventsChanged(event => (event.kind === 'self-evicted' ? [] : [event])),
   },
   {
     scenario: 'evict',
-    crime: 'the eviction is forgotten',
+    defect: 'the eviction is forgotten',
     words: 'after the eviction: not converged',
     spoiler: stays,
   },
   {
     scenario: 'agents',
-    crime: 'a change of agents is kept secret',
+    defect: 'a change of agents is kept secret',
     words: 'is not known to all',
     spoiler: () => ({ setAgents: () => undefined }),
   },
   {
     scenario: 'environments',
-    crime: 'refusals are not told',
+    defect: 'refusals are not reported',
     words: 'does not say so',
     spoiler: () => ({ refusals: () => [] }),
   },
   {
     scenario: 'one-way-link',
-    crime: 'the link is not named',
+    defect: 'the link is not named',
     words: 'neither of them says so',
     spoiler: underlay => ({ hosts: () => underlay.hosts().map(view => ({ ...view, oneWay: false })) }),
   },
   {
     scenario: 'one-way-group',
-    crime: 'hosts come and go',
+    defect: 'hosts come and go',
     words: 'joins in four minutes over',
     spoiler: forgets,
   },
   {
     scenario: 'late-seed',
-    crime: 'a seed is given up',
+    defect: 'a seed is given up',
     words: 'not converged',
     spoiler: givesSeedsUp,
     hosts: 2,
   },
   ...['halves', 'five-parts', 'shatter'].map(scenario => ({
     scenario,
-    crime: 'nobody looks for the lost',
+    defect: 'no host looks for lost hosts',
     words: 'after the parts were joined: not converged',
     spoiler: givesLostUp,
     seed: 3,
   })),
 ];
 
-describe('what must hold in the simulator is noticed when it does not', () => {
-  it.each(CRIMES)(
-    '$scenario: $crime',
-    ({ scenario, words, spoiler, who, timing, hosts, seed = 1 }: Crime) => {
+/** These scenarios simulate half an hour or more. */
+const SLOW_SCENARIOS = ['loss', 'wan', 'churn', 'late-seed'];
+
+describe('the checkers of the underlay report a defect', () => {
+  for (const { scenario, defect, words, spoiler, who, timing, hosts, seed = 1 } of SABOTAGES)
+    it(`${scenario}: ${defect}`, { tags: SLOW_SCENARIOS.includes(scenario) ? ['long'] : [] }, () => {
       const story = SCENARIOS.find(({ name }) => name === scenario)!;
       const { failure } = play(story, {
         hosts: hosts ?? Math.max(5, story.hostsMin),
@@ -291,6 +293,5 @@ describe('what must hold in the simulator is noticed when it does not', () => {
         ...(spoiler === undefined ? {} : { upper: spoiled(spoiler, who ?? 'all') }),
       });
       expect(failure ?? 'nothing').toContain(words);
-    },
-  );
+    });
 });

@@ -16,7 +16,7 @@ export const SCENARIOS: readonly Scenario[] = [
 
 const TIMES_APART_MS = 500;
 
-/** Plays one scenario to its end or its first failure, be it of a checker or an assertion in the machine. */
+/** Plays one scenario to its end, or until a checker or an assertion in the product fails. */
 export function play(
   scenario: Scenario,
   settings: ClusterSettings,
@@ -31,12 +31,14 @@ export function play(
   });
 }
 
-/** Entries of one list of one machine: what grows with the hosts that ever lived, and room for what is constant. */
-function entriesMax(lives: number): number {
-  return 16 * lives + 512;
+/**
+ * Returns the largest allowed size of any list of a host: a term for the hosts that were ever started, plus a constant.
+ */
+function entriesMax(hostsStarted: number): number {
+  return 16 * hostsStarted + 512;
 }
 
-/** Hosts that see each other have one time, but for the way of a packet and the drift since. */
+/** Checks that hosts that see each other agree on the time, apart from packet delay and drift. */
 function checkTime(cluster: Cluster): void {
   const hosts = cluster.seats.filter(seat => cluster.isExpected(seat)).map(({ host }) => host!);
   for (const { machine, time, node } of hosts) {
@@ -47,11 +49,11 @@ function checkTime(cluster: Cluster): void {
   }
 }
 
-/** What must hold at the end of every scenario, whatever its story was. */
+/** Checks the properties that must hold at the end of every scenario. */
 function checkEnd(cluster: Cluster): void {
   cluster.compareAll();
   cluster.mustConverge(MINUTE_MS, 'at the end');
-  const max = entriesMax(cluster.lives);
+  const max = entriesMax(cluster.hostsStarted);
   for (const { host, node } of cluster.seats) {
     if (host === undefined) continue;
     for (const [list, count] of Object.entries(host.machine.entries())) {

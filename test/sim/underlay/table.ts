@@ -5,7 +5,7 @@ import type { Figure, Scenario } from './story.js';
 interface Row {
   readonly label: string;
   readonly scenario: string;
-  /** Of the scenario's figures; undefined for the processor time that the scenario took. */
+  /** The name of one of the scenario's figures, or undefined for the processor time that the scenario took. */
   readonly figure: string | undefined;
   readonly wanted: string;
 }
@@ -105,14 +105,14 @@ export interface TablePlay {
   readonly hosts: number;
 }
 
-/** What one play of a scenario gave, and its processor time, which other programs on the machine do not lengthen. */
+/** The result of one run, and its processor time, which other programs on the machine do not lengthen. */
 interface Played {
   readonly figures: readonly Figure[];
   readonly isFailed: boolean;
   readonly processorMs: number;
 }
 
-/** What the table needs, all of it or of some scenarios and one size: `tellProgress` is called once for each. */
+/** Lists the runs that the table needs, optionally limited to some scenarios and one size. */
 export function tablePlays(scenarios?: readonly string[], hosts?: number): readonly TablePlay[] {
   const isShown = (name: string) => ROWS.some(row => row.scenario === name);
   return SIZES.filter(size => hosts === undefined || size === hosts).flatMap(size =>
@@ -122,7 +122,10 @@ export function tablePlays(scenarios?: readonly string[], hosts?: number): reado
   );
 }
 
-/** The table in Markdown. Each cell is one play with this seed; one that failed says so and goes to `tellFailure`. */
+/**
+ * Returns the table in Markdown. Each cell is one run with `seed`. A failed run is marked in its cell and passed to
+ * `tellFailure`.
+ */
 export function table(
   plays: readonly TablePlay[],
   seed: number,
@@ -137,7 +140,7 @@ export function table(
     tellProgress(what);
     const startMs = usedMs();
     const outcome = play(scenario, { hosts, seed, isThorough: true, isEncoded: false, isTraced: false });
-    // Not the outcome itself, whose trace holds the whole world.
+    // The outcome itself is not kept, because its trace references the whole world.
     const isFailed = outcome.failure !== undefined;
     played.set(what, { figures: outcome.figures, isFailed, processorMs: usedMs() - startMs });
     if (isFailed) tellFailure(what, outcome);

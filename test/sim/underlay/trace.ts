@@ -3,13 +3,13 @@ import type { HostId, Message, Packet } from '../../../src/underlay/message.js';
 import type { HostEvent } from '../../../src/underlay/underlay.js';
 import { newsWords } from '../../underlay/words.js';
 
-/** What the trace keeps of a packet: network.ts notes it so. */
+/** A packet as network.ts records it in the trace. */
 interface Sent {
   readonly to: string;
   readonly payload: unknown;
 }
 
-/** How packets and events of the underlay read in a trace. `nameOf` gives an identity its label. */
+/** Formats the underlay's packets and events for the trace. `nameOf` returns the label of a host id. */
 export function underlayFormat(nameOf: (id: HostId) => string): (about: unknown) => string {
   return about => {
     if (typeof about !== 'object' || about === null) return String(about);

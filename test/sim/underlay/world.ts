@@ -12,32 +12,37 @@ import { underlayFormat } from './trace.js';
 export interface ClusterSettings {
   readonly hosts: number;
   readonly seed: number;
-  /** Each packet goes through the real codec; slower. By default up to `ENCODED_HOSTS_MAX` hosts. */
+  /**
+   * Sends each packet through the real codec, which is slower. It is the default for up to `ENCODED_HOSTS_MAX` hosts.
+   */
   readonly isEncoded?: boolean;
   readonly timing?: Partial<UnderlayTiming>;
-  /** Every packet is noted in the trace. By default up to `ENCODED_HOSTS_MAX` hosts. */
+  /** Records every packet in the trace. It is the default for up to `ENCODED_HOSTS_MAX` hosts. */
   readonly isTraced?: boolean;
-  /** As many repetitions as a figure needs that is printed; few by default. */
+  /** Repeats measurements often enough for a published figure. The default is a few repetitions. */
   readonly isThorough?: boolean;
-  /** What stands on the underlay of each host. */
+  /** The layer that runs on top of each host's underlay. */
   readonly upper?: Upper;
 }
 
 const ENCODED_HOSTS_MAX = 20;
 const MAX_FALSE_EVICTIONS_KEPT = 1_000;
-/** A host counts as responsive this long after a pause, and as reachable after a cut: suspicions were under way. */
+/**
+ * A host counts as responsive or reachable only this long after a pause or a cut, because suspicions may still be
+ * spreading.
+ */
 const RECOVERY_MS = 30_000;
 
-/** A place for hosts: an address, its node, and who lives there now. */
+/** An address, its node, and the host that currently runs there. */
 export interface Seat {
   readonly node: SimNode;
   name: string;
   host: SimHost | undefined;
-  /** Hosts of one part see each other; the number is the cluster's, for convergence. */
+  /** The number of the seat's partition. Convergence requires that the hosts of one partition see each other. */
   part: number;
   seeds: readonly Address[];
   environment: string;
-  /** Said goodbye, or put out by an operator: not expected in any view. */
+  /** True if the host has left or was evicted by an operator, so that no view should contain it. */
   isOut: boolean;
   skewMs: number;
   driftPpm: number;
@@ -49,16 +54,16 @@ export interface FalseEviction {
   readonly subject: string;
 }
 
-/** Hosts of the underlay in one world, what people do to them, and what is checked all along. */
+/** A simulated cluster of underlay hosts, with the actions of an operator and the continuous checks. */
 export class Cluster implements HostSink {
   readonly world: World;
   readonly network: Network;
   readonly random: SeededRandom;
   readonly seats: Seat[] = [];
-  /** Live, reachable, responsive hosts that somebody declared failed. */
+  /** Evictions of hosts that were alive, reachable and responsive. */
   readonly falseEvictions: FalseEviction[] = [];
   falseEvictionCount = 0;
-  /** Counted over all hosts. */
+  /** The number of events of each kind on all hosts. */
   readonly tally: Record<HostEvent['kind'], number> = {
     joined: 0,
     updated: 0,
@@ -67,17 +72,17 @@ export class Cluster implements HostSink {
     gone: 0,
     'self-evicted': 0,
   };
-  /** Given every event of every host, when set. */
+  /** If set, receives every event of every host. */
   watch: ((host: SimHost, event: HostEvent) => void) | undefined;
   readonly #settings: ClusterSettings;
   readonly #byId = new Map<HostId, SimHost>();
   readonly #names = new Map<HostId, string>();
   readonly #isSmall: boolean;
   #healedMs = Number.NEGATIVE_INFINITY;
-  /** Links are cut in ways that parts do not describe: nobody can say what is a false eviction. */
+  /** True while links are cut in ways that partitions do not describe, so that false evictions cannot be identified. */
   isMurky = false;
-  /** Hosts that were ever started. */
-  lives = 0;
+  /** The number of hosts that were ever started. */
+  hostsStarted = 0;
 
   constructor(settings: ClusterSettings) {
     this.#settings = settings;
@@ -117,7 +122,7 @@ export class Cluster implements HostSink {
     return seat;
   }
 
-  // -- What people do ---------------------------------------------------------------------------------------
+  // -- Actions ----------------------------------------------------------------------------------------------
 
   start(seat: Seat): SimHost {
     if (seat.host !== undefined) this.kill(seat);
@@ -139,9 +144,9 @@ export class Cluster implements HostSink {
       isEncoded,
       upper,
     });
-    this.lives += 1;
+    this.hostsStarted += 1;
     this.#byId.set(id, host);
-    this.#names.set(id, node.life === 0 ? node.label : `${node.label}.${node.life + 1}`);
+    this.#names.set(id, node.incarnation === 0 ? node.label : `${node.label}.${node.incarnation + 1}`);
     this.world.trace.note('event', node.label, `starts as ${this.#names.get(id)}, id ${id}`);
     seat.host = host;
     seat.isOut = false;
@@ -156,7 +161,7 @@ export class Cluster implements HostSink {
     for (const seat of this.seats) this.start(seat);
   }
 
-  /** kill -9: the machine below goes on and refuses connections. */
+  /** Simulates `kill -9`: the machine keeps running and refuses connections. */
   kill(seat: Seat): void {
     if (seat.host === undefined) return;
     this.world.trace.note('event', seat.node.label, 'is killed');
@@ -164,7 +169,7 @@ export class Cluster implements HostSink {
     seat.host = undefined;
   }
 
-  /** The power fails: nothing answers at that address until the returned call is made. */
+  /** Simulates a power failure: nothing answers at the address until the returned function is called. */
   vanish(seat: Seat): () => void {
     const self = new Set([seat.node.index]);
     const plugs = [
@@ -189,7 +194,10 @@ export class Cluster implements HostSink {
     seat.node.resume();
   }
 
-  /** In half of the worlds nobody has seeds any more: parts must then find each other by what they remember. */
+  /**
+   * Removes all seeds in half of the runs, so that partitions must find each other through the hosts that they
+   * remember.
+   */
   forgetSeedsAtTimes(): void {
     if (this.random.chance(0.5)) return;
     for (const seat of this.seats) {
@@ -206,7 +214,7 @@ export class Cluster implements HostSink {
     this.drive(seat);
   }
 
-  /** False when the operator's node does not know the host. */
+  /** Evicts a host as an operator would. Returns false if the operator's node does not know the host. */
   evict(by: Seat, victim: Seat): boolean {
     this.world.trace.note('event', by.node.label, `its operator evicts ${victim.node.label}`);
     const isKnown = by.host!.machine.evict(victim.host!.options.id);
@@ -220,7 +228,7 @@ export class Cluster implements HostSink {
     this.drive(seat);
   }
 
-  /** Cuts the network into these parts and expects each to find itself; who is in none forms one more. */
+  /** Partitions the network and expects each part to converge. Seats that are in no part form a part of their own. */
   partition(parts: readonly (readonly Seat[])[]): void {
     for (const seat of this.seats) seat.part = 0;
     parts.forEach((part, at) => {
@@ -235,15 +243,15 @@ export class Cluster implements HostSink {
     this.network.heal();
   }
 
-  /** Carries out what a call into a machine from outside has brought. */
+  /** Carries out the output of a host's state machine after a call from outside. */
   drive(seat: Seat): void {
     seat.host?.obey();
     seat.node.settle();
   }
 
-  // -- What must hold ---------------------------------------------------------------------------------------
+  // -- Checks -----------------------------------------------------------------------------------------------
 
-  /** Up, not paused, and expected to be seen by its part. */
+  /** True if the host is running, not paused, and expected in the views of its partition. */
   isExpected(seat: Seat): boolean {
     return seat.host !== undefined && seat.node.isResponsive && !seat.isOut;
   }
@@ -267,7 +275,7 @@ export class Cluster implements HostSink {
     });
   }
 
-  /** How long it took, or a failure that says who sees whom wrongly. */
+  /** Waits for convergence and returns the time taken. On a time-out, it fails with the views that are wrong. */
   mustConverge(withinMs: number, what: string, stepMs = 100): number {
     const tookMs = this.world.runUntil(() => this.isConverged(), withinMs, stepMs);
     if (tookMs === undefined)
@@ -276,7 +284,7 @@ export class Cluster implements HostSink {
     return tookMs;
   }
 
-  /** Nobody's view changes for so long, suspicions included. */
+  /** Checks that no view changes for `forMs`, and that no host is suspected. */
   mustStayConverged(forMs: number, what: string): void {
     const before = this.tally.joined + this.tally.gone;
     this.world.run(forMs);
@@ -294,12 +302,12 @@ export class Cluster implements HostSink {
     );
   }
 
-  /** Views equal the events, at this moment, for all. */
+  /** Checks that the view of every host matches its events. */
   compareAll(): void {
     for (const { host } of this.seats) host?.replay.compare(host.machine.hosts());
   }
 
-  /** The whole cluster's bytes a second and host, headers included, over the next `forMs`. */
+  /** Returns the mean bytes per second and host over the next `forMs`, including headers. */
   measureBytesPerSecond(forMs: number): number {
     const sum = () => this.seats.reduce((total, { node }) => total + node.bytesSent, 0);
     const before = sum();
@@ -328,7 +336,7 @@ export class Cluster implements HostSink {
     return this.seats[host.node.index]!;
   }
 
-  /** Whether an eviction was false: the evicted one is there, could be reached, and has not been paused lately. */
+  /** Records an eviction as false if the evicted host is running, was reachable, and has not been paused lately. */
   #judge(observer: SimHost, subjectId: HostId): void {
     const subject = this.#byId.get(subjectId);
     if (this.isMurky || subject === undefined) return;
@@ -347,7 +355,7 @@ export class Cluster implements HostSink {
     }
   }
 
-  /** For people: the first few hosts that see something else than they should. */
+  /** Describes the first few hosts whose view is wrong. */
   #differences(): string {
     const lines: string[] = [];
     for (const seat of this.seats) {

@@ -1,0 +1,193 @@
+/** The runs that the tests play of each suite. tiers.ts explains how the tiers use a plan. */
+import type { Playable, Run } from './playable.js';
+
+/** A scenario with its settings. */
+export interface Variant extends Omit<Run, 'seed'> {
+  /** The number of seeds that the long tier plays. */
+  readonly seeds: number;
+  /** The simulated duration of a run in a round, if it is shorter than in the long tier. */
+  readonly briefMs?: number;
+  /** Keeps an expensive variant out of the rounds. */
+  readonly isLong?: boolean;
+}
+
+/** A run that once found a fault. */
+export interface Regression extends Run {
+  readonly fault: string;
+  /** Only the long tier plays it. */
+  readonly isLong?: boolean;
+}
+
+export interface Plan {
+  readonly variants: (scenarios: readonly Playable[]) => readonly Variant[];
+  readonly runsPerRound: number;
+  readonly regressions: readonly Regression[];
+  /** The run that is played twice, to show that the seed decides everything. */
+  readonly repeated: Omit<Regression, 'seed' | 'fault'>;
+}
+
+const UNDERLAY: Plan = {
+  variants: scenarios =>
+    [20, 3, 7, 15].flatMap(size =>
+      scenarios.map(({ name, hosts, hostsMin }) => ({
+        scenario: name,
+        hosts: Math.max(hostsMin, size === 20 ? Math.min(hosts, size) : size),
+        seeds: name === 'chaos' ? 7 : 1,
+      })),
+    ),
+  runsPerRound: 8,
+  regressions: [
+    {
+      scenario: 'leave',
+      hosts: 20,
+      seed: 22,
+      fault: 'a host that had missed a leave asked others, who announced it again',
+    },
+    {
+      scenario: 'chaos',
+      hosts: 50,
+      seed: 22,
+      fault: 'a suspicion from before a heal was not refuted within its half minute',
+      isLong: true,
+    },
+    { scenario: 'chaos', hosts: 10, seed: 2, fault: 'the estimated size of a datagram was too small' },
+  ],
+  repeated: { scenario: 'chaos', hosts: 5 },
+};
+
+/** Only `npm run sim` plays the other scenarios of the overlay. */
+const OVERLAY_SCENARIOS = [
+  'registration',
+  'kill-tenth',
+  'stop',
+  'rolling',
+  'move',
+  'halves',
+  'no-datagrams',
+  'one-way-link',
+  'flapping-cut',
+  'chaos',
+];
+
+const OVERLAY: Plan = {
+  variants: () =>
+    OVERLAY_SCENARIOS.map(scenario => ({ scenario, hosts: 6, seeds: scenario === 'chaos' ? 4 : 1 })),
+  runsPerRound: 1,
+  regressions: [
+    {
+      scenario: 'kill',
+      hosts: 10,
+      seed: 1,
+      fault: 'a message for a host reached its successor at the same address',
+      isLong: true,
+    },
+    {
+      scenario: 'chaos',
+      hosts: 8,
+      seed: 1,
+      fault: 'a host lost sight of its own registrations while two halves were joined',
+      isLong: true,
+    },
+  ],
+  repeated: { scenario: 'chaos', hosts: 4, isLong: true },
+};
+
+const KV: Plan = {
+  variants: scenarios =>
+    scenarios.map(({ name }) => ({ scenario: name, seeds: { calm: 2, chaos: 30 }[name] ?? 6 })),
+  runsPerRound: 3,
+  regressions: [
+    {
+      scenario: 'partitions',
+      seed: 4,
+      fault:
+        'the leader forgot a follower whose window was full of lost appends, once the log was compacted beyond them',
+    },
+  ],
+  repeated: { scenario: 'chaos', isTraced: true, isLong: true },
+};
+
+/** A brief run of ranges has two minutes with faults instead of eight, which is too short for `range-recovery`. */
+const BRIEF_RANGES_MS = 240_000;
+
+const RANGES: Plan = {
+  variants: scenarios =>
+    scenarios.map(({ name }) => ({
+      scenario: name,
+      seeds: 1,
+      briefMs: BRIEF_RANGES_MS,
+      isLong: name === 'range-recovery',
+    })),
+  runsPerRound: 1,
+  regressions: [
+    {
+      scenario: 'range-chaos',
+      seed: 3,
+      fault: 'entries that replaced others were committed by the message that carried them',
+      isLong: true,
+    },
+    {
+      scenario: 'range-parts',
+      seed: 14,
+      fault: 'nobody retired a replica that was removed while its range was changing',
+      isLong: true,
+    },
+  ],
+  repeated: { scenario: 'range-chaos', hosts: 3, forMs: BRIEF_RANGES_MS, isLong: true },
+};
+
+const SESSIONS: Plan = {
+  variants: scenarios =>
+    scenarios.map(({ name }) => ({
+      scenario: name,
+      seeds: name === 'session-squall' ? 101 : 1,
+      briefMs: 15_000,
+    })),
+  runsPerRound: 4,
+  regressions: [
+    {
+      scenario: 'session-parts',
+      seed: 1,
+      fault: 'a client that only listened received nothing after its node had been cut off for a while',
+      isLong: true,
+    },
+    {
+      scenario: 'session-freezes',
+      seed: 12,
+      fault:
+        'a clean start that had waited for a hung store ended the session that its client had started elsewhere',
+      isLong: true,
+    },
+  ],
+  repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
+};
+
+const INTEREST: Plan = {
+  variants: scenarios =>
+    scenarios
+      .filter(({ name }) => name !== 'interest-wide')
+      .map(({ name }) => ({ scenario: name, forMs: 12_000, seeds: 23 })),
+  runsPerRound: 5,
+  regressions: [
+    {
+      scenario: 'interest-returns',
+      seed: 49,
+      fault: 'a thread that paused while it looked up the receivers of a topic missed a subscriber',
+    },
+    {
+      scenario: 'interest-chaos',
+      seed: 2012,
+      fault: 'a node met a replaced match thread that then fell silent',
+    },
+  ],
+  repeated: { scenario: 'interest-chaos', forMs: 12_000 },
+};
+
+export const PLANS: Readonly<Record<string, Plan>> = {
+  underlay: UNDERLAY,
+  overlay: OVERLAY,
+  kv: KV,
+  ranges: RANGES,
+  sessions: SESSIONS,
+  interest: INTEREST,
+};

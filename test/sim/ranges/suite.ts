@@ -1,0 +1,6 @@
+import { sizedBySeed, withStores } from '../playable.js';
+import { playRanges, RANGE_SCENARIOS } from './scenarios.js';
+
+export const SUITE = sizedBySeed(RANGE_SCENARIOS, (one, settings, follow) =>
+  playRanges(one, withStores(settings), follow),
+);

@@ -3,15 +3,15 @@ import { CheckedBuffer, MALFORMED, MessageBuilder } from '../schema/schema.js';
 import type { HostRecord } from './message.js';
 
 /**
- * Incarnations and sequence numbers as the wire holds them. What is larger is held as the largest, and so are times
- * above 2^53: whatever somebody has talked a host into, its packets must not become unreadable.
+ * The largest incarnation or sequence number on the wire. Larger values, and times above 2^53, are clamped when
+ * written, so that no received value can make this host's own packets unreadable.
  */
 const U32_MAX = 0xffff_ffff;
 
 /** Largest incarnation: one below the wire's limit, since a ping carries the suspected one plus one. */
 export const INCARNATION_MAX = U32_MAX - 1;
 
-/** A part that is missing where there has to be one. */
+/** Returns a required part of a packet, or throws MALFORMED if it is missing. */
 export function present<T>(part: T | null): T {
   if (part === null) throw MALFORMED;
   return part;
@@ -29,7 +29,7 @@ export function checkedMs(value: number): number {
   return value;
 }
 
-/** The id of a host; 0 is nobody's. */
+/** Checks a host id from the wire. No host has the id 0. */
 export function checkedHostId(value: number): number {
   if (value === 0) throw MALFORMED;
   return checkedInteger(value);
@@ -48,7 +48,7 @@ export function incarnationOf(value: number): number {
   return value < INCARNATION_MAX ? value : INCARNATION_MAX;
 }
 
-/** Writes a text and gives its offset; 0, which stands for no text, for ''. */
+/** Writes a string and returns its offset. The empty string gets offset 0, which means absent. */
 export function addText(builder: MessageBuilder, text: string): number {
   return text === '' ? 0 : builder.createString(text);
 }
@@ -95,14 +95,14 @@ const builder = new MessageBuilder(512);
 const buffer = new CheckedBuffer();
 const recordTable = new RecordTable();
 
-/** The value of a host in the host map. Fresh bytes. */
+/** Encodes a host's value in the host map into a new buffer. */
 export function encodeHostRecord(record: HostRecord): Uint8Array {
   builder.clear();
   builder.finish(addRecord(builder, record));
   return builder.asUint8Array().slice();
 }
 
-/** Undefined for what is no host record. Never throws. */
+/** Decodes a host record. Returns undefined for malformed bytes and never throws. */
 export function decodeHostRecord(bytes: Uint8Array): HostRecord | undefined {
   try {
     return readRecord(RecordTable.getRootAsHostRecord(buffer.over(bytes), recordTable));

@@ -49,7 +49,7 @@ import type { GoneReason, HostRecord, Message, Packet } from './message.js';
  */
 export const PROTOCOL = 1;
 
-/** Most messages of a packet: what one packet makes a receiver do is bounded. */
+/** The limit on messages in a packet, which bounds the work that one packet causes. */
 export const PACKET_MESSAGES_MAX = 4_096;
 
 const builder = new MessageBuilder(4096);
@@ -58,9 +58,10 @@ const kinds: number[] = [];
 const offsets: number[] = [];
 
 /**
- * Fresh bytes, the caller's own. Not more than {@link PACKET_MESSAGES_MAX} messages, or nobody reads it. `perf:micro
- * packet`, one shared core, Node.js 20: a ping is written 1 million times a second and read 4 million
- * times; with 12 rumours of 139 bytes each 0.1 and 0.2 million.
+ * Encodes a packet into a new buffer. Receivers reject more than {@link PACKET_MESSAGES_MAX} messages.
+ *
+ * `perf:micro packet` on one shared core with Node.js 20: a ping is written 1 million times a second and read 4 million
+ * times. With 12 rumours of 139 bytes each the figures are 0.1 and 0.2 million.
  */
 export function encodePacket(packet: Packet): Uint8Array {
   builder.clear();
@@ -86,9 +87,8 @@ export function encodePacket(packet: Packet): Uint8Array {
 }
 
 /**
- * Undefined for what is no packet, or one of another {@link PROTOCOL}. Messages of kinds that this release does not
- * know are left out. Never throws; makes no more than a small multiple of the size of `bytes`. What it returns does
- * not refer to `bytes`.
+ * Decodes a packet. Returns undefined if it is malformed or has another {@link PROTOCOL}, and skips messages of unknown
+ * kinds. It never throws, allocates at most a small multiple of the input's size, and keeps no reference to `bytes`.
  */
 export function decodePacket(bytes: Uint8Array): Packet | undefined {
   try {

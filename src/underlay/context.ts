@@ -4,7 +4,7 @@ import type { Outbox } from './outbox.js';
 import type { OwnRecord } from './own-record.js';
 import type { UnderlayCounters, UnderlayTiming } from './underlay.js';
 
-/** What all parts of one machine share. */
+/** The state that all parts of one underlay state machine share. */
 export interface Context {
   readonly env: Env;
   readonly timing: UnderlayTiming;

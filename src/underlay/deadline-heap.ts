@@ -1,4 +1,4 @@
-/** What may stand in a {@link DeadlineHeap}; the heap alone writes `heapIndex`, -1 while it is not in one. */
+/** An item of a {@link DeadlineHeap}. Only the heap writes `heapIndex`, which is -1 while the item is in no heap. */
 export interface Timed {
   dueMs: number;
   heapIndex: number;
@@ -17,7 +17,7 @@ export class DeadlineHeap<T extends Timed> {
     return this.items.length === 0 ? Number.POSITIVE_INFINITY : this.items[0]!.dueMs;
   }
 
-  /** In no particular order; not to be changed meanwhile. */
+  /** Returns the items in no particular order. The heap must not change while the result is in use. */
   all(): readonly T[] {
     return this.items;
   }

@@ -15,17 +15,17 @@ import type { View } from './view.js';
 const RELAYS_ASKED = 3;
 
 /**
- * Over long distances a direct answer is waited for so many round trips at least, and one through others, or over a
- * stream that has to be opened first, so many more. A probe may then end after the next one has begun. A round trip counts as one interval at most, lest
- * a host that answers ever more slowly is never found out.
+ * On slow links, a probe waits at least this many round trips for a direct answer, and INDIRECT_ROUND_TRIPS more for
+ * one through relays or over a new stream. A probe may then end after the next one has begun. A round trip counts as at
+ * most one probe interval, so that a host that answers ever more slowly is still detected.
  */
 const DIRECT_ROUND_TRIPS = 1.5;
 const INDIRECT_ROUND_TRIPS = 3;
 
-/** Probes under way at once; the oldest is cut short by one more. */
+/** The limit on concurrent probes. One more ends the oldest early. */
 const PROBES_MAX = 4;
 
-/** Hosts of a cluster of any size that probe a new suspect out of turn. */
+/** The expected number of hosts, in a cluster of any size, that probe a new suspect out of turn. */
 const CONFIRMERS = 6;
 
 /** A relay's nack comes this share of the remaining time after it was asked, so that it is in time. */
@@ -36,10 +36,10 @@ const NACK_AFTER_MAX_MS = 10_000;
 
 const SEQUENCE_MAX = 0x3fff_ffff;
 
-/** The sequence of pings whose ack nobody waits for. */
+/** The sequence number of pings whose ack is ignored. */
 const UNASKED = 0;
 
-/** Answered probes in a row without a datagram from the target, until its round-trip time is not known any more. */
+/** A target's round-trip time is forgotten after this many answered probes in a row without a datagram from it. */
 const UNMEASURED_PROBES = 3;
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -48,11 +48,11 @@ interface Probe {
   readonly target: Member;
   readonly sequence: number;
   readonly sentMs: number;
-  /** As it is expected to the target; 0 when that is not known. */
+  /** The expected round-trip time to the target, or 0 if it is unknown. */
   readonly roundTripMs: number;
   /** When indirect probes go out; Infinity when they have. */
   indirectMs: number;
-  /** When it is judged. */
+  /** The time at which the probe succeeds or fails. */
   readonly endMs: number;
   isAcked: boolean;
   isDirect: boolean;
@@ -78,7 +78,7 @@ export class Detector {
   private readonly env: Env;
   private readonly timing: UnderlayTiming;
   private readonly counters: UnderlayCounters;
-  /** Under way, the oldest first: more than one only where answers take long. */
+  /** The running probes, oldest first. There are several only if answers are slow. */
   private probes: Probe[] = [];
   /** Smoothed round-trip time to all hosts; 0 before the first is measured. */
   private roundTripMs = 0;
@@ -116,12 +116,12 @@ export class Detector {
       this.env.clock.monotonicMs() + below(this.env.random, Math.ceil(this.timing.probeIntervalMs));
   }
 
-  /** Something about the member looks odd: probe it soon. */
+  /** Probes a member soon, because there is a hint that it may have failed. */
   hasten(member: Member): void {
     this.list.hasten(member);
   }
 
-  /** Others suspect the member: a few hosts, chosen by chance, look for themselves, and confirm or are answered. */
+  /** Probes a member that others suspect, with a probability that makes a few hosts of the cluster do so. */
   maybeConfirm(member: Member): void {
     const { hosts } = this.view;
     if (hosts <= CONFIRMERS || below(this.env.random, hosts) < CONFIRMERS) this.list.hasten(member);
@@ -142,7 +142,7 @@ export class Detector {
     this.begin(nowMs);
   }
 
-  /** This host did not run: what it missed meanwhile says nothing about the target. */
+  /** Abandons the running probes after this host was stalled, because missed answers say nothing about the targets. */
   wake(nowMs: number): void {
     if (this.probes.length === 0) return;
     this.probes = [];
@@ -150,7 +150,7 @@ export class Detector {
     this.health.worse(1);
   }
 
-  /** A word to a suspect outside the order of probes: it shall contradict if it can. */
+  /** Pings a suspect outside the probe order, so that it can refute the suspicion. */
   remind({ record: { id, address }, suspicion }: Member): void {
     const suspected = suspicion?.incarnation ?? -1;
     this.outbox.push(address, id, 'datagram', { kind: 'ping', sequence: UNASKED, target: id, suspected });
@@ -239,8 +239,8 @@ export class Detector {
       return;
     }
     this.counters.probeFailures += 1;
-    // With relays at work, only their silence tells against this host (Lifeguard, section 4.1). However many are silent
-    // it counts once: in half of a cluster half of them are cut off, and that shall not slow everybody down.
+    // If relays were asked, only their silence counts against this host (Lifeguard, section 4.1). It counts once per
+    // probe: in a partitioned cluster half of the relays are unreachable, and that must not slow down every host.
     this.health.worse(probe.hasRelays ? Math.min(1, probe.nacksMissing) : 1);
     const { id, incarnation } = target.record;
     const wasSuspected = target.suspicion !== null;
@@ -265,7 +265,7 @@ export class Detector {
     if (from === target) {
       probe.isDirect = true;
       const { link } = probe.target;
-      // Once it was sent again, nobody knows which ping is answered (Karn's rule).
+      // After a retransmission it is unknown which ping was answered (Karn's rule).
       if (link !== null && path === 'datagram' && probe.indirectMs < NEVER) {
         probe.isMeasured = true;
         const roundTripMs = nowMs - probe.sentMs;
@@ -283,7 +283,7 @@ export class Detector {
     if (probe !== undefined && probe.nacksMissing > 0) probe.nacksMissing -= 1;
   }
 
-  /** Another identity lives at the address of `target`: the strongest proof of a restart there is. */
+  /** Handles the answer that another host has the address of `target`, which proves a restart. */
   onMistaken(sequence: number, target: HostId): void {
     const isMine = this.probeOf(sequence, target) !== undefined;
     if (!isMine && !this.relays.onAnswer('mistaken', sequence, target)) return;
@@ -293,15 +293,15 @@ export class Detector {
 
   onPingRequest(
     asked: { kind: 'ping-request'; sequence: number; target: HostId; address: Address; nackAfterMs: number },
-    asker: HostId,
-    askerAddress: Address,
+    requester: HostId,
+    requesterAddress: Address,
     nowMs: number,
   ): void {
     const nackAfterMs = Math.min(NACK_AFTER_MAX_MS, Math.max(0, asked.nackAfterMs));
     const target = this.view.members.get(asked.target);
     const suspected = target === undefined ? -1 : accused(target);
     const bounded = { ...asked, nackAfterMs };
-    this.relays.begin(bounded, asker, askerAddress, this.nextSequence(), suspected, nowMs);
+    this.relays.begin(bounded, requester, requesterAddress, this.nextSequence(), suspected, nowMs);
   }
 
   /** The stream to the target is refused: no use waiting for the direct answer. */
@@ -324,7 +324,7 @@ export class Detector {
   }
 }
 
-/** What an answered probe tells of the paths to its target. */
+/** Updates the statistics of the paths to a probe's target after the probe was answered. */
 function judgeLink(link: Link, { isDirect, isMeasured }: Probe): void {
   link.indirectOnly = isDirect ? 0 : link.indirectOnly + 1;
   link.unmeasured = isMeasured ? 0 : link.unmeasured + 1;

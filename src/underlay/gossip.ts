@@ -3,22 +3,22 @@ import { below } from './chance.js';
 import type { Context } from './context.js';
 import type { Member } from './members.js';
 import type { Message } from './message.js';
-import { DATAGRAM_BUDGET_BYTES, type Outbox, type Parcel } from './outbox.js';
+import { DATAGRAM_BUDGET_BYTES, type Outbox, type PendingPacket } from './outbox.js';
 import type { UnderlayCounters, UnderlayTiming } from './underlay.js';
 import type { View } from './view.js';
 
-/** Hosts that are told in each gossip interval. */
+/** The number of hosts that receive gossip in each interval. */
 const FAN_OUT = 4;
 
-/** What rumours that are too large for a datagram may take by stream. */
+/** The byte budget of one stream packet, for rumours that are too large for a datagram. */
 const STREAM_BUDGET_BYTES = 262_144;
 
 /** Rumours are worth a packet's remaining space if it has this much. */
 const SPACE_BYTES_MIN = 64;
 
 /**
- * Tells rumours: in packets of their own while there are any, to random hosts, and in the space that is left in the
- * datagrams of probes and joins (SWIM's piggyback, section 4.1).
+ * Spreads rumours to random hosts, in packets of their own and in the spare space of the datagrams of probes and joins
+ * (SWIM's piggyback, section 4.1).
  */
 export class Gossip {
   private readonly view: View;
@@ -26,7 +26,7 @@ export class Gossip {
   private readonly env: Env;
   private readonly timing: UnderlayTiming;
   private readonly counters: UnderlayCounters;
-  /** Those told in this round: nobody twice. */
+  /** The recipients of this round, so that none is picked twice. */
   private readonly listeners: Member[] = [];
   private lastMs = Number.NEGATIVE_INFINITY;
 
@@ -63,7 +63,7 @@ export class Gossip {
   }
 
   /** Fills the space that is left in datagrams. */
-  piggyback(parcels: readonly Parcel[]): void {
+  piggyback(parcels: readonly PendingPacket[]): void {
     const { rumours, hosts } = this.view;
     for (const parcel of parcels) {
       if (rumours.size === 0) return;

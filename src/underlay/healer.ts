@@ -15,9 +15,9 @@ export interface Lost {
 }
 
 /**
- * The hosts that failed, as far as this host can tell. They may be on the other side of a cut, so they are looked for
- * with directed joins, for ever. One that is reached is enough: the host maps of both sides flow together over it. So
- * the whole cluster needs few probes, and each host sends its share by chance.
+ * Tracks the hosts that this host considers failed. They may be behind a partition, so it keeps sending them directed
+ * joins without a time limit. Reaching one is enough, because the host maps of both sides then merge. So the whole
+ * cluster needs only a few probes, and each host sends its share at random.
  */
 export class Healer {
   private readonly random: Random;
@@ -51,7 +51,7 @@ export class Healer {
     if (this.nextMs === Number.POSITIVE_INFINITY) this.plan(nowMs);
   }
 
-  /** True when it was looked for. */
+  /** Stops looking for a host. Returns whether it was lost. */
   delete(id: HostId): boolean {
     if (!this.lost.delete(id)) return false;
     if (this.lost.size === 0) {
@@ -61,7 +61,9 @@ export class Healer {
     return true;
   }
 
-  /** Whom to send a directed join now, if it is this host's turn. `hosts`: size of the view, this host included. */
+  /**
+   * Returns the host to which a directed join is due now, if any. `hosts` is the size of the view, including this host.
+   */
   due(nowMs: number, hosts: number): HostRecord | undefined {
     if (nowMs < this.nextMs) return undefined;
     this.plan(nowMs);

@@ -14,7 +14,7 @@ export class LocalHealth {
     return this.value;
   }
 
-  /** What probe intervals and time-outs are multiplied with. */
+  /** The multiplier for probe intervals and time-outs. */
   get factor(): number {
     return this.value + 1;
   }

@@ -16,7 +16,7 @@ import { SortedIds } from './sorted-ids.js';
 import type { UnderlayCounters } from './underlay.js';
 import type { View } from './view.js';
 
-/** Evictions that the map remembers; the one that writes another removes the oldest. */
+/** The limit on evictions in the map. A host that writes one more removes the oldest. */
 const EVICTIONS_MAX = 256;
 
 /** Hosts with which records are compared directly after a join, and for how long, milliseconds. */
@@ -26,16 +26,16 @@ const CONTACT_MS = 15_000;
 /** The mesh follows the view at most this often: joins and failures come in bursts. */
 const MESH_DELAY_MS = 250;
 
-/** Every so often a few records of hosts that are gone are looked for: who should have removed them may be gone, too. */
+/** The interval of sweeps for records of gone hosts, because the host that should have removed one may be gone too. */
 const SWEEP_MS = 5_000;
 const SWEPT_AT_ONCE = 64;
 
 const NEVER = Number.POSITIVE_INFINITY;
 
 export interface HostMapObserver {
-  /** The map has a record of a host that is held as gone: it may be alive and not know it. */
+  /** The map has a record of a host that is considered gone. That host may be alive and unaware of it. */
   onDisbelieved(record: HostRecord): void;
-  /** The record of a host of the view was removed by somebody who holds it as gone. */
+  /** Another host has removed the record of a host that is still in this view. */
   onVanished(id: HostId): void;
 }
 
@@ -56,7 +56,7 @@ export class HostMap {
   private readonly observer: HostMapObserver;
   private readonly replicator: Replicator;
   private readonly ids = new SortedIds();
-  /** Until when each is a contact, the one that ends first first. */
+  /** The expiry time of each contact, earliest first. */
   private readonly contacts = new Map<HostId, number>();
   private isOwnDirty = true;
   private isWithdrawn = false;
@@ -145,7 +145,7 @@ export class HostMap {
     replicator.remove(recordKey(id));
   }
 
-  /** Goodbye: the own record is removed and not written again. */
+  /** Removes this host's record for good, because the host is leaving. */
   withdraw(): void {
     this.isWithdrawn = true;
     this.isOwnDirty = false;
@@ -168,7 +168,7 @@ export class HostMap {
     this.replicator.tick(nowMs);
   }
 
-  /** Brings map and view together, and what the replicator has to say into the outbox. At the end of each turn. */
+  /** Reconciles map and view, and moves the replicator's messages to the outbox. Called at the end of each turn. */
   settle(): void {
     if (!this.isUnsettled && !this.isOwnDirty) return;
     const { replicator, view } = this;
@@ -269,7 +269,7 @@ export class HostMap {
     this.sweepMs = this.env.clock.monotonicMs() + jittered(this.env.random, SWEEP_MS);
   }
 
-  // -- StoreProxy ------------------------------------------------------------------------------------------
+  // -- Neighbours ------------------------------------------------------------------------------------------
 
   private planMesh(): void {
     if (this.meshMs === NEVER) this.meshMs = this.env.clock.monotonicMs() + MESH_DELAY_MS;

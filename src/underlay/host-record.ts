@@ -1,24 +1,26 @@
 import type { HostRecord } from './message.js';
 
-/** Bytes of UTF-16 units of a name, version or agent; what is longer is no record of ours. */
+/** The length limit of a name, version or agent, in UTF-16 code units. */
 const NAME_UNITS_MAX = 255;
 const ADDRESS_UNITS_MAX = 280;
 export const AGENTS_MAX = 64;
 
-/** As the wire has it (32 bits), less some room so that a refutation can always answer with one more. */
+/** The 32-bit limit of the wire, minus a margin so that a refutation can always add one. */
 export const INCARNATION_MAX = 0xffff_0000;
 
-/** Leaves room for a host that has to outlive a liar's claim. */
+/** The limit on start times. It leaves a margin, so that a host can always exceed a forged claim. */
 export const STARTED_MS_MAX = 2 ** 52;
 
-/** Only the host itself raises its incarnation, by one; a leap is a lie, and believing it would use the numbers up. */
+/**
+ * The largest accepted jump of an incarnation. A host raises its own by one, and forged jumps would use up the numbers.
+ */
 const LEAP_MAX = 65_536;
 
 export function isLeap(incarnation: number, known: number): boolean {
   return incarnation > known + LEAP_MAX;
 }
 
-/** Whether a host id may be one. */
+/** Returns whether a number is a valid host id. */
 export function isHostId(id: number): boolean {
   return Number.isSafeInteger(id) && id > 0;
 }
@@ -27,7 +29,7 @@ export function isIncarnation(incarnation: number): boolean {
   return Number.isInteger(incarnation) && incarnation >= 0 && incarnation <= INCARNATION_MAX;
 }
 
-/** What comes from outside is bounded before it is kept. */
+/** Checks that a received record is within all limits, before it is stored. */
 export function isHostRecord(record: HostRecord): boolean {
   if (!isHostId(record.id) || !isIncarnation(record.incarnation)) return false;
   if (!(record.startedMs >= 0 && record.startedMs <= STARTED_MS_MAX)) return false;
@@ -39,7 +41,7 @@ export function isHostRecord(record: HostRecord): boolean {
   return true;
 }
 
-/** Of two hosts at one address the later one lives; ids decide between equals, so that all agree. */
+/** Returns whether `record` started later than `other`, and so owns their shared address. Ids break ties. */
 export function isLater(record: HostRecord, other: HostRecord): boolean {
   return record.startedMs === other.startedMs ? record.id > other.id : record.startedMs > other.startedMs;
 }

@@ -36,11 +36,11 @@ export class IdTable<V> {
     const { ids, values } = this;
     let hole = this.slotOf(id);
     if (ids[hole] === FREE) return false;
-    // What was pushed past the hole moves back into it, so that no search ends too early.
+    // Entries that were displaced past the hole move back into it, so that no search ends too early.
     const mask = ids.length - 1;
     for (let at = (hole + 1) & mask; ids[at] !== FREE; at = (at + 1) & mask) {
-      const home = homeOf(ids[at]!, mask);
-      if (((at - home) & mask) < ((at - hole) & mask)) continue;
+      const ideal = idealSlotOf(ids[at]!, mask);
+      if (((at - ideal) & mask) < ((at - hole) & mask)) continue;
       ids[hole] = ids[at]!;
       values[hole] = values[at];
       hole = at;
@@ -61,7 +61,7 @@ export class IdTable<V> {
   private slotOf(id: HostId): number {
     const { ids } = this;
     const mask = ids.length - 1;
-    let slot = homeOf(id, mask);
+    let slot = idealSlotOf(id, mask);
     for (let held = ids[slot]!; held !== id && held !== FREE; held = ids[slot]!) slot = (slot + 1) & mask;
     return slot;
   }
@@ -75,7 +75,7 @@ export class IdTable<V> {
   }
 }
 
-function homeOf(id: HostId, mask: number): number {
+function idealSlotOf(id: HostId, mask: number): number {
   const mixed = Math.imul((id | 0) ^ Math.imul((id / 0x1_0000_0000) | 0, 0x9e3779b1), 0x85ebca6b);
   return (mixed ^ (mixed >>> 15)) & mask;
 }

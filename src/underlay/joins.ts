@@ -16,22 +16,22 @@ import type { View } from './view.js';
 /** Alive hosts that a join's answer names: enough to find others when the answering host dies at once. */
 const SAMPLE_MAX = 8;
 
-/** A host that is held as gone is told so once in this time, milliseconds; all together so many in a second. */
+/** The rate limits of notices to hosts that are considered gone: per host, and for all hosts together. */
 const NOTICE_GAP_MS = 1_000;
 const NOTICES_PER_SECOND = 32;
 
-/** A host that is not known but speaks is asked who it is. */
+/** The rate limits of joins that ask an unknown sender for its record. */
 const ASK_GAP_MS = 1_000;
 const ASKS_PER_SECOND = 16;
 
 type Join = Extract<Message, { kind: 'join' }>;
 type Notice = Extract<Message, { kind: 'notice' }>;
 
-/** Who has missed that a host is gone is told; about each host once in this time. */
+/** The rate limits of corrections, which tell a host that another one is gone: per gone host, and in total. */
 const CORRECTION_GAP_MS = 100;
 const CORRECTIONS_PER_SECOND = 64;
 
-/** A pair of hosts has just greeted each other. */
+/** Called when this host and another have just exchanged a join. */
 export type OnContact = (id: HostId) => void;
 
 /**
@@ -117,15 +117,15 @@ export class Joins {
     }
     const { id } = this.own;
     if (expected !== 0 && expected !== id && isHostId(expected)) {
-      // It looks for somebody who lived here before us.
+      // The sender is looking for a previous host at this address.
       this.outbox.push(record.address, record.id, 'datagram', {
         kind: 'mistaken',
         sequence: 0,
         target: expected,
       });
     }
-    // A join that came from another address than the advertised one, as over NAT or a service's address, is answered
-    // there: so the asker knows that its seed has answered.
+    // A join from an address other than the advertised one (NAT, a service address) is answered at its source, so that
+    // the sender knows that its seed has answered.
     if (reply) this.answer(path === 'datagram' ? from : record.address, record.id, outcome === 'new', path);
   }
 
@@ -153,7 +153,7 @@ export class Joins {
     return chosen;
   }
 
-  /** A join or a reminder was for `target`, who lived at that address before: a zombie behind a reused address. */
+  /** Handles the answer that another host now has the address of `target`, to which a join or a reminder was sent. */
   onMistaken(target: HostId): void {
     const { members } = this.view;
     const suspicion = members.get(target)?.suspicion;
@@ -163,7 +163,7 @@ export class Joins {
     if (incarnation !== undefined) this.view.gone(target, incarnation, 'replaced', this.own.id);
   }
 
-  /** `from` takes a host for alive that is gone: it missed the news. */
+  /** Tells `from` that the host `about` is gone, if `from` has missed that news. */
   correct(about: HostId, incarnation: number, from: HostId, to: Address): void {
     const tombstone = this.view.members.tombstone(about);
     if (tombstone === undefined || incarnation > tombstone.incarnation) return;
@@ -191,7 +191,7 @@ export class Joins {
     if (rival !== undefined) this.outbox.push(to, id, 'datagram', { kind: 'alive', record: rival.record });
   }
 
-  /** A suspect speaks, so it can be heard, and may not know that it has to contradict. */
+  /** Tells a suspect that is still sending that it is suspected, so that it can refute. */
   accuse({ record: { id, address, incarnation: known }, suspicion }: Member): void {
     const incarnation = suspicion?.incarnation ?? known;
     if (!this.notices.allows(id, this.env.clock.monotonicMs())) return;
@@ -209,7 +209,7 @@ export class Joins {
     else if (this.asks.allows(id, this.env.clock.monotonicMs())) this.join(to, id, true, 'datagram');
   }
 
-  /** We are held as gone by `from`: contradict, and show the new record at once. */
+  /** Handles a notice that `from` considers this host gone: refutes it and sends the new record at once. */
   onNotice({ incarnation, reason }: Notice, from: HostId, fromAddress: Address, path: Path): void {
     if (!isIncarnation(incarnation) || this.view.isLeaving) return;
     const isEvicted = reason === 'evicted';

@@ -1,9 +1,9 @@
-/** How long a host waits until its goodbye is told, milliseconds. */
+/** How long a leaving host waits for the rumour of its departure to spread. */
 const LEAVE_TIMEOUT_MS = 3_000;
 
 /**
- * The goodbye of this host: a rumour that is told as often as any other. It cannot be acknowledged by all, so "enough
- * have heard it" means that it was told that often; then, or after three seconds, the host may stop.
+ * Tracks this host's departure, which spreads as an ordinary rumour. No host acknowledges it, so the host may stop once
+ * the rumour has been sent the usual number of times, or after three seconds.
  */
 export class Departure {
   private deadlineMs = Number.POSITIVE_INFINITY;
@@ -25,8 +25,8 @@ export class Departure {
     this.deadlineMs = Math.min(this.deadlineMs, nowMs + LEAVE_TIMEOUT_MS);
   }
 
-  /** `isTold`: nobody is left to tell, or all have been told that are meant to be. */
-  tick(nowMs: number, isTold: boolean): void {
-    if (this.isLeaving && (isTold || nowMs >= this.deadlineMs)) this.isOver = true;
+  /** `isSpread` means that no other host is left, or that the rumour has been sent often enough. */
+  tick(nowMs: number, isSpread: boolean): void {
+    if (this.isLeaving && (isSpread || nowMs >= this.deadlineMs)) this.isOver = true;
   }
 }

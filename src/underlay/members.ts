@@ -13,7 +13,7 @@ export const TOMBSTONES_MAX = 8_192;
 /** Probes in a row that only relays could answer, until a link counts as one-way. */
 const ONE_WAY_PROBES = 2;
 
-/** What is measured of a host that was heard from or probed. Made when there is something to keep. */
+/** The measurements of the path to a host. They are created when the first packet from it arrives. */
 export interface Link {
   /** -1 before the first direct answer by datagram, and while there is none. */
   roundTripMs: number;
@@ -29,20 +29,20 @@ export interface Link {
 export interface Member {
   record: HostRecord;
   suspicion: Suspicion | null;
-  /** Wall clock. */
+  /** When the member joined or last changed state, by the wall clock. */
   sinceMs: number;
   link: Link | null;
   /** Place in the list of members; -1 once it is gone, which is how others that hold it notice. */
   index: number;
 }
 
-/** What is known of a host that is not in the view any more. */
+/** The last known state of a host that has left the view. */
 export interface Tombstone {
   readonly incarnation: number;
   readonly reason: GoneReason;
 }
 
-/** The higher wins between accounts of the same incarnation, so that the order of hearing does not matter. */
+/** The precedence of reasons at the same incarnation, so that the order of arrival does not matter. */
 const REASON_RANK: Readonly<Record<GoneReason, number>> = { failed: 0, replaced: 1, left: 2, evicted: 3 };
 
 /** Whether `reason` at `incarnation` tells more than the tombstone does. An eviction beats every incarnation. */
@@ -59,10 +59,10 @@ export function resurrects(incarnation: number, tombstone: Tombstone): boolean {
 }
 
 /**
- * Everybody but this host itself: who is in the view, where, and who is gone. It keeps the indexes; what may be
- * believed is decided by `view.ts`.
+ * The table of all other hosts: members by id and by address, and tombstones. `view.ts` decides which reports to
+ * accept.
  *
- * Invariants: a host is a member or has a tombstone, never both; no two members share an address.
+ * Invariants: a host is a member or has a tombstone, never both, and no two members share an address.
  */
 export class Members {
   /** In no particular order; for picking at random and for walking. */
@@ -79,7 +79,7 @@ export class Members {
     return this.gone.size;
   }
 
-  /** Goes on well while tombstones come and go. */
+  /** Returns an iterator that stays valid while tombstones are added and removed. */
   tombstoneIds(): IterableIterator<HostId> {
     return this.gone.keys();
   }
@@ -139,7 +139,7 @@ export class Members {
   }
 }
 
-/** As those above see it. `silenceMs`: a host that was not heard for so long is not known to reach this one. */
+/** Returns a member as upper layers see it. A host that was silent for `silenceMs` is not known to reach this one. */
 export function hostView(member: Member, nowMs: number, silenceMs: number): HostView {
   const { record, suspicion, sinceMs, link } = member;
   const isHeard = link !== null && nowMs - link.heardMs < silenceMs;

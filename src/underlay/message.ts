@@ -10,7 +10,7 @@ export type Address = string;
 /** How a packet travels: one datagram that may be lost, or the ordered stream of bytes between two addresses. */
 export type Path = 'datagram' | 'stream';
 
-/** What a host says of itself. Only the host itself writes it; a newer incarnation replaces an older one. */
+/** A host's description of itself. Only that host writes it, and a newer incarnation replaces an older one. */
 export interface HostRecord {
   readonly id: HostId;
   /** Starts at 0; one more at each change of the record and at each refutation of a rumour about the host. */
@@ -29,13 +29,13 @@ export interface HostRecord {
 export type GoneReason = 'failed' | 'left' | 'replaced' | 'evicted';
 
 /**
- * What hosts say to each other. Immutable once sent; the simulator hands the same object to several receivers.
+ * The messages between hosts. They are immutable once sent; the simulator hands the same object to several receivers.
  *
  * | kind | meaning, and who answers |
  * | --- | --- |
- * | ping | are you `target`? The host of that id answers `ack` with the same `sequence`; another identity at the address answers `mistaken`. `suspected`: the asker suspects the target at this incarnation (buddy piggyback), -1 when not |
- * | ping-request | ask `target` at `address` for me; the relay answers `ack` when it heard one, else `nack` before the asker's deadline |
- * | ack, nack | to the asker's own advertised address |
+ * | ping | are you `target`? The host of that id answers `ack` with the same `sequence`; another identity at the address answers `mistaken`. `suspected`: the requester suspects the target at this incarnation (buddy piggyback), -1 when not |
+ * | ping-request | ask `target` at `address` for me; the relay answers `ack` when it heard one, else `nack` before the requester's deadline |
+ * | ack, nack | to the requester's own advertised address |
  * | mistaken | you asked for `target`, but I am another host at this address: `target` is gone |
  * | join | I am `record`; `expected` (0: whoever lives here) is the identity that is looked for. `reply`: answer with a join of your own. Carries `environment` in words so that a refusal can say why |
  * | alive, suspect, gone | rumours about one host at one incarnation, passed on for a bounded number of times |
@@ -83,7 +83,7 @@ export type Message =
   | { readonly kind: 'crdt'; readonly map: string; readonly message: CrdtMessage }
   | { readonly kind: 'payload'; readonly channel: string; readonly bytes: Uint8Array };
 
-/** What one datagram or one frame of a stream carries. */
+/** The content of one datagram or of one frame of a stream. */
 export interface Packet {
   /** Hash of `cluster.env`; a packet with another one is refused. 32 bits. */
   readonly environment: number;
@@ -94,7 +94,7 @@ export interface Packet {
   readonly hlc: number;
   /** The sender's wall clock, milliseconds since 1970: shows clock skew. */
   readonly wallMs: number;
-  /** The time by which the sender's stored things expire; earlier releases tell none. */
+  /** The sender's cluster time (base/common-time.ts). Earlier releases send none. */
   readonly time?: TimeSample | undefined;
   readonly messages: readonly Message[];
 }

@@ -3,25 +3,25 @@ import { messageBytes, PACKET_BYTES } from './message-size.js';
 import { DATAGRAM_BYTES_MAX } from './transport.js';
 import type { Send } from './underlay.js';
 
-/** What the messages of one datagram may take. */
+/** The byte budget for the messages of one datagram. */
 export const DATAGRAM_BUDGET_BYTES = DATAGRAM_BYTES_MAX - PACKET_BYTES;
 
-/** Sends of one turn that are searched for one to add to; a turn with more makes more packets. */
+/** At most this many packets of a turn are searched for one to append to. A busier turn makes more packets. */
 const SEARCHED_MAX = 16;
 
 /** One packet in the making. */
-export interface Parcel extends Send {
+export interface PendingPacket extends Send {
   readonly messages: Message[];
-  /** Who is expected there; 0 when that is not known. */
+  /** The id of the host that is expected at the address, or 0 if it is unknown. */
   readonly toId: HostId;
   bytes: number;
   /** No rumours are to be added: they are in it already, or it is one of a burst that the layers above send. */
   readonly isFull: boolean;
 }
 
-/** Gathers the messages of a turn by destination. What no datagram can carry goes by stream. */
+/** Groups the messages of a turn by destination. Messages too large for a datagram go by stream. */
 export class Outbox {
-  private parcels: Parcel[] = [];
+  private parcels: PendingPacket[] = [];
 
   get size(): number {
     return this.parcels.length;
@@ -45,11 +45,11 @@ export class Outbox {
   }
 
   /** A whole packet, not merged with others. */
-  add(parcel: Parcel): void {
+  add(parcel: PendingPacket): void {
     this.parcels.push(parcel);
   }
 
-  take(): Parcel[] {
+  take(): PendingPacket[] {
     const taken = this.parcels;
     if (taken.length > 0) this.parcels = [];
     return taken;

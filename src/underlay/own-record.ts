@@ -3,7 +3,7 @@ import type { HostId, HostRecord } from './message.js';
 
 type Identity = Pick<HostRecord, 'id' | 'name' | 'address' | 'version'>;
 
-/** What this host says of itself. Nobody else writes it. */
+/** This host's own record. No other host writes it. */
 export class OwnRecord {
   private current: HostRecord;
 
@@ -23,7 +23,7 @@ export class OwnRecord {
     return this.current.incarnation;
   }
 
-  /** One incarnation more than the own one and than `claimed`: this is how a host contradicts what is said of it. */
+  /** Raises the incarnation above both its current value and `claimed`, which refutes a rumour about this host. */
   renew(claimed: number): HostRecord {
     const incarnation = Math.max(this.current.incarnation, claimed) + 1;
     this.current = { ...this.current, incarnation };
@@ -35,7 +35,10 @@ export class OwnRecord {
     return this.renew(0);
   }
 
-  /** Another identity at this very address claims to be later, which only a clock that was set back can bring about. */
+  /**
+   * Moves the start time past that of another identity at this address. Only a clock that was set back makes this
+   * necessary.
+   */
   outlive(startedMs: number): void {
     this.current = { ...this.current, startedMs: Math.min(STARTED_MS_MAX, startedMs + 1) };
   }

@@ -19,7 +19,7 @@ export class Pace<K> {
     return this.lastMs.size;
   }
 
-  /** Counts as done when it returns true. */
+  /** Returns whether the action is allowed now, and if so counts it as done. */
   allows(key: K, nowMs: number): boolean {
     const last = this.lastMs.get(key);
     if (last !== undefined && nowMs - last < this.gapMs) return false;

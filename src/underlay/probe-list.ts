@@ -6,10 +6,10 @@ import type { Member } from './members.js';
 const URGENT_MAX = 64;
 
 /**
- * Whom to probe next: round-robin over a shuffled list that is shuffled anew after each round, newcomers at random
- * places, so that a host waits for less than two rounds (SWIM, section 4.3). Members that are gone are left out when
- * their turn comes, and suspects as long as there are others: they are reminded (see suspicion.ts), and after a large
- * failure the turns are needed for those that nobody has found dead yet.
+ * Picks the next probe target: round-robin over a list that is reshuffled after each round, with new members at random
+ * places, so that a host waits for less than two rounds (SWIM, section 4.3). Gone members are skipped. Suspects are
+ * skipped while there are others, because they get reminders (suspicion.ts), and after a large failure the probes are
+ * needed for the hosts that are not suspected yet.
  */
 export class ProbeList {
   private readonly random: Random;
@@ -26,7 +26,7 @@ export class ProbeList {
     return this.list.length + this.urgent.size;
   }
 
-  /** `alive`: members now, by which the list is kept from growing when hosts come and go within one round. */
+  /** `alive` is the current number of members. It keeps the list from growing when hosts come and go within a round. */
   add(member: Member, alive: number): void {
     if (this.list.length > 2 * alive + URGENT_MAX) this.shuffle();
     const { list } = this;

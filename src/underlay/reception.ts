@@ -19,7 +19,7 @@ export interface Parts extends Context {
   readonly refusals: Refusals;
 }
 
-/** Takes packets apart: who may speak at all, and which part of the machine each message is for. */
+/** Checks whether a packet's sender is admitted, and dispatches each message to its part of the machine. */
 export class Reception {
   payloads: Ready['payloads'][number][] = [];
   crdt: Ready['crdt'][number][] = [];
@@ -146,7 +146,9 @@ export class Reception {
     if (ping.suspected >= 0 && this.parts.view.suspect(target, ping.suspected, by)) this.onContradicted(by);
   }
 
-  /** This host had to say that it lives: so it was slow, or cut off. Who said otherwise hears of it at once. */
+  /**
+   * Called when this host had to refute a rumour, a sign that it was slow or cut off. The accuser is answered at once.
+   */
   private onContradicted(by: HostId): void {
     this.parts.health.worse(1);
     const accuser = this.senderOf(by);
@@ -162,7 +164,7 @@ export class Reception {
     if (accuser !== undefined) this.parts.joins.correct(about, incarnation, by, accuser.record.address);
   }
 
-  /** Where an answer goes: to the asker's advertised address; a stranger's datagram is answered where it came from. */
+  /** Returns the address for an answer: a member's advertised address, or the source of an unknown host's datagram. */
   private answerAddress(id: HostId, from: Address, path: Path): Address | undefined {
     const member = this.senderOf(id);
     if (member !== undefined) return member.record.address;

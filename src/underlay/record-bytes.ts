@@ -11,7 +11,7 @@ export function encodeRecord(record: HostRecord): Uint8Array {
   return bytes;
 }
 
-/** Undefined for what is no record, or none that may be kept. */
+/** Decodes a record. Returns undefined if it is malformed or exceeds a limit. */
 export function decodeRecord(bytes: Uint8Array): HostRecord | undefined {
   const record = known.get(bytes) ?? decodeHostRecord(bytes);
   if (record === undefined || !isHostRecord(record)) return undefined;

@@ -5,29 +5,29 @@ import type { Refusal } from './underlay.js';
 /** Rows that are kept; the one that was quiet for longest is dropped. */
 export const REFUSALS_MAX = 256;
 
-/** Each row is told in words once in this time. */
-const TELL_EACH_MS = 60_000;
+/** Each row is logged at most once in this time. */
+const LOG_INTERVAL_MS = 60_000;
 
-/** All rows together: forged sender addresses must not fill the log. */
-const TOLD_PER_MINUTE_MAX = 16;
+/** The limit on log lines for all rows together, so that forged sender addresses cannot fill the log. */
+const LOGS_PER_MINUTE_MAX = 16;
 
-/** From a foreign packet into the log. */
+/** The length limit of text that is copied from a foreign packet into the log. */
 export const DETAIL_UNITS_MAX = 64;
 
-/** Said when the other side was the one that refused. */
-const REFUSED_WORDS = 'this host was refused by one of another environment (cluster.env)';
+/** The log message for the case that the other side refused this host. */
+const REFUSED_MESSAGE = 'this host was refused by one of another environment (cluster.env)';
 
-const WORDS: Readonly<Record<Refusal['why'], string>> = {
-  environment: 'a host of another environment (cluster.env) knocked and was refused',
+const LOG_MESSAGES: Readonly<Record<Refusal['why'], string>> = {
+  environment: 'a host of another environment (cluster.env) tried to join and was refused',
   key: 'a packet was sealed with another key (cluster.key) and was dropped',
   replay: 'a packet arrived a second time or far too late and was dropped',
-  malformed: 'bytes that are no packet were dropped',
-  evicted: 'a host that an operator evicted tried to speak and was refused',
+  malformed: 'a malformed packet was dropped',
+  evicted: 'a host that an operator evicted sent a packet and was refused',
 };
 
 /**
- * The port of a stream, or of a packet through NAT, is another one each time: so many rows a host and reason, and what
- * comes from further ports is counted in the latest of them.
+ * The limit on rows per host and reason, because streams and NAT use a new port each time. Packets from further ports
+ * are counted in the latest row.
  */
 const ROWS_PER_HOST_MAX = 4;
 
@@ -42,15 +42,15 @@ interface Row {
   detail: string;
   count: number;
   lastMs: number;
-  toldMs: number;
+  loggedMs: number;
 }
 
-/** Packets that were not taken in: counted for the doctor, and told in the log once a minute for each sender. */
+/** Counts refused packets for `cluster doctor`, and logs them once a minute for each sender. */
 export class Refusals {
   private readonly env: Env;
   private readonly rows = new Map<string, Row>();
   private minuteMs = Number.NEGATIVE_INFINITY;
-  private toldInMinute = 0;
+  private loggedInMinute = 0;
 
   constructor(env: Env) {
     this.env = env;
@@ -61,7 +61,8 @@ export class Refusals {
   }
 
   /**
-   * True when the sender may be told as well, which is once a minute. `isTheirs`: it was the other side that refused.
+   * Records a refusal. Returns true once a minute, when the sender may be answered too. `isTheirs` means that the other
+   * side refused.
    */
   note(address: Address, why: Refusal['why'], detail: string, isTheirs = false): boolean {
     const nowMs = this.env.clock.monotonicMs();
@@ -70,11 +71,11 @@ export class Refusals {
     row.count += 1;
     row.lastMs = this.env.clock.wallMs();
     if (detail !== '') row.detail = detail.slice(0, DETAIL_UNITS_MAX);
-    if (nowMs - row.toldMs < TELL_EACH_MS || !this.mayTell(nowMs)) return false;
-    row.toldMs = nowMs;
+    if (nowMs - row.loggedMs < LOG_INTERVAL_MS || !this.mayLog(nowMs)) return false;
+    row.loggedMs = nowMs;
     this.env.log.warn(
       { address, detail: row.detail, count: row.count },
-      isTheirs ? REFUSED_WORDS : WORDS[why],
+      isTheirs ? REFUSED_MESSAGE : LOG_MESSAGES[why],
     );
     return true;
   }
@@ -104,7 +105,7 @@ export class Refusals {
 
   private newRow(key: string, address: Address, why: Refusal['why']): Row {
     if (this.rows.size >= REFUSALS_MAX) this.dropQuietest();
-    const row: Row = { address, why, detail: '', count: 0, lastMs: 0, toldMs: Number.NEGATIVE_INFINITY };
+    const row: Row = { address, why, detail: '', count: 0, lastMs: 0, loggedMs: Number.NEGATIVE_INFINITY };
     this.rows.set(key, row);
     return row;
   }
@@ -120,13 +121,13 @@ export class Refusals {
     this.rows.delete(quietest);
   }
 
-  private mayTell(nowMs: number): boolean {
-    if (nowMs - this.minuteMs >= TELL_EACH_MS) {
+  private mayLog(nowMs: number): boolean {
+    if (nowMs - this.minuteMs >= LOG_INTERVAL_MS) {
       this.minuteMs = nowMs;
-      this.toldInMinute = 0;
+      this.loggedInMinute = 0;
     }
-    if (this.toldInMinute >= TOLD_PER_MINUTE_MAX) return false;
-    this.toldInMinute += 1;
+    if (this.loggedInMinute >= LOGS_PER_MINUTE_MAX) return false;
+    this.loggedInMinute += 1;
     return true;
   }
 }

@@ -2,20 +2,22 @@ import { DeadlineHeap, type Timed } from './deadline-heap.js';
 import type { Address, HostId, Message } from './message.js';
 import type { Outbox } from './outbox.js';
 
-/** Probes that are run for others at once; an asker beyond that gets a nack, since this host is alive at least. */
+/**
+ * The limit on concurrent probes for other hosts. Further requesters get a nack, which shows that this host is alive.
+ */
 const RELAYED_MAX = 256;
 
 interface Relayed extends Timed {
   readonly sequence: number;
   readonly target: HostId;
-  readonly asker: HostId;
-  readonly askerAddress: Address;
-  readonly askerSequence: number;
+  readonly requester: HostId;
+  readonly requesterAddress: Address;
+  readonly requesterSequence: number;
 }
 
 /**
- * Indirect probes for others: pings the target, and tells the asker, at the asker's own address, what came of it: ack,
- * mistaken, or nack before the asker's own deadline (Lifeguard, section 4.1).
+ * Runs indirect probes for other hosts. It pings the target and sends the result to the requester's advertised address:
+ * ack, mistaken, or a nack before the requester's deadline (Lifeguard, section 4.1).
  */
 export class Relays {
   private readonly outbox: Outbox;
@@ -37,23 +39,23 @@ export class Relays {
   /** `sequence` is this host's own number for the ping that it sends now. */
   begin(
     asked: Extract<Message, { kind: 'ping-request' }>,
-    asker: HostId,
-    askerAddress: Address,
+    requester: HostId,
+    requesterAddress: Address,
     sequence: number,
     suspected: number,
     nowMs: number,
   ): void {
     const { target, address } = asked;
     if (this.bySequence.size >= RELAYED_MAX) {
-      this.answer('nack', asked.sequence, target, asker, askerAddress);
+      this.answer('nack', asked.sequence, target, requester, requesterAddress);
       return;
     }
     const relayed: Relayed = {
       sequence,
       target,
-      asker,
-      askerAddress,
-      askerSequence: asked.sequence,
+      requester,
+      requesterAddress,
+      requesterSequence: asked.sequence,
       dueMs: 0,
       heapIndex: -1,
     };
@@ -62,7 +64,7 @@ export class Relays {
     this.outbox.push(address, target, 'datagram', { kind: 'ping', sequence, target, suspected });
   }
 
-  /** The target, or whoever lives at its address, has answered. False when nobody waits for that. */
+  /** Forwards an answer from the target's address. Returns false if no requester is waiting for it. */
   onAnswer(kind: 'ack' | 'mistaken', sequence: number, target: HostId): boolean {
     const relayed = this.bySequence.get(sequence);
     if (relayed === undefined || relayed.target !== target) return false;
@@ -78,16 +80,16 @@ export class Relays {
 
   private end(relayed: Relayed, kind: 'ack' | 'nack' | 'mistaken'): void {
     this.bySequence.delete(relayed.sequence);
-    this.answer(kind, relayed.askerSequence, relayed.target, relayed.asker, relayed.askerAddress);
+    this.answer(kind, relayed.requesterSequence, relayed.target, relayed.requester, relayed.requesterAddress);
   }
 
   private answer(
     kind: 'ack' | 'nack' | 'mistaken',
     sequence: number,
     target: HostId,
-    asker: HostId,
+    requester: HostId,
     to: Address,
   ): void {
-    this.outbox.push(to, asker, 'datagram', { kind, sequence, target });
+    this.outbox.push(to, requester, 'datagram', { kind, sequence, target });
   }
 }

@@ -2,10 +2,10 @@ import { IdTable } from './id-table.js';
 import type { HostId, Message } from './message.js';
 import { messageBytes } from './message-size.js';
 
-/** Hosts that are talked about at once; above that, what was told most often is dropped. */
+/** The limit on concurrent rumours. Above it, the most often sent one is dropped. */
 export const RUMOURS_MAX = 16_384;
 
-/** Times that a rumour is told, over the logarithm of the size (SWIM, section 4.1). */
+/** A rumour is sent this many times the logarithm of the cluster size (SWIM, section 4.1). */
 const RETRANSMIT_MULTIPLIER = 4;
 
 /** Rumours that are looked at to fill one datagram: small ones behind a large one get a chance, but not all. */
@@ -14,7 +14,7 @@ const SCAN_MAX = 64;
 /** A rumour above this does not fit into a datagram and goes by stream. */
 const LARGE_BYTES = 1_000;
 
-/** Rumours under way that make a host busy, as in a storm of joins; and how often it may then hear one again. */
+/** A host is busy above this many rumours, as in a storm of joins. It then drops one after INTEREST duplicates. */
 const BUSY_RUMOURS = 32;
 const INTEREST = 3;
 const BUSY_TELLINGS = 3;
@@ -22,14 +22,14 @@ const BUSY_TELLINGS = 3;
 /** No rumour is smaller. */
 const RUMOUR_BYTES_MIN = 32;
 
-type Talk = Extract<Message, { kind: 'alive' | 'suspect' | 'gone' }>;
+type RumourMessage = Extract<Message, { kind: 'alive' | 'suspect' | 'gone' }>;
 
 interface Rumour {
   readonly id: HostId;
-  readonly message: Talk;
+  readonly message: RumourMessage;
   readonly bytes: number;
   told: number;
-  /** Its level is a ring through a head that is no rumour itself. */
+  /** The neighbours in the circular list of rumours with the same send count. The list's head is a sentinel. */
   before: Rumour;
   after: Rumour;
 }
@@ -40,12 +40,13 @@ export function tellingsMax(hosts: number): number {
 }
 
 /**
- * What is passed on: at most one rumour for each host, the newest. Those told least come first, so that news overtakes
- * what is nearly done (SWIM, section 4.1). Told often enough, a rumour is forgotten: the host map repairs the rest.
+ * The queue of rumours to spread: the newest one for each host. The least often sent come first, so that news overtakes
+ * rumours that are nearly done (SWIM, section 4.1). A rumour is dropped after enough transmissions, and the host map
+ * repairs any gaps.
  */
 export class Rumours {
   private readonly byHost = new IdTable<Rumour>();
-  /** By the number of tellings; the rumours of each level in the order of coming there. */
+  /** The rumours by their number of transmissions, each list in order of arrival. */
   private readonly levels: (Rumour | undefined)[] = [];
   private readonly chosen: Rumour[] = [];
   private large = 0;
@@ -64,10 +65,10 @@ export class Rumours {
   }
 
   /**
-   * Replaces what is said of the host. `isMinor`: should this host be busy, telling it a few times is enough, since the
-   * host map brings it as well.
+   * Replaces the rumour about a host. A busy host sends an `isMinor` rumour only a few times, because the host map
+   * carries it too.
    */
-  add(id: HostId, message: Talk, hosts: number, isMinor: boolean): void {
+  add(id: HostId, message: RumourMessage, hosts: number, isMinor: boolean): void {
     this.drop(id);
     if (this.byHost.size >= RUMOURS_MAX) this.dropMostTold();
     const isBusy = isMinor && this.byHost.size >= BUSY_RUMOURS;
@@ -78,7 +79,7 @@ export class Rumours {
     this.append(rumour, told);
   }
 
-  /** Nobody is left to tell, and who comes later shall not hear what was true then. */
+  /** Drops all rumours when no member is left, so that hosts that join later do not receive stale ones. */
   clear(): void {
     this.byHost.clear();
     this.levels.length = 0;
@@ -91,8 +92,8 @@ export class Rumours {
   }
 
   /**
-   * Somebody else told it as well. While there is much to tell that ends a rumour early: those who hear it a third time
-   * lose interest (Demers et al. 1987, section 1.4), and the host map finds the few that were missed.
+   * Notes that a rumour was received again. A busy host drops it after the third time (Demers et al. 1987, section
+   * 1.4), and the host map reaches the few hosts that were missed.
    */
   heardAgain(id: HostId, hosts: number): void {
     if (this.byHost.size < BUSY_RUMOURS) return;
@@ -163,10 +164,10 @@ export class Rumours {
   }
 }
 
-/** What the head of a ring says, which nobody hears. */
-const NOTHING: Talk = { kind: 'suspect', id: 0, incarnation: 0, by: 0 };
+/** The placeholder message of a list's sentinel. It is never sent. */
+const NOTHING: RumourMessage = { kind: 'suspect', id: 0, incarnation: 0, by: 0 };
 
-function newRumour(id: HostId, message: Talk, bytes: number): Rumour {
+function newRumour(id: HostId, message: RumourMessage, bytes: number): Rumour {
   const rumour = { id, message, bytes, told: 0 } as Rumour;
   rumour.before = rumour;
   rumour.after = rumour;

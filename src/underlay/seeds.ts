@@ -16,7 +16,7 @@ export interface SeedTry {
 
 interface Seed {
   readonly address: Address;
-  /** Who answered a join at this address; 0 when nobody has. It may advertise itself otherwise. */
+  /** The id of the host that answered a join at this address, or 0. That host may advertise another address. */
   host: HostId;
   answeredMs: number;
   tries: number;
@@ -25,8 +25,8 @@ interface Seed {
 }
 
 /**
- * Where to look for the cluster. A seed is asked to take this host in for as long as it is not in the view, however
- * long that lasts: so hosts may start in any order, and clusters that share a seed find each other.
+ * Schedules joins to the seeds. A seed is asked for as long as it is not in the view, without a time limit, so hosts
+ * may start in any order and clusters that share a seed find each other.
  */
 export class Seeds {
   private readonly random: Random;
@@ -39,7 +39,7 @@ export class Seeds {
     this.timing = timing;
   }
 
-  /** Keeps what is known of seeds that stay. */
+  /** Replaces the list of seeds, and keeps the state of those that remain. */
   set(addresses: readonly Address[], own: Address, nowMs: number): void {
     const wanted = new Set(addresses.filter(address => address !== own).slice(0, SEEDS_MAX));
     for (const address of this.byAddress.keys()) if (!wanted.has(address)) this.byAddress.delete(address);
@@ -52,10 +52,11 @@ export class Seeds {
   }
 
   /**
-   * Seeds that are to be asked now. `hosts`: size of the view; `isInView`: whether a seed at that address, or that host, is in it.
+   * Returns the seeds to ask now. `hosts` is the size of the view, and `isInView` says whether a seed's address or host
+   * is in it.
    *
-   * A seed that comes back may know nobody, and is alone until it is asked. So pauses grow no further than all hosts together ask
-   * about once in the first of them, and this one as well with all its seeds.
+   * A restarted seed may know no other host, and stays alone until it is asked. So the back-off is capped at a value at
+   * which all hosts together ask it about once per `seedRetryMs`, and this host asks one of its seeds about as often.
    */
   due(nowMs: number, hosts: number, isInView: (address: Address, host: HostId) => boolean): SeedTry[] {
     const { seedRetryMs, seedRetryMaxMs } = this.timing;

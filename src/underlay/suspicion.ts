@@ -13,14 +13,14 @@ const MAX_FACTOR = 6;
 export const CONFIRMATIONS = 2;
 
 /**
- * A suspect is reminded each so many probe intervals, for the first accusation may have gone into a cut: more often in
- * small clusters, where few do so.
+ * The range of probe intervals between reminders to a suspect, whose first accusation may have been lost. Small
+ * clusters remind more often, because fewer hosts do it.
  */
 const REMIND_INTERVALS_MIN = 2;
 const REMIND_INTERVALS_MAX = 5;
 const HOSTS_PER_INTERVAL = 4;
 
-/** Hosts that remind a suspect the first time, in a cluster of any size; each time it is so many times more. */
+/** The expected number of hosts that send the first reminder. Each further round has REMINDERS_GROWTH times as many. */
 const REMINDERS = 16;
 const REMINDERS_GROWTH = 4;
 
@@ -55,7 +55,7 @@ export class Suspicion implements Timed {
   private remindedMs: number;
   private reminders = 0;
   private lastReminders = 0;
-  /** It was reminded, and whether it answered has not been looked at yet. */
+  /** A reminder was sent, and its answer has not been checked yet. */
   private isAsked = false;
   private readonly remindEachMs: number;
   private readonly minMs: number;
@@ -134,8 +134,8 @@ export class Suspicion implements Timed {
   }
 
   /**
-   * Of how many hosts this one is to remind the suspect now. A fresh suspicion is held by all, so some will do; one that
-   * goes on is perhaps held here only, by who missed the refutation.
+   * The number of hosts that should remind the suspect now. All hosts hold a fresh suspicion, so a few suffice. An old
+   * one may be held only by a host that missed the refutation.
    */
   get remindersWanted(): number {
     return REMINDERS * REMINDERS_GROWTH ** this.reminders;

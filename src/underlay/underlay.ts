@@ -17,28 +17,28 @@ import { Refusals } from './refusals.js';
 import { View } from './view.js';
 
 /**
- * Room `underlay`: which hosts there are, and how to speak to them. No registry, no leader, no quorum.
+ * Component `underlay`: cluster membership and the transport between hosts, without registry, leader or quorum.
  *
  * | file | abstraction |
  * | --- | --- |
- * | message.ts | what hosts say to each other: the message table stands there |
+ * | message.ts | the messages between hosts, with a table of them |
  * | transport.ts, codec.ts | `Transport`: bytes between addresses, by io/ or the simulator; packets to bytes and back |
- * | members.ts, view.ts | who is alive, suspect, gone; the rules of precedence; one event for each change |
- * | rumours.ts, gossip.ts | news, told a bounded number of times, in its own packets and in the space left in others |
+ * | members.ts, view.ts | which hosts are alive, suspect or gone; the rules of precedence; one event for each change |
+ * | rumours.ts, gossip.ts | rumours, sent a bounded number of times in their own packets and piggybacked on others |
  * | detector.ts, probe-list.ts, relays.ts, health.ts, suspicion.ts | SWIM's failure detector with Lifeguard |
- * | reception.ts, outbox.ts | packets taken apart, and put together by destination |
+ * | reception.ts, outbox.ts | dispatch of incoming packets; grouping of outgoing messages by destination |
  * | joins.ts, seeds.ts, healer.ts | how hosts come into the view, and back into it after a cut |
  * | host-map.ts | the replicated map that repairs what rumours missed |
- * | refusals.ts, leave.ts | who was turned away and why; the goodbye |
+ * | refusals.ts, leave.ts | refused senders and the reasons; graceful departure |
  *
  * `Underlay` is the machine: it takes packets, ticks and orders, and `ready()` returns what to send and to tell. It
  * never waits or throws, and has no clock of its own; one thread can run a thousand of them (test/sim).
  *
- * ## One truth
+ * ## The view
  *
  * The member table is the view. It is fed by rumours, probes, joins and the host map, all through the rules in
  * `view.ts`: for one host the higher incarnation wins; at equal incarnations alive < suspect < gone; among the gone
- * failed < replaced < left; evicted beats everything. So the order in which accounts arrive does not matter.
+ * failed < replaced < left; evicted beats everything. So the order in which reports arrive does not matter.
  *
  * ## Invariants
  *
@@ -67,7 +67,7 @@ import { View } from './view.js';
  *
  * - Lost hosts and seeds are looked for without a limit in time (there 24 h and 30 hosts, 30 min): a cut that lasts
  *   longer must heal as well. Cluster-wide the probes are a constant number a second.
- * - Acks of indirect probes go to the asker's own address (there to the asker's host at the target's port).
+ * - Acks of indirect probes go to the requester's own address (there to the requester's host at the target's port).
  * - Being suspected counts against the local health; a nack is expected from relays (Lifeguard, both in full). Missing
  *   nacks count once a probe: in half of a cluster half of the relays are cut off, and nobody is slow for that.
  * - The ping is sent again by both paths beside indirect probes: lost datagrams alone make nobody suspect.
@@ -89,9 +89,9 @@ export interface UnderlayOptions {
 }
 
 export interface UnderlayTiming {
-  /** One probe in each; the detection time is bounded by it (default 1,000). */
+  /** The interval between probes, which bounds the detection time (default 1,000). */
   readonly probeIntervalMs: number;
-  /** Direct answer expected within, before indirect probes go out (500). */
+  /** How long a probe waits for a direct answer before indirect probes go out (default 500). */
   readonly probeTimeoutMs: number;
   readonly gossipIntervalMs: number;
   readonly healIntervalMs: number;
@@ -131,7 +131,7 @@ export interface Send {
   readonly messages: readonly Message[];
 }
 
-/** What a turn has brought: plain data for the driver to obey. Taking it empties it. */
+/** The output of a turn, as plain data for the driver to process. Each output is returned only once. */
 export interface Ready {
   readonly sends: readonly Send[];
   readonly events: readonly HostEvent[];
@@ -162,15 +162,15 @@ export interface UnderlayMachine {
   setAgents(agents: readonly string[]): void;
   /** To a host of the view; false when it is not in the view. */
   send(to: HostId, path: Path, message: Extract<Message, { kind: 'payload' | 'crdt' }>): boolean;
-  /** An operator's word: the host is out until its process starts again. False when it is not in the view. */
+  /** Evicts a host on an operator's order, until its process restarts. Returns false if it is not in the view. */
   evict(id: HostId): boolean;
-  /** Says goodbye; `left()` is true once enough hosts have heard it or `leaveTimeout` has passed. */
+  /** Starts to leave. `left()` becomes true once the news has spread or the time-out of leave.ts has passed. */
   leave(): void;
   left(): boolean;
   hosts(): readonly HostView[];
   /** Local health multiplier of Lifeguard: 0 is healthy. */
   healthScore(): number;
-  /** What the doctor tells of: bounded lists. */
+  /** Returns the state of each seed. This list and the next two are bounded, and serve `cluster doctor`. */
   seedStates(): readonly SeedState[];
   refusals(): readonly Refusal[];
   lostHosts(): readonly { readonly record: HostRecord; readonly sinceMs: number }[];
@@ -207,13 +207,13 @@ export interface UnderlayCounters {
   rumoursHeard: number;
   joinsSent: number;
   joinsHeard: number;
-  /** Of the host map's anti-entropy: comparisons that found a difference, deltas sent again, messages that were none. */
+  /** The host map's anti-entropy: comparisons that found a difference, deltas sent again, and malformed messages. */
   mapRepairs: number;
   mapResends: number;
   mapMalformed: number;
 }
 
-/** Hosts that hear by stream what must not be lost with this one. */
+/** The number of hosts that receive this host's last message by stream. */
 const TOLD_DIRECTLY = 3;
 
 export class Underlay implements UnderlayMachine {
@@ -275,7 +275,7 @@ export class Underlay implements UnderlayMachine {
     const nowMs = this.awake();
     if (!this.view.isLeaving) {
       this.detector.tick(nowMs);
-      this.view.tendSuspicions(nowMs, this.onFailed, this.remind);
+      this.view.tickSuspicions(nowMs, this.onFailed, this.remind);
       this.joins.tick(nowMs);
     }
     this.gossip.tick(nowMs);
@@ -362,7 +362,7 @@ export class Underlay implements UnderlayMachine {
     return this.departure.hasLeft;
   }
 
-  /** By the path that arrives, for what must not be lost with this host. */
+  /** Sends a message to a few hosts by stream, because this host will not be there to repeat it. */
   private tellSome(message: Message): void {
     const { list } = this.view.members;
     const from = below(this.env.random, list.length);
@@ -372,7 +372,7 @@ export class Underlay implements UnderlayMachine {
     }
   }
 
-  // -- What is known ---------------------------------------------------------------------------------------
+  // -- Queries ---------------------------------------------------------------------------------------------
 
   hosts(): readonly HostView[] {
     const nowMs = this.env.clock.monotonicMs();
@@ -405,7 +405,7 @@ export class Underlay implements UnderlayMachine {
     return this.joins.healer.all();
   }
 
-  /** Entries of every list that is kept: none may grow without bound. */
+  /** Returns the size of every internal collection, so that tests can check that none grows without bound. */
   entries(): Readonly<Record<string, number>> {
     const { members, rumours, suspicions } = this.view;
     return {
@@ -428,7 +428,7 @@ export class Underlay implements UnderlayMachine {
 
   private readonly remind = (suspect: Member) => this.detector.remind(suspect);
 
-  /** The time now, after seeing to it that this host was awake until now. */
+  /** Returns the current time. If this host was stalled, it first abandons probes and postpones suspicions. */
   private awake(): number {
     const nowMs = this.env.clock.monotonicMs();
     const lateMs = nowMs - Math.min(this.detector.nextMs, this.view.suspicions.firstMs);
@@ -439,7 +439,7 @@ export class Underlay implements UnderlayMachine {
     return nowMs;
   }
 
-  /** Nothing is said any more. */
+  /** Whether this host has stopped sending, because it has left or was evicted. */
   private get isSilent(): boolean {
     return this.isEvicted || this.departure.hasLeft;
   }

@@ -11,8 +11,8 @@ import { CONFIRMATIONS, Suspicion } from './suspicion.js';
 import type { HostEvent, UnderlayCounters, UnderlayTiming } from './underlay.js';
 
 /**
- * What came of the word that a host is alive: `new` and `newer` changed the view, `known` was no news, `disbelieved`
- * needs a higher incarnation, `own` was about this host, `invalid` cannot be kept.
+ * The effect of a report that a host is alive: `new` and `newer` changed the view, `known` was no news, `disbelieved`
+ * needs a higher incarnation, `own` concerned this host, and `invalid` was rejected.
  */
 export type AliveOutcome = 'new' | 'newer' | 'known' | 'disbelieved' | 'own' | 'invalid';
 
@@ -22,10 +22,10 @@ const SUSPICIONS_MAX = 4_096;
 /** Less than the shortest time from the death of a host to its failure. */
 const HEARD_INTERVALS = 2.5;
 
-/** What the rest of the machine does about a change of the view. */
+/** The callbacks through which the rest of the machine reacts to a change of the view. */
 export interface ViewObserver {
   onAdded(member: Member): void;
-  /** By others; what this host finds out itself is no news to it. */
+  /** Called when another host starts a suspicion, but not when this host does. */
   onSuspectedByOthers(member: Member): void;
   onGone(record: HostRecord, reason: GoneReason): void;
   /** More is known about a host that was gone already. */
@@ -36,16 +36,16 @@ export interface ViewObserver {
 }
 
 /**
- * The rules by which accounts of hosts replace each other (SWIM, section 4.2), and what follows from a change: one
- * event, one rumour. For one host, the account with the higher incarnation wins, at the same incarnation alive <
- * suspect < gone; an eviction beats everything. So the order in which accounts arrive does not matter.
+ * Applies the precedence rules for reports about hosts (SWIM, section 4.2). Each change yields one event and one
+ * rumour. The higher incarnation wins; at the same incarnation alive < suspect < gone; and an eviction beats
+ * everything. So the order in which reports arrive does not matter.
  */
 export class View {
   readonly members = new Members();
   readonly rumours = new Rumours();
   readonly suspicions = new DeadlineHeap<Suspicion>();
   events: HostEvent[] = [];
-  /** A host that says goodbye does not contradict those who hold it as gone. */
+  /** A leaving host does not refute reports that it is gone. */
   isLeaving = false;
   private readonly own: OwnRecord;
   private readonly env: Env;
@@ -112,7 +112,7 @@ export class View {
     this.events.push({ kind: 'trusted', host: record });
   }
 
-  /** Two identities at one address: the earlier one has been restarted. False when that is the one in question. */
+  /** Resolves two identities at one address: the earlier one was restarted. Returns false if that is `record`. */
   private claimAddress(record: HostRecord): boolean {
     const own = this.own.record;
     if (record.address === own.address) {
@@ -151,7 +151,7 @@ export class View {
 
   // -- Suspect ---------------------------------------------------------------------------------------------
 
-  /** True when this host itself had to contradict. */
+  /** Applies a suspicion. Returns true if it concerned this host and was refuted. */
   suspect(id: HostId, incarnation: number, by: HostId): boolean {
     if (!isIncarnation(incarnation)) return false;
     if (id === this.own.id) return this.refute(incarnation);
@@ -219,7 +219,7 @@ export class View {
   }
 
   /** Suspicions whose time is up become failures; other suspects are due to be reminded. */
-  tendSuspicions(
+  tickSuspicions(
     nowMs: number,
     onFailed: (host: HostRecord) => void,
     remind: (suspect: Member) => void,
@@ -243,13 +243,13 @@ export class View {
     }
   }
 
-  /** True for about so many of all hosts that are well. */
+  /** Returns true at random, for about `wanted` of all healthy hosts. */
   private isAmong(wanted: number): boolean {
     const healthy = this.members.size - this.suspicions.size + 1;
     return healthy <= wanted || below(this.env.random, healthy) < wanted;
   }
 
-  /** This host did not run for a while: nobody else is to blame for what it did not hear. */
+  /** Postpones all suspicions after this host was stalled, because it could not have received refutations. */
   postpone(byMs: number): void {
     for (const suspicion of this.suspicions.all()) suspicion.postpone(byMs);
     this.suspicions.postpone(byMs);
@@ -258,8 +258,9 @@ export class View {
   // -- Gone ------------------------------------------------------------------------------------------------
 
   /**
-   * True when this host itself had to contradict. That a host failed is not taken on another's word while it is heard
-   * here: the word may come from behind a cut that has just ended. It is a suspicion then.
+   * Applies a report that a host is gone. Returns true if it concerned this host and was refuted. A failure reported by
+   * another host counts only as a suspicion while the host is still heard here, because the report may come from behind
+   * a partition that has just healed.
    */
   gone(id: HostId, incarnation: number, reason: GoneReason, by: HostId): boolean {
     if (!isIncarnation(incarnation)) return false;
@@ -288,7 +289,7 @@ export class View {
     return false;
   }
 
-  /** Whether it spoke to this host lately: more lately than a host that failed could have. */
+  /** Returns whether this host has heard from the member more recently than a failed host could have spoken. */
   isHeard(member: Member): boolean {
     const { link } = member;
     if (link === null) return false;

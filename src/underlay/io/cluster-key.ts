@@ -24,7 +24,7 @@ export interface ClusterKey {
 
 const WHOLE_KEY = /^[A-Za-z0-9+/]{43}=$/;
 
-/** Whether {@link clusterKey} takes it. */
+/** Returns whether {@link clusterKey} accepts the text. */
 export function isClusterKey(text: string): boolean {
   const key = text.trim();
   return WHOLE_KEY.test(key) || [...key].length >= PASS_PHRASE_MIN;

@@ -4,10 +4,10 @@ import type { Address } from '../message.js';
 import { formatAddress, parseAddress, plainIp } from './address.js';
 import type { NameCache } from './name-cache.js';
 
-/** What the kernel does not take at once; above that, datagrams are dropped. */
+/** The limit on bytes that wait for the kernel. Above it, datagrams are dropped. */
 const SEND_QUEUE_BYTES_MAX = 4_194_304;
 
-/** Asked of the kernel, which may give less: a thousand hosts may join through one seed at once. */
+/** The requested receive buffer; the kernel may grant less. A thousand hosts may join through one seed at once. */
 const RECEIVE_BUFFER_BYTES = 4_194_304;
 
 export interface DatagramSink {
@@ -93,7 +93,7 @@ export class Datagrams {
     });
   }
 
-  /** Later, so that nobody is told of a failure from within a call of its own. */
+  /** Reports a failure on the next tick, so that the sink is never called from within `send`. */
   private fail(to: Address): void {
     process.nextTick(() => {
       if (!this.isClosed) this.sink.unreachable(to);

@@ -15,29 +15,29 @@ import { openSockets, type SocketOptions, type SocketStats, type SocketTransport
 import type { StreamTls } from './stream-tls.js';
 
 /**
- * Runs the machine on the real network: opens and decodes what arrives, obeys `ready()` after each input, keeps one
- * timer for `nextDeadlineMs()`, and asks for the seeds' addresses. All of it on the main thread.
+ * Runs the underlay's state machine on the real network, on the main thread. The driver opens and decodes packets,
+ * processes `ready()` after each input, keeps one timer for `nextDeadlineMs()`, and resolves the seeds.
  *
- * What layers above do to the machine goes through `act`, so that its outcome is obeyed at once.
+ * Upper layers must change the machine through `act`, so that its output is processed at once.
  */
 export interface DriverOptions {
-  /** Its `address` is what other hosts use; `sockets` is what is bound here. */
+  /** The machine's `address` is the advertised one, and `sockets` holds the bound one. */
   readonly machine: UnderlayMachine;
   readonly env: Env;
   /** `cluster.env`. */
   readonly environment: string;
   readonly sockets: SocketOptions;
-  /** As `cluster.key` has them, the sealing one first; none: packets travel in the clear. */
+  /** The cluster keys, starting with the sealing key. Without keys, packets are unencrypted. */
   readonly keys: readonly string[];
-  /** As the operator wrote them (`resolve.ts`). */
+  /** The seeds as the operator wrote them (`resolve.ts`). */
   readonly seeds: readonly string[];
   /** Shared with the layers above, so that their stamps follow what was heard. */
   readonly clock?: HybridClock;
-  /** Goes with every packet, so that whoever knows of a host has heard a time. */
+  /** Cluster time. It travels with every packet, so a host that knows another has also received its time. */
   readonly time?: { tell(): TimeSample; hear(told: TimeSample): void };
 }
 
-/** May call `act`; what that brings is told after the call returns. */
+/** Receives the machine's output. It may call `act`, whose output is delivered after the callback returns. */
 export interface DriverSink {
   event(event: HostEvent): void;
   payload(from: HostId, channel: string, bytes: Uint8Array): void;
@@ -54,12 +54,12 @@ export interface DriverCounters {
   streamBytesIn: number;
   streamPacketsOut: number;
   streamBytesOut: number;
-  /** By reason: not opened by any key, taken before, clock too far off, no envelope of ours. */
+  /** Refused packets by reason: no key opens them, replayed, clock too far off, invalid envelope. */
   refusedKey: number;
   refusedReplay: number;
   refusedStale: number;
   refusedMalformed: number;
-  /** Opened, but no packet of this protocol. */
+  /** Packets that were opened but could not be decoded. */
   undecodable: number;
   unreachableDatagram: number;
   unreachableStream: number;
@@ -69,7 +69,7 @@ export interface DriverCounters {
   tooLarge: number;
 }
 
-/** Longest sleep, milliseconds: a machine without a deadline is looked at now and then. */
+/** The longest delay of the timer, which applies when the machine has no deadline. */
 const SLEEP_MAX_MS = 60_000;
 
 /** Rounds of callbacks that cause each other before the event loop has its turn. */
@@ -108,7 +108,7 @@ export class UnderlayDriver {
   private resolver: SeedResolver | undefined;
   private timer: NodeJS.Timeout | undefined;
   private armedMs = Number.POSITIVE_INFINITY;
-  private isObeying = false;
+  private isProcessing = false;
   private leaving: (() => void)[] = [];
   private state: 'new' | 'started' | 'closed' = 'new';
 
@@ -143,14 +143,14 @@ export class UnderlayDriver {
     this.act(machine => machine.tick());
   }
 
-  /** Does something to the machine and then what the machine wants of it. */
+  /** Runs an action on the machine and then processes the machine's output. */
   act<T>(action: (machine: UnderlayMachine) => T): T {
     const outcome = action(this.machine);
-    this.obey();
+    this.processReady();
     return outcome;
   }
 
-  /** Says goodbye; resolves when it was heard or took too long. To be closed afterwards. */
+  /** Announces that this host leaves. Resolves when that has spread or timed out. Call `close` afterwards. */
   async leave(): Promise<void> {
     if (this.state !== 'started') return;
     const left = new Promise<void>(resolve => this.leaving.push(resolve));
@@ -159,7 +159,7 @@ export class UnderlayDriver {
     await this.transport?.flush(FLUSH_MS);
   }
 
-  /** Silent from now on; resolves when the ports are free. */
+  /** Stops sending. Resolves when the ports are free. */
   async close(): Promise<void> {
     this.state = 'closed';
     clearTimeout(this.timer);
@@ -178,7 +178,7 @@ export class UnderlayDriver {
     this.seal.renew(keys);
   }
 
-  /** What the sockets hold and have counted; undefined before the start. */
+  /** Returns the gauges and counters of the sockets, or undefined before the start. */
   stats(): SocketStats | undefined {
     return this.transport?.stats();
   }
@@ -191,7 +191,7 @@ export class UnderlayDriver {
     return this.state === 'closed';
   }
 
-  /** False: nothing of ours. */
+  /** Handles a packet. Returns false if it is not a valid packet of this cluster. */
   private receive(bytes: Uint8Array, from: Address, path: Path): boolean {
     if (this.isClosed) return true;
     const { counters, machine } = this;
@@ -219,7 +219,7 @@ export class UnderlayDriver {
       if (packet.time !== undefined) this.options.time?.hear(packet.time);
     }
     machine.receive(packet, from, path);
-    this.obey();
+    this.processReady();
     return true;
   }
 
@@ -237,12 +237,12 @@ export class UnderlayDriver {
     if (path === 'datagram') this.counters.unreachableDatagram++;
     else this.counters.unreachableStream++;
     this.machine.unreachable(to, path);
-    this.obey();
+    this.processReady();
   }
 
-  private obey(): void {
-    if (this.isObeying || this.transport === undefined || this.isClosed) return;
-    this.isObeying = true;
+  private processReady(): void {
+    if (this.isProcessing || this.transport === undefined || this.isClosed) return;
+    this.isProcessing = true;
     let round = 0;
     try {
       for (; round < ROUNDS_MAX; round++) {
@@ -252,10 +252,10 @@ export class UnderlayDriver {
         this.tell(ready);
       }
     } finally {
-      this.isObeying = false;
+      this.isProcessing = false;
     }
     if (this.isClosed) return;
-    if (round === ROUNDS_MAX) setImmediate(() => this.obey());
+    if (round === ROUNDS_MAX) setImmediate(() => this.processReady());
     if (this.leaving.length > 0 && this.machine.left()) this.settleLeave();
     this.arm();
   }
@@ -287,7 +287,7 @@ export class UnderlayDriver {
     for (const resolve of leaving) resolve();
   }
 
-  /** Cuts what goes to one address into packets that fit, by the estimate. */
+  /** Splits the messages for one address into packets that fit, going by their estimated sizes. */
   private send({ to, path, messages }: Send): void {
     const bytesMax = path === 'datagram' ? DATAGRAM_BYTES_MAX : STREAM_PACKET_BYTES_MAX;
     let start = 0;

@@ -1,6 +1,6 @@
 import { lookup } from 'node:dns';
 
-/** How long an answer is taken for the truth; after that it is used once more while it is asked for anew. */
+/** How long an answer is fresh. After that it is still used while a new lookup runs. */
 export const NAME_FRESH_MS = 30_000;
 
 /** How long a name that does not resolve is not asked for again. */
@@ -12,13 +12,13 @@ export const NAMES_MAX = 4_096;
 /** Lookups under way at a time: they occupy the few threads that files and cryptography share with them. */
 const LOOKUPS_MAX = 4;
 
-/** Who waits for one name. */
+/** The limit on callbacks that wait for one name. */
 const WAITING_MAX = 256;
 
 interface Name {
   ip: string | undefined;
   untilMs: number;
-  /** Those to be told; undefined while nothing is under way. */
+  /** The callbacks that wait for the running lookup, or undefined if none is running. */
   waiting: ((ip: string | undefined) => void)[] | undefined;
 }
 
@@ -41,7 +41,7 @@ export class NameCache {
     return this.names.size;
   }
 
-  /** Calls back at once when the answer is known. Undefined: unknown, or too many names are asked for. */
+  /** Looks up a name, and calls back at once if it is cached. The result is undefined on failure or overload. */
   find(host: string, nowMs: number, done: (ip: string | undefined) => void): void {
     const name = this.entry(host);
     if (name === undefined) return done(undefined);

@@ -1,4 +1,4 @@
-/** Packets of one sender that may overtake each other by; older ones are taken for replays. A multiple of 32. */
+/** How far one sender's packets may be reordered, a multiple of 32. Older packets count as replays. */
 export const REPLAY_WINDOW_PACKETS = 2_048;
 
 /** Senders remembered; the one unheard for longest is forgotten first. */
@@ -17,9 +17,9 @@ interface Sender {
 }
 
 /**
- * Which packets have been taken: a bitmap for each sender that slides with the highest counter seen (RFC 4303,
- * section 3.4.3). At most 2.1 MB of bitmaps (8,192 senders of 260 bytes). Only authentic packets make entries, so
- * that who has no key can neither fill nor move anything.
+ * Detects replays with a bitmap per sender that slides with the highest counter seen (RFC 4303, section 3.4.3). The
+ * bitmaps take at most 2.1 MB (8,192 senders of 260 bytes). Only authentic packets create entries, so an attacker
+ * without the key can neither fill the table nor move a window.
  */
 export class ReplayWindow {
   private readonly senders = new Map<string, Sender>();

@@ -21,7 +21,7 @@ import { formatAddress, parseAddress, plainIp } from './address.js';
 
 const DEFAULT_PORT = 4_800;
 
-/** Between two rounds of lookups, and between two while some name does not resolve. */
+/** The interval between lookups, and the shorter one that applies while some name does not resolve. */
 const RESOLVE_INTERVAL_MS = 30_000;
 export const RESOLVE_RETRY_MS = 5_000;
 
@@ -31,7 +31,7 @@ const ADDRESSES_PER_SEED_MAX = 256;
 const LOG_INTERVAL_MS = 60_000;
 const SRV_TARGETS_MAX = 64;
 
-/** What became of one seed, for the doctor. */
+/** The result of resolving one seed, for `cluster doctor`. */
 export interface SeedResolution {
   readonly seed: string;
   readonly addresses: readonly Address[];
@@ -76,7 +76,7 @@ export class SeedResolver {
     }));
   }
 
-  /** Tells the addresses that need no lookup before it returns, the others as they are known. */
+  /** Reports literal addresses before it returns, and the others as they resolve. */
   start(): void {
     this.tell();
     if (this.seeds.some(isName)) void this.round();
@@ -153,7 +153,7 @@ export class SeedResolver {
   }
 }
 
-/** Whether a seed is written as it has to be. */
+/** Returns whether a seed has valid syntax. */
 export function isSeed(text: string): boolean {
   if (text.startsWith('_')) return /^_[^.\s:]+\._(?:udp|tcp)\.[^\s:]+$/.test(text);
   return parseAddress(withPort(text)) !== undefined;

@@ -33,7 +33,7 @@ import { ReplayWindow } from './replay-window.js';
  * all [B, A], then all [B], running or restarted: at each moment everybody opens what everybody seals.
  */
 
-/** Clocks may differ by so much, and a recording is of use for so long, on a host that started meanwhile. */
+/** The accepted clock skew. It is also how long a recorded packet can be replayed to a newly started host. */
 export const FRESH_MS = 600_000;
 
 export const CLUSTER_KEYS_MAX = 2;
@@ -76,14 +76,14 @@ export class Seal {
     this.counters = { datagram: freshCounter(), stream: freshCounter() };
   }
 
-  /** Other keys from now on, where there were some. Throws SHOAL_CLUSTER_KEY, and keeps those that it had. */
+  /** Replaces the keys of a seal that has some. On invalid keys it throws SHOAL_CLUSTER_KEY and keeps the old ones. */
   renew(keys: readonly string[]): void {
     assert(this.keys.length > 0, 'keys are renewed where there are some');
     assert(keys.length > 0 && keys.length <= CLUSTER_KEYS_MAX, 'one cluster key or two');
     this.keys = keys.map(clusterKey);
   }
 
-  /** What an envelope adds to a packet. */
+  /** The number of bytes that the envelope adds to a packet. */
   get overheadBytes(): number {
     return this.keys.length === 0 ? CLEAR_OVERHEAD_BYTES : SEALED_OVERHEAD_BYTES;
   }
@@ -93,7 +93,7 @@ export class Seal {
     return this.window.size;
   }
 
-  /** Fresh bytes. */
+  /** Wraps a packet in its envelope, in a new buffer. */
   seal(packet: Uint8Array, path: Path, wallMs: number): Uint8Array {
     const key = this.keys[0];
     if (key === undefined) return clear(packet);
@@ -113,7 +113,7 @@ export class Seal {
     return sealed;
   }
 
-  /** The packet may share memory with `bytes`. Never throws. */
+  /** Verifies and unwraps a packet. The result may share memory with `bytes`. Never throws. */
   open(bytes: Uint8Array, wallMs: number): Opened {
     const sealed = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
     if (sealed[0] === CLEAR) {

@@ -28,17 +28,17 @@ import { type StreamTls, streamSecurity } from './stream-tls.js';
 export interface SocketOptions {
   /** Bound by UDP and TCP. `::` is IPv6 and IPv4; a name is looked up once. */
   readonly host: string;
-  /** 0: any that is free. */
+  /** The port to bind. 0 selects any free port. */
   readonly port: number;
   readonly tls?: StreamTls;
 }
 
 export interface SocketSink extends TransportSink {
-  /** False: nothing of ours; a stream that it came by is closed. */
+  /** Returns false for an invalid packet, which closes the stream that carried it. */
   packet(bytes: Uint8Array, from: Address, path: Path): boolean;
 }
 
-/** Since the start, and gauges of now. */
+/** Counters since the start, and gauges, whose names end in `Now`. */
 export interface SocketStats {
   readonly tooLarge: number;
   readonly datagramErrors: number;
@@ -56,9 +56,9 @@ export interface SocketStats {
 }
 
 const SWEEP_MS = 1_000;
-const FLUSH_LOOK_MS = 5;
+const FLUSH_POLL_MS = 5;
 
-/** A random port that TCP has may be taken for UDP. */
+/** A random port that is free for TCP may be in use for UDP, so several are tried. */
 const PORT_TRIES = 10;
 
 /**
@@ -163,7 +163,7 @@ export class SocketTransport implements Transport {
   /** Resolves when all stream packets are acknowledged, or after `timeoutMs`. */
   async flush(timeoutMs: number): Promise<void> {
     const deadlineMs = performance.now() + timeoutMs;
-    while (this.pool.bytes > 0 && performance.now() < deadlineMs) await sleep(FLUSH_LOOK_MS);
+    while (this.pool.bytes > 0 && performance.now() < deadlineMs) await sleep(FLUSH_POLL_MS);
   }
 
   async close(): Promise<void> {

@@ -5,10 +5,10 @@ import type { Address } from '../message.js';
 import { FRAME_HEADER_BYTES } from './frame-reader.js';
 import type { StreamSecurity } from './stream-tls.js';
 
-/** What waits or is under way to one address; above that, packets are dropped and told. */
+/** The limit on unacknowledged bytes for one address. Above it, packets are dropped and reported as unreachable. */
 export const LINK_BYTES_MAX = 4_194_304;
 
-/** Name looked up, connected, and TLS agreed within. */
+/** The time-out for the name lookup, the connection and the TLS handshake together. */
 export const CONNECT_TIMEOUT_MS = 5_000;
 
 /** No progress for so long with packets under way: the path is cut, or the peer is stopped. */
@@ -17,7 +17,7 @@ export const ACK_TIMEOUT_MS = 10_000;
 /** Closed after so long without a packet. */
 export const LINK_IDLE_MS = 15_000;
 
-/** How far a peer has taken what it got: the number of frames, modulo 2^32, big-endian. */
+/** The size of an acknowledgement: the number of frames received, modulo 2^32, big-endian. */
 export const ACK_BYTES = 4;
 
 /** Told of what happens to a link. */
@@ -61,7 +61,7 @@ export class StreamLink {
     return this.pendingBytes === 0;
   }
 
-  /** False: no room. */
+  /** Queues a packet. Returns false if the link is full or closed. */
   send(bytes: Uint8Array, nowMs: number): boolean {
     const size = FRAME_HEADER_BYTES + bytes.length;
     if (this.isClosed || this.pendingBytes + size > LINK_BYTES_MAX) return false;
@@ -74,7 +74,7 @@ export class StreamLink {
     return true;
   }
 
-  /** The name is looked up. */
+  /** Connects once the name has been resolved. `ip` is undefined if the lookup failed. */
   open(ip: string | undefined, port: number): void {
     if (this.isClosed) return;
     if (ip === undefined) return this.close();
@@ -105,10 +105,10 @@ export class StreamLink {
     for (const bytes of frames) this.write(bytes);
   }
 
-  /** Closes what is stuck or idle. */
+  /** Closes the link if it is stuck or idle. */
   sweep(nowMs: number): void {
-    const patienceMs = this.isOpen ? ACK_TIMEOUT_MS : CONNECT_TIMEOUT_MS;
-    if (!this.isIdle && nowMs - this.progressMs > patienceMs) this.close();
+    const timeoutMs = this.isOpen ? ACK_TIMEOUT_MS : CONNECT_TIMEOUT_MS;
+    if (!this.isIdle && nowMs - this.progressMs > timeoutMs) this.close();
     else if (this.isIdle && nowMs - this.usedMs > LINK_IDLE_MS) this.close();
   }
 
@@ -148,7 +148,7 @@ export class StreamLink {
     this.partial = Buffer.from(bytes.subarray(end));
   }
 
-  /** False: more than was sent. */
+  /** Applies an acknowledgement. Returns false if it covers more frames than were sent. */
   private acknowledge(count: number): boolean {
     const more = (count - this.acks) >>> 0;
     if (more > this.sizes.length - this.sizesStart) return false;

@@ -6,10 +6,10 @@ import type { NameCache } from './name-cache.js';
 import { type LinkOwner, StreamLink } from './stream-link.js';
 import type { StreamSecurity } from './stream-tls.js';
 
-/** Outgoing connections at a time; above that, the idle one that was used earliest makes room. */
+/** The limit on outgoing connections. At the limit, the least recently used idle one is closed. */
 const LINKS_MAX = 1_024;
 
-/** What waits or is under way to all addresses together. */
+/** The limit on unacknowledged bytes for all addresses together. */
 export const POOL_BYTES_MAX = 67_108_864;
 
 /** One outgoing connection for each address, made when it is needed. */
@@ -46,8 +46,8 @@ export class StreamPool implements LinkOwner {
   send(to: Address, bytes: Uint8Array): void {
     const nowMs = performance.now();
     const size = FRAME_HEADER_BYTES + bytes.length;
-    const hasRoom = this.pendingBytes + size <= POOL_BYTES_MAX;
-    const link = hasRoom ? (this.links.get(to) ?? this.link(to, nowMs)) : undefined;
+    const fits = this.pendingBytes + size <= POOL_BYTES_MAX;
+    const link = fits ? (this.links.get(to) ?? this.link(to, nowMs)) : undefined;
     if (link === undefined) return this.lose(to, 1);
     // Counted first: the link may fail at once.
     this.pendingBytes += size;
@@ -76,7 +76,7 @@ export class StreamPool implements LinkOwner {
 
   private lose(to: Address, packets: number): void {
     this.lost += packets;
-    // Later, so that nobody is told of a failure from within a call of its own.
+    // The failure is reported on the next tick, so that the sink is never called from within `send`.
     process.nextTick(() => {
       if (!this.isClosed) this.unreachable(to);
     });

@@ -6,10 +6,10 @@ import { FrameReader } from './frame-reader.js';
 import { ACK_BYTES } from './stream-link.js';
 import type { StreamSecurity } from './stream-tls.js';
 
-/** Incoming connections at a time; above that, the oldest one without a packet makes room, else none does. */
+/** The limit on incoming connections. At the limit, the oldest one without a packet is closed, or else the new one. */
 export const INBOUND_MAX = 2_048;
 
-/** TLS agreed and a first packet complete within, and every later packet from its first byte on. */
+/** The time-out for the TLS handshake and the first packet, and for each later packet from its first byte. */
 export const FRAME_TIMEOUT_MS = 10_000;
 
 /** Closed after so long without a packet; longer than senders keep an idle connection. */
@@ -25,7 +25,7 @@ const UNREAD_ACKS_BYTES_MAX = 65_536;
 const BACKLOG = 1_024;
 
 export interface StreamServerSink {
-  /** False: nothing of ours; the connection is closed. */
+  /** Returns false for an invalid packet, which closes the connection. */
   frame(bytes: Buffer, from: string): boolean;
 }
 
@@ -33,7 +33,7 @@ export interface StreamServerCounters {
   accepted: number;
   /** Turned away or closed to make room. */
   crowdedOut: number;
-  /** Too slow, or too long a frame, or no packet of ours. */
+  /** Connections closed for a time-out, an oversized frame or an invalid packet. */
   dropped: number;
   tlsFailed: number;
 }
@@ -123,7 +123,7 @@ export class StreamServer {
 
   private accept(socket: Socket, isReady: boolean): void {
     const { remoteAddress, remotePort } = socket;
-    if (remoteAddress === undefined || (this.inbound.size >= INBOUND_MAX && !this.makeRoom())) {
+    if (remoteAddress === undefined || (this.inbound.size >= INBOUND_MAX && !this.evictSilent())) {
       this.counters.crowdedOut++;
       socket.destroy();
       return;
@@ -194,13 +194,13 @@ export class StreamServer {
     reader.pendingBytes = 0;
   }
 
-  private makeRoom(): boolean {
+  private evictSilent(): boolean {
     for (const [key, inbound] of this.inbound) {
       if (inbound.frames > 0) continue;
       this.counters.crowdedOut++;
       this.release(inbound);
       inbound.socket.destroy();
-      // Its 'close' comes later.
+      // The entry is removed now, because the socket's 'close' event comes later.
       this.inbound.delete(key);
       return true;
     }

@@ -34,9 +34,9 @@ const WS_HELD_TOTAL_BYTES = 256 * 1024 * 1024;
 export async function openListeners(
   config: Config,
   accept: Accept,
-  places: ConnectionSlots,
+  slots: ConnectionSlots,
   opened: readonly OpenListener[],
-  turnedAway: OnRejected,
+  onRejected: OnRejected,
 ): Promise<Listener[]> {
   const listeners: Listener[] = [];
   try {
@@ -62,7 +62,7 @@ async function open(
   config: Config,
   kind: ListenerKind,
   accept: Accept,
-  about: Pick<ListenerOptions, 'places' | 'turnedAway'>,
+  about: Pick<ListenerOptions, 'slots' | 'onRejected'>,
   shared: OpenListener | undefined,
 ): Promise<Listener> {
   const { limits } = config;

@@ -34,7 +34,7 @@ const GRACE_MS = 5_000;
 const ELSEWHERE_MAX = 32;
 
 /** Whether calls go there; the ports of those are worth a look. */
-export function isDeaf({ address, isDraining, isBroken, answer }: Peer): boolean {
+export function isUnreachable({ address, isDraining, isBroken, answer }: Peer): boolean {
   if (address === undefined || isDraining) return false;
   return answer === undefined ? isBroken : answer.kind !== 'ok';
 }

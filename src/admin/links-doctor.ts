@@ -27,7 +27,7 @@ export interface LateHost {
 }
 
 /** How this node stands with those that its threads speak with. */
-export interface Reaching {
+export interface LinkHealth {
   readonly links: readonly BrokenLink[];
   readonly laggards: readonly LateHost[];
 }

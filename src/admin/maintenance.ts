@@ -81,7 +81,7 @@ export class Maintenance {
     return this.shed !== undefined;
   }
 
-  obey(order: MaintenanceOrder, nowMs: number): void {
+  apply(order: MaintenanceOrder, nowMs: number): void {
     if (order.kind === 'look') return;
     this.credit = 0;
     this.lastMs = this.calmMs = nowMs;
@@ -141,7 +141,7 @@ export class Maintenance {
 }
 
 /** `count` clients, taken from threads in proportion to what they have. */
-export function dividedAmong(count: number, clients: readonly number[]): readonly number[] {
+export function distribute(count: number, clients: readonly number[]): readonly number[] {
   const total = clients.reduce((sum, has) => sum + has, 0);
   let before = 0;
   let given = 0;

@@ -19,7 +19,7 @@ import { formerFindings, lateFindings, linkFindings, type Reaching } from './lin
 import type { MemberRow, MembersReport } from './members.js';
 
 /** What one node knows. It sees its own links only: its neighbours may have other troubles, so ask them as well. */
-export interface Known extends Reaching {
+export interface LocalKnowledge extends LinkHealth {
   readonly report: MembersReport;
   readonly probeIntervalMs: number;
   readonly seeds: readonly SeedResolution[];

@@ -8,7 +8,7 @@ export interface MembersReport {
   /** The asked node. */
   readonly self: { readonly id: HostId; readonly name: string; readonly address: string };
   readonly env: string;
-  readonly standing: Standing;
+  readonly standing: MembershipStatus;
   /** When this was true, by the asked node's clock. */
   readonly atMs: number;
   /** The same number on all hosts that have the same hosts in their view. */
@@ -20,7 +20,7 @@ export interface MembersReport {
 }
 
 /** `left` and `evicted` last until the process starts again. */
-export type Standing = 'member' | 'left' | 'evicted';
+export type MembershipStatus = 'member' | 'left' | 'evicted';
 
 export interface MemberRow {
   readonly id: HostId;
@@ -69,7 +69,7 @@ export type Evicted =
   | { readonly kind: 'ambiguous'; readonly hosts: readonly HostName[] }
   | { readonly kind: 'unknown' }
   /** This node is in no cluster any more. */
-  | { readonly kind: 'out'; readonly standing: Standing };
+  | { readonly kind: 'out'; readonly standing: MembershipStatus };
 
 export interface HostName {
   readonly id: HostId;
@@ -84,7 +84,7 @@ export function membersReport(
   machine: UnderlayMachine,
   modules: Modules,
   env: string,
-  standing: Standing,
+  standing: MembershipStatus,
   atMs: number,
 ): MembersReport {
   const { self } = machine;
@@ -102,7 +102,7 @@ export function membersReport(
 }
 
 /** What the machine has of the others goes stale when this host is out of the cluster. */
-export function hostsInView(machine: UnderlayMachine, standing: Standing): readonly HostView[] {
+export function hostsInView(machine: UnderlayMachine, standing: MembershipStatus): readonly HostView[] {
   const all = machine.hosts();
   return standing === 'member' ? all : all.filter(({ record }) => record.id === machine.self.id);
 }

@@ -71,7 +71,7 @@ export class Places {
   // -- Where tenants are ---------------------------------------------------------------------------------------
 
   /** Reads what has changed, from the groups that answer. */
-  async look(): Promise<void> {
+  async refresh(): Promise<void> {
     await Promise.all([...this.read.keys()].map(group => this.lookAt(group)));
   }
 
@@ -106,7 +106,7 @@ export class Places {
   }
 
   async report(): Promise<PlacesReport> {
-    await this.look();
+    await this.refresh();
     const places = await Promise.all([...this.known.values()].map(place => this.withProgress(place)));
     places.sort((one, other) => (one.tenant < other.tenant ? -1 : 1));
     return { groups: this.groups, places };
@@ -138,7 +138,7 @@ export class Places {
 
   /** Has the tenant moved, by whoever calls {@link finishMoves}. Gives the reason, in words, if it is not. */
   async place(tenant: string, group: string): Promise<string | undefined> {
-    await this.look();
+    await this.refresh();
     const place = this.placeOf(tenant);
     if ((place.to ?? place.group) === group) return undefined;
     const refusal =
@@ -153,7 +153,7 @@ export class Places {
       return `${error.message}; "shoalmq traffic places" shows whether the move begins all the same`;
     }
     log.info({ tenant, from: groupWords(place.group), to: groupWords(group) }, 'a tenant is being moved');
-    await this.look();
+    await this.refresh();
     return undefined;
   }
 
@@ -195,7 +195,7 @@ export class Places {
           if (!(error instanceof MoveStalled)) throw error;
           log.info({ ...fields, why: error.message }, 'the move of a tenant is not finished yet');
         }
-        await this.look();
+        await this.refresh();
       }
   }
 

@@ -24,7 +24,7 @@ export interface KvSource {
   /** Stores of this node. */
   readonly ownStores: readonly number[];
   /** Services of which this node has ever seen a range with something in it. */
-  readonly begunServices: ReadonlySet<number>;
+  readonly bootstrappedServices: ReadonlySet<number>;
   /** For calls; undefined without a cluster. */
   readonly access: MapAccess | undefined;
   steer(store: number, order: Uint8Array): Promise<RpcResult<Uint8Array>>;
@@ -105,7 +105,7 @@ export function kvRoutes(kv: KvSource, clock: Asked['clock'], patience: Patience
 }
 
 /** The same of the stores of one group of tenants; '' is the default one. */
-export function within(group: string, routes: Routes): Routes {
+export function mountInGroup(group: string, routes: Routes): Routes {
   if (group === '') return routes;
   return new Map([...routes].map(([path, route]) => [path.replace(' ', ` /groups/${group}`), route]));
 }

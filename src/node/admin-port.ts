@@ -1,4 +1,4 @@
-import { PATIENCE } from '../admin/io/patience.js';
+import { TIMERS } from '../admin/io/patience.js';
 import { openAdminServer } from '../admin/io/server.js';
 import { announceUrl, renewToken } from '../admin/io/token.js';
 import { maintenanceRoutes } from '../admin/maintenance-routes.js';
@@ -6,7 +6,7 @@ import { clusterRoutes } from '../admin/members-routes.js';
 import { findingOfGroup, placeFindings } from '../admin/places-doctor.js';
 import { placeRoutes } from '../admin/places-routes.js';
 import { examineKv } from '../admin/ranges-probe.js';
-import { kvRoutes, within } from '../admin/ranges-routes.js';
+import { kvRoutes, mountInGroup } from '../admin/ranges-routes.js';
 import { serviceRoutes } from '../admin/services-routes.js';
 import type { Env } from '../base/env.js';
 import type { Scope } from '../base/scope.js';
@@ -29,12 +29,12 @@ export async function openAdmin(
 ): Promise<void> {
   const token = renewToken(dataDir);
   const all = [...groups.byName];
-  const kv = all.flatMap(([group, relay]) => [...within(group, kvRoutes(relay, clock, PATIENCE))]);
+  const kv = all.flatMap(([group, relay]) => [...mountInGroup(group, kvRoutes(relay, clock, TIMERS))]);
   const examine = async () => {
     const storeFindings = all.map(async ([group, relay]) =>
       (await examineKv(relay, clock)).map(finding => findingOfGroup(group, finding)),
     );
-    const placementFindings = PATIENCE.inTime(places.report(), PLACES_MS).then(report =>
+    const placementFindings = TIMERS.inTime(places.report(), PLACES_MS).then(report =>
       report === undefined ? [] : placeFindings(report, obstacleFor),
     );
     return (await Promise.all([...storeFindings, placementFindings])).flat();

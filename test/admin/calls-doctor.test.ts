@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { callFindings, elsewhere, isDeaf, type Peer, type Peers } from '../../src/admin/calls-doctor.js';
+import { callFindings, elsewhere, isUnreachable, type Peer, type Peers } from '../../src/admin/calls-doctor.js';
 import { peersOf } from '../../src/admin/io/peers.js';
 import type { Reached } from '../../src/admin/io/reach.js';
 import type { NodeReport } from '../../src/admin/node-service.js';
@@ -70,7 +70,7 @@ describe('a host that calls do not reach', () => {
       { severity: 'note', what: expect.stringContaining('no services') },
     ]);
     expect(findings(silent, { sinceMs: NOW_MS - 4_000 })).toEqual([]);
-    expect(isDeaf(silent)).toBe(false);
+    expect(isUnreachable(silent)).toBe(false);
   });
 });
 

@@ -35,7 +35,7 @@ class Nodes implements MaintenanceSource {
     if (this.old.has(host)) return rpcFailure('server-not-found', 'none');
     if (this.mute.has(host)) return rpcFailure('deadline', 'no answer within 1.5 s');
     const machine = this.machines[host - 1]!;
-    machine.obey(request.decode(request.encode({ host, order: wanted }))!.order, 0);
+    machine.apply(request.decode(request.encode({ host, order: wanted }))!.order, 0);
     const { phase, isForGood, isShedding } = machine;
     const figures = { takesClients: host !== this.keeper, clients: this.clients[host - 1]!, stores: [host] };
     const report = { phase, isForGood, isShedding, ...figures };

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { type Drain, dividedAmong, excesses, Maintenance, type Steps } from '../../src/admin/maintenance.js';
+import { type Drain, distribute, excesses, Maintenance, type Steps } from '../../src/admin/maintenance.js';
 
 const TICK_MS = 100;
 const DRAIN: Drain = { kind: 'drain', noticeMs: 1_000, clientsPerSecond: 50, isForGood: false };
@@ -30,7 +30,7 @@ class Node {
 describe('a node that is drained', () => {
   it('has its probe fail before clients go, at a rate, and gives up ranges when they have gone', () => {
     const node = new Node(100);
-    node.machine.obey(DRAIN, node.nowMs);
+    node.machine.apply(DRAIN, node.nowMs);
     expect(node.machine.phase).toBe('announced');
     expect(node.pass(900)).toEqual({ clients: 0, refusesNewcomers: false, stores: 'no' });
     expect(node.clients).toBe(100);
@@ -44,27 +44,27 @@ describe('a node that is drained', () => {
     node.isEmpty = true;
     node.pass(TICK_MS);
     expect(node.machine.phase).toBe('drained');
-    node.machine.obey({ kind: 'undrain' }, node.nowMs);
+    node.machine.apply({ kind: 'undrain' }, node.nowMs);
     expect(node.machine.isBusy).toBe(false);
     expect(node.pass(TICK_MS)).toEqual({ clients: 0, refusesNewcomers: false, stores: 'no' });
   });
 
   it('goes on where it was when it is told again, at the new rate', () => {
     const node = new Node(1_000);
-    node.machine.obey(DRAIN, node.nowMs);
+    node.machine.apply(DRAIN, node.nowMs);
     node.pass(2_000);
-    node.machine.obey({ ...DRAIN, clientsPerSecond: 10_000, isForGood: true }, node.nowMs);
+    node.machine.apply({ ...DRAIN, clientsPerSecond: 10_000, isForGood: true }, node.nowMs);
     expect(node.pass(300)).toMatchObject({ stores: 'for-good' });
   });
 
   it('is not drained yet when it is to go for good after all, and has votes', () => {
     const node = new Node(0);
     node.isEmpty = true;
-    node.machine.obey({ ...DRAIN, noticeMs: 0 }, node.nowMs);
+    node.machine.apply({ ...DRAIN, noticeMs: 0 }, node.nowMs);
     node.pass(1_000);
     expect(node.machine.phase).toBe('drained');
     node.isEmpty = false;
-    node.machine.obey({ ...DRAIN, isForGood: true }, node.nowMs);
+    node.machine.apply({ ...DRAIN, isForGood: true }, node.nowMs);
     expect(node.pass(1_000)).toMatchObject({ stores: 'for-good' });
     expect(node.machine.phase).toBe('ranges');
     node.isEmpty = true;
@@ -74,7 +74,7 @@ describe('a node that is drained', () => {
 
   it('does not make good for long what a busy main thread has missed', () => {
     const node = new Node(10_000);
-    node.machine.obey({ ...DRAIN, noticeMs: 0 }, node.nowMs);
+    node.machine.apply({ ...DRAIN, noticeMs: 0 }, node.nowMs);
     node.nowMs += 60_000;
     expect(node.pass(TICK_MS).clients).toBeLessThanOrEqual(50);
   });
@@ -86,7 +86,7 @@ describe('a node that has more clients than its share', () => {
   it('sends some away, again if they come back, and then lets it be', () => {
     const node = new Node(100);
     node.returning = 0.5;
-    node.machine.obey(shed, node.nowMs);
+    node.machine.apply(shed, node.nowMs);
     expect(node.pass(1_000).refusesNewcomers).toBe(false);
     expect(node.clients).toBeGreaterThanOrEqual(90);
     node.pass(6_000);
@@ -98,16 +98,16 @@ describe('a node that has more clients than its share', () => {
   it('gives up when they all come back', () => {
     const node = new Node(100);
     node.returning = 1;
-    node.machine.obey(shed, node.nowMs);
+    node.machine.apply(shed, node.nowMs);
     node.pass(12_000);
     expect(node.machine.isBusy).toBe(false);
   });
 });
 
 it('clients are taken from threads in proportion', () => {
-  expect(dividedAmong(10, [30, 10, 60])).toEqual([3, 1, 6]);
-  expect(dividedAmong(1, [1, 1, 1]).reduce((sum, share) => sum + share)).toBe(1);
-  expect(dividedAmong(0, [0, 0])).toEqual([0, 0]);
+  expect(distribute(10, [30, 10, 60])).toEqual([3, 1, 6]);
+  expect(distribute(1, [1, 1, 1]).reduce((sum, share) => sum + share)).toBe(1);
+  expect(distribute(0, [0, 0])).toEqual([0, 0]);
 });
 
 it('a share is that of all nodes, and a little more is nobody’s trouble', () => {

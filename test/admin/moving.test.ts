@@ -266,7 +266,7 @@ describe('a tenant that is moved', () => {
       const last = cluster.node();
       for (const _ of groups) {
         for (const group of groups) group.restart();
-        await last.look();
+        await last.refresh();
         await last.finishMoves();
       }
       const [place] = (await last.report()).places;

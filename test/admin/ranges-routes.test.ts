@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import type { Answer, Routes } from '../../src/admin/admin.js';
-import { PATIENCE } from '../../src/admin/io/patience.js';
+import { TIMERS } from '../../src/admin/io/patience.js';
 import type { RangesReport, StoresReport } from '../../src/admin/ranges.js';
 import { type BalancersReport, type KvSource, kvRoutes } from '../../src/admin/ranges-routes.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
@@ -15,7 +15,7 @@ class Operated implements KvSource {
   readonly world = new StoreManagers(4);
   readonly accounts: StoreStatuses;
   readonly access = undefined;
-  readonly begunServices = new Set<number>();
+  readonly bootstrappedServices = new Set<number>();
   /** Stores that do not answer. */
   readonly mute = new Set<number>();
   steered = 0;
@@ -72,7 +72,7 @@ beforeEach(() => {
   kv = new Operated();
   nowMs = 0;
   // Whoever waits for something to be seen looks at the clock each time.
-  routes = kvRoutes(kv, { monotonicMs: () => (nowMs += 1_000), wallMs: () => 5 }, PATIENCE);
+  routes = kvRoutes(kv, { monotonicMs: () => (nowMs += 1_000), wallMs: () => 5 }, TIMERS);
 });
 
 async function ask(route: string, body?: object): Promise<Answer> {

@@ -1,7 +1,7 @@
 import { createServer, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { Answer, Routes } from '../../src/admin/admin.js';
-import { knock } from '../../src/admin/io/peers.js';
+import { askOverNewConnection } from '../../src/admin/io/peers.js';
 import type { ServicesReport } from '../../src/admin/services.js';
 import { serviceRoutes } from '../../src/admin/services-routes.js';
 import type { Env } from '../../src/base/env.js';
@@ -83,13 +83,13 @@ describe('a report over a connection of its own', () => {
     const [server] = services.find(({ name }) => name === 'node')!.servers;
     const { address, id } = server!;
     const transport = new GrpcTransport();
-    expect(await knock(transport, Number(id), address)).toMatchObject({
+    expect(await askOverNewConnection(transport, Number(id), address)).toMatchObject({
       kind: 'ok',
       value: { name: 'alone', connections: 7, utilization: 0.5, health: 0 },
     });
-    expect(await knock(transport, 1, address)).toMatchObject({ kind: expect.not.stringMatching(/^ok$/) });
+    expect(await askOverNewConnection(transport, 1, address)).toMatchObject({ kind: expect.not.stringMatching(/^ok$/) });
     const closed = `127.0.0.1:${await freePort()}`;
-    expect(await knock(transport, Number(id), closed)).toMatchObject({ kind: 'unavailable' });
+    expect(await askOverNewConnection(transport, Number(id), closed)).toMatchObject({ kind: 'unavailable' });
   });
 
   it('does not wait for who never answers', async () => {
@@ -98,7 +98,7 @@ describe('a report over a connection of its own', () => {
     await new Promise<void>(resolve => mute.listen(0, '127.0.0.1', resolve));
     const { port } = mute.address() as { port: number };
     const beganMs = performance.now();
-    const result = await knock(new GrpcTransport(), 1, `127.0.0.1:${port}`);
+    const result = await askOverNewConnection(new GrpcTransport(), 1, `127.0.0.1:${port}`);
     expect(result.kind).toBe('deadline');
     expect(performance.now() - beganMs).toBeLessThan(4_000);
     for (const socket of sockets) socket.destroy();

@@ -7,7 +7,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { findAdmin } from '../../src/admin/io/client.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { checkBackup, readBackup } from '../../src/cli/state/backup-file.js';
-import { bring } from '../../src/cli/state/cluster-state.js';
+import { importRecords } from '../../src/cli/state/cluster-state.js';
 import { loadConfig } from '../../src/config/config.js';
 import { RECORD, type StateRecord } from '../../src/contract/state.js';
 import { settings, unpack } from '../cluster/stored/data.js';
@@ -212,7 +212,7 @@ describe('a backup', () => {
         yield record;
       }
     }
-    await bring(portOf(second), head.source, part(), counts, expect.unreachable);
+    await importRecords(portOf(second), head.source, part(), counts, expect.unreachable);
     await timed(second, 'restore of the other half', () => order(second, 'restore', one));
     await order(second, 'backup', other);
     const [was, is] = [await listing(one), await listing(other)];

@@ -23,7 +23,7 @@ export async function askReports(
 }
 
 /** The same of one, over a connection of its own: what is known of the one that calls take may be some seconds old. */
-export function knock(
+export function askOverNewConnection(
   transport: RpcTransport,
   host: HostId,
   address: Address,

@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import { parseAddress } from '../../underlay/io/address.js';
 import type { Address } from '../../underlay/message.js';
-import type { Known } from '../members-doctor.js';
+import type { LocalKnowledge } from '../members-doctor.js';
 
 /** What came of a TCP connection to an address: open, nobody listens, no answer in time, no way or no such name. */
 export type Reached = 'open' | 'refused' | 'silent' | 'no-way';
@@ -11,7 +11,7 @@ const AT_ONCE_MAX = 16;
 const CONNECT_TIMEOUT_MS = 1_500;
 
 /** The addresses that tell most, those that look ill first; bounded. */
-export function worthReaching({ report, seedStates }: Pick<Known, 'report' | 'seedStates'>): Address[] {
+export function worthReaching({ report, seedStates }: Pick<LocalKnowledge, 'report' | 'seedStates'>): Address[] {
   const ill = report.members.filter(({ isSelf, state, oneWay, roundTripMs }) => {
     return !isSelf && (state === 'suspect' || oneWay || roundTripMs === null);
   });

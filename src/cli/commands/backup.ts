@@ -82,7 +82,7 @@ async function restore(file: string, port: AdminPort): Promise<void> {
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = tellProgress(counts);
   try {
-    await bring(port, found.head.source, readBackup(file), counts, complain);
+    await importRecords(port, found.head.source, readBackup(file), counts, complain);
   } finally {
     clearInterval(progress);
   }

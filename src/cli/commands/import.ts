@@ -15,7 +15,7 @@ import { parsePasswords } from '../../plugin/credentials.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import type { Counts } from '../state/backup-file.js';
-import { bring } from '../state/cluster-state.js';
+import { importRecords } from '../state/cluster-state.js';
 import { tellProgress, wordsOf } from './backup.js';
 
 const FILE_BYTES_MAX = 256 * 1024 * 1024;

@@ -133,7 +133,7 @@ class Feed {
 export type Remark = (remark: string) => void;
 
 /** Brings records to the cluster; `counts` rises with them. Retained messages come first, then sessions, then the rest. */
-export async function bring(
+export async function importRecords(
   port: AdminPort,
   source: number,
   records: Iterable<StateRecord> | AsyncIterable<StateRecord>,

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { isDeaf, type Peers } from '../../admin/calls-doctor.js';
+import { isUnreachable, type Peers } from '../../admin/calls-doctor.js';
 import type { Finding } from '../../admin/finding.js';
-import { type Answers, askReports, knock, peersOf } from '../../admin/io/peers.js';
+import { type Answers, askReports, askOverNewConnection, peersOf } from '../../admin/io/peers.js';
 import { reach, worthReaching } from '../../admin/io/reach.js';
-import type { Reaching } from '../../admin/links-doctor.js';
+import type { LinkHealth } from '../../admin/links-doctor.js';
 import {
   type Evicted,
   type HostName,
@@ -11,11 +11,11 @@ import {
   type MembersReport,
   type Modules,
   membersReport,
-  type Standing,
+  type MembershipStatus,
   type WantedHost,
   withAnswers,
 } from '../../admin/members.js';
-import { diagnose, type Known } from '../../admin/members-doctor.js';
+import { diagnose, type LocalKnowledge } from '../../admin/members-doctor.js';
 import { FINDINGS_MAX, type NodeReport, nodeService, serverIdOf } from '../../admin/node-service.js';
 import { type ServicesReport, servicesReport } from '../../admin/services.js';
 import { changeTraffic, type TrafficChange, type TrafficReport, trafficReport } from '../../admin/traffic.js';
@@ -85,7 +85,7 @@ export interface ClusterOptions {
   readonly time: PersistentClock;
   readonly load: () => NodeLoad;
   readonly stores: ClusterStores;
-  readonly links: () => Reaching;
+  readonly links: () => LinkHealth;
   readonly modules: () => Modules;
   readonly parts: readonly ClusterPart[];
   /** Called when an operator has evicted this node, after its parts have been told. */
@@ -112,7 +112,7 @@ export class Cluster implements Closable {
   private readonly load: () => NodeLoad;
   private readonly stores: ClusterStores;
   private readonly parts: readonly ClusterPart[];
-  private readonly links: () => Reaching;
+  private readonly links: () => LinkHealth;
   private readonly modules: () => Modules;
   private readonly evicted: () => void;
   private readonly bootstrapGate: BootstrapGate;
@@ -122,7 +122,7 @@ export class Cluster implements Closable {
   private readonly files = new Scope();
   /** The cluster keys in use. */
   private keys: readonly string[];
-  private membership: Standing = 'member';
+  private membership: MembershipStatus = 'member';
   private services: RpcHost | undefined;
   private isStarted = false;
   private handingOver: Promise<void> | undefined;
@@ -319,7 +319,7 @@ export class Cluster implements Closable {
       this.collectReports(),
       reach(worthReaching(this.diagnosisInput())),
     ]);
-    const unresponsive = [...this.peers(asked)].filter(([, peer]) => isDeaf(peer)).slice(0, UNRESPONSIVE_MAX);
+    const unresponsive = [...this.peers(asked)].filter(([, peer]) => isUnreachable(peer)).slice(0, UNRESPONSIVE_MAX);
     // A call that failed as unavailable may not have dialed at all, so it is repeated on a new connection.
     const refused = unresponsive.filter(([, { answer }]) => answer?.kind === 'unavailable');
     const [ports, again] = await Promise.all([
@@ -334,7 +334,7 @@ export class Cluster implements Closable {
   }
 
   private async knock(host: HostId, address: Address): Promise<[HostId, RpcResult<NodeReport>]> {
-    return [host, await knock(this.services!.transport, host, address)];
+    return [host, await askOverNewConnection(this.services!.transport, host, address)];
   }
 
   async servicesReport(): Promise<ServicesReport> {
@@ -367,7 +367,7 @@ export class Cluster implements Closable {
     return this.membership === 'left' ? undefined : this.services?.rpc;
   }
 
-  private diagnosisInput(): Known {
+  private diagnosisInput(): LocalKnowledge {
     const { machine, driver } = this;
     return {
       report: this.view(),

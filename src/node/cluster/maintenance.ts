@@ -1,4 +1,4 @@
-import { dividedAmong, Maintenance, type MaintenanceOrder } from '../../admin/maintenance.js';
+import { distribute, Maintenance, type MaintenanceOrder } from '../../admin/maintenance.js';
 import type { MaintenanceSource, NodeName } from '../../admin/maintenance-routes.js';
 import { type MaintenanceReport, maintenanceService } from '../../admin/maintenance-service.js';
 import { serverIdOf } from '../../admin/node-service.js';
@@ -100,7 +100,7 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   private execute(order: MaintenanceOrder): MaintenanceReport {
     const { machine, env } = this;
     if (order.kind !== 'look') {
-      machine.obey(order, env.clock.monotonicMs());
+      machine.apply(order, env.clock.monotonicMs());
       env.log.info({ ...order }, `an operator's order: ${ORDER_DESCRIPTIONS[order.kind]}`);
       this.timer ??= setInterval(() => this.tick(), TICK_MS);
     }
@@ -118,7 +118,7 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     const steps = machine.tick({ nowMs, clients: sum(clients), isEmpty });
     if (machine.phase === 'drained' && before !== 'drained') env.log.info({}, 'this node is drained');
     // Sent on every tick, because a restarted thread has missed earlier messages.
-    const counts = dividedAmong(steps.clients, clients);
+    const counts = distribute(steps.clients, clients);
     for (const [at, thread] of this.threads().entries())
       thread.send({ kind: 'move', count: counts[at]!, isClosed: steps.refusesNewcomers, isForGood });
     if (steps.stores !== this.confirmed || (steps.stores !== 'no' && nowMs - this.sentMs >= STORES_EACH_MS))

@@ -51,11 +51,11 @@ export class TenantMover implements ClusterPart, Closable {
 
   /** Call it once the stores are open. Resolves when the placements of tenants are known. */
   async start(): Promise<void> {
-    const refreshing = this.places.look();
+    const refreshing = this.places.refresh();
     // Without groups there is only one store thread, so the start need not wait for the result.
     if (this.places.groups.length === 0) return;
     await refreshing;
-    void this.repeat(() => this.places.look());
+    void this.repeat(() => this.places.refresh());
     void this.repeat(() => this.move());
   }
 

@@ -1,5 +1,5 @@
-import type { Reaching } from '../../admin/links-doctor.js';
-import { fingerprint, hostsInView, type Standing } from '../../admin/members.js';
+import type { LinkHealth } from '../../admin/links-doctor.js';
+import { fingerprint, hostsInView, type MembershipStatus } from '../../admin/members.js';
 import type { UnderlayDriver } from '../../underlay/io/driver.js';
 import type { UnderlayMachine } from '../../underlay/underlay.js';
 import type { CollectedMetric, Sample } from './prometheus.js';
@@ -12,8 +12,8 @@ export interface ClusterSources {
   readonly machine: UnderlayMachine;
   readonly driver: UnderlayDriver;
   readonly events: EventCounts;
-  readonly membership: () => Standing;
-  readonly links: () => Reaching;
+  readonly membership: () => MembershipStatus;
+  readonly links: () => LinkHealth;
 }
 
 export type Values = readonly (readonly [labels: Readonly<Record<string, string>>, value: number])[];

@@ -1,4 +1,4 @@
-import { PATIENCE } from '../../admin/io/patience.js';
+import { TIMERS } from '../../admin/io/patience.js';
 import { RANGE_STATES, type RangeRow, rangesReport, STORE_STATES, storesReport } from '../../admin/ranges.js';
 import type { KvSource } from '../../admin/ranges-routes.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
@@ -102,7 +102,7 @@ function balancerMetric(
 }
 
 async function reportsOf(kv: KvMetricsSource, store: number): Promise<readonly BalancerReport[]> {
-  const result = await PATIENCE.inTime(kv.steer(store, BALANCERS_ORDER), REPORT_TIMEOUT_MS);
+  const result = await TIMERS.inTime(kv.steer(store, BALANCERS_ORDER), REPORT_TIMEOUT_MS);
   const answer = result?.kind === 'ok' ? decodeAnswer(result.value) : undefined;
   return answer?.kind === 'balancers' ? answer.balancers : [];
 }

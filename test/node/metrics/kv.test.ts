@@ -20,7 +20,7 @@ function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answe
   return kvMetrics({
     statuses,
     access: undefined,
-    begunServices: new Set<number>(),
+    bootstrappedServices: new Set<number>(),
     ownStores: [1, 2],
     dropped: { out: 3, in: 4 },
     steer: async store =>

@@ -1,4 +1,4 @@
-import { TIMERS } from '../admin/io/patience.js';
+import { TIMERS } from '../admin/io/timers.js';
 import { openAdminServer } from '../admin/io/server.js';
 import { announceUrl, renewToken } from '../admin/io/token.js';
 import { maintenanceRoutes } from '../admin/maintenance-routes.js';

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import type { Answer, Routes } from '../../src/admin/admin.js';
-import { TIMERS } from '../../src/admin/io/patience.js';
+import { TIMERS } from '../../src/admin/io/timers.js';
 import type { RangesReport, StoresReport } from '../../src/admin/ranges.js';
 import { type BalancersReport, type KvSource, kvRoutes } from '../../src/admin/ranges-routes.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
@@ -13,7 +13,7 @@ const RANGE = 40;
 /** Real stores and their managers, as main of some node sees them: whatever is ordered, time passes then. */
 class Operated implements KvSource {
   readonly world = new StoreManagers(4);
-  readonly accounts: StoreStatuses;
+  readonly statuses: StoreStatuses;
   readonly access = undefined;
   readonly bootstrappedServices = new Set<number>();
   /** Stores that do not answer. */
@@ -24,9 +24,9 @@ class Operated implements KvSource {
 
   constructor() {
     const { world } = this;
-    this.accounts = new StoreStatuses(world.cluster.env.clock);
-    for (const [key, bytes] of world.map) this.accounts.applyEntry(key, bytes);
-    world.listeners.push((key, bytes) => this.accounts.applyEntry(key, bytes));
+    this.statuses = new StoreStatuses(world.cluster.env.clock);
+    for (const [key, bytes] of world.map) this.statuses.applyEntry(key, bytes);
+    world.listeners.push((key, bytes) => this.statuses.applyEntry(key, bytes));
     world.cluster.found(RANGE, '', '\x7f', world.cluster.hosts.slice(0, 3));
     this.pass();
   }
@@ -43,9 +43,9 @@ class Operated implements KvSource {
   }
 
   look(): void {
-    const { world, accounts } = this;
+    const { world, statuses } = this;
     world.look();
-    accounts.setHosts(
+    statuses.setHosts(
       new Set(world.managers.flatMap((_, index) => (world.lost.has(index) ? [] : [100 + index]))),
     );
   }
@@ -228,7 +228,7 @@ describe('balancers and rules', () => {
     expect(balancers.filter(({ running }) => !running).map(({ name }) => name)).toEqual(['split', 'merge']);
     await ask('POST /kv/balancers', { name: 'split', running: true });
     await ask('POST /kv/balancers', { name: 'merge', running: true });
-    expect(kv.accounts.overrides).toMatchObject({ changes: {}, stopped: [] });
+    expect(kv.statuses.overrides).toMatchObject({ changes: {}, stopped: [] });
   });
 
   it('are changed together or not at all, and told by what differs', async () => {
@@ -246,7 +246,7 @@ describe('balancers and rules', () => {
     ]);
     expect(await refusal('POST /kv/rules', { set: [1] })).toEqual([400, expect.any(String)]);
     await ask('POST /kv/rules', { set: { voters: 5, settleMs: 5000, learners: DEFAULT_RULES.learners } });
-    expect(kv.accounts.overrides.changes).toEqual({ voters: 5, settleMs: 5000 });
+    expect(kv.statuses.overrides.changes).toEqual({ voters: 5, settleMs: 5000 });
     await ask('POST /kv/rules', { unset: ['settleMs'], set: { deadAfterMs: 9000 } });
     expect(kv.world.managers[3]!.statuses.overrides.changes).toEqual({ voters: 5, deadAfterMs: 9000 });
     const { rules } = (await ask('GET /kv/rules')).body as {
@@ -254,7 +254,7 @@ describe('balancers and rules', () => {
     };
     expect(rules[0]).toEqual({ name: 'voters', value: 5, initial: 3 });
     await ask('POST /kv/rules', { unset: ['voters', 'deadAfterMs'] });
-    expect(kv.accounts.overrides).toMatchObject({ changes: {}, stopped: [] });
+    expect(kv.statuses.overrides).toMatchObject({ changes: {}, stopped: [] });
   });
 });
 

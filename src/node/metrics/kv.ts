@@ -1,4 +1,4 @@
-import { TIMERS } from '../../admin/io/patience.js';
+import { TIMERS } from '../../admin/io/timers.js';
 import { RANGE_STATES, type RangeRow, rangesReport, STORE_STATES, storesReport } from '../../admin/ranges.js';
 import type { KvSource } from '../../admin/ranges-routes.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Patience } from '../ranges-routes.js';
+import type { Timers } from '../ranges-routes.js';
 
-export const PATIENCE: Patience = {
+export const TIMERS: Timers = {
   sleep: ms => sleep(ms),
   async inTime(promise, timeoutMs) {
     const waiting = new AbortController();

@@ -1,36 +1,36 @@
 /**
- * What the services say to each other, as frames.
+ * Component `contract` defines the frames that the services exchange.
  *
- * A frame is `u8 op, u32 callId, body`. A request with callId 0 wants no answer; an answer repeats the
- * request's callId under op REPLY. Pushes are requests in the other direction. The frames of one pair of
- * threads arrive in the order in which they were sent; every promise below about order stands on that.
- * Order is what keeps promises cheap: an invalidation sent before a reply is seen before it, a mark sent after an
- * insertion is durable only if the insertion is, and nobody numbers frames for it.
+ * A frame is `u8 op, u32 callId, body`. A request with callId 0 wants no reply. A reply repeats the request's callId
+ * under the op REPLY. A push is a request in the opposite direction. Frames between two threads arrive in the order in
+ * which they were sent, and every ordering guarantee below relies on that. No sequence numbers are needed: an
+ * invalidation that is sent before a reply is seen before it, and a mark that is sent after an insertion is durable
+ * only if the insertion is.
  *
- * A request is answered once, or its sender is told that the peer died (`Call.onLost`); it then does not know whether
- * the request was carried out, and asks again only what is safe to do twice. Nothing here has a time-out of its own:
- * a peer is alive or replaced.
+ * Either a request is answered once, or its sender is told that the peer died (`Call.onLost`). The sender then cannot
+ * know whether the request was carried out, and retries only idempotent requests. No request has a time-out of its own,
+ * because a peer is either alive or replaced.
  *
- * All integers are little-endian, texts are UTF-8 with a u32 length before them (`base/bytes`).
- * The module holds layouts only; what they mean is implemented in routes/, inbox/, retain/, session-dict/ and mqtt/.
+ * All integers are little-endian, and a text is UTF-8 prefixed with its u32 length (base/bytes.ts). This component
+ * holds only layouts. routes/, inbox/, retain/, session-dict/ and mqtt/ implement their meaning.
  *
  * | op | from → to | request | reply |
  * | --- | --- | --- | --- |
- * | ROUTES_MATCH | mqtt → dist | tenant, topic | u8 STATUS, u32 n, n × Route, u32 h, h × HostRoute |
- * | ROUTES_ADD | mqtt → dist | tenant, u32 n, n × Route | u8 STATUS, u32 n, n × u8 result; sent once every shard of every node has dropped the cached topics that the filters match |
- * | ROUTES_REMOVE | mqtt → dist | tenant, u32 n, n × Route (its key counts) | u8 STATUS, u32 n, n × u8 result |
- * | ROUTES_INVALIDATE | dist → each mqtt | tenant, u32 n, n × filter | u8 STATUS |
- * | ROUTES_SYNCED | mqtt → dist | | |
- * | ROUTES_STORED | inbox → dist | u8 STORED_PART, Changes | |
- * | ROUTES_CONFIRM | mqtt → dist | | u8 STATUS |
+ * | ROUTES_MATCH | mqtt → match | tenant, topic | u8 STATUS, u32 n, n × Route, u32 h, h × HostRoute |
+ * | ROUTES_ADD | mqtt → match | tenant, u32 n, n × Route | u8 STATUS, u32 n, n × u8 result; sent once every shard of every node has dropped the cached topics that the filters match |
+ * | ROUTES_REMOVE | mqtt → match | tenant, u32 n, n × Route (only its key counts) | u8 STATUS, u32 n, n × u8 result |
+ * | ROUTES_INVALIDATE | match → each mqtt | tenant, u32 n, n × filter | u8 STATUS |
+ * | ROUTES_SYNCED | mqtt → match | | |
+ * | ROUTES_STORED | inbox → match | u8 STORED_PART, Changes | |
+ * | ROUTES_CONFIRM | mqtt → match | | u8 STATUS |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
- * | RETAIN_SET, RETAIN_LOOK | mqtt → retain | see contract/retain.ts | |
- * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or itself (node/threads/own-clients.ts) | see contract/session-dict.ts | |
+ * | RETAIN_SET, RETAIN_LOOKUP | mqtt → retain | see contract/retain.ts | |
+ * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or the mqtt thread itself | see contract/session-dict.ts | |
  * | SHARD_PUBLISH … | mqtt, main → mqtt | see contract/shard.ts | |
  * | KV_OPEN … | main ↔ stores | see contract/kv-relay.ts | |
  * | STORE_FRAME … | store ↔ store of another node | see contract/stores.ts | |
- * | PROXY_OPEN … | store of a node without a module ↔ store that serves it | see store-proxy.ts | |
- * | BACKEND_LOST | store → mqtt, dist | u8 module (MODULE in contract/hosts.ts) | mqtt: u8 STATUS |
+ * | PROXY_OPEN … | store of a node without a module ↔ store that serves it | see contract/store-proxy.ts | |
+ * | BACKEND_LOST | store → mqtt, match | u8 module (MODULE in contract/hosts.ts) | mqtt: u8 STATUS |
  */
 export const OP = {
   REPLY: 1,
@@ -39,11 +39,17 @@ export const OP = {
   ROUTES_ADD: 11,
   ROUTES_REMOVE: 12,
   ROUTES_INVALIDATE: 13,
-  /** mqtt → dist: all routes of this thread have been said. No reply. */
+  /** An mqtt thread tells the match thread that it has sent all its routes. There is no reply. */
   ROUTES_SYNCED: 14,
-  /** mqtt → dist: is what I know of topics still in force? Replied to as soon as it is. */
+  /**
+   * An mqtt thread asks the match thread whether its cached topics are still valid. The reply comes as soon as they
+   * are.
+   */
   ROUTES_CONFIRM: 15,
-  /** inbox → dist: what stored sessions subscribe to, see STORED_PART in routes.ts. No reply. */
+  /**
+   * The inbox tells a match thread which filters stored sessions subscribe to (STORED_PART in routes.ts). There is no
+   * reply.
+   */
   ROUTES_STORED: 16,
 
   INBOX_ATTACH: 20,
@@ -55,9 +61,9 @@ export const OP = {
   INBOX_ACKED: 26,
   INBOX_RECEIVED: 27,
   INBOX_RELEASED: 28,
-  /** inbox → owner shard: messages within the granted credit. */
+  /** The inbox pushes queued messages, within the granted credit, to the mqtt thread that owns the session. */
   INBOX_MESSAGES: 30,
-  /** inbox → any mqtt shard: a will is due. Replied to when it has been published. */
+  /** The inbox asks any mqtt thread to publish a will. The reply comes once the will has been published. */
   INBOX_WILL: 31,
 
   RETAIN_SET: 40,
@@ -65,21 +71,26 @@ export const OP = {
 
   DICT_CLAIM: 50,
   DICT_RELEASE: 51,
-  /** main → owner shard: another connection has claimed this client id. Replied to when the session is let go. */
+  /**
+   * Main tells an mqtt thread that another connection has claimed a client id. The reply comes once the session is
+   * released.
+   */
   DICT_KICK: 52,
 
-  /** mqtt → mqtt: a message for the subscribers of the receiving shard. Its reply, if wanted: OK or FULL. */
+  /** Carries a message to the subscribers of another mqtt thread. The optional reply is OK or FULL. */
   SHARD_PUBLISH: 60,
-  /** mqtt → mqtt: a message for one member of a shared group. Replied to with whether a member took it. */
+  /** Offers another mqtt thread a message for one member of a shared group. The reply says whether a member took it. */
   SHARD_SHARED: 61,
-  /** main → mqtt: publish this as the broker itself: tenant, Message. No reply. */
+  /**
+   * Main asks an mqtt thread to publish a message in the broker's name. The body is tenant, Message. There is no reply.
+   */
   SHARD_ANNOUNCE: 62,
-  /** mqtt → mqtt: as SHARD_PUBLISH, for QoS 0 that can go out in the bytes in which it came. */
+  /** A variant of SHARD_PUBLISH for QoS 0 packets that can be sent on in the bytes in which they arrived. */
   SHARD_PACKETS: 64,
-  /** mqtt → mqtt of another node: a message for the subscribers there, see contract/remote.ts. */
+  /** Carries a message to the subscribers on another node, between mqtt threads (contract/remote.ts). */
   HOST_PUBLISH: 63,
 
-  /** match → match of another node, see contract/interest.ts. */
+  /** The INTEREST frames pass between the match threads of different nodes (contract/interest.ts). */
   INTEREST_HELLO: 90,
   INTEREST_SET: 91,
   INTEREST_CHANGE: 92,
@@ -87,12 +98,14 @@ export const OP = {
   INTEREST_BEAT: 94,
   INTEREST_BEAT_ACK: 95,
 
-  /** store → store of another node, see contract/stores.ts. */
+  /** The STORE frames pass between the store threads of different nodes (contract/stores.ts). */
   STORE_FRAME: 100,
-  STORE_FENCE: 101,
-  STORE_FENCED: 102,
+  STORE_BARRIER: 101,
+  STORE_BARRIER_DONE: 102,
 
-  /** See store-proxy.ts. */
+  /**
+   * The PROXY frames pass between a node that lacks a module and the store that serves it (contract/store-proxy.ts).
+   */
   PROXY_OPEN: 110,
   PROXY_CLOSE: 111,
   PROXY_LOST: 112,
@@ -100,8 +113,8 @@ export const OP = {
   PROXY_ACK: 114,
   PROXY_STATE: 115,
   /**
-   * store → the other threads of its node: the store of another node, which served them, does so no more. What they asked
-   * of it is lost. What an mqtt thread has sent before its reply is thrown away.
+   * The store thread tells the other threads of its node that the remote store which served them is gone, and that
+   * their pending requests are lost. An mqtt thread's frames are discarded until it has replied.
    */
   BACKEND_LOST: 116,
 
@@ -118,22 +131,28 @@ export const OP = {
   KV_STATE: 80,
 } as const;
 
-/** First byte of every reply body. */
+/** The first byte of every reply body. */
 export const STATUS = {
   OK: 0,
-  /** The named thing (inbox, instance) does not exist (any more). */
+  /** The session or other object that the request names does not exist, or no longer exists. */
   GONE: 1,
-  /** A configured limit forbids it. */
+  /** A configured limit forbids the request. */
   LIMIT: 2,
-  /** The store could not make it durable (disk full, I/O error): nothing was done. */
+  /**
+   * The store could not make the change durable, for example because of a full disk or an I/O error. Nothing was
+   * changed.
+   */
   UNAVAILABLE: 3,
-  /** A persistent session among the receivers has no room in its queue; the others have the message. */
+  /** The queue of a persistent session among the receivers is full. The other receivers have the message. */
   FULL: 4,
-  /** No majority of those who keep it has answered for ten seconds: it is not known to be done. */
+  /** No majority of the replicas has answered for ten seconds, so the outcome is unknown. */
   NO_QUORUM: 5,
-  /** Of an offer to a shared group: whoever asked is to store it for the member that follows (contract/remote.ts). */
+  /**
+   * Answers an offer to a shared group: the sender must store the message for the member named next
+   * (contract/remote.ts).
+   */
   NAMED: 6,
 } as const;
 
-/** Behind UNAVAILABLE: the disk is full, so it is no use to ask again soon. */
+/** This byte may follow STATUS.UNAVAILABLE. It means that the disk is full, so an early retry is useless. */
 export const DISK_FULL = 1;

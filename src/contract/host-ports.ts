@@ -2,34 +2,36 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { MODULE, type StoreGroup } from './hosts.js';
 
 /**
- * What a node says of its worker threads to all others, as metadata of the agent `links`. Fields that a later release
- * adds stand at the end, where this one passes over them.
+ * Describes a node's worker threads to the other nodes, as metadata of the agent `links`. A later release adds its
+ * fields at the end, where this release ignores them.
  *
- * Layout, little-endian: u8 level, text address, u16 match port, u16 n, n × u16 mqtt port, u16 store port, u8
+ * Layout, little-endian: u8 frame version, text address, u16 match port, u16 n, n × u16 mqtt port, u16 store port, u8
  * modules, u8 g, g × (text group, u16 store port, u8 modules).
  */
 export interface HostPorts {
-  /** The highest version of frames that it reads and writes. */
+  /** The highest frame version that the node reads and writes. */
   readonly frameVersion: number;
-  /** A name or an IP address at which its threads listen. */
+  /** The host name or IP address at which the node's threads listen. */
   readonly address: string;
-  /** 0 while it has no match thread. */
+  /** The port of the match thread, or 0 while there is none. */
   readonly matchPort: number;
   readonly mqttPorts: readonly number[];
-  /** 0 while it has no store thread, or is of a release whose stores have no links. */
+  /** The port of the store thread. It is 0 while there is none, and for releases whose stores have no direct links. */
   readonly storePort: number;
-  /** Bits of MODULE. */
+  /** The node's modules, as bits of MODULE. */
   readonly modules: number;
   readonly groups: readonly StoreGroup[];
 }
 
-/** Nodes of releases that say nothing of it have all. */
-const UNSAID = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN | MODULE.API;
+/** A node of a release that does not announce its modules has all of them. */
+const DEFAULT_MODULES = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN | MODULE.API;
 
-/** Agents of the overlay that the nodes of a cluster are in: with their stores, and with the threads that have links. */
+/** The overlay agents that every cluster node joins: one for its stores, and one for its threads that have links. */
 export const NODE_AGENT = { STORES: 'kv', LINKS: 'links' } as const;
 
-/** A host of the first release, whose stores were in the cluster and whose threads were not. It announces no ports. */
+/**
+ * Returns true for a host of the first release, in which only stores were clustered. Such a host announces no ports.
+ */
 export function isWithoutLinks(agents: readonly string[]): boolean {
   return agents.includes(NODE_AGENT.STORES) && !agents.includes(NODE_AGENT.LINKS);
 }
@@ -42,12 +44,12 @@ export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {
 }
 
 export function readHostPorts(reader: ByteReader): HostPorts {
-  const level = reader.u8();
+  const frameVersion = reader.u8();
   const address = reader.text();
   const matchPort = reader.u16();
   const mqttPorts = Array.from({ length: reader.u16() }, () => reader.u16());
   const storePort = reader.remaining > 0 ? reader.u16() : 0;
-  const modules = reader.remaining > 0 ? reader.u8() : UNSAID;
+  const modules = reader.remaining > 0 ? reader.u8() : DEFAULT_MODULES;
   const groups = Array.from({ length: reader.remaining > 0 ? reader.u8() : 0 }, () => {
     return { name: reader.text(), port: reader.u16(), modules: reader.u8() };
   });

@@ -1,37 +1,40 @@
 /**
- * The other nodes, as a worker thread knows them. Main says the whole list in each thread's input and again, on its
- * control port, at each change. Types and numbers only.
+ * Describes the other nodes to a worker thread. Main passes the whole list in each thread's input, and sends it again
+ * over the thread's control port after every change.
  */
 
-/** One life of another node's process. */
+/** One incarnation of another node's process. */
 export interface RemoteHost {
-  /** Given by main of this node, from 1 upwards, never again. */
+  /** A number that this node's main thread assigns, counting from 1. It is never reused. */
   readonly number: number;
-  /** The underlay's id of that process. */
+  /** The underlay's id of the remote process. */
   readonly id: number;
   readonly name: string;
-  /** Where its threads listen for links: an IP address. */
+  /** The IP address at which the node's threads listen for links. */
   readonly address: string;
-  /** Port of its match thread; 0 while it has none. */
+  /** The port of the node's match thread, or 0 while it has none. */
   readonly matchPort: number;
-  /** Ports of its mqtt threads. A thread that starts again has another. */
+  /** The ports of the node's mqtt threads. A restarted thread has a new port. */
   readonly mqttPorts: readonly number[];
-  /** Port of its store thread; 0 while it has none. */
+  /** The port of the node's store thread, or 0 while it has none. */
   readonly storePort: number;
-  /** Bits of {@link MODULE}: what it is there for. */
+  /** The modules that the node runs, as bits of {@link MODULE}. */
   readonly modules: number;
-  /** Its store threads for groups of tenants (`storage.groups`). */
+  /** The node's store threads for groups of tenants (`storage.groups`). */
   readonly groups: readonly StoreGroup[];
-  /** The highest version of frames that it reads and writes; the lowest of those concerned is spoken. */
+  /**
+   * The highest frame version that the node reads and writes. A frame uses the lowest version among its sender and
+   * receivers.
+   */
   readonly frameVersion: number;
 }
 
-/** A store thread that is for the tenants of one group alone. */
+/** A store thread that serves only the tenants of one group. */
 export interface StoreGroup {
   readonly name: string;
-  /** 0 while it has none. */
+  /** The port of the store thread, or 0 while it is not running. */
   readonly port: number;
-  /** Bits of {@link MODULE}: what it keeps. */
+  /** The kinds of data that the store thread holds, as bits of {@link MODULE}. */
   readonly modules: number;
 }
 
@@ -39,33 +42,35 @@ export interface HostList {
   readonly kind: 'hosts';
   readonly self: { readonly id: number; readonly name: string };
   /**
-   * The highest number given so far. A number above it is one that this thread has not heard of yet, since a frame of
-   * another thread was faster; one up to it that is not listed is gone.
+   * The highest host number assigned so far. A higher number belongs to a host that this thread has not been told about
+   * yet, because another thread's frame arrived first. A number up to this one that is not listed belongs to a host
+   * that is gone.
    */
   readonly newest: number;
   readonly hosts: readonly RemoteHost[];
 }
 
-/** What a node does for the cluster, by `services.*`. */
+/** The roles that a node can have in the cluster, as configured by `services.*`. */
 export const MODULE = {
-  /** It serves clients: its threads ask who receives a topic. */
+  /** The node serves MQTT clients, so its threads need to know who receives a topic. */
   MQTT: 1,
-  /** Its store has the persistent sessions. */
+  /** The node's store holds the persistent sessions. */
   INBOX: 2,
-  /** Its store has the retained messages. */
+  /** The node's store holds the retained messages. */
   RETAIN: 4,
   API: 8,
-  /** Its store thread knows the frames of store-proxy.ts, which the first releases did not. */
+  /** The node's store thread understands the frames of store-proxy.ts, which the first releases did not. */
   STORE_PROXY: 16,
 } as const;
 
 /**
- * Threads of which a node has one each, as their links are known by; mqtt threads are known by their numbers, from 0. Main
- * knows the store threads of groups by the numbers below STORE; each of them knows those of its own group alone, as STORE.
+ * The link numbers of the threads that exist once per node; mqtt threads are numbered from 0. Main numbers the store
+ * threads of groups downwards from STORE. Each of those threads sees only the stores of its own group, under the number
+ * STORE.
  */
 export const SOLE_THREAD = { MATCH: -1, STORE: -2 } as const;
 
-/** The others as the store thread of that group has to know them. */
+/** Returns the host list as seen by the store thread of the group `name`. */
 export function forGroup(list: HostList, name: string): HostList {
   const kept = MODULE.INBOX | MODULE.RETAIN;
   const hosts = list.hosts.map(host => {
@@ -75,7 +80,7 @@ export function forGroup(list: HostList, name: string): HostList {
   return { ...list, hosts };
 }
 
-/** Which thread of a host takes the links of this one, `shard` as they are known by; 0 none. */
+/** Returns the remote port to which the local thread with the link number `shard` connects, or 0 if there is none. */
 export function portOf(remote: RemoteHost, shard: number): number {
   if (shard === SOLE_THREAD.STORE) return remote.storePort;
   if (shard === SOLE_THREAD.MATCH) return remote.matchPort;
@@ -85,31 +90,34 @@ export function portOf(remote: RemoteHost, shard: number): number {
 /**
  * The highest version of frames between nodes that this release reads and writes.
  *
- * | from | |
+ * | version | change |
  * | --- | --- |
- * | 2 | an answer to several messages for a shared group tells them apart (contract/remote.ts) |
+ * | 2 | the reply to several messages for a shared group has a status for each (contract/remote.ts) |
  * | 3 | wills have numbers, and an offer may ask for the name of a member (contract/remote.ts) |
  */
 export const FRAME_VERSION = 3;
 
 /**
- * Another node is a peer as a thread of one's own node is: HOST_PEER + its number. Mesh peers are below.
+ * The peer number of another node is HOST_PEER plus its host number. The threads of this node have lower peer numbers.
  *
- * Several mqtt threads of a node may have a link to the same thread here. What comes from them has the same number, and
- * the thread's own above {@link THREAD_STEP}, so that an answer finds the thread that asked.
+ * Several mqtt threads of a node may have links to the same local thread. Their peer numbers also contain the sending
+ * thread's number, in multiples of {@link THREAD_STEP}, so that a reply reaches the thread that made the request.
  */
 export const HOST_PEER = 0x1_0000;
 const THREAD_STEP = 0x100_0000;
 
-/** In a store thread, to which only others of its kind have links, peers from here on are threads of its guests. */
+/**
+ * In a store thread, which has links only to other store threads, peer numbers from here on are the threads of proxy
+ * frontends.
+ */
 export const FRONTEND_PEER = HOST_PEER + THREAD_STEP;
 
-/** The peer whose frames come from mqtt thread `shard` of the host with `number`, by the link that it opened. */
+/** Returns the peer number for frames that mqtt thread `shard` of host `number` sends over the link that it opened. */
 export function callerPeer(number: number, shard: number): number {
   return HOST_PEER + number + (shard + 1) * THREAD_STEP;
 }
 
-/** True for peers on other nodes. */
+/** Returns true for a peer on another node. */
 export function isRemote(peer: number): boolean {
   return peer >= HOST_PEER;
 }

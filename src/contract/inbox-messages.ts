@@ -4,19 +4,20 @@ import { INSERT_RESULT } from './inbox.js';
 import { Message, MessageHead, readMessage, writeMessage } from './message.js';
 
 /**
- * The frames of `inbox.ts` that carry messages and what becomes of them: INBOX_INSERT, INBOX_PULL, INBOX_MESSAGES,
- * INBOX_ACKED, INBOX_RECEIVED, INBOX_RELEASED. There are several to a message, so only addressees become objects: readers are
- * reused, and names are only decoded when they are asked for.
+ * Encodes the frames of inbox.ts that carry messages and their acknowledgements: INBOX_INSERT, INBOX_PULL,
+ * INBOX_MESSAGES, INBOX_ACKED, INBOX_RECEIVED and INBOX_RELEASED. Each message takes several of them, so they avoid
+ * allocation: only addressees become objects, readers are reused, and names are decoded on demand.
  *
- * A target's part behind its client id, followed by the Message, is what lies in a queue and what is pushed from there, so
- * the inbox copies bytes and knows nothing of them.
+ * A queue entry is a Target without its client id, followed by the Message. A push carries the same bytes, so the inbox
+ * copies them without decoding them.
  */
 
 // -- INBOX_INSERT ----------------------------------------------------------------------------------------------
 
 /**
- * All but whom it is for. `source`: 0 when no packet id is to be marked as received. `publisher`: the client that is not to
- * get it where it has said so; '' for none. `isForAll`: for all whose ordinary subscriptions match.
+ * Writes an INBOX_INSERT up to its addressees. `source` is the publisher's attachment, or 0 if no packet id is to be
+ * marked as received. `publisher` is the client id to which No Local applies, or ''. `isForAll` delivers the message to
+ * all sessions whose ordinary subscriptions match.
  */
 export function writeInsert(
   writer: ByteWriter,
@@ -31,16 +32,16 @@ export function writeInsert(
   writeMessage(writer.u8(isForAll ? 1 : 0), message);
 }
 
-/** Whom a message is for besides the ordinary subscribers. */
+/** A receiver of a message in addition to the ordinary subscribers. */
 export interface Addressee {
-  /** '': a stored member of the group, whom `draw` draws. */
+  /** The receiver's client id, or '' for a stored member of `group` that is chosen with the seed `draw`. */
   readonly clientId: string;
-  /** Key of the shared group for which it gets the message; '' for none. */
+  /** The key of the shared group through which the client gets the message, or '' if there is none. */
   readonly group: string;
   readonly draw: number;
   readonly qos: number;
   readonly retain: boolean;
-  /** Subscription identifiers, 255 at most. */
+  /** The subscription identifiers, of which there are at most 255. */
   readonly ids: readonly number[];
 }
 
@@ -51,12 +52,15 @@ export function addressee(some: Partial<Addressee>): Addressee {
   return { ...ANY, ...some };
 }
 
-/** It has no QoS before that. */
+/** Returns true if the group member has yet to be chosen. Until then the addressee has no client id and no QoS. */
 export function isToBeDrawn({ clientId, qos }: Addressee): boolean {
   return clientId === '' && qos === 0;
 }
 
-/** What follows {@link writeInsert}. `isFollowed`: more will be written behind it. */
+/**
+ * Writes the part of an INBOX_INSERT that follows {@link writeInsert}. Pass `isFollowed` if more fields will be
+ * appended.
+ */
 export function writeAddressees(
   writer: ByteWriter,
   all: readonly Addressee[],
@@ -86,7 +90,7 @@ export function readTarget(reader: ByteReader) {
   return { clientId, group: '', draw: 0, qos, retain, ids };
 }
 
-/** What stands in a queue before the message. */
+/** Writes the fields that precede the Message in a queue entry. */
 export function writeTargetPart(
   writer: ByteWriter,
   qos: number,
@@ -101,23 +105,23 @@ export function writeTargetPart(
   return writer;
 }
 
-/** Reads them in place, one frame after the other. */
+/** Reads INBOX_INSERT requests in place. One instance is reused for frame after frame. */
 export class InsertReader {
   source = 0;
   packetId = 0;
   isForAll = false;
   readonly message = new MessageHead();
-  /** Where the Message begins and ends. */
+  /** The offsets at which the Message begins and ends. */
   messageAt = 0;
   messageEnd = 0;
   addressees: readonly Addressee[] = NONE;
-  /** See contract/will.ts. */
+  /** The will number (contract/will.ts), or 0 if the message is not a will. */
   will = 0;
   private reader!: ByteReader;
   private tenantAt = 0;
   private publisherAt = 0;
 
-  /** Up to the end of the Message. */
+  /** Reads a request up to the end of its Message. */
   over(reader: ByteReader): this {
     this.reader = reader;
     this.tenantAt = reader.position;
@@ -149,7 +153,10 @@ export class InsertReader {
     return readUtf8(this.bytes, this.message.topicStart, this.message.topicEnd);
   }
 
-  /** Reads `addressees` and `will`. Requests of former releases end earlier; `isNew` false reads each as they do. */
+  /**
+   * Reads `addressees` and `will`. Requests from older releases end earlier; if `isNew` is false, the newer fields are
+   * ignored.
+   */
   readRest(isNew = true): this {
     const { reader } = this;
     this.addressees = NONE;
@@ -174,10 +181,10 @@ export class InsertReader {
 
 const EMPTY_COUNTS_BYTES = 8;
 
-/** Sessions that an answer names. */
+/** A reply names at most this many sessions that dropped a message. */
 const NAMED_MAX = 16;
 
-/** Writes the answer to INBOX_INSERT. */
+/** Writes the reply to INBOX_INSERT. */
 export class InsertOutcome {
   private writer!: ByteWriter;
   private at = 0;
@@ -193,7 +200,7 @@ export class InsertOutcome {
     return this;
   }
 
-  /** `result`: one of INSERT_RESULT. */
+  /** Counts the result for one session. `result` is one of INSERT_RESULT. */
   add(clientId: string, result: number): void {
     if (result === INSERT_RESULT.QUEUED || result === INSERT_RESULT.DROPPED_OLDEST) this.receivers++;
     if (result === INSERT_RESULT.QUEUED) return;
@@ -212,13 +219,13 @@ export class InsertOutcome {
   }
 }
 
-/** Behind the status. */
+/** The fields that follow the status in the reply to INBOX_INSERT. */
 export interface Inserted {
-  /** Sessions that have it. */
+  /** The number of sessions that queued the message. */
   readonly receivers: number;
-  /** Those that do not, or lost another for it. */
+  /** The number of sessions that did not queue the message, or dropped an older one for it. */
   readonly dropped: number;
-  /** The first of these. */
+  /** The first few of the sessions that `dropped` counts. */
   readonly named: readonly { readonly clientId: string; readonly result: number }[];
 }
 
@@ -250,7 +257,7 @@ function textAt(reader: ByteReader, at: number): string {
   return text;
 }
 
-/** Of what lies in a queue, all before the Message. */
+/** Skips the fields that precede the Message in a queue entry. */
 export function skipTarget(reader: ByteReader): void {
   reader.position += 2;
   const ids = reader.u8();
@@ -259,35 +266,35 @@ export function skipTarget(reader: ByteReader): void {
 
 // -- INBOX_MESSAGES --------------------------------------------------------------------------------------------
 
-/** Gives where the number of messages stands; it is 1. */
+/** Starts a push with a message count of 1, and returns the offset of the count. */
 export function writePush(writer: ByteWriter, attachment: number): number {
   writer.u53(attachment).u32(1);
   return writer.length - 4;
 }
 
-/** A push without messages: the connection does not have its session any more. */
+/** Writes a push without messages, which tells the connection that it has lost its session. */
 export function writeLost(writer: ByteWriter, attachment: number): void {
   writer.u53(attachment).u32(0);
 }
 
-/** One more message in a push that was written before. */
+/** Increments the message count at offset `at` of a push. */
 export function countPushed({ bytes }: ByteWriter, at: number): void {
   bytes.writeUInt32LE(bytes.readUInt32LE(at) + 1, at);
 }
 
-/** What lies in the queue follows. */
+/** Writes the sequence number of a pushed message. The caller appends the queue entry. */
 export function writeQueuedSeq(writer: ByteWriter, seq: number): ByteWriter {
   return writer.u53(seq);
 }
 
-/** One frame or message after the other. */
+/** Reads INBOX_MESSAGES frames and their messages. One instance is reused for all of them. */
 export class PushReader {
   attachment = 0;
   count = 0;
   seq = 0;
   qos = 0;
   retain = 0;
-  /** Its own array, null when there are none. */
+  /** The subscription identifiers, in a new array for each message, or null if there are none. */
   ids: number[] | null = null;
   readonly message = new Message();
 
@@ -327,7 +334,7 @@ export class PullReader {
   }
 }
 
-// -- INBOX_ACKED, INBOX_RECEIVED, INBOX_RELEASED: behind the attachment --------------------
+// -- INBOX_ACKED, INBOX_RECEIVED, INBOX_RELEASED --------------------------------------------------------------
 
 export function writeSeqs(writer: ByteWriter, attachment: number, seqs: readonly number[]): void {
   writer.u53(attachment).u32(seqs.length);

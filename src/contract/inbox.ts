@@ -1,59 +1,91 @@
 /**
- * Persistent sessions. They are those of the whole cluster; an mqtt thread asks the store of its own node,
- * which has another's answer where it keeps none (store-proxy.ts). A connection that
- * has a session is an `attachment` (u53, never used again). What another one says is answered GONE, or ignored when it
- * wants no answer.
+ * Defines the requests for persistent sessions, which belong to the whole cluster. An mqtt thread asks the store of its
+ * own node, which forwards the request if the node stores no sessions (store-proxy.ts). The connection that owns a
+ * session is identified by an `attachment` (u53, never reused). A request from any other connection is answered GONE,
+ * or is ignored if it wants no reply.
  *
- * Queue: QoS 1 and 2 messages in the order of their sequence numbers (u53, from 1). The packet id of a queued
- * message is `(seq - 1) % 65535 + 1`, so it survives reconnects and crashes without being stored; the owner keeps
- * less than 65,535 between the oldest message not finished and the newest sent.
+ * A session's queue holds QoS 1 and 2 messages in the order of their sequence numbers (u53, from 1). The packet id of a
+ * queued message is `(seq - 1) % 65535 + 1`, so it survives reconnects and crashes without being stored. The owner
+ * keeps the oldest unfinished message and the newest sent one fewer than 65,535 apart.
  *
- * A reply comes when what was asked is kept by a majority of those who vote; without one it is NO_QUORUM after ten seconds.
+ * A reply is sent once a majority of the voters has stored the change. Without a majority, the reply is NO_QUORUM after
+ * ten seconds.
  *
- * INBOX_ATTACH       request: tenant, client id, u8 cleanStart, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs,
- *                             u8 hasWill, [Will]
- *                    reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
- *                             u32 r, r × u16 received packet ids (QoS 2 from the client, not released),
- *                             u53 nextSeq, u53 sentSeq (messages up to it are sent with DUP; kept by DETACH, and
- *                             nextSeq - 1 after a crash while attached), u32 p, p × u53 seqs with PUBREC received
- *                             (PUBREL owed), ascending
- *                    expirySeconds 0 never creates a session: with cleanStart the old one is ended, without it an
- *                    existing one is attached and ends at DETACH; where none exists the reply has attachment 0, and
- *                    nothing is stored. An expired session counts as absent. The owner then PULLs. The connection stays
- *                    attached until DETACH; an ATTACH by another one replaces it (session-dict has kicked the former).
- *                    On a lone node it is not asked with expirySeconds 0 for a client that has nothing stored (stored-clients.ts).
- * INBOX_DETACH       request: u53 attachment, u32 expirySeconds, u53 nowMs, u8 WILL, u53 sentSeq (highest seq ever sent to the client); expirySeconds 0 ends the session now
- *                    reply:   u8 STATUS
- *                    A will that is kept fires at now + min(delay, expiry) as INBOX_WILL; attached again before
- *                    that, it is discarded [MQTT-3.1.3-9]. One that is due, or that a clean start makes due, is published
- *                    before the ATTACH is answered, so it never comes after what the client says then.
- * INBOX_SUBSCRIBE    request: u53 attachment, u32 n, n × Subscription; reply: u8 STATUS
- * INBOX_UNSUBSCRIBE  request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…); reply: u8 STATUS
- * INBOX_INSERT       request: tenant, u53 source attachment (0 none), u16 source packet id (0 none), text publisher, u8 isForAll,
- *                             Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
- *                             [u53 number of a will (contract/will.ts) or 0, n × text key of the Target's shared group]
- *                    reply:   u8 STATUS, then `Inserted`
- *                    It goes to all stored sessions whose ordinary subscriptions match (isForAll), to those that are named,
- *                    and to one stored member of each group.
- *                    With a source (a publisher with a persistent session) nothing is inserted once another connection has
- *                    that session: what its client sends again there is not to be overtaken. A packet id (of QoS 2) is
- *                    marked received when all have the message. Nobody gets such a message or a will twice, nor does a group.
- * INBOX_PULL         request (no reply): u53 attachment, u53 fromSeq (0: go on where the last push ended), u32 credit
- *                    grants `credit` more messages; pushes follow as INBOX_MESSAGES, now and when messages come.
- * INBOX_MESSAGES     push: u53 attachment, u32 n, n × Queued, in order. None: the session is not this connection's any more.
- * INBOX_ACKED        request (no reply): u53 attachment, u32 n, n × u53 seq: finished (PUBACK, PUBCOMP, or dropped by
- *                    the owner as expired or too large): removed; need not be kept before anything.
- * INBOX_RECEIVED     request: u53 attachment, u32 n, n × u53 seq: PUBREC came; the message's body may go, the seq stays
- *                    until ACKED. reply: u8 STATUS.
- * INBOX_RELEASED     request: u53 attachment, u16 packet id: PUBREL came from the publisher; the mark goes.
- *                    reply: u8 STATUS.
- * INBOX_WILL         push: tenant, Message; reply when published.
+ * INBOX_ATTACH
+ *   request: tenant, client id, u8 cleanStart, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 hasWill, [Will]
+ *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
+ *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
+ *            u32 p, p × u53 seq (PUBREC received and PUBREL owed, ascending)
+ * - Messages up to sentSeq are sent with DUP. DETACH stores sentSeq; after a crash while attached it is nextSeq - 1.
+ * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
+ *   attaches an existing session, which ends at DETACH. If no session exists, the reply has attachment 0 and nothing is
+ *   stored. An expired session counts as absent.
+ * - The owner sends PULL next. It stays attached until DETACH, or until another connection's ATTACH replaces it, by
+ *   which time session-dict has kicked it.
+ * - A node without a cluster skips the request if expirySeconds is 0 and the client has nothing stored
+ *   (stored-clients.ts).
  *
- * Subscription: text filter (as subscribed), u8 options, u32 subscription id (0 none).
- * Will:         u32 delaySeconds, Message.
- * Target:       text client id, u8 effective QoS, u8 flags (bit 0: RETAIN flag to be set on delivery),
- *               u8 s, s × u32 subscription ids.
- * Queued:       u53 seq, u8 effective QoS, u8 flags (bit 0 retain), u8 s, s × u32 subscription ids, Message.
+ * INBOX_DETACH
+ *   request: u53 attachment, u32 expirySeconds, u53 nowMs, u8 WILL, u53 sentSeq (the highest seq ever sent to the client)
+ *   reply:   u8 STATUS
+ * - An expirySeconds of 0 ends the session now.
+ * - A kept will fires as INBOX_WILL at now + min(delay, expiry), and is discarded if the client attaches before then
+ *   [MQTT-3.1.3-9]. A will that is due, or that a clean start makes due, is published before the ATTACH is answered, so
+ *   it never follows the client's new messages.
+ *
+ * INBOX_SUBSCRIBE
+ *   request: u53 attachment, u32 n, n × Subscription
+ *   reply:   u8 STATUS
+ *
+ * INBOX_UNSUBSCRIBE
+ *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…)
+ *   reply:   u8 STATUS
+ *
+ * INBOX_INSERT
+ *   request: tenant, u53 source attachment (0 none), u16 source packet id (0 none), text publisher, u8 isForAll,
+ *            Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
+ *            [u53 will number (contract/will.ts) or 0, n × text key of the Target's shared group]
+ *   reply:   u8 STATUS, then `Inserted`
+ * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and
+ *   to one stored member of each group.
+ * - A source is a publisher with a persistent session. Once another connection owns that session nothing is inserted,
+ *   so the message cannot overtake the client's retransmissions.
+ * - A QoS 2 packet id is marked as received once all receivers have the message. No session or group gets such a
+ *   message, or a will, twice.
+ *
+ * INBOX_PULL
+ *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit
+ * - It grants credit for that many more messages, which are pushed as INBOX_MESSAGES now and as they arrive.
+ *
+ * INBOX_MESSAGES
+ *   push: u53 attachment, u32 n, n × Queued, in order
+ * - A push with n = 0 means that the connection has lost its session.
+ *
+ * INBOX_ACKED
+ *   request (no reply): u53 attachment, u32 n, n × u53 seq
+ * - It removes finished messages: after PUBACK or PUBCOMP, or when the owner drops them as expired or too large.
+ *   Nothing waits for the removal to be durable.
+ *
+ * INBOX_RECEIVED
+ *   request: u53 attachment, u32 n, n × u53 seq
+ *   reply:   u8 STATUS
+ * - PUBREC has arrived, so the message's body may be deleted. Its seq stays until INBOX_ACKED.
+ *
+ * INBOX_RELEASED
+ *   request: u53 attachment, u16 packet id
+ *   reply:   u8 STATUS
+ * - The publisher's PUBREL has arrived, so the packet id's received mark is removed.
+ *
+ * INBOX_WILL
+ *   push: tenant, Message
+ * - The mqtt thread replies once it has published the will.
+ *
+ * | type | layout |
+ * | --- | --- |
+ * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
+ * | Will | u32 delaySeconds, Message |
+ * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
+ * | Queued | u53 seq, u8 effective QoS, u8 flags (bit 0: RETAIN), u8 s, s × u32 subscription id, Message |
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type Message, writeMessage } from './message.js';
@@ -61,20 +93,20 @@ import { readSubscriptions, type Subscription, writeSubscriptions } from './subs
 
 export const INSERT_RESULT = {
   QUEUED: 0,
-  /** No such session, or no stored member of the group. */
+  /** The session does not exist, or the group has no stored member. */
   GONE: 1,
   /** The queue is full and the policy drops the newest. */
   DROPPED_NEWEST: 2,
-  /** Queued, and the oldest was dropped for it. */
+  /** The message was queued, and the oldest message was dropped to make space. */
   DROPPED_OLDEST: 3,
 } as const;
 
-/** What DETACH says of the will. */
+/** The ways in which INBOX_DETACH can treat the session's will. */
 export const WILL = {
-  /** Its delay begins. */
+  /** The will is kept, and its delay begins. */
   KEEP: 0,
   DISCARD: 1,
-  /** The server is being stopped: it is due when the client does not come back in the minute after that. */
+  /** The server is stopping. The will fires only if the client does not reconnect within a minute. */
   DEFER: 2,
 } as const;
 
@@ -84,11 +116,11 @@ export interface AttachRequest {
   readonly cleanStart: boolean;
   readonly expirySeconds: number;
   readonly nowMs: number;
-  /** A Will follows: {@link writeWill}. */
+  /** True if a Will follows the request ({@link writeWill}). */
   readonly hasWill: boolean;
 }
 
-/** INBOX_ATTACH. */
+/** Writes the body of INBOX_ATTACH, up to the optional Will. */
 export function writeAttach(writer: ByteWriter, request: AttachRequest): void {
   const { tenant, clientId, cleanStart, expirySeconds, nowMs, hasWill } = request;
   writer
@@ -116,12 +148,12 @@ export function writeWill(writer: ByteWriter, delaySeconds: number, message: Mes
   writeMessage(writer.u32(delaySeconds), message);
 }
 
-/** The delay; the rest is the Message. */
+/** Reads the delay of a Will, leaving the reader at its Message. */
 export function readWillDelay(reader: ByteReader): number {
   return reader.u32();
 }
 
-/** What INBOX_ATTACH is answered, behind the status. */
+/** The fields that follow the status in the reply to INBOX_ATTACH. */
 export interface Attached {
   readonly attachment: number;
   readonly sessionPresent: boolean;
@@ -132,10 +164,15 @@ export interface Attached {
   readonly owed: readonly number[];
 }
 
-/** Nothing is stored, and nothing is to be. */
+/** The reply to an ATTACH that neither found nor created a session. */
 export const NOT_ATTACHED: Attached = {
-  ...{ attachment: 0, sessionPresent: false, nextSeq: 1, sentSeq: 0 },
-  ...{ subscriptions: [], received: [], owed: [] },
+  attachment: 0,
+  sessionPresent: false,
+  nextSeq: 1,
+  sentSeq: 0,
+  subscriptions: [],
+  received: [],
+  owed: [],
 };
 
 export function writeAttached(writer: ByteWriter, attached: Attached): void {
@@ -165,12 +202,12 @@ export interface DetachRequest {
   readonly attachment: number;
   readonly expirySeconds: number;
   readonly nowMs: number;
-  /** One of {@link WILL}. */
+  /** The treatment of the will, as one of {@link WILL}. */
   readonly will: number;
   readonly sentSeq: number;
 }
 
-/** INBOX_DETACH. */
+/** Writes the body of INBOX_DETACH. */
 export function writeDetach(writer: ByteWriter, request: DetachRequest): void {
   const { attachment, expirySeconds, nowMs, will, sentSeq } = request;
   writer.u53(attachment).u32(expirySeconds).u53(nowMs).u8(will).u53(sentSeq);
@@ -186,7 +223,7 @@ export function readDetach(reader: ByteReader): DetachRequest {
   };
 }
 
-/** INBOX_SUBSCRIBE and INBOX_UNSUBSCRIBE begin with it, and go on with subscriptions or filters. */
+/** Starts the body of INBOX_SUBSCRIBE or INBOX_UNSUBSCRIBE. The caller appends the subscriptions or filters. */
 export function writeAttachment(writer: ByteWriter, attachment: number): ByteWriter {
   return writer.u53(attachment);
 }

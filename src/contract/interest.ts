@@ -3,48 +3,53 @@ import { OP } from './contract.js';
 import { FRAME_VERSION } from './hosts.js';
 
 /**
- * Frames between the match threads of different nodes: which filters a node has subscribers for. What they mean stands
- * in routes/interest.ts. Each begins as all frames do (`u8 op, u32 callId`, no reply by that number), then
- * `u8 level`: the version in which the rest is written, the lowest of those who get it.
+ * Starts a frame between the match threads of different nodes. These frames announce the filters for which a node has
+ * subscribers, and routes/interest.ts explains their meaning. After the usual `u8 op, u32 callId` (never replied to)
+ * comes `u8 version`, the format of the rest, which is the lowest frame version among the receivers.
  *
- * | op | body behind the level |
+ * | op | body after the version |
  * | --- | --- |
  * | INTEREST_HELLO | u8 isHolding, u32 n, n × u53 id of a host that the sender knows |
  * | INTEREST_SET | u53 seq, u32 part, u8 PLACE, Changes |
  * | INTEREST_CHANGE | u53 seq, Changes |
  * | INTEREST_SEEN | u53 seq, u32 part |
- * | INTEREST_BEAT, INTEREST_BEATEN | f64 the asker's clock |
+ * | INTEREST_BEAT, INTEREST_BEAT_ACK | f64 clock of the heartbeat's sender |
  *
- * Changes: until the end of the frame, (text tenant, u32 n, n × Want).
- * Want: text filter, u8 wants; with the bit GROUP: text group, u8 ordered, u32 weight. Wants 0: taken back.
+ * Changes repeats (text tenant, u32 n, n × Want) until the end of the frame. A Want is text filter, u8 wants, and with
+ * the bit GROUP also text group, u8 ordered, u32 weight. Wants of 0 withdraw the filter.
  */
-export function beginInterest(writer: ByteWriter, op: number, level = FRAME_VERSION): ByteWriter {
-  return writer.reset().u8(op).u32(0).u8(level);
+export function beginInterest(writer: ByteWriter, op: number, version = FRAME_VERSION): ByteWriter {
+  return writer.reset().u8(op).u32(0).u8(version);
 }
 
-/** What a node wants of the topics that a filter matches. Too much may be said, never too little. */
+/**
+ * The kinds of interest that a node can have in a filter. A node may announce too much interest, but never too little.
+ */
 export const WANTS = {
-  /** Subscribers that get every QoS over the link: clean sessions, and stored ones that subscribe at QoS 0. */
+  /**
+   * The node has subscribers that get every QoS over the link: clean sessions, and stored sessions that subscribe at
+   * QoS 0.
+   */
   LIVE: 1,
-  /** Live ones that are to have QoS 1 and 2 queued before the publisher is answered. */
+  /** The node has live subscribers that must have QoS 1 and 2 messages queued before the publisher is acknowledged. */
   QUEUED: 2,
-  /** Stored sessions, of whatever node: QoS 1 and 2 go into the cluster's range as well. */
+  /** Stored sessions of any node subscribe, so QoS 1 and 2 messages must also go to the cluster's session ranges. */
   STORED: 4,
-  /** In frames only: of a shared group. */
+  /** Marks the interest of a shared group. The bit appears only in frames. */
   GROUP: 8,
-  /** Stored sessions that are connected there: they get QoS 0 messages over the link. */
+  /** The node has connected stored sessions, which get QoS 0 messages over the link. */
   ONLINE: 16,
 } as const;
 
-/** A filter, and what a node wants of it. One object is filled anew for each. */
+/** A filter and a node's interest in it. One object is reused for filter after filter. */
 export class Want {
   filter = '';
-  /** Bits of {@link WANTS} but GROUP; 0 when nothing is wanted any more. */
+  /** The interest as bits of {@link WANTS}, without GROUP. It is 0 when the interest is withdrawn. */
   wants = 0;
-  /** '' for ordinary subscriptions. */
+  /** The name of the shared group, or '' for ordinary subscriptions. */
   group = '';
   ordered = false;
-  /** Of a group: how many live members there have room. */
+  /** The number of a shared group's live members on the node that have capacity for more messages. */
   weight = 0;
 }
 
@@ -69,7 +74,7 @@ export function readWant(reader: ByteReader, want: Want): Want {
   return want;
 }
 
-/** Writes Changes: wants of one tenant after the other, in the order in which they are added. */
+/** Writes the Changes layout in the order of the calls, grouping consecutive wants of the same tenant. */
 export class ChangesWriter {
   private readonly writer: ByteWriter;
   private tenant: string | null = null;
@@ -99,7 +104,7 @@ export class ChangesWriter {
     this.count++;
   }
 
-  /** To be called before the frame is sent. */
+  /** Completes the last tenant's count. Call it before the frame is sent. */
   end(): void {
     if (this.count > 0) this.writer.bytes.writeUInt32LE(this.count, this.countAt);
   }
@@ -115,13 +120,15 @@ export function readChanges(reader: ByteReader, each: (tenant: string, want: Wan
 
 const WANT = new Want();
 
-/** Where a part of a set stands in it; bits. */
+/** Bits that mark the first and the last part of an INTEREST_SET. */
 export const PLACE = { FIRST: 1, LAST: 2 } as const;
 
 export interface Hello {
-  /** The sender answers nobody's question for receivers yet: it begins when it has the sets of all. */
+  /**
+   * True if the sender answers no match requests yet, because it is waiting for the interest sets of all other nodes.
+   */
   readonly isHolding: boolean;
-  /** Of the hosts that the sender knows. */
+  /** The ids of the hosts that the sender knows. */
   readonly ids: readonly number[];
 }
 

@@ -2,38 +2,42 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
 
 /**
- * Main and the stores of its node: main has the cluster and calls, a store thread has the ranges. What other nodes send
- * to a store, and what it sends them, goes through main as opaque bytes. Any frame of a store to another may be lost.
+ * Defines the frames between a node's main thread, which has the cluster membership and the RPC calls, and its store
+ * threads, which have the ranges. Main relays a store's traffic with other nodes as opaque bytes. Any frame from one
+ * store to another may be lost.
  *
- * KV_OPEN          store → main, once when the thread serves: f64 store, u8 n, n × u8 service that it takes ranges of
- * KV_STANDING      main → store, at first and after each change: u8 settled, f64 own host, u32 n, n × f64 host,
- *                  u8 n, n × u8 service that nothing may begin of
- *                  (the underlay's view; settled: the cluster was found, or there is none to be found)
- * KV_HEARD         main → store: u32 n, n × (text key, u8 present, blob): entries of the shared map are now so
- * KV_PUBLISH       store → main: the same layout: these entries are to be made so
- * KV_FRAME         main → store: the frame of another store
- *                  store → main: f64 store, the frame for it
- * KV_CALL          main → store: u32 caller, one message of its stream of attempts; the first one of a caller opens it
- * KV_CALL_EVENT    main → store: u32 caller, u8 CALL_EVENT
- * KV_ANSWERS       store → main: u32 caller, one message of answers for it
- * KV_CALLER        store → main: u32 caller, u8 CALLER_WANTS
- * KV_STEER         main → store, with a callId: an order of kv/balance; reply: u8 STATUS, its answer
- * KV_STATE         main → store, with a callId: see contract/state.ts; reply: u8 STATUS, its answer
+ * | op | direction | body |
+ * | --- | --- | --- |
+ * | KV_OPEN | store → main | f64 store, u8 n, n × u8 service that it replicates; sent once, when the thread is ready |
+ * | KV_CLUSTER_VIEW | main → store | u8 settled, f64 own host, u32 n, n × f64 host, u8 n, n × u8 bootstrapped service |
+ * | KV_MAP_CHANGED | main → store | u32 n, n × (text key, u8 present, blob): the new entries of the shared map |
+ * | KV_PUBLISH | store → main | the same layout: entries to write to the shared map |
+ * | KV_FRAME | main → store | a frame from another store |
+ * | KV_FRAME | store → main | f64 store, a frame for that store |
+ * | KV_CALL | main → store | u32 caller, one message of its stream of attempts; the first message opens the stream |
+ * | KV_CALL_EVENT | main → store | u32 caller, u8 CALL_EVENT |
+ * | KV_ANSWERS | store → main | u32 caller, one message of answers for that caller |
+ * | KV_CALLER | store → main | u32 caller, u8 CALLER_WANTS |
+ * | KV_STEER | main → store | an order of kv/balance, with a callId; the reply is u8 STATUS and the answer |
+ * | KV_STATE | main → store | a request of contract/state.ts, with a callId; the reply is u8 STATUS and the answer |
  *
- * Numbers of callers are main's own and never used again. A store thread that starts again has no callers; main fails
- * those that it had.
+ * KV_CLUSTER_VIEW carries the underlay's view, at the start and after each change. The view is settled once the cluster
+ * has been found, or if there is none to find. No first range may be created for a bootstrapped service.
+ *
+ * Main assigns the caller numbers and never reuses them. A restarted store thread has no callers, and main fails the
+ * earlier ones.
  */
 export const CALL_EVENT = { ENDED: 0, CLOSED: 1 } as const;
 export const CALLER_WANTS = { PAUSE: 0, RESUME: 1, END: 2 } as const;
 
-/** KV_OPEN. */
+/** Writes the body of KV_OPEN. */
 export function writeOpen(writer: ByteWriter, store: number, services: readonly number[]): ByteWriter {
   writer.f64(store).u8(services.length);
   for (const service of services) writer.u8(service);
   return writer;
 }
 
-/** The store; main needs no more. */
+/** Reads the store id from KV_OPEN. Main needs none of the other fields. */
 export function readOpen(reader: ByteReader): number {
   return reader.f64();
 }
@@ -45,9 +49,9 @@ export interface StoreClusterView {
   readonly bootstrapped: ReadonlySet<number>;
 }
 
-/** KV_STANDING. */
-export function writeClusterView(writer: ByteWriter, standing: StoreClusterView): ByteWriter {
-  const { isSettled, self, hosts, bootstrapped } = standing;
+/** Writes the body of KV_CLUSTER_VIEW. */
+export function writeClusterView(writer: ByteWriter, view: StoreClusterView): ByteWriter {
+  const { isSettled, self, hosts, bootstrapped } = view;
   writer
     .u8(isSettled ? 1 : 0)
     .f64(self)
@@ -68,13 +72,13 @@ export function readClusterView(reader: ByteReader): StoreClusterView {
   return { isSettled, self, hosts, bootstrapped };
 }
 
-/** An entry of the shared map; without bytes there is none. */
+/** An entry of the shared map. `bytes` is undefined if the entry does not exist. */
 export interface MapEntry {
   readonly key: string;
   readonly bytes: Uint8Array | undefined;
 }
 
-/** KV_HEARD, KV_PUBLISH. */
+/** Writes the body of KV_MAP_CHANGED or KV_PUBLISH. */
 export function writeEntries(writer: ByteWriter, entries: readonly MapEntry[]): ByteWriter {
   writer.u32(entries.length);
   for (const { key, bytes } of entries)
@@ -85,7 +89,7 @@ export function writeEntries(writer: ByteWriter, entries: readonly MapEntry[]): 
   return writer;
 }
 
-/** Their bytes are copies. */
+/** Reads the body of KV_MAP_CHANGED or KV_PUBLISH, copying the bytes of each entry. */
 export function readEntries(reader: ByteReader): MapEntry[] {
   const entries: MapEntry[] = [];
   for (let left = reader.u32(); left > 0; left--) {
@@ -97,27 +101,29 @@ export function readEntries(reader: ByteReader): MapEntry[] {
   return entries;
 }
 
-/** KV_FRAME on its way to main. */
+/** Writes the body of a KV_FRAME from a store to main. */
 export function writeFrameTo(writer: ByteWriter, store: number, frame: Uint8Array): ByteWriter {
   return writer.f64(store).raw(frame);
 }
 
-/** The store that it is for; the frame is the {@link rest}. */
+/** Reads the destination store of a KV_FRAME. {@link rest} then returns the frame. */
 export function readFrameTo(reader: ByteReader): number {
   return reader.f64();
 }
 
-/** KV_CALL, KV_ANSWERS. */
+/** Writes the body of KV_CALL or KV_ANSWERS. */
 export function writeCallerMessage(writer: ByteWriter, caller: number, message: Uint8Array): ByteWriter {
   return writer.u32(caller).raw(message);
 }
 
-/** KV_CALL_EVENT with one of {@link CALL_EVENT}, KV_CALLER with one of {@link CALLER_WANTS}. */
-export function writeCallerSignal(writer: ByteWriter, caller: number, word: number): ByteWriter {
-  return writer.u32(caller).u8(word);
+/**
+ * Writes the body of KV_CALL_EVENT, with one of {@link CALL_EVENT}, or of KV_CALLER, with one of {@link CALLER_WANTS}.
+ */
+export function writeCallerSignal(writer: ByteWriter, caller: number, signal: number): ByteWriter {
+  return writer.u32(caller).u8(signal);
 }
 
-/** The caller that each of these begins with; then comes {@link readCallerSignal}, or the message as the {@link rest}. */
+/** Reads the caller number at the start of a call frame. Continue with {@link readCallerSignal} or {@link rest}. */
 export function readCaller(reader: ByteReader): number {
   return reader.u32();
 }
@@ -126,7 +132,7 @@ export function readCallerSignal(reader: ByteReader): number {
   return reader.u8();
 }
 
-/** A copy: a ring's memory is written again, and is shared memory, which not everything that reads bytes takes. */
+/** Copies the rest of a frame. The ring will be overwritten, and some APIs do not accept shared memory. */
 export function rest(reader: ByteReader): Buffer {
   return Buffer.from(reader.raw(reader.remaining));
 }

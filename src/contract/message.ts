@@ -2,22 +2,23 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
 
 /**
- * A message as it crosses threads and lies in storage: everything that a receiver of any MQTT version needs,
- * nothing that belongs to one connection (packet id, DUP, topic alias).
+ * A message in the form in which it crosses threads and is stored. It has everything that a receiver of any MQTT
+ * version needs, and nothing that belongs to one connection (packet id, DUP, topic alias).
  *
- * Layout, little-endian: u8 flags, u53 publishedAtMs, [u32 expirySeconds], u16 topic length, topic,
- * u32 property length, properties, u32 payload length, payload.
- * `properties` is the MQTT 5 property block that is forwarded unaltered [MQTT-3.3.2-4, -15, -16, -17, -18, -20],
- * without message expiry (counted down on delivery, [MQTT-3.3.2-6]), topic alias and subscription identifiers.
+ * Layout, little-endian: u8 flags, u53 publishedAtMs, [u32 expirySeconds], u16 topic length, topic, u32 property
+ * length, properties, u32 payload length, payload.
+ *
+ * `properties` is the MQTT 5 property block that is forwarded unaltered [MQTT-3.3.2-4, -15, -16, -17, -18, -20]. It
+ * excludes the message expiry (counted down on delivery, [MQTT-3.3.2-6]), the topic alias and subscription identifiers.
  */
 export class Message {
-  /** QoS at which it was published: 0, 1, 2. */
+  /** The QoS at which the message was published: 0, 1 or 2. */
   qos = 0;
-  /** RETAIN flag as published. */
+  /** The RETAIN flag with which the message was published. */
   retain = false;
-  /** Wall clock at arrival, milliseconds since 1970. */
+  /** The wall-clock time of the message's arrival, in milliseconds since 1970. */
   publishedAtMs = 0;
-  /** Message expiry interval from arrival, seconds; -1 when none. */
+  /** The message expiry interval in seconds from arrival, or -1 if there is none. */
   expirySeconds = -1;
   topic: Uint8Array = NO_BYTES;
   properties: Uint8Array = NO_BYTES;
@@ -36,7 +37,7 @@ export function writeMessage(writer: ByteWriter, message: Message): void {
   writer.blob(message.properties).blob(message.payload);
 }
 
-/** Reads into `into`; its arrays are views of the reader's bytes, so copy what is to be kept. */
+/** Reads a message into `into`. Its arrays are views of the reader's bytes, so copy them in order to keep them. */
 export function readMessage(reader: ByteReader, into: Message): Message {
   const flags = reader.u8();
   into.qos = flags & 3;
@@ -49,7 +50,7 @@ export function readMessage(reader: ByteReader, into: Message): Message {
   return into;
 }
 
-/** What routing needs of a Message, read in place: no view is made of its parts. */
+/** The fields of a Message that routing needs. They are read in place, without allocating views. */
 export class MessageHead {
   qos = 0;
   retain = false;
@@ -57,7 +58,7 @@ export class MessageHead {
   topicStart = 0;
   topicEnd = 0;
 
-  /** The reader stands behind the whole Message then. */
+  /** Reads the fields and leaves the reader after the whole Message. */
   read(reader: ByteReader): void {
     const flags = reader.u8();
     this.qos = flags & 3;
@@ -71,7 +72,7 @@ export class MessageHead {
   }
 }
 
-/** Seconds of life left at `nowMs`; -1 when the message never expires, 0 when it has expired. */
+/** Returns the seconds until a message expires: 0 if it has expired by `nowMs`, and -1 if it never expires. */
 export function remainingSeconds(message: Message, nowMs: number): number {
   if (message.expirySeconds < 0) return -1;
   const elapsedSeconds = Math.floor(Math.max(0, nowMs - message.publishedAtMs) / 1000);

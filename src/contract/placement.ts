@@ -1,31 +1,35 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
 /**
- * What a range knows of a tenant that has been moved between groups of stores (admin/moving.ts). Of a tenant that never was
- * there is no such record: the stores of the default group serve it.
+ * The phases of a tenant's move between store groups (admin/moving.ts), as one range records them. A tenant that was
+ * never moved has no such record, and the default group serves it.
  *
- * A range goes through the phases in this order, and may begin again. It serves the tenant while that is HERE.
+ * A range goes through the phases in this order, and starts again if the tenant returns. It serves the tenant only in
+ * the phase HERE.
  */
 export const PHASE = {
-  /** What another group has is being copied to this one. */
+  /** The tenant's data is being copied from another group to this one. */
   COMING: 1,
   HERE: 2,
-  /** What is here stands still, to be copied. */
+  /** The tenant's data is frozen while it is copied to another group. */
   LEAVING: 3,
-  /** Nothing is left here. */
+  /** The tenant's data has been deleted from this group. */
   GONE: 4,
 } as const;
 
-/** Layout, in commands, entries and answers: text tenant, u32 move, u8 phase, text to, u53 source. */
+/**
+ * The state of a tenant's move. Its layout in commands, entries and answers is text tenant, u32 move, u8 phase, text
+ * to, u53 source.
+ */
 export interface Placement {
   readonly tenant: string;
-  /** Counts the moves of the tenant, from 1. */
+  /** The number of this move among the tenant's moves, counted from 1. */
   readonly move: number;
-  /** One of {@link PHASE}. */
+  /** The phase of the move, as one of {@link PHASE}. */
   readonly phase: number;
-  /** The group that this move leads to; '' is the default one. */
+  /** The destination group of the move, or '' for the default group. */
   readonly to: string;
-  /** Under this number the copy is taken in, once (kv/coprocessor/import-progress.ts). */
+  /** The source id under which the copy is imported exactly once (kv/coprocessor/import-progress.ts). */
   readonly source: number;
 }
 
@@ -44,7 +48,10 @@ export function readPlacement(reader: ByteReader): Placement {
   };
 }
 
-/** Negative if a range that has `found` has yet to come to `wanted`, positive if it is past that. */
+/**
+ * Returns a negative number if `found` is an earlier step than `wanted`, a positive one if it is later, and otherwise
+ * 0.
+ */
 export function comparePlacement(
   found: Placement | undefined,
   wanted: Pick<Placement, 'move' | 'phase'>,
@@ -53,7 +60,7 @@ export function comparePlacement(
 }
 
 /**
- * In ROUTES_STORED: the want of this filter, which no client can have, says whether the store serves a tenant that has been
- * moved (WANTS.STORED) or does not (0).
+ * A pseudo-filter in ROUTES_STORED, to which no client can subscribe. Its wants tell whether the store serves a moved
+ * tenant (WANTS.STORED) or not (0).
  */
 export const PLACEMENT_FILTER = '\0';

@@ -2,45 +2,52 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from './contract.js';
 
 /**
- * HOST_PUBLISH, mqtt thread → mqtt thread of another node: a message for whoever subscribed there. Written and read here
- * alone.
+ * HOST_PUBLISH carries a message from an mqtt thread to the subscribers on another node. Only this file writes and
+ * reads it.
  *
- * Behind `u8 op, u32 callId`: u8 flags, u32 source, u32 ageMs, [u32 expirySeconds], [u53 number of a will], u16 tenant length,
- * tenant, [u8 TAKE, u16 length, key of a shared group], u16 topic length, topic, u32 property length, properties, payload to the
- * end of the frame.
+ * Layout after `u8 op, u32 callId`: u8 flags, u32 source, u32 ageMs, [u32 expirySeconds], [u53 will number], u16 tenant
+ * length, tenant, [u8 TAKE, u16 length, key of a shared group], u16 topic length, topic, u32 property length,
+ * properties, and the payload up to the end of the frame.
  *
- * Where a PUBLISH may go out there in the bytes in which it came here, there are packets to the end of the frame instead of
- * what is behind the tenant and the group: one, and all that its publisher sent to the same topic right behind it.
+ * If a PUBLISH can be sent on in the bytes in which it arrived, raw packets replace everything after the tenant and the
+ * group. They are that PUBLISH and any that its publisher sent to the same topic directly after it.
  *
- * - `source` identifies the publisher; messages of one are kept in order.
- * - `ageMs` is since the message came to its broker: clocks of nodes differ, elapsed time does not.
- * - With a callId, which is where QoS 1 or 2 is wanted, it is answered (u8 STATUS) when live sessions there have it queued,
- *   once for all packets of the frame.
+ * - `source` identifies the publisher, whose messages are kept in order.
+ * - `ageMs` is the time since the message reached its broker. It replaces a timestamp because the clocks of nodes
+ *   differ.
+ * - A frame has a callId if QoS 1 or 2 is wanted. One reply (u8 STATUS) covers all its packets, and is sent once the
+ *   live sessions on the receiving node have queued them.
  *
- * The receiver hands it to live sessions of its own node alone, never to other nodes, to shared groups or to what is stored.
- * With the key of a group each packet is for one member of that group there, and for nobody else; STATUS.LIMIT when there is
- * none that `TAKE` allows. The answer has the last packet's status, and behind it (u16 place in the frame, u8 STATUS) of each
- * other packet that is not OK. So nodes below {@link STATUSES_VERSION} get one packet in such a frame. Packets of MQTT 5 without a
- * group are answered alike: FULL where a session's queue had no room.
+ * The receiver delivers only to live sessions of its own node, never to other nodes, shared groups or stored sessions.
+ * If the frame names a group, each packet goes to one local member of that group and to nobody else, and the status is
+ * STATUS.LIMIT if `TAKE` allows no member. The reply holds the last packet's status, followed by (u16 index in the
+ * frame, u8 STATUS) for each other packet that is not OK. Nodes below {@link STATUSES_VERSION} therefore get only one
+ * packet per group frame. MQTT 5 packets without a group are answered in the same way, with FULL if a session's queue
+ * was full.
  *
- * An offer with {@link ASKS_NAME} has one message. If the member has a stored session nothing is stored there: the answer is
- * STATUS.NAMED and a Target (contract/inbox.ts).
+ * An offer with {@link ASKS_NAME} holds one message. If the chosen member has a stored session, the receiver stores
+ * nothing and replies with STATUS.NAMED and a Target (contract/inbox.ts).
  */
 
-/** From this level of the link on (contract/hosts.ts) answers have a status for each packet. */
+/** From this frame version on (contract/hosts.ts), a reply has a status for each packet. */
 export const STATUSES_VERSION = 2;
-/** From this one on wills have their numbers (contract/will.ts), and names can be asked for. */
+/**
+ * From this frame version on, wills carry their numbers (contract/will.ts) and an offer can ask for a member's name.
+ */
 export const NAMES_VERSION = 3;
-/** Added to a {@link TAKE}. */
+/**
+ * A flag that is added to a {@link TAKE} in order to ask for the name of a stored member instead of storing the
+ * message.
+ */
 export const ASKS_NAME = 8;
 
-/** What became of the packets of a frame before the last one, in their order. */
+/** Collects the statuses of all packets of a frame except the last, in order. */
 export class FrameStatuses {
   private count = 0;
   private readonly places: number[] = [];
   private readonly statuses: number[] = [];
 
-  /** `count`: more than 1 for a run, which is OK. */
+  /** Records the status of the next packet. A `count` above 1 is for a burst of packets that are all OK. */
   add(status: number, count = 1): void {
     if (status !== STATUS.OK) {
       this.places.push(this.count);
@@ -54,7 +61,7 @@ export class FrameStatuses {
   }
 }
 
-/** The statuses of `count` packets that were answered with `last` and what is behind it. */
+/** Returns the status of each of `count` packets, given the reply's first status `last` and a reader for the rest. */
 export function readStatuses(reader: ByteReader, count: number, last: number): number[] {
   const statuses = new Array<number>(count).fill(STATUS.OK);
   while (reader.remaining >= 3) {
@@ -66,29 +73,32 @@ export function readStatuses(reader: ByteReader, count: number, last: number): n
   return statuses;
 }
 
-/** Which member of a shared group may take a message. */
+/** The rules for choosing the member of a shared group that takes a message. */
 export const TAKE = {
-  /** One with room. */
+  /** Only a member with free capacity may take the message. */
   WITH_CAPACITY: 0,
-  /** Any live one: it queues. */
+  /** Any live member may take the message, and queues it if necessary. */
   ANY: 1,
-  /** The one that the source's messages stay with. */
+  /** Only the member to which the publisher's messages stick may take the message. */
   FOR_SOURCE: 2,
 } as const;
 
-/** A shared group on another node that is offered messages. */
+/** Names a shared group on another node to which messages are offered. */
 export interface GroupOffer {
   readonly keyBytes: Uint8Array;
-  /** One of {@link TAKE}, and maybe {@link ASKS_NAME}. */
+  /** One of {@link TAKE}, optionally combined with {@link ASKS_NAME}. */
   readonly take: number;
 }
 
-/** What is written of a message; a publication is one. Extents are of buffers that do not change meanwhile. */
+/**
+ * The fields of a message that HOST_PUBLISH needs, which a `Publication` has. The buffers must not change during the
+ * write.
+ */
 export interface OutgoingMessage {
   readonly qos: number;
   readonly retain: boolean;
   readonly publishedAtMs: number;
-  /** From publishedAtMs; -1 for none. */
+  /** The expiry interval in seconds from `publishedAtMs`, or -1 if there is none. */
   readonly expirySeconds: number;
   readonly topicBytes: Buffer;
   readonly properties: Buffer;
@@ -97,7 +107,7 @@ export interface OutgoingMessage {
   readonly buffer: Buffer;
   readonly payloadStart: number;
   readonly payloadEnd: number;
-  /** The PUBLISH as received, where it may be sent on in these bytes; passEnd 0 when not. */
+  /** The extent of the received PUBLISH in `buffer`, if it can be sent on unchanged. Otherwise `passEnd` is 0. */
   readonly passStart: number;
   readonly passEnd: number;
   readonly passIsV5: boolean;
@@ -109,9 +119,9 @@ const FLAG_GROUP = 16;
 const FLAG_PACKETS = 32;
 const FLAG_V5 = 64;
 const FLAG_WILL = 128;
-/** First half of a PUBLISH's first byte. */
+/** The packet type of PUBLISH, which is the high four bits of the packet's first byte. */
 const PUBLISH = 3;
-/** Where the frame's head ends: op and callId. */
+/** The size of a frame header, which consists of the op code and the call id. */
 const HEAD_BYTES = 5;
 const FIXED_BYTES = 1 + 4 + 4;
 
@@ -144,14 +154,17 @@ export function writeHostPublish(
   writer.raw(message.buffer, message.payloadStart, message.payloadEnd);
 }
 
-/** Whether a message goes in the bytes of its packet. */
+/** Returns true if a message is sent as the raw bytes of its PUBLISH packet. */
 export function isPacket(message: OutgoingMessage): boolean {
   return message.passEnd > 0 && message.propertiesStart === message.propertiesEnd;
 }
 
-/** Where the parts of a HOST_PUBLISH lie in its frame. One object is filled anew for each. */
+/** Locates the fields of a HOST_PUBLISH within its frame. One object is reused for frame after frame. */
 export class HostPublish {
-  /** Packets follow, from `packetStart` on: {@link readPacket} tells of each what is said here of the message. */
+  /**
+   * True if raw packets follow from `packetStart` on. {@link readPacket} then fills in the message fields for each
+   * packet.
+   */
   hasPackets = false;
   isV5 = false;
   qos = 0;
@@ -164,7 +177,7 @@ export class HostPublish {
   tenantEnd = 0;
   topicStart = 0;
   topicEnd = 0;
-  /** As that of a {@link GroupOffer}; -1 when it is for no shared group. */
+  /** The `take` of the {@link GroupOffer}, or -1 if the message is not for a shared group. */
   take = -1;
   groupStart = 0;
   groupEnd = 0;
@@ -173,7 +186,10 @@ export class HostPublish {
   payloadStart = 0;
   packetStart = 0;
 
-  /** False: the frame is none. Nothing is copied, and nothing asserts: it comes from another process. */
+  /**
+   * Parses a frame without copying. It returns false for a malformed frame instead of asserting, because another
+   * process sent it.
+   */
   read(bytes: Uint8Array, start: number, end: number): boolean {
     let at = start + HEAD_BYTES;
     if (end - at < FIXED_BYTES) return false;
@@ -222,7 +238,7 @@ export class HostPublish {
     return this.payloadStart <= end && this.qos < 3 && this.topicEnd > this.topicStart;
   }
 
-  /** The packet at `start`: where the next one begins, or -1 if this is none. */
+  /** Parses the packet at `start`. Returns the offset of the next packet, or -1 if the packet is malformed. */
   readPacket(bytes: Uint8Array, start: number, end: number): number {
     const first = bytes[start]!;
     const qos = (first >> 1) & 3;
@@ -239,7 +255,7 @@ export class HostPublish {
     const topicStart = at + 2;
     if (next > end || topicStart >= next) return -1;
     const topicEnd = topicStart + ((bytes[at]! << 8) | bytes[at + 1]!);
-    // Behind the topic are the packet id, and the length of no properties.
+    // The topic is followed by the packet id and, in MQTT 5, by a property length of 0.
     const payloadStart = topicEnd + (qos > 0 ? 2 : 0) + (this.isV5 ? 1 : 0);
     if (payloadStart > next || topicEnd === topicStart) return -1;
     this.qos = qos;

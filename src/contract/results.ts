@@ -1,8 +1,8 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
 /**
- * An answer about several things in the order in which they were named: u8 STATUS, u32 n, n × u8. They are ROUTE_RESULT
- * (routes.ts) for ROUTES_ADD and ROUTES_REMOVE, INSERT_RESULT (inbox.ts) for INBOX_INSERT.
+ * Starts a reply with one result per requested item, in order: u8 STATUS, u32 n, n × u8. The results are ROUTE_RESULT
+ * (routes.ts) for ROUTES_ADD and ROUTES_REMOVE, and INSERT_RESULT (inbox.ts) for INBOX_INSERT.
  */
 export function writeResultCount(writer: ByteWriter, status: number, count: number): void {
   writer.u8(status).u32(count);
@@ -12,7 +12,7 @@ export function writeResult(writer: ByteWriter, result: number): void {
   writer.u8(result);
 }
 
-/** Behind the status. */
+/** Reads the number of results, which follows the status. */
 export function readResultCount(reader: ByteReader): number {
   return reader.u32();
 }

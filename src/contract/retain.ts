@@ -4,20 +4,26 @@ import { type Message, writeMessage } from './message.js';
 import { writeWillNumber } from './will.js';
 
 /**
- * Retained messages, one per (tenant, topic).
+ * Defines the requests for retained messages, of which there is one per tenant and topic.
  *
- * RETAIN_SET   request: tenant text, Message (contract/message; an empty payload clears, [MQTT-3.3.1-6]),
- *                       [u53 number of a will (contract/will.ts), which is set once]
- *              reply:   u8 STATUS (OK when durable; LIMIT: retainedMessagesMax or retainedBytesMax reached)
- * RETAIN_LOOK  request: tenant text, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter ('' at first),
- *                       u32 f, f × filter text (at least one)
- *              reply:   u8 STATUS, u32 d, d × (u8 STATUS, u32 n, n × Message, u8 more, cursor): for the first d filters;
- *                       only the last can have more. NO_QUORUM alone: what is kept is not here yet, ask again
+ * RETAIN_SET
+ *   request: text tenant, Message (contract/message.ts), [u53 will number (contract/will.ts)]
+ *   reply:   u8 STATUS
+ * - An empty payload clears the topic [MQTT-3.3.1-6]. A will with a number is set only once.
+ * - The status is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached.
  *
- * A look-up answers with at most the asked number, works for a few milliseconds at most, and may answer with no
- * message but a cursor: ask again. Expired messages are left out, and removed by the store in its own time.
- * The order is that of the topics' bytes level by level. A `$` first level is not matched by a leading wildcard
- * [MQTT-4.7.2-1]. What is below `$SYS/` is kept by each node for itself: a look-up asks for that alone, or not at all.
+ * RETAIN_LOOKUP
+ *   request: text tenant, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter (empty at first),
+ *            u32 f, f × text filter (at least one)
+ *   reply:   u8 STATUS, u32 d, d × (u8 STATUS, u32 n, n × Message, u8 more, cursor)
+ * - The reply covers the first d filters, and only the last of them can have more messages. A bare NO_QUORUM means that
+ *   the data is not available locally yet, and the caller should retry.
+ * - A lookup returns at most the requested number of messages and runs for a few milliseconds at most. It may return a
+ *   cursor without any message, and the caller then continues.
+ * - Expired messages are omitted, and the store deletes them later.
+ * - Topics are ordered by their bytes, level by level. A leading wildcard does not match a first level that begins with
+ *   `$` [MQTT-4.7.2-1].
+ * - Each node keeps its own `$SYS/` topics, so either all filters of a lookup are below `$SYS/` or none is.
  */
 
 export function writeRetain(writer: ByteWriter, tenant: string, message: Message, will = 0): void {
@@ -25,20 +31,20 @@ export function writeRetain(writer: ByteWriter, tenant: string, message: Message
   writeWillNumber(writer, will);
 }
 
-export interface LookRequest {
+export interface LookupRequest {
   readonly tenant: string;
   readonly nowMs: number;
   readonly messagesMax: number;
   readonly bytesMax: number;
-  /** Of the first filter; empty at first. */
+  /** The position at which the first filter continues. It is empty in the first request. */
   readonly cursor: Uint8Array;
-  /** UTF-8. */
+  /** The topic filters, encoded as UTF-8. */
   readonly filters: readonly Uint8Array[];
 }
 
 export function writeLookup(
   writer: ByteWriter,
-  request: Omit<LookRequest, 'filters'>,
+  request: Omit<LookupRequest, 'filters'>,
   filters: readonly string[],
 ): void {
   const { tenant, nowMs, messagesMax, bytesMax, cursor } = request;
@@ -46,8 +52,8 @@ export function writeLookup(
   for (const filter of filters) writer.text(filter);
 }
 
-/** Its arrays are views of the reader's bytes. */
-export function readLook(reader: ByteReader): LookRequest {
+/** Reads a RETAIN_LOOKUP request. Its arrays are views of the reader's bytes. */
+export function readLookup(reader: ByteReader): LookupRequest {
   return {
     tenant: reader.text(),
     nowMs: reader.u53(),
@@ -58,24 +64,27 @@ export function readLook(reader: ByteReader): LookRequest {
   };
 }
 
-/** The answer begins with the number of messages, which is known in the end: {@link endPage}. Gives where it stands. */
+/** Starts a page of results, and returns the offset of its message count, which {@link endPage} fills in. */
 export function beginPage(writer: ByteWriter, status: number): number {
   writer.u8(status).u32(0);
   return writer.length - 4;
 }
 
-/** Without a cursor there are no more. */
+/** Completes a page of results. An undefined cursor means that the filter has no more messages. */
 export function endPage(writer: ByteWriter, at: number, count: number, cursor: Uint8Array | undefined): void {
   writer.bytes.writeUInt32LE(count, at);
   writer.u8(cursor === undefined ? 0 : 1).blob(cursor ?? NO_BYTES);
 }
 
-/** Behind the status; as many messages follow, then the {@link readPageEnd}. */
+/**
+ * Reads a page's message count, which follows its status. Read that many messages next, and then call
+ * {@link readPageEnd}.
+ */
 export function readPageCount(reader: ByteReader): number {
   return reader.u32();
 }
 
-/** The cursor, a copy; undefined when there are no more. */
+/** Returns a copy of the page's cursor, or undefined if the filter has no more messages. */
 export function readPageEnd(reader: ByteReader): Buffer | undefined {
   const more = reader.u8() === 1;
   const cursor = reader.blob();

@@ -2,22 +2,24 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { readFilters, writeFilters } from './subscription.js';
 
 /**
- * A route: this mqtt thread has live sessions that subscribe to `filter`; its own index knows which.
+ * A route says that an mqtt thread has live sessions that subscribe to `filter`. The thread's own index knows the
+ * sessions.
  *
- * Key of a route: tenant, filter, group, ordered, shard. Adding a route whose key exists replaces the rest.
+ * The key of a route is (tenant, filter, group, ordered, shard). Adding a route whose key exists replaces the other
+ * fields.
  */
 export interface Route {
-  /** Plain filter, without the `$share/group/` part. */
+  /** The topic filter, without any `$share/group/` prefix. */
   filter: string;
-  /** Shared group; '' for an ordinary subscription. */
+  /** The name of the shared group, or '' for an ordinary subscription. */
   group: string;
-  /** `$oshare`: one publisher's messages stay with one member. */
+  /** True for `$oshare`, where all messages of one publisher go to the same member. */
   ordered: boolean;
-  /** Number of the thread. */
+  /** The number of the mqtt thread that has the subscribers. */
   shard: number;
-  /** Bits of WANTS in contract/interest.ts. */
+  /** The kind of interest, as bits of WANTS (contract/interest.ts). */
   wants: number;
-  /** Of a shared group: how many live members the thread has. 0 otherwise. */
+  /** The number of the shared group's live members on the thread, or 0 for an ordinary subscription. */
   members: number;
 }
 
@@ -40,42 +42,43 @@ export function readRoute(reader: ByteReader): Route {
   };
 }
 
-/** Per-route result in the replies of ROUTES_ADD and ROUTES_REMOVE. */
+/** The result for one route in the replies to ROUTES_ADD and ROUTES_REMOVE. */
 export const ROUTE_RESULT = {
   OK: 0,
-  /** ROUTES_REMOVE: there was no such route. */
+  /** ROUTES_REMOVE found no such route. */
   NONE: 1,
-  /** ROUTES_ADD: the group has limits.sharedGroupMembersMax members. */
+  /** ROUTES_ADD found that the group already has limits.sharedGroupMembersMax members. */
   GROUP_FULL: 2,
 } as const;
 
 /**
- * Another node that is to get the messages of a topic: once, however many filters match there, and once for each shared
- * group with members there. Or the store, for the stored sessions of the cluster.
+ * A remote destination for a topic's messages. It is either another node or the store, for the cluster's stored
+ * sessions. A node appears once however many of its filters match, and once more for each shared group with members on
+ * it.
  */
 export interface HostRoute {
-  /** The host's number, as in contract/hosts.ts; {@link STORE_HOST}. */
+  /** The host's number (contract/hosts.ts), or {@link STORE_HOST}. */
   host: number;
-  /** Bits of WANTS in contract/interest.ts. */
+  /** The kind of interest, as bits of WANTS (contract/interest.ts). */
   wants: number;
-  /** '' for ordinary subscriptions; the next three are of groups. */
+  /** The name of the shared group, or '' for ordinary subscriptions. The remaining fields are set only for groups. */
   group: string;
   filter: string;
   ordered: boolean;
-  /** Live members with room. */
+  /** The number of the group's live members on the host that have capacity for more messages. */
   weight: number;
-  /** Of the node: all nodes know it by this. */
+  /** The node's name, which unlike its host number is the same on all nodes. */
   name: string;
 }
 
-/** In the place of a host: what stored sessions subscribe to. */
+/** The pseudo-host of a route to stored sessions. */
 export const STORE_HOST = 0;
 
-/** Behind the head of ROUTES_STORED, and before Changes (contract/interest.ts): bits. */
+/** The flag bits that precede the Changes (contract/interest.ts) in a ROUTES_STORED frame. */
 export const STORED_PART = {
-  /** All that was said before counts no more. */
+  /** The frame starts a full set, which replaces all filters announced earlier. */
   FIRST: 1,
-  /** From here on what is not said is not stored: before, every topic may be wanted. */
+  /** The set is complete, so no stored session wants an unannounced filter. Until then every topic may be wanted. */
   COMPLETE: 2,
 } as const;
 
@@ -114,7 +117,7 @@ export function readMatch(reader: ByteReader): MatchRequest {
   return { tenant: reader.text(), topic: reader.text() };
 }
 
-/** The answer behind the status: the routes, then the hosts. */
+/** Writes the routes of a ROUTES_MATCH reply. They follow the status and precede the hosts. */
 export function writeMatchedRoutes(writer: ByteWriter, routes: readonly Route[]): void {
   writer.u32(routes.length);
   for (const route of routes) writeRoute(writer, route);
@@ -131,7 +134,7 @@ export function readMatchedRoutes(reader: ByteReader): Route[] {
   return routes;
 }
 
-/** None where a match thread stands alone and says nothing of them. */
+/** Reads the hosts of a ROUTES_MATCH reply. A match thread without a cluster omits them. */
 export function readMatchedHosts(reader: ByteReader): HostRoute[] {
   const hosts: HostRoute[] = [];
   for (let left = reader.remaining > 0 ? reader.u32() : 0; left > 0; left--)
@@ -146,7 +149,7 @@ export function writeRouteChange(writer: ByteWriter, tenant: string, routes: rea
   for (const route of routes) writeRoute(writer, route);
 }
 
-/** The tenant; then come {@link readRouteCount} and as many routes. */
+/** Reads the tenant of a route change. {@link readRouteCount} and that many routes follow. */
 export function readRouteTenant(reader: ByteReader): string {
   return reader.text();
 }

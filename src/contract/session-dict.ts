@@ -1,27 +1,36 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
 /**
- * Who owns a client id now: at most one live connection per (tenant, client id) in the whole cluster.
+ * Defines the requests that ensure at most one live connection per tenant and client id in the whole cluster.
  *
- * DICT_CLAIM    request: Ownership; in a cluster, of a client that leaves a will but no session, the will as a Message
- *               reply:   u8 STATUS: OK once the former owner, if any, has let the id go; GONE when another
- *                        connection has claimed the id meanwhile: nothing of this one is left then
- * DICT_RELEASE  request (no reply): Ownership. Ignored if another has claimed since
- * DICT_KICK     push to the former owner: u32 connection, u8 KICK
- *               reply:   u8 STATUS; once its connection is closed, its will published and its session detached
+ * DICT_CLAIM
+ *   request: Ownership, [Message]
+ *   reply:   u8 STATUS
+ * - The Message is the will of a client without a stored session, and is sent only in a cluster.
+ * - The status is OK once the previous owner, if any, has released the id. It is GONE if another connection has claimed
+ *   the id in the meantime, and nothing of this claim then remains.
+ *
+ * DICT_RELEASE
+ *   request (no reply): Ownership
+ * - It is ignored if another connection has claimed the id since.
+ *
+ * DICT_KICK
+ *   push to the previous owner: u32 connection, u8 KICK
+ *   reply: u8 STATUS
+ * - The reply is sent once the connection is closed, its will is published and its session is detached.
  */
 export interface Ownership {
   tenant: string;
   clientId: string;
-  /** Unique within the shard. */
+  /** The connection's number, which is unique within its mqtt thread. */
   connection: number;
 }
 
-/** Why a connection is to end. */
+/** The reasons for which a connection can be kicked. */
 export const KICK = {
-  /** Another one has its client id. */
+  /** Another connection has claimed the same client id. */
   TAKEN_OVER: 0,
-  /** The other nodes held this one for dead, and one of them has published its will. */
+  /** The other nodes declared this node dead, and one of them has published the connection's will. */
   HELD_FOR_DEAD: 1,
 } as const;
 

@@ -3,12 +3,14 @@ import { type Message, writeMessage } from './message.js';
 import { writeWillNumber } from './will.js';
 
 /**
- * Messages from one mqtt thread of a node to another, and from main:
+ * Defines the frames that carry messages to an mqtt thread, from another mqtt thread of the same node or from main.
  *
- * SHARD_PUBLISH, SHARD_ANNOUNCE   tenant, Message, [u53 number of a will]
- * SHARD_SHARED                    tenant, text key of the shared group, u8 TAKE (contract/remote.ts), u32 source, Message
+ * | op | body |
+ * | --- | --- |
+ * | SHARD_PUBLISH, SHARD_ANNOUNCE | tenant, Message, [u53 will number] |
+ * | SHARD_SHARED | tenant, text key of the shared group, u8 TAKE (contract/remote.ts), u32 source, Message |
  *
- * Readers stop before the Message.
+ * The readers in this file stop before the Message.
  */
 export function writePublish(writer: ByteWriter, tenant: string, message: Message, will = 0): void {
   writeMessage(writer.text(tenant), message);
@@ -35,7 +37,7 @@ export function writeOffer(
   writeMessage(writer, message);
 }
 
-/** One offer after the other. */
+/** Reads the header of SHARD_SHARED frames. One instance is reused for frame after frame. */
 export class OfferReader {
   tenant = '';
   key = '';
@@ -51,20 +53,24 @@ export class OfferReader {
   }
 }
 
-/** Plain PUBLISH packets of QoS 0 to one topic, [passStart, passEnd) of `buffer`; a publication is such (mqtt/publish/burst.ts). */
+/**
+ * A burst of plain QoS 0 PUBLISH packets for one topic, at [passStart, passEnd) of `buffer` (mqtt/publish/burst.ts).
+ */
 export interface Packets {
   buffer: Buffer;
   passStart: number;
   passEnd: number;
   passIsV5: boolean;
-  /** Of the first; right before it, or before the empty properties of MQTT 5, the topic ends. */
+  /** The offset of the first packet's payload. The topic ends there, or one byte earlier in MQTT 5. */
   payloadStart: number;
   topicBytes: Buffer;
   count: number;
   innerHeadBytes: number;
 }
 
-/** SHARD_PACKETS: tenant, u8 isV5, u16 count, u16 innerHeadBytes, u16 where the payload begins, u16 topic length, packets. */
+/**
+ * Writes SHARD_PACKETS: tenant, u8 isV5, u16 count, u16 innerHeadBytes, u16 payload offset, u16 topic length, packets.
+ */
 export function writePackets(writer: ByteWriter, tenant: string, packets: Packets): void {
   const { buffer, passStart, passEnd, passIsV5, payloadStart, topicBytes, count, innerHeadBytes } = packets;
   writer.text(tenant).u8(passIsV5 ? 1 : 0);
@@ -73,7 +79,7 @@ export function writePackets(writer: ByteWriter, tenant: string, packets: Packet
   writer.raw(buffer, passStart, passEnd);
 }
 
-/** Behind the tenant. Positions are those in the reader's bytes; returns the length of the topic. */
+/** Reads SHARD_PACKETS after the tenant and returns the topic's length. Offsets refer to the reader's bytes. */
 export function readPackets(reader: ByteReader, into: Omit<Packets, 'buffer' | 'topicBytes'>): number {
   into.passIsV5 = reader.u8() === 1;
   into.count = reader.u16();

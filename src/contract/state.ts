@@ -2,21 +2,25 @@ import { type ByteReader, ByteWriter } from '../base/bytes.js';
 import { type Placement, readPlacement, writePlacement } from './placement.js';
 
 /**
- * What the cluster keeps, on its way to a backup and from there, or from the data directory of a node, into a cluster: a
- * stream of records, `u32 length, u8 RECORD, body`, retained messages before sessions. It is cut into pieces anywhere, so a
- * record may be larger than any frame.
+ * The kinds of records in an export stream, which carries the cluster's data to a backup, and from a backup or a node's
+ * data directory into a cluster. Each record is `u32 length, u8 RECORD, body`, and retained messages precede sessions.
+ * The stream is cut into pieces at any byte, so a record may be larger than a frame.
  *
- * Its bodies are those of backup files as well: they keep their layout.
+ * Backup files contain the same bodies, so the layouts must not change.
  *
- * RETAINED  tenant, Message
- * SESSION   as `writeFormerSession` has it. detachedAtMs is 0 where the client was connected, dueMs of the will where nobody
- *           could come back before it: both begin when the session is taken in
- * QUEUE     as `writeFormerQueue`: more of the queue of the session before it
- * ENTRY     text key, blob value: of the cluster's map
+ * | kind | body |
+ * | --- | --- |
+ * | RETAINED | tenant, Message |
+ * | SESSION | see `writeSessionExport` |
+ * | QUEUE | see `writeQueueExport`; it continues the queue of the preceding session |
+ * | ENTRY | text key, blob value: an entry of the cluster's map |
+ *
+ * In a SESSION, detachedAtMs is 0 if the client was connected, and the will's dueMs is 0 if the client had no chance to
+ * reconnect. Both timers then start at the import.
  */
 export const RECORD = { RETAINED: 1, SESSION: 2, QUEUE: 3, ENTRY: 4 } as const;
 
-/** Of `length`. */
+/** The size of a record's length field. */
 export const RECORD_HEAD_BYTES = 4;
 
 export interface StateRecord {
@@ -31,17 +35,17 @@ export function writeRecord(writer: ByteWriter, { kind, body }: StateRecord): By
     .raw(body);
 }
 
-/** Puts records together again. */
+/** Reassembles records from the pieces of a stream. */
 export class RecordReader {
   private pieces: Uint8Array[] = [];
   private bytes = 0;
 
-  /** Nothing of a record is left. */
+  /** True if no partial record is buffered. */
   get isEmpty(): boolean {
     return this.bytes === 0;
   }
 
-  /** Gives the records that are whole now. The piece is kept. */
+  /** Yields the records that a piece completes. The piece is retained, so the caller must not reuse it. */
   *take(piece: Uint8Array): Generator<StateRecord> {
     if (piece.length === 0) return;
     this.pieces.push(piece);
@@ -57,14 +61,16 @@ export class RecordReader {
     this.bytes = all.length - at;
   }
 
-  /** Bytes up to the end of the first record, as far as is known: a large one is put together once. */
+  /**
+   * Returns the size of the first buffered record, or 0 if unknown, so that a large record is concatenated only once.
+   */
   private wanted(): number {
     const [first] = this.pieces;
     return first!.length < RECORD_HEAD_BYTES ? 0 : endOf(first!, 0);
   }
 }
 
-/** Of the record at `at`; infinite where its length is not there yet. */
+/** Returns the end offset of the record at `at`, or infinity if its length field is incomplete. */
 function endOf(bytes: Uint8Array, at: number): number {
   if (bytes.length < at + RECORD_HEAD_BYTES) return Number.POSITIVE_INFINITY;
   const length = Buffer.from(bytes.buffer, bytes.byteOffset + at, RECORD_HEAD_BYTES).readUInt32LE(0);
@@ -72,80 +78,90 @@ function endOf(bytes: Uint8Array, at: number): number {
 }
 
 /**
- * KV_STATE: what main asks a store, for itself or another node, and what is answered at once. Whoever has to wait asks again.
+ * The requests of KV_STATE, which main sends to a store for itself or for another node. The store always answers at
+ * once, and a caller that must wait polls. Each request starts with u8 kind, u8 service.
  *
- * READ   u8 kind, u8 service, u53 reader (0: a new one), [text tenant, u32 move: of it alone, while it is LEAVING]
- *        → u8 STATE, u53 reader, u8 isLast, the next piece
- * ADOPT  u8 kind, u8 service, u53 source, u53 at, a piece of the stream that begins at byte `at` of it
- *        → u8 STATE, u53 held, u53 steps, u53 taken
- * PLACE      u8 kind, u8 service, Placement: the range is to take this step
- *             → as PLACEMENTS, with that of the tenant as it is now
- * PLACEMENTS  u8 kind, u8 service, u53 since: some of those that have changed after that
- *             → u8 STATE (OK: the range can take a step), u53 last change that is told, u32 n, n × Placement
- * TENANTS     u8 kind, u8 service, u53 0, text after: the next ones of which something is stored
- *             → u8 STATE, u32 n, n × text
+ * READ returns the next piece of an export. With a tenant, it exports only that tenant during the LEAVING phase of its
+ * move.
+ *   request: u53 reader (0 starts a new export), [text tenant, u32 move]
+ *   answer:  u8 STATE, u53 reader, u8 isLast, piece
+ * IMPORT takes the piece of a stream that begins at byte `at`.
+ *   request: u53 source, u53 at, piece
+ *   answer:  u8 STATE, u53 held, u53 steps, u53 taken
+ * PLACE asks the ranges to take one step of a tenant's move.
+ *   request: Placement
+ *   answer:  as for PLACEMENTS, with the tenant's current placement
+ * PLACEMENTS lists some of the placements that changed after `since`. The state is OK if the range can take a step.
+ *   request: u53 since
+ *   answer:  u8 STATE, u53 last change listed, u32 n, n × Placement
+ * TENANTS lists the next tenants that have stored data.
+ *   request: u53 0, text after
+ *   answer:  u8 STATE, u32 n, n × text
  */
 export const STATE_REQUEST = { READ: 1, IMPORT: 2, PLACE: 3, PLACEMENTS: 4, TENANTS: 5 } as const;
 
 export const STATE = {
   OK: 0,
-  /** It is not ready yet, or has taken nothing: to be asked again, a little later. */
+  /** The store is not ready and has accepted nothing. The caller should retry shortly. */
   LATER: 1,
-  /** The store does not have all of the service. */
+  /** The store does not have all ranges of the service. */
   ELSEWHERE: 2,
-  /** There is no such reader any more, or the stream does not go on there. */
+  /** The export no longer exists, or the import does not continue at the given offset. */
   LOST: 3,
-  /** What was given is no such record. */
+  /** The imported stream contains a malformed record. */
   MALFORMED: 4,
-  /** The range's level is too low for it. */
+  /** The range's version is too low for the request. */
   OLD: 5,
 } as const;
 
-export interface ReadAsk {
+export interface ReadRequest {
   readonly kind: typeof STATE_REQUEST.READ;
   readonly service: number;
   readonly reader: number;
   readonly leaving?: Pick<Placement, 'tenant' | 'move'> | undefined;
 }
 
-export interface AdoptAsk {
+export interface ImportRequest {
   readonly kind: typeof STATE_REQUEST.IMPORT;
   readonly service: number;
-  /** Names the stream to the cluster for ever. */
+  /** Identifies the stream permanently, so that the cluster never imports a record of it twice. */
   readonly source: number;
   readonly at: number;
   readonly piece: Uint8Array;
 }
 
-export type TenantAsk = { readonly service: number } & (
+export type TenantRequest = { readonly service: number } & (
   | { readonly kind: typeof STATE_REQUEST.PLACE; readonly placement: Placement }
   | { readonly kind: typeof STATE_REQUEST.PLACEMENTS; readonly since: number }
   | { readonly kind: typeof STATE_REQUEST.TENANTS; readonly after: string }
 );
 
-export type StateAsk = ReadAsk | AdoptAsk | TenantAsk;
+export type StateRequest = ReadRequest | ImportRequest | TenantRequest;
 
-export function encodeStateRequest(ask: StateRequest): Uint8Array {
-  const writer = new ByteWriter(64).u8(ask.kind).u8(ask.service);
-  switch (ask.kind) {
+export function encodeStateRequest(request: StateRequest): Uint8Array {
+  const writer = new ByteWriter(64).u8(request.kind).u8(request.service);
+  switch (request.kind) {
     case STATE_REQUEST.READ:
-      writer.u53(ask.reader);
-      if (ask.leaving !== undefined) writer.text(ask.leaving.tenant).u32(ask.leaving.move);
+      writer.u53(request.reader);
+      if (request.leaving !== undefined) writer.text(request.leaving.tenant).u32(request.leaving.move);
       return writer.view();
     case STATE_REQUEST.IMPORT:
-      return writer.u53(ask.source).u53(ask.at).raw(ask.piece).view();
+      return writer.u53(request.source).u53(request.at).raw(request.piece).view();
     case STATE_REQUEST.PLACE:
-      return writePlacement(writer, ask.placement).view();
+      return writePlacement(writer, request.placement).view();
     case STATE_REQUEST.PLACEMENTS:
-      return writer.u53(ask.since).view();
+      return writer.u53(request.since).view();
     case STATE_REQUEST.TENANTS:
-      return writer.u53(0).text(ask.after).view();
+      return writer.u53(0).text(request.after).view();
   }
 }
 
-/** The piece is a view. Undefined for what another release may ask. */
-export function readStateAsk(reader: ByteReader): StateAsk | undefined {
-  if (reader.remaining < ASK_BYTES_MIN) return undefined;
+/**
+ * Reads a KV_STATE request, or returns undefined if this release does not know its kind. A piece is a view of the
+ * input.
+ */
+export function readStateRequest(reader: ByteReader): StateRequest | undefined {
+  if (reader.remaining < REQUEST_BYTES_MIN) return undefined;
   const kind = reader.u8();
   const service = reader.u8();
   if (kind === STATE_REQUEST.PLACE) return { kind, service, placement: readPlacement(reader) };
@@ -160,10 +176,10 @@ export function readStateAsk(reader: ByteReader): StateAsk | undefined {
   return { kind, service, source: number, at: reader.u53(), piece: reader.raw(reader.remaining) };
 }
 
-const ASK_BYTES_MIN = 1 + 1 + 8;
+const REQUEST_BYTES_MIN = 1 + 1 + 8;
 
 export interface StatePage {
-  /** One of {@link STATE}. */
+  /** The outcome of the request, as one of {@link STATE}. */
   readonly state: number;
   readonly reader: number;
   readonly isLast: boolean;
@@ -184,17 +200,20 @@ export function readStatePage(reader: ByteReader): StatePage {
 }
 
 export interface ImportStatus {
-  /** One of {@link STATE}. */
+  /** The outcome of the request, as one of {@link STATE}. */
   readonly state: number;
-  /** Sessions, or retained messages, that the cluster has. */
+  /** The number of sessions, or of retained messages, that the cluster stores. */
   readonly held: number;
-  /** Records of the source that are taken in. */
+  /** The number of the source's records that have been imported. */
   readonly steps: number;
-  /** Where the stream goes on. */
+  /** The byte offset at which the stream must continue. */
   readonly taken: number;
 }
 
-export function writeAdopting(writer: ByteWriter, { state, held, steps, taken }: Adopting): ByteWriter {
+export function writeImportStatus(
+  writer: ByteWriter,
+  { state, held, steps, taken }: ImportStatus,
+): ByteWriter {
   return writer.u8(state).u53(held).u53(steps).u53(taken);
 }
 
@@ -203,7 +222,7 @@ export function readImportStatus(reader: ByteReader): ImportStatus {
 }
 
 export interface PlacementPage {
-  /** One of {@link STATE}. */
+  /** The outcome of the request, as one of {@link STATE}. */
   readonly state: number;
   readonly change: number;
   readonly placements: readonly Placement[];

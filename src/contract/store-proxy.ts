@@ -3,29 +3,35 @@ import { OP } from './contract.js';
 import { MODULE } from './hosts.js';
 
 /**
- * What the store thread of a node that lacks a module (its *guest*) and that of a node which has it (its *home*) say to each
- * other, by the links that they have anyway. No frame is answered by its call id.
+ * Starts a frame between the store thread of a node that lacks a module (the frontend) and that of a node which has it
+ * (the backend). The frames use the stores' existing links, and none is answered by call id. An epoch is the period for
+ * which a frontend uses one backend.
  *
- * Each frame begins with `u8 op, u32 0, u8 module`, one of MODULE.INBOX and MODULE.RETAIN: a guest may have two homes.
+ * Each frame begins with `u8 op, u32 0, u8 module`. The module is MODULE.INBOX or MODULE.RETAIN, so a frontend may have
+ * two backends. Threads are named by their mesh index.
  *
- * PROXY_OPEN    guest → home: u32 stay, u16 n, n × u16 thread. Threads of the guest's node, by their mesh index, ask the home
- *               from now on; the first is the match thread, 0 if it is not to be told anything
- * PROXY_FRAME   guest → home: u16 thread, the frame that it has sent; home → guest: u16 thread, the frame for it
- * PROXY_LOST    guest → home: u16 thread: it died, and has a successor
- * PROXY_ACK   both: u53 bytes of FRONTEND_FRAMEs taken since the stay began, so that the other may send as many more
- * PROXY_STATE   home → guest: u32 stay, u8 {@link BACKEND_STATE}: at first, and when it changes. What comes before it is of a
- *               former stay
- * PROXY_CLOSE    guest → home: u32 stay: it has another home. home → guest: it is not known, or not served any more
+ * | op | direction | body | meaning |
+ * | --- | --- | --- | --- |
+ * | PROXY_OPEN | to the backend | u32 epoch, u16 n, n × u16 thread | these threads use the backend from now on |
+ * | PROXY_FRAME | both | u16 thread, frame | a frame from, or for, a thread of the frontend |
+ * | PROXY_LOST | to the backend | u16 thread | the thread has died and been replaced |
+ * | PROXY_ACK | both | u53 bytes | the PROXY_FRAME bytes consumed in this epoch, which grants credit |
+ * | PROXY_STATE | to the frontend | u32 epoch, u8 {@link BACKEND_STATE} | sent first, and after each change |
+ * | PROXY_CLOSE | to the backend | u32 epoch | the frontend has chosen another backend |
+ * | PROXY_CLOSE | to the frontend | u32 epoch | the frontend is unknown or no longer served |
+ *
+ * The first thread in PROXY_OPEN is the match thread, or 0 if that needs no stored filters. Frames that precede the
+ * first PROXY_STATE belong to a previous epoch.
  */
 export function beginProxyFrame(writer: ByteWriter, op: number, module: number): ByteWriter {
   return writer.reset().u8(op).u32(0).u8(module);
 }
 
-/** Bits. */
+/** The flag bits with which a backend reports its state. */
 export const BACKEND_STATE = {
-  /** All is here that was stored before the home came. */
+  /** The backend holds everything that was stored before it started. */
   STORED: 1,
-  /** A majority answers. */
+  /** The backend's ranges have leaders, so a majority is reachable. */
   LED: 2,
 } as const;
 
@@ -38,7 +44,7 @@ export function readThreads(reader: ByteReader): number[] {
   return Array.from({ length: reader.u16() }, () => reader.u16());
 }
 
-/** Whether a request of an mqtt thread is for that module. */
+/** Returns true if the op code of an mqtt thread's request belongs to the module. */
 export function isOf(module: number, op: number): boolean {
   return module === MODULE.INBOX
     ? op >= OP.INBOX_ATTACH && op <= OP.INBOX_RELEASED

@@ -1,28 +1,30 @@
 import { hashText } from '../base/hash.js';
 import { type HashKeys, mix } from '../topic/hash.js';
 
-/** With as many sessions stored, two of three other clients are asked about. */
-const PLACES = 1 << 18;
-/** Behind the places: odd while they are complete, and never the same twice. */
-const INCARNATION = PLACES;
+/**
+ * The number of counters in the filter. With as many stored sessions, two of three other clients are false positives.
+ */
+const COUNTERS = 1 << 18;
+/** The index of a generation counter, which is odd while the filter is complete and never repeats a value. */
+const GENERATION = COUNTERS;
 
-/** Zeroed memory, that takes up room only where something is noted. */
+/** Allocates the filter's zeroed memory. A page uses physical memory only once it is written. */
 export function storedClientsMemory(): SharedArrayBuffer {
-  return new SharedArrayBuffer((PLACES + 1) * 4);
+  return new SharedArrayBuffer((COUNTERS + 1) * 4);
 }
 
-/** The store thread has ended: what it was asked last may be done, and not noted. */
+/** Marks the filter as incomplete. After the store thread ends, its last commands may be stored but not counted. */
 export function forgetStoredClients(memory: SharedArrayBuffer): void {
   const words = new Int32Array(memory);
-  if ((Atomics.load(words, INCARNATION) & 1) === 1) Atomics.add(words, INCARNATION, 1);
+  if ((Atomics.load(words, GENERATION) & 1) === 1) Atomics.add(words, GENERATION, 1);
 }
 
 /**
- * Of which clients a lone node has anything stored, a session or a will that is being published, in memory that its threads
- * share: so an mqtt thread need not wake the store thread for a client that has nothing there.
+ * A counting filter, in shared memory, of the clients for which a node without a cluster stores a session or a fired
+ * will. It spares an mqtt thread from waking the store thread for a client that has nothing stored.
  *
- * The store thread notes a client before it answers anybody about it. Clients are counted by a hash, so that a place may
- * stand for several: only what is not found is certain.
+ * The store thread adds a client before it replies to any request about that client. Clients are counted by hash, so
+ * several may share a counter, and only a negative answer is certain.
  */
 export class StoredClients {
   private readonly words: Int32Array;
@@ -33,37 +35,37 @@ export class StoredClients {
     this.keys = keys;
   }
 
-  private placeOf(clientId: string): number {
-    return mix(hashText(clientId, this.keys[0]!)) & (PLACES - 1);
+  private counterOf(clientId: string): number {
+    return mix(hashText(clientId, this.keys[0]!)) & (COUNTERS - 1);
   }
 
-  /** Whether the store has to be asked. */
+  /** Returns true if the client may have stored state, so that the store must be asked. */
   mayHave(clientId: string): boolean {
     const { words } = this;
-    const incarnation = Atomics.load(words, INCARNATION);
-    if ((incarnation & 1) === 0 || Atomics.load(words, this.placeOf(clientId)) !== 0) return true;
-    return Atomics.load(words, INCARNATION) !== incarnation;
+    const generation = Atomics.load(words, GENERATION);
+    if ((generation & 1) === 0 || Atomics.load(words, this.counterOf(clientId)) !== 0) return true;
+    return Atomics.load(words, GENERATION) !== generation;
   }
 
-  // -- Of the store thread -------------------------------------------------------------------------------------
+  // -- Updates by the store thread -----------------------------------------------------------------------------
 
   add(clientId: string): void {
-    Atomics.add(this.words, this.placeOf(clientId), 1);
+    Atomics.add(this.words, this.counterOf(clientId), 1);
   }
 
   remove(clientId: string): void {
-    Atomics.sub(this.words, this.placeOf(clientId), 1);
+    Atomics.sub(this.words, this.counterOf(clientId), 1);
   }
 
-  /** Everything is noted anew; until `complete` all have to ask. */
+  /** Empties the filter for a rebuild. `mayHave` returns true for every client until `complete` is called. */
   clear(): void {
     const { words } = this;
     forgetStoredClients(words.buffer as SharedArrayBuffer);
-    // What is written takes up memory.
-    for (let place = 0; place < PLACES; place++) if (words[place] !== 0) words[place] = 0;
+    // Write only non-zero counters, because a write makes the page use physical memory.
+    for (let counter = 0; counter < COUNTERS; counter++) if (words[counter] !== 0) words[counter] = 0;
   }
 
   complete(): void {
-    if ((Atomics.load(this.words, INCARNATION) & 1) === 0) Atomics.add(this.words, INCARNATION, 1);
+    if ((Atomics.load(this.words, GENERATION) & 1) === 0) Atomics.add(this.words, GENERATION, 1);
   }
 }

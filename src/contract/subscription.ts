@@ -1,6 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
-/** The options byte of a subscription, as SUBSCRIBE has it (MQTT 5, 3.8.3.1). */
+/** The bit masks of a subscription's options byte, as in SUBSCRIBE (MQTT 5, 3.8.3.1). */
 export const OPTION = {
   QOS: 0x03,
   NO_LOCAL: 0x04,
@@ -10,11 +10,11 @@ export const OPTION = {
 } as const;
 
 export interface Subscription {
-  /** As subscribed, with `$share/group/` where it has one. */
+  /** The filter as the client wrote it, including any `$share/group/` prefix. */
   filter: string;
-  /** Bits of {@link OPTION}. */
+  /** The subscription options, as bits of {@link OPTION}. */
   options: number;
-  /** 0 when none. */
+  /** The subscription identifier, or 0 if there is none. */
   subscriptionId: number;
 }
 
@@ -26,7 +26,7 @@ export function readSubscription(reader: ByteReader): Subscription {
   return { filter: reader.text(), options: reader.u8(), subscriptionId: reader.u32() };
 }
 
-/** u32 n, n × Subscription. */
+/** Writes a list of subscriptions as u32 n, n × Subscription. */
 export function writeSubscriptions(writer: ByteWriter, subscriptions: readonly Subscription[]): void {
   writer.u32(subscriptions.length);
   for (const subscription of subscriptions) writeSubscription(writer, subscription);
@@ -38,7 +38,7 @@ export function readSubscriptions(reader: ByteReader): Subscription[] {
   return subscriptions;
 }
 
-/** u32 n, n × text: filters as subscribed. */
+/** Writes a list of filters, as the client wrote them, as u32 n, n × text. */
 export function writeFilters(writer: ByteWriter, filters: readonly string[]): void {
   writer.u32(filters.length);
   for (const filter of filters) writer.text(filter);

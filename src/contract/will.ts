@@ -1,16 +1,21 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
 /**
- * The will of a persistent session stays stored until somebody says that all have it, so it may be published several times: by
- * the thread of its connection, and by one leader after the other. It comes once since it has a number, drawn at CONNECT, by which
- * mqtt threads, ranges of sessions and ranges of retained messages each drop what they have had.
+ * The will of a persistent session stays stored until its publication is confirmed, so it may be published several
+ * times: by the thread of its connection, and by successive leaders. Receivers still get it once, because it has a
+ * random number that is chosen at CONNECT. The mqtt threads, the session ranges and the retained ranges each drop a
+ * will whose number they have seen.
  *
- * While it is stored the number is the `publishedAtMs` of its Message, and so goes with it into backups and to other groups.
- * Numbers lie above all times: former releases have put the time of the CONNECT there.
+ * A stored will keeps its number in the `publishedAtMs` of its Message, so the number follows it into backups and to
+ * other store groups. Numbers lie above all timestamps, because older releases stored the time of the CONNECT in that
+ * field.
  */
 export const WILL_NUMBER_MIN = 2 ** 52;
 
-/** At the end of a request, where former releases do not look; 0, of all other messages, is left out. */
+/**
+ * Appends a will number at the end of a request, where older releases ignore it. Other messages pass 0, which is
+ * omitted.
+ */
 export function writeWillNumber(writer: ByteWriter, will: number): void {
   if (will !== 0) writer.u53(will);
 }

@@ -16,88 +16,107 @@ import {
 } from '../kv/kv.js';
 import { SPLIT_NEEDS_UPGRADE, SPLIT_VERSION } from '../kv/replicated/records.js';
 import { INBOX_COMMAND } from './state/commands.js';
-import { Adoption } from './state/import.js';
+import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
 import { KIND } from './state/keys.js';
 import { SessionLifecycle } from './state/lifecycle.js';
-import { Publishers } from './state/publisher-dedup.js';
+import { PublisherDedup } from './state/publisher-dedup.js';
 import { Queue, type QueuedSink } from './state/queue.js';
 import { RangeMeta } from './state/range-meta.js';
 import { rekey } from './state/rekey.js';
 import type { Sessions } from './state/sessions.js';
-import { weigh } from './state/tenant-state.js';
+import { estimateHints } from './state/tenant-state.js';
 
 /**
- * Room `inbox`: persistent sessions, what they subscribe to, and what waits for them. contract/inbox.ts says what
- * each request means. They are those of the whole cluster: ranges of which every store has a replica (kv/replicated), divided
- * between any two clients. The coprocessor here is what all replicas of a range do alike; service/service.ts is what each node does for
- * its own connections, and one of them for all.
+ * Component `inbox` stores persistent sessions, their subscriptions and their queued messages. contract/inbox.ts
+ * defines the requests. Sessions belong to the whole cluster: they live in ranges of which every store has a replica
+ * (kv/replicated), and a range can be split between any two clients. This coprocessor and `state/` are the state
+ * machine that all replicas run alike. `service/` is the work that each node does for its own connections, or that one
+ * node does for all.
  *
- *   state/keys.ts, state/commands.ts   what is stored, and asked          state/range-meta.ts      what a range has for itself
- *   state/session.ts                   a session's record                 state/lifecycle.ts   how they begin, are left, and end; wills
- *   state/sessions.ts, state/tenant-state.ts    memory: of all, of a tenant        state/queue.ts          what waits, what was received
- *   state/subscribers.ts, state/deadlines.ts      who gets a message; what is due    state/publisher-dedup.ts     QoS 2 and order over several ranges
- *   state/insertion.ts                 into whose queues it goes          state/delivered-set.ts          who has it already
- *   service/service.ts                   requests of mqtt threads           service/range-router.ts        which ranges are asked
- *   service/dispatcher.ts                 who is served here, and how far    service/chunked-fanout.ts, state/subscriber-chunks.ts   messages for very many sessions
- *   service/sweeper.ts                 what nobody asks for               state/import.ts, state/rekey.ts   what older releases have stored
+ * | file | purpose |
+ * | --- | --- |
+ * | state/keys.ts, state/commands.ts | the layouts of stored entries and of commands |
+ * | state/range-meta.ts | a range's boundary, version and counter |
+ * | state/session.ts | the record of one session |
+ * | state/lifecycle.ts | attaching, detaching and ending sessions; wills |
+ * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
+ * | state/client-walk.ts | scans that skip queued messages |
+ * | state/queue.ts | queued messages and QoS 2 state |
+ * | state/subscribers.ts | the index of subscriptions |
+ * | state/deadlines.ts | the index of expiries, will delays and pending deletions |
+ * | state/insertion.ts | putting a message into the queues of its receivers |
+ * | state/delivered-set.ts | the clients that already have a message |
+ * | state/publisher-dedup.ts | QoS 2 and message order across several ranges |
+ * | state/import.ts, state/rekey.ts | importing sessions, and converting the keys of older releases |
+ * | service/service.ts | the requests of mqtt threads |
+ * | service/range-router.ts | routing commands to ranges |
+ * | service/dispatcher.ts | pushing queued messages to this node's connections |
+ * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
+ * | service/stored-filters.ts | telling match threads which filters stored sessions subscribe to |
+ * | service/sweeper.ts | background work: expiry, wills and deletion |
  *
  * Invariants
- * - A message is one command for a range, however many sessions match, up to a thousand: each replica finds them when it applies
- *   it. So what is said before it in the range (a subscription, a session's end) counts, and what comes later does not.
- * - Sequence numbers of a session rise by one per message queued and are never given twice, though the queue empties.
- * - Who has a session is named by `Session.attachment`. What any other connection says of it does nothing.
- * - An ATTACH that was held up, and whose client has been elsewhere since, takes and ends nothing.
- * - A session that is left and may expire has exactly one `x` entry, at `Session.dueMs`; a will that waits exactly one
- *   `v` entry, at `Session.willDueMs`. A will that is due leaves its session, and nobody attaches to a session of that
- *   client before it is published: who comes back and says "online" is not contradicted by what it left.
- * - What a command does depends on its bytes and the entries alone: limits come with the commands, and so does the time.
- * - The ranges of a store share one memory, so a division or a merge builds nothing anew. Each passes over what is not its own.
+ * - A message is one command per range for up to a thousand matching sessions; each replica finds the sessions when it
+ *   applies the command. A subscription or a session's end counts if it precedes the message in the log, and not
+ *   otherwise.
+ * - A session's sequence numbers rise by one per queued message and are never reused, even after the queue has emptied.
+ * - `Session.attachment` names the connection that owns a session. Commands from any other connection have no effect.
+ * - A delayed ATTACH whose client has connected elsewhere in the meantime neither takes over nor ends a session.
+ * - A detached session that can expire has exactly one `x` entry, at `Session.dueMs`. A delayed will has exactly one
+ *   `v` entry, at `Session.willDueMs`. A will that fires is separated from its session, and the client cannot attach
+ *   until the will has been published. A client that returns and publishes "online" is thus never contradicted by its
+ *   old will.
+ * - The effect of a command depends only on its bytes and on the stored entries. Limits and the time travel in the
+ *   commands.
+ * - All ranges of a store share one in-memory state, so a split or merge rebuilds nothing. Each range ignores the
+ *   clients outside its boundary.
  *
- * Limits: queueMessagesMax, queueBytesMax per session with queueDropPolicy; deletions of an ended session are done
- * `COLLECT_MAX` entries at a time. One message for many sessions is stored once per session: at the sizes that are
- * common (below 200 bytes) a reference would cost as much as the copy, and removal would need counting. All subscriptions
- * are in memory, some 100 bytes each, and are read at the start. One thread applies all ranges of a store, so what a group
- * of stores takes in is bounded by that of the slowest node.
+ * Limits: queueMessagesMax and queueBytesMax apply per session, with queueDropPolicy. An ended session is deleted
+ * `COLLECT_MAX` entries at a time. A message for many sessions is stored once per session: at common sizes (below 200
+ * bytes) a reference would cost as much as the copy, and removal would need reference counts. All subscriptions are
+ * held in memory, at about 100 bytes each, and are read at start-up. One thread applies all ranges of a store, so the
+ * slowest node bounds the throughput of a store group.
  *
- * Difference from BifroMQ: there an inbox is asked through its range's leader, and QoS 0 has a queue too; here each node
- * serves its clients from its own replica, live QoS 0 never touches the store, and packet ids follow from sequence numbers.
+ * Differences from BifroMQ: BifroMQ serves an inbox through its range's leader and queues QoS 0 too. Here each node
+ * serves its clients from its own replica, live QoS 0 never touches the store, and packet ids are derived from sequence
+ * numbers.
  */
 export class InboxCoprocessor implements Coprocessor {
-  readonly own: RangeMeta;
+  readonly meta: RangeMeta;
   readonly placements: Placements;
-  readonly publishers: Publishers;
+  readonly publishers: PublisherDedup;
   private readonly sessions: Sessions;
-  private readonly incarnation: SessionLifecycle;
+  private readonly lifecycle: SessionLifecycle;
   private readonly queue: Queue;
   private readonly insertion: Insertion;
-  readonly adopted: ImportProgress;
-  private readonly adoption: Adoption;
+  readonly importProgress: ImportProgress;
+  private readonly importer: SessionImporter;
   private readonly applyListener: ApplyListener;
-  private told = NO_HINTS;
+  private lastHints = NO_HINTS;
 
   constructor(rangeId: number, sessions: Sessions, applyListener: ApplyListener) {
     this.applyListener = applyListener;
     this.sessions = sessions;
-    this.own = new RangeMeta(rangeId);
-    this.placements = this.own.placements;
-    this.publishers = new Publishers(sessions, this.own);
-    this.incarnation = new SessionLifecycle(sessions, this.own, attachment =>
-      applyListener.taken(attachment),
+    this.meta = new RangeMeta(rangeId);
+    this.placements = this.meta.placements;
+    this.publishers = new PublisherDedup(sessions, this.meta);
+    this.lifecycle = new SessionLifecycle(sessions, this.meta, attachment =>
+      applyListener.sessionLost(attachment),
     );
-    this.queue = new Queue(sessions, this.own, this.publishers, applyListener.queued);
-    this.insertion = new Insertion(sessions, this.own, this.publishers, this.queue);
-    this.adopted = new ImportProgress(SERVICE.SESSIONS, rangeId);
-    this.adoption = new Adoption(sessions, this.own, this.incarnation, this.queue, this.adopted);
+    this.queue = new Queue(sessions, this.meta, this.publishers, applyListener.queued);
+    this.insertion = new Insertion(sessions, this.meta, this.publishers, this.queue);
+    this.importProgress = new ImportProgress(SERVICE.SESSIONS, rangeId);
+    this.importer = new SessionImporter(sessions, this.meta, this.lifecycle, this.queue, this.importProgress);
   }
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const { queue, insertion, incarnation } = this;
+    const { queue, insertion, lifecycle } = this;
     this.sessions.refresh(writer, writer);
     switch (input.u8()) {
       case INBOX_COMMAND.INSERT:
         return insertion.insert(input, writer, output);
-      case INBOX_COMMAND.INSERT_SHARE:
+      case INBOX_COMMAND.INSERT_CHUNK:
         return insertion.insert(input, writer, output, { from: input.text(), to: input.text() });
       case INBOX_COMMAND.ACKED:
         return queue.acked(input, writer);
@@ -107,34 +126,35 @@ export class InboxCoprocessor implements Coprocessor {
         return queue.released(input, writer, output);
       case INBOX_COMMAND.LIMITS:
         queue.limits = {
-          ...{ queueMessagesMax: input.u53(), queueBytesMax: input.u53() },
+          queueMessagesMax: input.u53(),
+          queueBytesMax: input.u53(),
           queueDropPolicy: input.u8() === 0 ? 'newest' : 'oldest',
         };
         return;
       case INBOX_COMMAND.ATTACH:
-        return incarnation.attach(input, writer, output);
+        return lifecycle.attach(input, writer, output);
       case INBOX_COMMAND.DETACH:
-        return incarnation.detach(input, writer, output);
+        return lifecycle.detach(input, writer, output);
       case INBOX_COMMAND.SUBSCRIBE:
         return this.subscribe(input, writer, output);
       case INBOX_COMMAND.UNSUBSCRIBE:
         return this.unsubscribe(input, writer, output);
       case INBOX_COMMAND.DETACH_STORE:
-        return incarnation.detachStore(input, writer);
+        return lifecycle.detachStore(input, writer);
       case INBOX_COMMAND.EXPIRE:
-        return incarnation.expire(input, writer);
+        return lifecycle.expire(input, writer);
       case INBOX_COMMAND.WILLS_DUE:
-        return incarnation.willsDue(input, writer);
+        return lifecycle.willsDue(input, writer);
       case INBOX_COMMAND.WILL_DONE:
-        return incarnation.willDone(input, writer);
+        return lifecycle.willDone(input, writer);
       case INBOX_COMMAND.COLLECT:
-        return incarnation.collectMore(input, writer);
+        return lifecycle.collectMore(input, writer);
       case INBOX_COMMAND.PLACE:
-        return incarnation.reside(input, writer);
+        return lifecycle.applyPlacement(input, writer);
       case INBOX_COMMAND.ADD:
-        return this.adoption.add(input, writer);
+        return this.importer.add(input, writer);
       case INBOX_COMMAND.ADD_QUEUED:
-        return this.adoption.addQueued(input, writer);
+        return this.importer.addQueued(input, writer);
       case INBOX_COMMAND.INSERT_PART:
         return insertion.insertPart(input, writer, output);
       case INBOX_COMMAND.RELEASE_PART:
@@ -144,11 +164,11 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.FORGET:
         return this.publishers.forget(input, writer);
       case INBOX_COMMAND.NUMBERS:
-        return void output.u53(this.own.nextNumber(input.u32()));
+        return void output.u53(this.meta.nextNumber(input.u32()));
       case INBOX_COMMAND.ATTACH_AS:
-        return incarnation.attach(input, writer, output, input.u53());
+        return lifecycle.attach(input, writer, output, input.u53());
       case INBOX_COMMAND.REKEY:
-        return rekey(this.sessions, this.own, input.text(), writer);
+        return rekey(this.sessions, this.meta, input.text(), writer);
       default:
         assert(false, 'an inbox command is one of INBOX_COMMAND');
     }
@@ -156,15 +176,15 @@ export class InboxCoprocessor implements Coprocessor {
 
   private subscribe(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions } = this;
-    const session = sessions.attachedIn(this.own, input.u53());
+    const session = sessions.attachedIn(this.meta, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     for (const subscription of readSubscriptions(input)) {
       const { filter, options, subscriptionId } = subscription;
       const key = sessions.keys.filter(session, filter);
-      const former = writer.get(key);
-      if (former !== undefined) {
-        const view = sessions.reader.over(former);
+      const previous = writer.get(key);
+      if (previous !== undefined) {
+        const view = sessions.reader.over(previous);
         const replaced = { filter, options: view.u8(), subscriptionId: view.u32() };
         if (replaced.options === options && replaced.subscriptionId === subscriptionId) continue;
         sessions.unsubscribed(session, replaced);
@@ -176,94 +196,96 @@ export class InboxCoprocessor implements Coprocessor {
 
   private unsubscribe(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions } = this;
-    const session = sessions.attachedIn(this.own, input.u53());
+    const session = sessions.attachedIn(this.meta, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     for (const filter of readFilters(input)) {
       const key = sessions.keys.filter(session, filter);
-      const former = writer.get(key);
-      if (former === undefined) continue;
-      const view = sessions.reader.over(former);
+      const previous = writer.get(key);
+      if (previous === undefined) continue;
+      const view = sessions.reader.over(previous);
       sessions.unsubscribed(session, { filter, options: view.u8(), subscriptionId: view.u32() });
       writer.remove(key);
     }
   }
 
   query(_input: ByteReader, _reader: KvReader, _output: ByteWriter): void {
-    assert(false, 'an inbox is asked through its service, which reads entries itself');
+    assert(false, 'the inbox takes no queries, because its service reads the entries directly');
   }
 
   finish(writer: KvWriter): void {
     this.sessions.finish(writer);
-    this.own.finish(writer);
-    this.adopted.finish(writer);
+    this.meta.finish(writer);
+    this.importProgress.finish(writer);
   }
 
   reset(boundary: Boundary, reader: KvReader, isReshaped = false): void {
-    this.own.reset(boundary, reader);
+    this.meta.reset(boundary, reader);
     this.publishers.reset(reader);
-    this.adopted.reset();
+    this.importProgress.reset();
     if (isReshaped) return;
     this.applyListener.reset();
-    this.sessions.distrust(boundary);
+    this.sessions.invalidate(boundary);
   }
 
-  setLevel(level: number): void {
-    this.own.level = level;
+  setLevel(version: number): void {
+    this.meta.version = version;
   }
 
-  /** Says all filters of the store as if they were new. */
-  tellFilters(): void {
-    for (const { subscribers } of this.sessions.tenantStates.values()) subscribers?.tellAll();
-    for (const placement of this.placements.since(0)) this.sessions.tellPlacement(placement);
+  /** Reports every filter and tenant placement of the store to the filter sink, as if each were new. */
+  announceFilters(): void {
+    for (const { subscribers } of this.sessions.tenantStates.values()) subscribers?.announceAll();
+    for (const placement of this.placements.since(0)) this.sessions.announcePlacement(placement);
   }
 
-  // -- Divisions and merges ------------------------------------------------------------------------------------
+  // -- Splits and merges ---------------------------------------------------------------------------------------
 
   hints(): RangeHints {
-    const { own, told } = this;
-    const hints = weigh(this.sessions.tenantStates.values(), own.boundary, span =>
+    const { meta, lastHints } = this;
+    const hints = estimateHints(this.sessions.tenantStates.values(), meta.boundary, span =>
       this.applyListener.rangesIn(span),
     );
-    const splitKey = own.level < SPLIT_VERSION ? NO_HINTS.splitKey : hints.splitKey;
-    if (told.bytes !== hints.bytes || compareKeys(told.splitKey, splitKey) !== 0)
-      this.told = { ...hints, splitKey };
-    return this.told;
+    const splitKey = meta.version < SPLIT_VERSION ? NO_HINTS.splitKey : hints.splitKey;
+    if (lastHints.bytes !== hints.bytes || compareKeys(lastHints.splitKey, splitKey) !== 0)
+      this.lastHints = { ...hints, splitKey };
+    return this.lastHints;
   }
 
   checkSplit(key: Uint8Array, reader: KvReader): string | undefined {
-    if (this.own.level < SPLIT_VERSION) return BELOW_SPLIT_VERSION;
+    if (this.meta.version < SPLIT_VERSION) return SPLIT_NEEDS_UPGRADE;
     const at = kindAt(key);
     if (at === 0 || at === key.length) return undefined;
     if (key[at] !== KIND.CLIENTS || key.includes(0, at)) return 'name a tenant, or TENANT/CLIENT';
-    const former = [KIND.SESSION, KIND.LEFT_WILL, KIND.GARBAGE].map(kind =>
+    const previous = [KIND.SESSION, KIND.FIRED_WILL, KIND.GARBAGE].map(kind =>
       this.sessions.keys.ofKind(tenantOf(key), kind),
     );
-    if (former.every(span => !this.own.has(span.start) || isEmpty(reader, span))) return undefined;
-    return 'the sessions of that tenant are still being brought into the form of this release; try again later';
+    if (previous.every(span => !this.meta.has(span.start) || isEmpty(reader, span))) return undefined;
+    return 'the sessions of that tenant are still being converted to the storage format of this release; try again later';
   }
 
   mergeFingerprint(reader: KvReader): number {
-    return (this.adopted.digest(reader) ^ this.placements.digest) >>> 0;
+    return (this.importProgress.digest(reader) ^ this.placements.digest) >>> 0;
   }
 
   split(split: RangeSplit, writer: KvWriter): void {
-    this.publishers.divide(split, writer);
+    this.publishers.split(split, writer);
   }
 
   absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {
-    this.own.absorb(absorbed, writer);
+    this.meta.absorb(absorbed, writer);
     this.publishers.absorb(absorbed, writer);
   }
 }
 
-/** What a node does when one of its replicas applies something. */
+/** Receives the events that occur on a node while its replicas apply inbox commands. */
 export interface ApplyListener {
   readonly queued: QueuedSink;
-  /** A connection has lost its session, by what others have said. */
-  taken(attachment: number): void;
-  /** A range begins anew from its entries: what was kept beside them goes, and all filters follow. */
+  /** Reports that a connection has lost its session through a command that the connection did not send. */
+  sessionLost(attachment: number): void;
+  /**
+   * Reports that a range was reloaded from storage. Derived state must be dropped, and all filters are announced again.
+   */
   reset(): void;
-  /** How many ranges have some of these keys. */
+  /** Returns the number of ranges that overlap `span`. */
   rangesIn(span: Boundary): number;
 }

@@ -5,7 +5,7 @@ import { copyOf, KIND_TOPIC, kindAt, ordered53, SERVICE, tenantKey, tenantOf } f
 import { entriesIn, wholeService } from '../kv/kv.js';
 import { dueKey, dueOf, KIND_DUE } from './retain.js';
 
-/** Of one call. */
+/** One call of `Expiry.due` examines at most this many tenants, entries and bytes. */
 const TENANTS_MAX = 512;
 const ENTRIES_MAX = 2000;
 const SWEPT_BYTES_MAX = 1024 * 1024;
@@ -13,11 +13,13 @@ const ALL = wholeService(SERVICE.RETAINED);
 
 interface Due {
   readonly tenant: string;
-  /** That of an `x` entry. */
+  /** The key of the expired message's `x` entry. */
   readonly key: Uint8Array;
 }
 
-/** Finds retained messages that have expired. Each call does a bounded share, and the next goes on where it stopped. */
+/**
+ * Finds retained messages that have expired. Each call does a bounded amount of work, and the next call resumes there.
+ */
 export class Expiry {
   private readonly key = new ByteWriter(64);
   private readonly reader = new ByteReader();
@@ -25,15 +27,18 @@ export class Expiry {
   private nextTenant = ALL.start;
   private nextSwept = ALL.start;
 
-  /** `wasDivided`: only the last range of a tenant has its `x` entries, so all messages are looked at by and by. */
-  due(reader: KvReader, nowMs: number, wasDivided: boolean): Due[] {
+  /**
+   * Returns some expired messages. After a split (`wasSplit`) only a tenant's last range has `x` entries, so all
+   * messages are also scanned gradually.
+   */
+  due(reader: KvReader, nowMs: number, wasSplit: boolean): Due[] {
     const due: Due[] = [];
     this.listed(reader, nowMs, due);
-    if (wasDivided) this.sweep(reader, nowMs, due);
+    if (wasSplit) this.sweep(reader, nowMs, due);
     return due;
   }
 
-  /** Tenants take turns. */
+  /** Collects the `x` entries that are due, visiting the tenants round-robin. */
   private listed(reader: KvReader, nowMs: number, due: Due[]): void {
     for (let left = TENANTS_MAX; left > 0 && due.length < ENTRIES_MAX; left--) {
       const [first] = entriesIn(reader, { start: this.nextTenant, end: ALL.end }, 1);

@@ -5,12 +5,12 @@ import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
-import { beginPage, readLook } from '../contract/retain.js';
+import { beginPage, readLookup } from '../contract/retain.js';
 import { readWillNumber } from '../contract/will.js';
 import { ImportProgress, peekSource } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
 import { Placements } from '../kv/coprocessor/placements.js';
-import { SeenWills } from '../kv/coprocessor/will-dedup.js';
+import { WillDedup } from '../kv/coprocessor/will-dedup.js';
 import type { KvReader, KvWriter } from '../kv/engine/engine.js';
 import {
   compareKeys,
@@ -33,47 +33,52 @@ import {
   type RangeSplit,
   wholeService,
 } from '../kv/kv.js';
-import { SPLIT_NEEDS_UPGRADE, ONCE_VERSION, SPLIT_VERSION } from '../kv/replicated/records.js';
+import { ONCE_VERSION, SPLIT_NEEDS_UPGRADE, SPLIT_VERSION } from '../kv/replicated/records.js';
 import { Scan } from './scan.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 
 /**
- * Room `retain`: one retained message per tenant and topic.
+ * Component `retain` stores one retained message per tenant and topic.
  *
- * They are the same on all nodes of a cluster: ranges of which every store has a replica, divided between any two topics.
- * service.ts stands before them.
+ * All nodes of a cluster see the same messages. They live in ranges of which every store has a replica, and a range can
+ * be split between any two topics. This file is the replicated state machine, and service.ts serves the requests of
+ * mqtt threads.
  *
- * Entries: `t tenant 0 t topic` → Message (contract/message), levels of the topic parted by 0x00;
- *          `t tenant 0 x due topic` → nothing: when a message with an expiry is due, if its range has that key (else: expiry.ts);
- *          `L t range 0x63` → u53 messages, u53 bytes: what the range holds, written once per transaction.
+ * | key | value |
+ * | --- | --- |
+ * | `t tenant 0 t topic` | Message (contract/message.ts); 0x00 separates the levels of the topic in the key |
+ * | `t tenant 0 x due topic` | empty; marks an expiry time, if the key lies in the message's range (otherwise see expiry.ts) |
+ * | `L t range 0x63` | u53 messages, u53 bytes: the range's totals, written once per transaction |
  *
- * Commands (u8 first; outcome in brackets)
- *   SET     u53 messagesMax, u53 bytesMax, as RETAIN_SET     [u8 STATUS]: takes the place of what was there
- *   ADD     step (kv/coprocessor/import-progress.ts), tenant, Message            [u8 STATUS]: stays out where there is a newer one; there is room for it
- *                                                            A range that does not have the topic gets the step alone.
- *   EXPIRE  u32 n, n × (text tenant, blob key of the `x` entry)   [nothing]
- *   PLACE  Placement                                        [nothing]: a step of a tenant's move (kv/coprocessor/placements.ts)
- * Query
- *   LOOK    as RETAIN_LOOK                                   [its reply]
+ * | command (u8) | body | output | effect |
+ * | --- | --- | --- | --- |
+ * | SET | u53 messagesMax, u53 bytesMax, body of RETAIN_SET | u8 STATUS | replaces the topic's message |
+ * | ADD | step header, tenant, Message | u8 STATUS | imports a message, ignoring limits, unless a newer one exists |
+ * | EXPIRE | u32 n, n × (text tenant, blob key of an `x` entry) | none | deletes expired messages |
+ * | PLACE | Placement | none | takes one step of a tenant's move (kv/coprocessor/placements.ts) |
  *
- * A scan (scan.ts) is a skip-scan: `FilterWalk` says where the next match can be, so `+/status` over a million topics
- * touches one entry per first level and not all that lies below. Near places are stepped to, far ones are sought.
+ * For ADD, a range that does not hold the topic gets only the step header (kv/coprocessor/import-progress.ts). The only
+ * query has the body and the reply of RETAIN_LOOKUP. A lookup continues from one range into the next, because all of
+ * them are in the local engine.
  *
- * Limits: a scan visits at most `SCAN_VISITS_MAX` entries (a seek counts as `SEEK_VISITS`, a find as one more), works
- * for `SCAN_MS_MAX` at most (and for `LOOK_VISITS` more), and answers with at most what was asked for; it then gives a
- * cursor, and whoever asked asks again. 1,000 visits are 0.4 ms in memory (perf/micro/store.bench.ts) and about 2 ms on
- * LMDB with a million retained topics, whatever the filter. retainedMessagesMax and retainedBytesMax come with a SET, less what the
- * other ranges hold as far as its node knows: a replacement that does not grow is always let in. Bytes are those of topic key and message.
+ * A scan (scan.ts) is a skip-scan. `FilterWalk` computes where the next match can be, so `+/status` over a million
+ * topics touches one entry per first level and nothing below it. The scan steps to near keys and seeks to far ones.
  *
- * No Local has no say here: a subscription with it gets what its own client has retained. [MQTT-3.8.3-3] forbids to
- * forward to "the publishing connection"'s client id; what is retained is not forwarded from a connection but sent
- * because of the subscription (hence RETAIN 1; [MQTT-3.3.1-8] of 3.1.1), and [MQTT-3.3.1-9] has it sent always; who
- * does not want it says so by Retain Handling. Nor would a stored client id do: whoever has that id later never saw the
- * value. mosquitto 2.0 does the same. So no publisher is kept with a message.
+ * Limits: a scan visits at most `SCAN_VISITS_MAX` entries, where a seek counts as `SEEK_VISITS` and a match as one
+ * more. It runs for at most `SCAN_MS_MAX` plus `CLOCK_CHECK_VISITS` visits, and returns no more than was requested. It
+ * then returns a cursor with which the caller continues. 1,000 visits take 0.4 ms in memory (perf/micro/store.bench.ts)
+ * and about 2 ms on LMDB with a million retained topics, whatever the filter. Each SET carries retainedMessagesMax and
+ * retainedBytesMax, minus what the other ranges hold as far as the proposing node knows. A replacement that does not
+ * grow is always accepted. The size of a message includes its key.
  *
- * A look-up reads on from one range into the next: they are all in the engine here.
+ * No Local does not apply here: a subscription with that option receives the messages that its own client has retained.
+ * [MQTT-3.8.3-3] forbids forwarding to the client id of "the publishing connection". A retained message is not
+ * forwarded from a connection but sent because of the subscription (hence RETAIN 1; [MQTT-3.3.1-8] of 3.1.1), and
+ * [MQTT-3.3.1-9] requires it to be sent. A client that does not want it uses Retain Handling. Storing the client id
+ * would not help either, because a later client with that id never saw the value. mosquitto 2.0 behaves in the same
+ * way. The publisher is therefore not stored with a message.
  *
- * Difference from BifroMQ: it asks an index of filters per tenant; here the store's own order is the index.
+ * Difference from BifroMQ: BifroMQ consults an index per tenant, whereas here the store's key order is the index.
  */
 export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4 } as const;
 
@@ -85,7 +90,7 @@ export interface RetainLimits {
 export const KIND_DUE = 0x78;
 const KIND_COUNTS = 0x63;
 
-/** Messages of a tenant that one command clears away. */
+/** One command deletes at most this many messages of a tenant that has moved out. */
 const CLEARED_MAX = 128;
 
 const NO_LIMITS: RetainLimits = { messagesMax: Number.POSITIVE_INFINITY, bytesMax: Number.POSITIVE_INFINITY };
@@ -93,14 +98,14 @@ const NO_LIMITS: RetainLimits = { messagesMax: Number.POSITIVE_INFINITY, bytesMa
 export class RetainCoprocessor implements Coprocessor {
   private readonly rangeId: number;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
-  readonly adopted: ImportProgress;
+  readonly importProgress: ImportProgress;
   readonly placements: Placements;
-  private readonly wills: SeenWills;
+  private readonly wills: WillDedup;
   messages = 0;
   bytes = 0;
   private countsDirty = false;
   private boundary = wholeService(SERVICE.RETAINED);
-  private level = 0;
+  private version = 0;
   private readonly sample = new KeySample([BY_TENANT, BY_KEY]);
   private readonly due = new Writer(256);
   private readonly key = new Writer(256);
@@ -108,12 +113,12 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly reader = new Reader();
   private readonly message = new Message();
 
-  /** `clock` is looked at by scans alone, which change nothing. */
+  /** Only scans read `clock`, and they change nothing, so replicas stay deterministic. */
   constructor(rangeId: number, clock: Pick<Clock, 'monotonicMs'>) {
     this.rangeId = rangeId;
-    this.adopted = new ImportProgress(SERVICE.RETAINED, rangeId);
+    this.importProgress = new ImportProgress(SERVICE.RETAINED, rangeId);
     this.placements = new Placements(SERVICE.RETAINED, rangeId);
-    this.wills = new SeenWills(SERVICE.RETAINED, rangeId);
+    this.wills = new WillDedup(SERVICE.RETAINED, rangeId);
     this.clock = clock;
   }
 
@@ -122,20 +127,24 @@ export class RetainCoprocessor implements Coprocessor {
     if (command === RETAIN_COMMAND.SET) {
       const limits = { messagesMax: input.u53(), bytesMax: input.u53() };
       const tenant = input.text();
-      output.u8(this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, input, writer));
+      output.u8(
+        this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, input, writer),
+      );
     } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
-    else if (command === RETAIN_COMMAND.PLACE) this.reside(readPlacement(input), writer);
+    else if (command === RETAIN_COMMAND.PLACE) this.applyPlacement(readPlacement(input), writer);
     else for (let left = input.u32(); left > 0; left--) this.expire(input.text(), input.blob(), writer);
   }
 
   private add(input: ByteReader, writer: KvWriter): number {
     const source = peekSource(input);
-    if (!this.adopted.begins(input, writer) || input.remaining === 0) return STATUS.OK;
+    if (!this.importProgress.acceptStep(input, writer) || input.remaining === 0) return STATUS.OK;
     const tenant = input.text();
     return this.placements.admits(tenant, source) ? this.set(undefined, tenant, input, writer) : STATUS.OK;
   }
 
-  /** Without limits it stays out where there is a newer one. */
+  /**
+   * Sets or clears a topic's retained message. Without `limits` it is an import, which never replaces a newer message.
+   */
   private set(limits: RetainLimits | undefined, tenant: string, input: ByteReader, writer: KvWriter): number {
     const { message } = this;
     const messageAt = input.position;
@@ -143,47 +152,50 @@ export class RetainCoprocessor implements Coprocessor {
     const messageEnd = input.position;
     if (this.isRepeated(readWillNumber(input), message, writer)) return STATUS.OK;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
-    const former = writer.get(key);
+    const previous = writer.get(key);
     if (
-      former !== undefined &&
+      previous !== undefined &&
       limits === undefined &&
-      this.read(former).publishedAtMs >= message.publishedAtMs
+      this.read(previous).publishedAtMs >= message.publishedAtMs
     )
       return STATUS.OK;
-    const formerBytes = former === undefined ? 0 : key.length + former.length;
+    const previousBytes = previous === undefined ? 0 : key.length + previous.length;
     if (message.payload.length === 0) {
-      if (former === undefined) return STATUS.OK;
-      const due = this.dueOf(former);
+      if (previous === undefined) return STATUS.OK;
+      const due = this.dueOf(previous);
       this.remove(key, writer);
       if (due >= 0) this.remove(this.dueKey(tenant, due, message.topic), writer);
-      this.count(-1, -formerBytes);
+      this.count(-1, -previousBytes);
       return STATUS.OK;
     }
     const newBytes = key.length + (messageEnd - messageAt);
-    const grows = newBytes > formerBytes;
+    const grows = newBytes > previousBytes;
     const { messagesMax, bytesMax } = limits ?? NO_LIMITS;
-    if (former === undefined && this.messages >= messagesMax) return STATUS.LIMIT;
-    if (grows && this.bytes + newBytes - formerBytes > bytesMax) return STATUS.LIMIT;
-    const formerDue = former === undefined ? -1 : this.dueOf(former);
+    if (previous === undefined && this.messages >= messagesMax) return STATUS.LIMIT;
+    if (grows && this.bytes + newBytes - previousBytes > bytesMax) return STATUS.LIMIT;
+    const previousDue = previous === undefined ? -1 : this.dueOf(previous);
     const due = dueOf(message);
     this.value.reset().raw(input.bytes, messageAt, messageEnd);
     this.put(key, this.value.view(), writer);
-    if (formerDue >= 0 && formerDue !== due)
-      this.remove(this.dueKey(tenant, formerDue, message.topic), writer);
-    if (due >= 0 && formerDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
-    this.count(former === undefined ? 1 : 0, newBytes - formerBytes);
+    if (previousDue >= 0 && previousDue !== due)
+      this.remove(this.dueKey(tenant, previousDue, message.topic), writer);
+    if (due >= 0 && previousDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
+    this.count(previous === undefined ? 1 : 0, newBytes - previousBytes);
     return STATUS.OK;
   }
 
-  /** Its client may be back, and have said so. */
+  /**
+   * Returns true for a will that was retained before. Retaining it again could overwrite a message from the returned
+   * client.
+   */
   private isRepeated(will: number, { publishedAtMs }: Message, writer: KvWriter): boolean {
-    if (will === 0 || this.level < ONCE_VERSION) return false;
+    if (will === 0 || this.version < ONCE_VERSION) return false;
     if (this.wills.get(will, writer) !== undefined) return true;
     this.wills.put(will, publishedAtMs, NO_BYTES, writer);
     return false;
   }
 
-  /** This and `remove` leave alone what is another range's. */
+  /** Writes an entry. Like `remove`, it ignores a key that belongs to another range. */
   private put(key: Uint8Array, value: Uint8Array, writer: KvWriter): void {
     if (!contains(this.boundary, key)) return;
     writer.put(key, value);
@@ -196,7 +208,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.sample.remove(key);
   }
 
-  /** Removes a message that is due; the entry is stale if the topic has been set since. */
+  /** Deletes an expired message, given its `x` key. The key is stale if the topic has been set again since. */
   private expire(tenant: string, dueKey: Uint8Array, writer: KvWriter): void {
     if (this.placements.isMovedOut(tenant)) return;
     const kept = copyOf(dueKey);
@@ -215,14 +227,16 @@ export class RetainCoprocessor implements Coprocessor {
     this.count(-1, -bytes);
   }
 
-  /** GONE has to be said until all messages are deleted. */
-  private reside(placement: Placement, writer: KvWriter): void {
+  /**
+   * Applies one step of a tenant's move. The GONE step must be repeated until all the tenant's messages are deleted.
+   */
+  private applyPlacement(placement: Placement, writer: KvWriter): void {
     if (!this.placements.isNext(placement)) return;
     if (placement.phase !== PHASE.GONE || this.clear(placement.tenant, writer))
       this.placements.set(placement, writer);
   }
 
-  /** Deletes some messages; true when none is left. */
+  /** Deletes some of a tenant's messages. Returns true when none is left. */
   private clear(tenant: string, writer: KvWriter): boolean {
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).copy();
     const keys: Uint8Array[] = [];
@@ -259,11 +273,11 @@ export class RetainCoprocessor implements Coprocessor {
     this.messages += messages;
     this.bytes += bytes;
     this.countsDirty = true;
-    assert(this.messages >= 0 && this.bytes >= 0, 'what is removed was counted');
+    assert(this.messages >= 0 && this.bytes >= 0, 'the totals of a range are never negative');
   }
 
   finish(writer: KvWriter): void {
-    this.adopted.finish(writer);
+    this.importProgress.finish(writer);
     if (!this.countsDirty) return;
     this.countsDirty = false;
     this.writeCounts(this.rangeId, this, writer);
@@ -276,25 +290,25 @@ export class RetainCoprocessor implements Coprocessor {
     this.bytes = bytes;
     this.boundary = boundary;
     this.sample.reset(boundary);
-    this.adopted.reset();
+    this.importProgress.reset();
     this.placements.reset(reader);
   }
 
-  setLevel(level: number): void {
-    this.level = level;
+  setLevel(version: number): void {
+    this.version = version;
   }
 
   hints(reader: KvReader): RangeHints {
     const hints = this.sample.hints(reader, this.bytes);
-    return this.level < SPLIT_VERSION ? { ...hints, splitKey: NO_BYTES } : hints;
+    return this.version < SPLIT_VERSION ? { ...hints, splitKey: NO_BYTES } : hints;
   }
 
   checkSplit(): string | undefined {
-    return this.level < SPLIT_VERSION ? SPLIT_NEEDS_UPGRADE : undefined;
+    return this.version < SPLIT_VERSION ? SPLIT_NEEDS_UPGRADE : undefined;
   }
 
   mergeFingerprint(reader: KvReader): number {
-    return (this.adopted.digest(reader) ^ this.placements.digest) >>> 0;
+    return (this.importProgress.digest(reader) ^ this.placements.digest) >>> 0;
   }
 
   split({ upper, child }: RangeSplit, writer: KvWriter): void {
@@ -329,9 +343,9 @@ export class RetainCoprocessor implements Coprocessor {
     writer.put(localKey(this.key, SERVICE.RETAINED, range, KIND_COUNTS).view(), value.view());
   }
 
-  /** As many scans as the share of one allows. */
+  /** Answers a RETAIN_LOOKUP for as many of its filters as the budget of one scan allows. */
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void {
-    const { tenant, filters, nowMs, messagesMax, bytesMax, cursor } = readLook(input);
+    const { tenant, filters, nowMs, messagesMax, bytesMax, cursor } = readLookup(input);
     if (this.placements.isMovedOut(tenant)) return void output.u8(STATUS.NO_QUORUM);
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).copy();
     const scan = new Scan(prefix, nowMs, messagesMax, bytesMax, output, this.clock);
@@ -355,7 +369,7 @@ interface Counts {
   readonly bytes: number;
 }
 
-/** The last that was read of the store. */
+/** A reusable object for the message that was last read from storage. */
 const STORED = new Message();
 
 function hasWildcard(filter: Uint8Array): boolean {
@@ -366,7 +380,7 @@ export function dueKey(writer: ByteWriter, tenant: string, dueMs: number, topic:
   return writeLevels(ordered53(tenantKey(writer, SERVICE.RETAINED, tenant, KIND_DUE), dueMs), topic);
 }
 
-/** -1: never. */
+/** Returns the time at which a message expires, or -1 if it never does. */
 export function dueOf(message: Message): number {
   return message.expirySeconds < 0 ? -1 : message.publishedAtMs + message.expirySeconds * 1000;
 }

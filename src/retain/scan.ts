@@ -8,19 +8,19 @@ import type { KvReader } from '../kv/engine/engine.js';
 import { prefixEnd } from '../kv/keys.js';
 import type { FilterWalk } from './topic-key.js';
 
-/** Work of one scan, in visited entries. */
+/** The budget of one scan, in visited entries. */
 const SCAN_VISITS_MAX = 1000;
-/** Time of one scan, in milliseconds, looked at every so many visits: a record may be large, a page far. */
+/** The time budget of one scan, in milliseconds. It is needed because a record may be large or its page not cached. */
 const SCAN_MS_MAX = 2;
-const LOOK_VISITS = 16;
-/** What a seek costs, in visited entries. */
+const CLOCK_CHECK_VISITS = 16;
+/** The cost of a seek, in visited entries. */
 const SEEK_VISITS = 4;
-/** What a found message costs on top of its visit. */
+/** The extra cost of a matching message, in visited entries. */
 const TAKE_VISITS = 1;
-/** Entries stepped over before a seek is cheaper. */
+/** After stepping over this many entries, a seek is cheaper than further steps. */
 const STEPS_MAX = 6;
 
-/** Scans of one call, up to its budget. */
+/** Scans retained messages for the filters of one lookup, within a shared budget. */
 export class Scan {
   private readonly prefix: Uint8Array;
   private readonly nowMs: number;
@@ -33,7 +33,7 @@ export class Scan {
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   private readonly lastMs: number;
   private visits = 0;
-  private nextLook = LOOK_VISITS;
+  private nextClockCheck = CLOCK_CHECK_VISITS;
   private count = 0;
   private bytes = 0;
 
@@ -54,12 +54,12 @@ export class Scan {
     this.output = output;
   }
 
-  /** Whether the call has room for another filter. */
+  /** True if the lookup has budget left for another filter. */
   get goesOn(): boolean {
     return !this.spent && this.count < this.messagesMax && this.bytes < this.bytesMax;
   }
 
-  /** A filter without wildcards: there is one message at most. */
+  /** Looks up a filter without wildcards, which matches at most one message. */
   find(reader: KvReader, key: Uint8Array): void {
     const { output, count } = this;
     this.visits++;
@@ -69,7 +69,10 @@ export class Scan {
     endPage(output, countAt, this.count - count, undefined);
   }
 
-  /** Walks from the topic `first` on, and writes what it finds and where to go on; true when that is nowhere. */
+  /**
+   * Writes the matches from the topic `first` on, and a cursor if the budget runs out. Returns true if the filter is
+   * finished.
+   */
   run(reader: KvReader, walk: FilterWalk, first: Uint8Array): boolean {
     const { output, next, prefix, count } = this;
     const end = prefixEnd(prefix);
@@ -89,7 +92,7 @@ export class Scan {
     return new Writer(next.length).u8(CURSOR_MARK).raw(next.bytes, prefix.length, next.length).view();
   }
 
-  /** Visits entries from `next` on until the walk ends, must seek, or has done its share. */
+  /** Visits entries from `next` on until the walk ends, needs a seek, or has used up its budget. */
   private step(reader: KvReader, walk: FilterWalk, end: Uint8Array): number {
     const { prefix, next } = this;
     const at = prefix.length;
@@ -117,15 +120,20 @@ export class Scan {
     return state;
   }
 
-  /** Whether the call has done its share. It always gets one entry further, so that calls come to an end. */
+  /**
+   * True if the lookup has used up its budget. Every lookup advances by at least one entry, so a series of lookups
+   * ends.
+   */
   private get spent(): boolean {
     if (this.visits > SCAN_VISITS_MAX) return true;
-    if (this.visits < this.nextLook) return false;
-    this.nextLook = this.visits + LOOK_VISITS;
+    if (this.visits < this.nextClockCheck) return false;
+    this.nextClockCheck = this.visits + CLOCK_CHECK_VISITS;
     return this.clock.monotonicMs() >= this.lastMs;
   }
 
-  /** Whether another message must wait for the next call. The first is let through whatever its size. */
+  /**
+   * Returns true if the next message must wait for the next lookup. The first message is accepted whatever its size.
+   */
   private full(value: Uint8Array): boolean {
     return this.count >= this.messagesMax || (this.count > 0 && this.bytes + value.length > this.bytesMax);
   }
@@ -143,7 +151,7 @@ export class Scan {
 const DONE = 0;
 const SEEK = 1;
 const MORE = 2;
-/** A cursor is this and a topic key, so that it is never empty. */
+/** A cursor consists of this byte and a topic key, so that it is never empty. */
 const CURSOR_MARK = 1;
 
 function compareFrom(a: Uint8Array, aAt: number, b: Uint8Array, bAt: number, bEnd: number): number {

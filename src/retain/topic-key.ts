@@ -1,7 +1,10 @@
 import type { ByteWriter } from '../base/bytes.js';
 import { copyOf, tenantKey } from '../kv/keys.js';
 
-/** Topics in keys have U+0000 between levels, which no topic holds and which orders below every other byte. */
+/**
+ * Builds a topic's key. Levels are separated by U+0000, which no topic contains and which sorts before every other
+ * byte.
+ */
 export function topicKey(
   writer: ByteWriter,
   service: number,
@@ -26,17 +29,17 @@ const POUND = 0x23;
 const DOLLAR = 0x24;
 
 /**
- * A filter as a walk over topic keys in their order: says of each key whether it matches, and from which key on
- * the next match can be. Positions are relative to the topic's first byte.
+ * Matches a filter against topic keys in key order. For each key it reports whether the key matches, and the lowest key
+ * that can match next. Positions are relative to the topic's first byte.
  */
 export class FilterWalk {
   private readonly levels: Uint8Array[] = [];
   private readonly kinds: number[] = [];
-  /** The filter ends in `#`. */
+  /** True if the filter ends in `#`. */
   private readonly open: boolean;
-  /** Where each level of the current topic begins; one more than there are levels. */
+  /** The offset of each level of the current topic, followed by one more offset for its end. */
   private starts = new Int32Array(64);
-  /** Where the next match can be, after `matches`; `seekLength` -1 when there can be none. */
+  /** The lowest topic that can match next, as set by `matches`. `seekLength` is -1 if no further match is possible. */
   seek: Uint8Array = new Uint8Array(256);
   seekLength = 0;
 
@@ -52,7 +55,7 @@ export class FilterWalk {
     this.open = this.kinds[this.kinds.length - 1] === POUND;
   }
 
-  /** The bytes that all matching topics begin with, as far as whole literal levels go: where a walk starts. */
+  /** Returns the filter's leading literal levels, with which all matching topics begin. A walk starts there. */
   get start(): Uint8Array {
     const parts: number[] = [];
     for (let i = 0; i < this.levels.length && this.kinds[i] === LITERAL; i++) {
@@ -63,12 +66,12 @@ export class FilterWalk {
   }
 
   /**
-   * Whether the topic at `key[at, end)` matches. Whatever the answer, `seek` then holds the least topic that can
-   * match next; it is above this one.
+   * Returns true if the topic at `key[at, end)` matches. In either case `seek` then holds the lowest later topic that
+   * can match.
    */
   matches(key: Uint8Array, at: number, end: number): boolean {
     if (key[at] === DOLLAR && end > at && this.kinds[0] !== LITERAL) {
-      // [MQTT-4.7.2-1]: over all topics whose first level begins with $.
+      // Skip all topics whose first level begins with $ [MQTT-4.7.2-1].
       this.seek[0] = DOLLAR + 1;
       this.seekLength = 1;
       return false;
@@ -93,7 +96,7 @@ export class FilterWalk {
     return false;
   }
 
-  /** A topic that ends before the filter does: it may still be the parent that `#` includes. */
+  /** Handles a topic with fewer levels than the filter. It may still be the parent level that `#` includes. */
   private shorter(key: Uint8Array, at: number, end: number, level: number): boolean {
     if (this.open && level === this.levels.length - 1) return this.found(key, at, end, END_SUCCESSOR);
     this.setSeek(key, at, end);
@@ -136,13 +139,13 @@ export class FilterWalk {
     return length - wanted.length;
   }
 
-  /** The levels before `level` as they are, then the literal that is wanted there. */
+  /** Seeks to the topic that keeps the levels before `level` and has the filter's literal at `level`. */
   private seekLevel(key: Uint8Array, at: number, level: number): void {
     this.setSeek(key, at, this.starts[level]!);
     this.appendAll(this.levels[level]!);
   }
 
-  /** Over everything below the deepest `+` at or above `level`: its next sibling. */
+  /** Seeks to the next sibling of the deepest `+` level at or above `level`, skipping everything below that level. */
   private skipParent(key: Uint8Array, at: number, level: number): void {
     let plus = level;
     while (plus >= 0 && this.kinds[plus] !== PLUS) plus--;
@@ -156,7 +159,7 @@ export class FilterWalk {
 
   private setSeek(key: Uint8Array, at: number, end: number): void {
     const length = end - at;
-    // Room for what is appended to it: one level and a separator.
+    // Leave space for the separator that is appended next.
     if (this.seek.length < length + SEEK_SLACK) this.seek = new Uint8Array((length + SEEK_SLACK) * 2);
     this.seek.set(key.subarray(at, end));
     this.seekLength = length;
@@ -179,5 +182,5 @@ export class FilterWalk {
 
 const LITERAL = 0;
 const SEEK_SLACK = 8;
-/** The least key above `key` is the key with this behind it. */
+/** Appending this byte to a key gives the lowest key above it. */
 const END_SUCCESSOR = 0;

@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { OP } from '../contract/contract.js';
 import { HOST_PEER, type HostList } from '../contract/hosts.js';
-import { beginStoreFrame, type Marks, readMarks, writeFenced } from '../contract/stores.js';
+import { beginStoreFrame, type Marks, readMarks, writeBarrierDone } from '../contract/stores.js';
 import type { Deliverer } from '../deliverer/deliverer.js';
 import type { WriteBarrier, WriteBarrierWire } from '../kv/propose/write-barrier.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
@@ -9,28 +9,28 @@ import { StoreProxy } from './proxy/proxy.js';
 
 export interface StoreWireOptions {
   readonly deliverer: Deliverer;
-  /** The host on which a store was last, by the underlay's id; 0 if that is not known. */
+  /** Returns the underlay id of the host on which a store was last seen, or 0 if that is unknown. */
   readonly hostOf: (store: number) => number;
-  /** By way of the main threads: to a node whose store has no links. */
+  /** Sends a frame through the main threads, to a node whose store thread has no direct links. */
   readonly sendViaMain: StoreSender;
-  /** A frame of another store; the bytes are the receiver's. */
+  /** Receives a Raft frame from another store. The callee may keep the bytes. */
   readonly onFrame: (frame: Uint8Array) => void;
   readonly writeBarrier: () => WriteBarrier;
   readonly storeProxy: () => StoreProxy;
-  /** Of a store whose node has no mqtt threads: an INBOX_WILL. */
+  /** Receives an INBOX_WILL request from a store whose node has no mqtt threads. */
   readonly onWill: (peer: number, callId: number, body: ByteReader) => void;
-  /** An answer to what this store has asked of another. */
+  /** Receives the reply to a request that this store sent to another store. */
   readonly onReply: (peer: number, bytes: Uint8Array, start: number, end: number) => void;
 }
 
-/** What the store threads of a cluster say to each other, by links of their own. */
+/** Sends and receives the frames that the store threads of a cluster exchange over their direct links. */
 export class StoreWire implements WriteBarrierWire {
   private readonly options: StoreWireOptions;
-  /** Peers by the underlay's id of their host. */
+  /** The peer number of each store thread, by the underlay id of its host. */
   private peerOfHost = new Map<number, number>();
   private readonly writer = new ByteWriter(64 * 1024);
   private readonly reader = new ByteReader();
-  /** Frames for stores whose link was full. */
+  /** The number of Raft frames that were dropped because their link was full. */
   dropped = 0;
 
   constructor(options: StoreWireOptions) {
@@ -50,7 +50,7 @@ export class StoreWire implements WriteBarrierWire {
     const { deliverer, hostOf, sendViaMain } = this.options;
     const peer = this.peerOfHost.get(hostOf(store));
     if (peer === undefined) return sendViaMain(store, frame);
-    // Whoever sent it sends again what matters.
+    // Dropping the frame is safe, because Raft retransmits everything that matters.
     if (deliverer.overfull(peer)) {
       this.dropped++;
       return;
@@ -59,23 +59,23 @@ export class StoreWire implements WriteBarrierWire {
     this.send(peer);
   };
 
-  // -- Fences --------------------------------------------------------------------------------------------------
+  // -- Write barriers ------------------------------------------------------------------------------------------
 
   peers(): Iterable<number> {
     return this.peerOfHost.values();
   }
 
   ask(peer: number, round: number): void {
-    beginStoreFrame(this.writer, OP.STORE_FENCE).u32(round);
+    beginStoreFrame(this.writer, OP.STORE_BARRIER).u32(round);
     this.send(peer);
   }
 
   answer(peer: number, round: number, marks: Marks): void {
-    writeFenced(beginStoreFrame(this.writer, OP.STORE_FENCED), round, marks);
+    writeBarrierDone(beginStoreFrame(this.writer, OP.STORE_BARRIER_DONE), round, marks);
     this.send(peer);
   }
 
-  // -- What comes ----------------------------------------------------------------------------------------------
+  // -- Incoming frames -----------------------------------------------------------------------------------------
 
   receive(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const reader = this.reader.over(bytes, start, end);
@@ -85,13 +85,13 @@ export class StoreWire implements WriteBarrierWire {
     else if (op === OP.INBOX_WILL) this.options.onWill(peer, callId, reader);
     else if (op === OP.REPLY) this.options.onReply(peer, bytes, start, end);
     else if (op === OP.STORE_FRAME) this.options.onFrame(Buffer.from(reader.raw(reader.remaining)));
-    else if (op === OP.STORE_FENCE) this.options.fence().asked(peer, reader.u32());
-    else if (op === OP.STORE_FENCED) this.fenced(peer, reader.u32(), readMarks(reader));
+    else if (op === OP.STORE_BARRIER) this.options.writeBarrier().asked(peer, reader.u32());
+    else if (op === OP.STORE_BARRIER_DONE) this.barrierAnswered(peer, reader.u32(), readMarks(reader));
   }
 
-  private fenced(peer: number, round: number, marks: Marks): void {
+  private barrierAnswered(peer: number, round: number, marks: Marks): void {
     const { storeProxy, writeBarrier } = this.options;
-    if (!storeProxy().fenced(round, marks)) fence().answered(peer, round, marks);
+    if (!storeProxy().barrierAnswered(round, marks)) writeBarrier().answered(peer, round, marks);
   }
 
   lost(peer: number): void {

@@ -16,7 +16,12 @@ import { type Coprocessor, wholeService } from '../kv/kv.js';
 import { MapCoprocessor } from '../kv/map/map.js';
 import { RangeProposer } from '../kv/propose/range-proposer.js';
 import { ReadBarrier } from '../kv/propose/read-barrier.js';
-import { type Fenced, type Rings, WriteBarrier, type WriteBarrierWire } from '../kv/propose/write-barrier.js';
+import {
+  type PendingWrites,
+  type Rings,
+  WriteBarrier,
+  type WriteBarrierWire,
+} from '../kv/propose/write-barrier.js';
 import { raiseCommand } from '../kv/replicated/commands.js';
 import { firstRange } from '../kv/replicated/descriptor.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
@@ -30,49 +35,61 @@ import { RetainService } from '../retain/service.js';
 import type { HashKeys } from '../topic/hash.js';
 
 export interface StoreTuning extends Pick<RaftStoreOptions, 'timing' | 'limits' | 'snapshots'> {
-  /** Sessions that one entry puts a message into. */
+  /** The number of sessions for which one log entry queues a message. */
   readonly chunkSessions?: number | undefined;
 }
 
 export interface StoreRangesOptions {
   readonly engine: SnapshotEngine;
   readonly env: Env;
-  /** The time by which the node's threads say when something was, in milliseconds. */
+  /** Returns the time that this node's threads use for timestamps, in milliseconds. */
   readonly nowMs: () => number;
   readonly limits: { readonly inbox: InboxLimits; readonly retain: RetainLimits };
   readonly hashKeys: HashKeys;
-  /** Left out in a cluster. */
+  /** The shared filter of the clients that have stored state. It is omitted in a cluster. */
   readonly stored?: StoredClients | undefined;
   readonly mqttPeers: readonly number[];
-  /** The thread that knows who receives a topic; undefined where another store tells it what is stored, or there is none. */
+  /**
+   * The match thread to which stored filters are announced. It is undefined if another store serves that thread or
+   * there is none.
+   */
   readonly matchPeer: number | undefined;
-  /** Of which services this store takes ranges; all of {@link FULLY_REPLICATED} unless told otherwise. */
+  /** The services whose ranges this store replicates. The default is all of {@link EVERYWHERE}. */
   readonly services?: ReadonlySet<number>;
-  /** To other threads of this node. */
+  /** Sends a frame to another thread of this node. */
   readonly send: FrameSender;
   readonly congested: (peer: number) => boolean;
   readonly rings: Rings;
-  /** To the stores of other nodes. */
+  /** Sends a Raft frame to the store of another node. */
   readonly sendFrame: StoreSender;
   readonly writeBarrierWire: WriteBarrierWire;
-  /** What this node has under way by other stores. */
-  readonly elsewhere?: Fenced | undefined;
-  /** Has what was sent on its way now: the thread is about to wait for the disk. */
+  /** The writes that this node has forwarded to other nodes' stores. */
+  readonly proxiedWrites?: PendingWrites | undefined;
+  /** Flushes the outgoing frames. It is called just before the thread waits for the disk. */
   readonly flush: () => void;
-  /** Whether a store of the cluster is known to be gone. */
+  /** Returns true if a store of the cluster is known to be gone. */
   readonly isGone: (store: number) => boolean;
-  /** No other store will ever come: what there is begins at once. */
+  /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;
-  /** Only tests have others than the defaults. */
+  /** Overrides of timings and limits, which only tests use. */
   readonly tuning?: StoreTuning;
 }
 
 /**
- * What the store thread of a node has: its replicas of the cluster's ranges, and what serves the node's mqtt threads from
- * them. Free of threads and timers: whoever has it hands in frames, ends turns and lets time pass.
+ * Component `store` is the core of a node's store thread: its replicas of the cluster's ranges, and the services that
+ * answer the node's mqtt threads from them. `StoreRanges` has no threads or timers. Its owner passes frames in, ends
+ * turns and calls the ticks.
  *
- * A turn: what has come in becomes one entry for each range (`RangeProposer`), the replicas do what there is to be done in one
- * transaction, and what that has brought goes out.
+ * In each turn, the new requests become one log entry per range (`RangeProposer`), the replicas do their work in one
+ * transaction, and the resulting frames are sent.
+ *
+ * | file | purpose |
+ * | --- | --- |
+ * | peer-links.ts | frames between the store threads of different nodes |
+ * | proxy/ | serving a node that lacks a module from another node's store |
+ * | transfer/ | export and import, for backups and for moving tenants |
+ * | io/driver.ts | the timers of the store and of its manager |
+ * | io/disk-guard.ts | refusing new messages while the disk is nearly full |
  */
 export class StoreRanges {
   readonly raft: RaftStore;
@@ -80,19 +97,19 @@ export class StoreRanges {
   readonly inbox: InboxService;
   readonly retain: RetainService;
   readonly writeBarrier: WriteBarrier;
-  /** Requests of mqtt threads. */
+  /** The number of requests received from mqtt threads. */
   requests = 0;
   private readonly options: StoreRangesOptions;
-  private readonly proposer: readonly RangeProposer[];
-  /** Of the services that this store takes ranges of. */
-  private readonly taken: readonly RangeProposer[];
-  private readonly reads: ReadBarrier;
+  private readonly proposers: readonly RangeProposer[];
+  /** The proposers of the services whose ranges this store replicates. */
+  private readonly replicated: readonly RangeProposer[];
+  private readonly readBarrier: ReadBarrier;
   private readonly reader = new ByteReader();
-  /** Under which number levels are raised, and how often that was tried. */
-  private readonly raiser: number;
-  private raises = 0;
+  /** The proposal session under which range versions are raised, and its last sequence number. */
+  private readonly upgradeSession: number;
+  private upgradeSequence = 0;
 
-  /** Throws as `RaftStore` does. */
+  /** Opens the store, and throws the same errors as the `RaftStore` constructor. */
   constructor(options: StoreRangesOptions) {
     const { engine, env, limits, send, congested, sendFrame, tuning, mqttPeers, matchPeer } = options;
     this.options = options;
@@ -101,22 +118,38 @@ export class StoreRanges {
       env.clock.monotonicMs(),
     );
     const seed = env.random.u32();
-    this.raiser = randomU53(env.random) || 1;
-    // The inbox has to know of what is read when the store is opened, and learns there who that store is.
+    this.upgradeSession = randomU53(env.random) || 1;
+    // The inbox must exist before the store opens, because opening loads its ranges. It gets the store's id afterwards.
     const self = { id: 0 };
     this.inbox = new InboxService({
-      ...{ engine, mqttPeers, seed, send, congested, stored: options.stored, hashKeys: options.hashKeys },
-      ...{ limits: limits.inbox, isGone: options.isGone, nowMs: options.nowMs },
-      ...{ store: () => self.id, shareSessions: tuning?.shareSessions },
+      engine,
+      mqttPeers,
+      seed,
+      send,
+      congested,
+      stored: options.stored,
+      hashKeys: options.hashKeys,
+      limits: limits.inbox,
+      isGone: options.isGone,
+      nowMs: options.nowMs,
+      store: () => self.id,
+      chunkSessions: tuning?.chunkSessions,
       monotonicMs: () => env.clock.monotonicMs(),
     });
     if (matchPeer !== undefined) this.inbox.filters.join(matchPeer);
     this.retain = new RetainService({
-      ...{ engine, send, clock: env.clock, fence: this.fence },
+      engine,
+      send,
+      clock: env.clock,
+      writeBarrier: this.writeBarrier,
       limits: limits.retain,
     });
     this.raft = new RaftStore({
-      ...{ engine, env, send: sendFrame, sink: this.sink, ...tuning },
+      engine,
+      env,
+      send: sendFrame,
+      sink: this.sink,
+      ...tuning,
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });
     self.id = this.raft.id;
@@ -127,16 +160,16 @@ export class StoreRanges {
       this.inbox.prelude,
     );
     const retained = new RangeProposer<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
-    this.proposer = [sessions, retained];
+    this.proposers = [sessions, retained];
     const { services = FULLY_REPLICATED } = options;
-    this.taken = [
+    this.replicated = [
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
     ];
-    this.reads = new ReadBarrier(this.raft, () => sessions.ranges, env.clock);
-    this.inbox.open(sessions, this.reads);
+    this.readBarrier = new ReadBarrier(this.raft, () => sessions.ranges, env.clock);
+    this.inbox.open(sessions, this.readBarrier);
     this.retain.proposer = retained;
-    if (options.isLone) this.foundAll();
+    if (options.isLone) this.bootstrapAll();
   }
 
   private coprocessorOf(service: number, range: number): Coprocessor {
@@ -146,11 +179,11 @@ export class StoreRanges {
     const name = `0x${service.toString(16)}`;
     throw new ShoalError(
       'SHOAL_STORAGE_VERSION',
-      `a range of service ${name} is stored, which nobody here serves`,
+      `the store holds a range of the unknown service ${name}; run the release that wrote this data directory`,
     );
   }
 
-  private foundAll(): void {
+  private bootstrapAll(): void {
     const { raft, options } = this;
     const held = new Set([...raft.replicas].map(({ descriptor }) => descriptor?.service));
     for (const service of FULLY_REPLICATED)
@@ -163,22 +196,23 @@ export class StoreRanges {
 
   private readonly sink: RangeSink = {
     outcome: (range, session, sequence, outcome, bytes, start, end) => {
-      const lane =
+      const queue =
         this.inbox.proposer.proposalQueueOf(session) ?? this.retain.proposer.proposalQueueOf(session);
-      if (lane !== undefined) lane.outcome(sequence, outcome, bytes, start, end);
+      if (queue !== undefined) queue.outcome(sequence, outcome, bytes, start, end);
       else this.attempts.outcome(range, session, sequence, outcome, bytes, start, end);
     },
     readable: (range, context) => {
-      if (ReadBarrier.owns(context)) this.reads.readable(range, context);
+      if (ReadBarrier.owns(context)) this.readBarrier.readable(range, context);
       else this.attempts.readable(range, context);
     },
     readRefused: (range, context, reason) => {
-      if (ReadBarrier.owns(context)) this.reads.refused(context);
+      if (ReadBarrier.owns(context)) this.readBarrier.refused(context);
       else this.attempts.readRefused(range, context, reason);
     },
     changed: () => {
-      // While the store is opened nobody has a lane yet.
-      for (const lane of (this.proposer as readonly RangeProposer[] | undefined) ?? []) lane.changed();
+      // The proposers do not exist yet while the store is opening.
+      for (const proposer of (this.proposers as readonly RangeProposer[] | undefined) ?? [])
+        proposer.changed();
       this.attempts.changed();
     },
   };
@@ -187,48 +221,54 @@ export class StoreRanges {
     return service === SERVICE.SESSIONS ? this.inbox : this.retain;
   }
 
-  /** All ranges of the service are here. */
+  /** Returns true if all ranges of the service have local replicas. */
   has(service: number): boolean {
-    return EVERYWHERE.has(service) && this.keeperOf(service).proposer.isWhole;
+    return FULLY_REPLICATED.has(service) && this.serviceOf(service).proposer.hasAllRanges;
   }
 
-  /** The ranges are here with all that was done before this node came. */
+  /** True once the local replicas hold everything that was committed before this node started. */
   get isStored(): boolean {
-    const { inbox, taken, proposer } = this;
-    return (inbox.isComplete || !taken.includes(proposer[0]!)) && taken.every(({ isWhole }) => isWhole);
+    const { inbox, replicated, proposers } = this;
+    return (
+      (inbox.isComplete || !replicated.includes(proposers[0]!)) &&
+      replicated.every(({ hasAllRanges }) => hasAllRanges)
+    );
   }
 
-  /** A majority of each range's voters answers, as far as is known here. */
+  /** True if the local replica of every range knows a leader, which implies that a majority is reachable. */
   get isLed(): boolean {
-    return this.taken.every(({ isLed }) => isLed);
+    return this.replicated.every(({ hasLeaders }) => hasLeaders);
   }
 
-  /** Bits of BACKEND_STATE, of what these services keep. */
+  /**
+   * Returns the BACKEND_STATE bits for the sessions if `services` contains them, and otherwise for the retained
+   * messages.
+   */
   stateOf(services: ReadonlySet<number>): number {
-    const [sessions, retained] = this.proposer;
+    const [sessions, retained] = this.proposers;
     const proposer = services.has(SERVICE.SESSIONS) ? sessions! : retained!;
-    if (!proposer.isWhole) return 0;
+    if (!proposer.hasAllRanges) return 0;
     const isStored = proposer !== sessions || this.inbox.isComplete;
-    return (isStored ? BACKEND_STATE.STORED : 0) | (proposer.isLed ? BACKEND_STATE.LED : 0);
+    return (isStored ? BACKEND_STATE.STORED : 0) | (proposer.hasLeaders ? BACKEND_STATE.LED : 0);
   }
 
-  /** Somebody waits for time to pass. */
+  /** True while any proposal is unapplied, so the store needs ticks for retries and time-outs. */
   get hasPendingProposals(): boolean {
-    return this.proposer.some(({ isEmpty }) => !isEmpty);
+    return this.proposers.some(({ isEmpty }) => !isEmpty);
   }
 
-  /** Too much has come in: more is to wait. */
+  /** True if the proposal backlog is so large that the thread should stop reading requests for a while. */
   get isBehind(): boolean {
-    return this.proposer.some(({ isBehind }) => isBehind);
+    return this.proposers.some(({ isBehind }) => isBehind);
   }
 
   get hasBacklog(): boolean {
-    return this.proposer.some(({ holdsMuch }) => holdsMuch);
+    return this.proposers.some(({ hasBacklog }) => hasBacklog);
   }
 
   // -- Frames of this node's threads -----------------------------------------------------------------------------
 
-  /** What is kept of the bytes is copied. */
+  /** Handles a frame from a thread that this store serves. The bytes need only be valid during the call. */
   handle(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const body = this.reader.over(bytes, start, end);
     const op = body.u8();
@@ -241,69 +281,76 @@ export class StoreRanges {
 
   // -- Turns ---------------------------------------------------------------------------------------------------
 
-  /** Whether the next turn has something to do that no frame will bring. */
+  /** True if the store needs another turn even if no frame arrives. */
   get pending(): boolean {
-    const { raft, reads, proposer, inbox, retain, writeBarrier } = this;
-    if (raft.pending || reads.pending || proposer.some(({ pending }) => pending)) return true;
+    const { raft, readBarrier, proposers, inbox, retain, writeBarrier } = this;
+    if (raft.pending || readBarrier.pending || proposers.some(({ pending }) => pending)) return true;
     return inbox.behind || retain.behind || writeBarrier.isWaiting;
   }
 
   turn(): void {
-    const { raft, proposer, writeBarrier } = this;
+    const { raft, proposers, writeBarrier } = this;
     writeBarrier.polled();
-    for (const lane of proposer) lane.flush();
-    this.reads.flush();
+    for (const proposer of proposers) proposer.flush();
+    this.readBarrier.flush();
     if (raft.begin()) {
       this.options.flush();
       raft.commit();
     }
-    // An engine may take longer: what the turn has brought goes out with the next one.
+    // If the engine commits asynchronously, this turn's results are sent in a later turn.
     if (raft.isCommitting) return;
-    fence.look();
+    writeBarrier.checkApplied();
     this.inbox.turned();
     this.retain.turned();
   }
 
-  /** Ten times a second. */
+  /** Handles retries and time-outs. Call it ten times a second. */
   tick(): void {
-    for (const lane of this.proposer) lane.tick();
-    this.reads.tick();
+    for (const proposer of this.proposers) proposer.tick();
+    this.readBarrier.tick();
     this.writeBarrier.tick();
   }
 
-  /** Nobody else has to follow, so what a former release has stored is at this one's level at once (kv/balance/upgrade.ts). */
-  private raiseAll(): void {
+  /**
+   * Raises the ranges of an older release to the current version. A node without a cluster need not wait for other
+   * replicas (kv/balance/upgrade.ts).
+   */
+  private upgradeAll(): void {
     const { raft } = this;
     for (const replica of raft.replicas) {
       const { descriptor, isLeader } = replica;
       if (!isLeader || descriptor === undefined || descriptor.level >= RANGE_VERSION) continue;
-      replica.proposeCommand(this.raiser, ++this.raises, raiseCommand(descriptor.epoch, RANGE_VERSION));
+      replica.proposeCommand(
+        this.upgradeSession,
+        ++this.upgradeSequence,
+        raiseCommand(descriptor.epoch, RANGE_VERSION),
+      );
       raft.touch(replica);
     }
   }
 
-  /** Once a second. */
+  /** Runs the periodic work of the services. Call it once a second. */
   second(): void {
-    if (this.options.isLone) this.raiseAll();
+    if (this.options.isLone) this.upgradeAll();
     this.inbox.tick();
     this.retain.tick(this.options.nowMs());
   }
 
-  /** A thread died that is served here. */
+  /** Cleans up after the death of a thread that this store serves. */
   peerLost(peer: number): void {
     const { inbox } = this;
-    // The successor of a match thread knows nothing of what is stored.
+    // A restarted match thread needs all stored filters again.
     if (inbox.filters.has(peer)) inbox.filters.join(peer);
     else inbox.peerLost(peer);
     this.retain.peerLost(peer);
-    for (const lane of this.proposer) lane.forget(peer);
+    for (const proposer of this.proposers) proposer.forget(peer);
   }
 
-  // -- For fences ----------------------------------------------------------------------------------------------
+  // -- Write barriers ------------------------------------------------------------------------------------------
 
   whenDone(run: () => void, timeoutMs: number): void {
     const { proxiedWrites } = this.options;
-    const all = proxiedWrites === undefined ? this.proposer : [...this.proposer, proxiedWrites];
+    const all = proxiedWrites === undefined ? this.proposers : [...this.proposers, proxiedWrites];
     let waits = all.length;
     for (const one of all)
       one.whenDone(() => {
@@ -318,10 +365,13 @@ export class StoreRanges {
     return marks;
   }
 
-  /** A range that is not known here has come out of one that is, whose mark is behind that. */
+  /**
+   * Returns true if the local replica of a range has not applied `index` yet. An unknown range can be ignored: it was
+   * split from a known range, whose own mark lies after the split.
+   */
   lacks(id: number, index: number): boolean {
     const isBehind = ({ rangeId, appliedIndex }: Replica) => rangeId === id && appliedIndex < index;
     const isHere = this.raft.replica(id)?.state !== undefined;
-    return this.taken.some(({ ranges }) => (ranges.length === 0 ? !isHere : ranges.some(isBehind)));
+    return this.replicated.some(({ ranges }) => (ranges.length === 0 ? !isHere : ranges.some(isBehind)));
   }
 }

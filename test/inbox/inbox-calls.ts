@@ -26,7 +26,7 @@ import type { Message } from '../../src/contract/message.js';
 import { type Subscription, writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
 import { message, type StoreHarness, TENANT } from '../kv/store-harness.js';
 
-// What an mqtt thread asks an inbox, as calls.
+// These helpers send the requests of an mqtt thread to an inbox.
 
 export const FOREVER = 0xffff_ffff;
 
@@ -44,7 +44,7 @@ export function attachRequest({ will, ...request }: Attach): (writer: ByteWriter
   };
 }
 
-/** With the status; the rest is missing unless that is OK. */
+/** Reads the reply to an ATTACH. Only the status is present unless it is OK. */
 export function readAttachReply(reply: ByteReader): Attached & { readonly status: number } {
   const status = reply.u8();
   return { status, ...(reply.remaining > 0 ? readAttached(reply) : ({} as Attached)) };
@@ -88,7 +88,7 @@ export function to(filter: string, options = 1, subscriptionId = 0): Subscriptio
   return { filter, options, subscriptionId };
 }
 
-/** For all whose subscriptions match, unless `targets` or `groups` are given. */
+/** Describes an INSERT, which goes to all matching subscribers unless `targets` or `groups` are given. */
 export interface Insert {
   readonly targets?: readonly { readonly clientId: string; readonly qos?: number; readonly group?: string }[];
   /** Keys, as `$share/group/filter`, and the number that draws a member. */
@@ -137,7 +137,7 @@ export function pull(
   store.settle();
 }
 
-/** Without a turn. */
+/** Sends INBOX_ACKED without running a turn. */
 export function acked(store: StoreHarness, attachment: number, ...seqs: number[]): void {
   store.tell(1, OP.INBOX_ACKED, writer => writeSeqs(writer, attachment, seqs));
 }
@@ -177,7 +177,7 @@ export function pushed(store: StoreHarness): Pushed[] {
   return out;
 }
 
-/** `seq:payload` of each. */
+/** Returns each pushed message as `seq:payload`. */
 export function payloads(store: StoreHarness): string[] {
   return pushed(store).map(({ seq, payload }) => `${seq}:${payload}`);
 }

@@ -24,7 +24,7 @@ import {
 
 const C = { targets: [{ clientId: 'c' }] };
 
-/** What is stored of sessions. */
+/** Counts the stored entries of all sessions. */
 function entries({ engine }: StoreHarness): number {
   let count = 0;
   engine.scan(Uint8Array.of(SERVICE.SESSIONS), Uint8Array.of(SERVICE.SESSIONS + 1), () => {
@@ -35,7 +35,7 @@ function entries({ engine }: StoreHarness): number {
 }
 
 describe('inbox sessions', () => {
-  it('makes a session and finds it again with its subscriptions, its queue and what is in flight', () => {
+  it('creates a session and resumes it with its subscriptions, its queue and its in-flight state', () => {
     const store = new StoreHarness();
     const first = attach(store, { clientId: 'c' });
     expect(first).toMatchObject({ status: STATUS.OK, sessionPresent: false, nextSeq: 1, sentSeq: 0 });
@@ -56,7 +56,7 @@ describe('inbox sessions', () => {
     }
   });
 
-  it('opens what was stored with an index of instances, which is not kept any more', () => {
+  it('opens data that still has the obsolete index of instances', () => {
     const store = new StoreHarness();
     const { attachment } = attach(store, { clientId: 'c' });
     subscribe(store, attachment, to('a'));
@@ -78,7 +78,7 @@ describe('inbox sessions', () => {
     });
   });
 
-  it('ends a session at a clean start, with all that it had', () => {
+  it('ends a session and discards its state at a clean start', () => {
     const store = new StoreHarness();
     const first = attach(store, { clientId: 'c' });
     subscribe(store, first.attachment, to('a/#'));
@@ -117,7 +117,7 @@ describe('inbox sessions', () => {
     expect(attach(store, { clientId: 'c' }).sessionPresent).toBe(false);
   });
 
-  it('removes all of a session that expires, however much that is', () => {
+  it('deletes all entries of an expired session, however many there are', () => {
     const store = new StoreHarness();
     const { attachment } = attach(store, { clientId: 'c', expirySeconds: 5 });
     subscribe(store, attachment, to('a/#'));
@@ -130,31 +130,34 @@ describe('inbox sessions', () => {
     expect(entries(store)).toBe(0);
   });
 
-  it('does nothing that a former owner says', () => {
+  it('ignores all requests of a connection that has lost its session', () => {
     const store = new StoreHarness();
-    const former = attach(store, { clientId: 'c' }).attachment;
-    subscribe(store, former, to('a/#', 2));
+    const previous = attach(store, { clientId: 'c' }).attachment;
+    subscribe(store, previous, to('a/#', 2));
     const { attachment } = attach(store, { clientId: 'c' }, 2);
     insert(store, message('a/b', 'x', { qos: 2 }));
     expect([
-      subscribe(store, former, to('b')),
-      unsubscribe(store, former, 'a/#'),
-      received(store, former, 1),
-      released(store, former, 9),
-      insert(store, 'y', { source: former, packetId: 9 }).status,
-      detach(store, former, { expirySeconds: 0 }),
+      subscribe(store, previous, to('b')),
+      unsubscribe(store, previous, 'a/#'),
+      received(store, previous, 1),
+      released(store, previous, 9),
+      insert(store, 'y', { source: previous, packetId: 9 }).status,
+      detach(store, previous, { expirySeconds: 0 }),
     ]).toEqual(Array.from({ length: 6 }, () => STATUS.GONE));
-    acked(store, former, 1);
-    pull(store, former, 1, 10);
+    acked(store, previous, 1);
+    pull(store, previous, 1, 10);
     expect(payloads(store)).toEqual([]);
     pull(store, attachment, 1, 10, 2);
     expect(payloads(store)).toEqual(['1:x']);
     expect(attach(store, { clientId: 'c' })).toMatchObject({
-      ...{ subscriptions: [to('a/#', 2)], received: [], owed: [], nextSeq: 2 },
+      subscriptions: [to('a/#', 2)],
+      received: [],
+      owed: [],
+      nextSeq: 2,
     });
   });
 
-  it('gives who asked the same attachment when the first answer was lost', () => {
+  it('returns the same attachment when the first output of an ATTACH was lost', () => {
     const store = new StoreHarness();
     const { inbox } = store.ranges;
     const applied = inbox.applied.bind(inbox);
@@ -180,7 +183,7 @@ describe('inbox sessions', () => {
     expect(lost).toBe(2);
   });
 
-  it('leaves the sessions of a thread that died, and of a process that did', () => {
+  it('detaches the sessions of a dead thread and of a dead process', () => {
     const store = new StoreHarness();
     attach(store, { clientId: 'c', expirySeconds: 5 });
     attach(store, { clientId: 'd', expirySeconds: 5 }, 2);
@@ -190,7 +193,7 @@ describe('inbox sessions', () => {
     expect(attach(store, { clientId: 'c' }).sessionPresent).toBe(false);
     const next = store.restarted();
     next.pass(3000);
-    // What was pushed before the crash is not known, so all of it may have been sent.
+    // The store does not know what it pushed before the crash, so every message counts as sent.
     expect(attach(next, { clientId: 'd', expirySeconds: 5 })).toMatchObject({
       sessionPresent: true,
       sentSeq: 1,
@@ -202,7 +205,7 @@ describe('inbox sessions', () => {
 });
 
 describe('inbox queue', () => {
-  it('pushes within the credit, in order, straight and read back', () => {
+  it('pushes in order and within the credit, both directly and from storage', () => {
     const store = new StoreHarness();
     const { attachment } = attach(store, { clientId: 'c' });
     subscribe(store, attachment, to('a/#'));
@@ -226,7 +229,7 @@ describe('inbox queue', () => {
     expect(payloads(store)).toEqual(['4:four', '5:five']);
   });
 
-  it('does what many ask in one turn in as many commits as what one asks, and pushes it in one frame', () => {
+  it('commits all requests of a turn together, and pushes their messages in one frame', () => {
     const store = new StoreHarness();
     const { attachment } = attach(store, { clientId: 'c' });
     pull(store, attachment, 1, 1000);
@@ -244,7 +247,7 @@ describe('inbox queue', () => {
     expect([commitsOf(1), commitsOf(200)]).toEqual([1, 1]);
   });
 
-  it('commits nothing for acknowledgements alone until somebody needs a commit or time has passed', () => {
+  it('defers acknowledgements until another commit or the next tick', () => {
     const store = new StoreHarness();
     const { attachment } = attach(store, { clientId: 'c' });
     for (const payload of ['one', 'two', 'three']) insert(store, payload, C);
@@ -288,7 +291,7 @@ describe('inbox queue', () => {
     expect(attach(store, { clientId: 'p' }).received).toEqual([9, 10]);
   });
 
-  it('keeps what is owed a PUBREL until it is finished', () => {
+  it('remembers an owed PUBREL until the message is finished', () => {
     const store = new StoreHarness();
     const { attachment } = attach(store, { clientId: 'c' });
     for (const payload of ['x', 'y']) insert(store, payload, { targets: [{ clientId: 'c', qos: 2 }] });
@@ -322,7 +325,7 @@ describe('inbox queue', () => {
     expect(payloads(store)).toEqual(left);
   });
 
-  it('holds the limit of bytes and refuses what can never fit', () => {
+  it('enforces the byte limit, and refuses a message that can never fit', () => {
     const store = new StoreHarness({ inbox: { queueBytesMax: 300, queueDropPolicy: 'oldest' } });
     attach(store, { clientId: 'c' });
     const results = [400, 150, 150].map(length => insert(store, 'x'.repeat(length), C));
@@ -347,7 +350,7 @@ describe('inbox queue', () => {
   });
 });
 
-describe('who gets a message', () => {
+describe('choosing the receivers of a message', () => {
   const sessions = (...subscriptions: (readonly [clientId: string, ...Parameters<typeof to>])[]) => {
     const store = new StoreHarness();
     const attachments = new Map<string, number>();
@@ -367,7 +370,7 @@ describe('who gets a message', () => {
     return { store, got };
   };
 
-  it('is each session once, with the highest QoS and all ids of what matches', () => {
+  it('serves each session once, with the highest QoS and all matching subscription identifiers', () => {
     const { store, got } = sessions(
       ['c', 'a/#', 1, 5],
       ['c', 'a/+', 2, 6],
@@ -385,7 +388,7 @@ describe('who gets a message', () => {
     expect(got()[0]).toEqual(['c', 1, false, [5, 6, 7]]);
   });
 
-  it('is not the publisher where it has said so, and RETAIN stays where it is wanted', () => {
+  it('honours No Local and Retain As Published', () => {
     const [noLocal, asPublished] = [4, 8];
     const { store, got } = sessions(
       ['c', 'a/b', 1 | noLocal, 5],
@@ -408,7 +411,7 @@ describe('who gets a message', () => {
     ]);
   });
 
-  it('follows what is subscribed anew and given up, in the order of what was asked', () => {
+  it('applies subscriptions and messages in the order of their requests', () => {
     const { store, got } = sessions(['c', 'a/b', 1, 5]);
     const { attachment } = attach(store, { clientId: 'd' });
     pull(store, attachment, 1, 100);
@@ -424,7 +427,7 @@ describe('who gets a message', () => {
     expect(insert(store, 'x').receivers).toBe(1);
   });
 
-  it('is one member of a shared group, drawn by what is given', () => {
+  it('picks one member of a shared group, determined by the seed in the request', () => {
     const { store, got } = sessions(
       ['c', '$share/g/a/b', 1, 5],
       ['d', '$share/g/a/b', 1],

@@ -8,6 +8,7 @@ import { FULLY_REPLICATED } from '../../src/kv/keys.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, type StoreHarness } from '../kv/store-harness.js';
 import { lookRequest, readPages, setRequest } from '../retain/retain-calls.js';
+import { cases, SEED } from '../seed.js';
 import { attachRequest, insertRequest, readAttachReply, subscribeRequest, to } from './inbox-calls.js';
 
 const CLIENTS = 8;
@@ -16,17 +17,17 @@ const GROUPS = ['$share/g/a', '$share/g/+/b'];
 const FILTERS = ['a', 'a/#', '+/b', '#', 'c', ...GROUPS];
 const ROUNDS = 400;
 
-/** What clients of all nodes do, at random, and what their nodes know of them. */
+/** Plays random client actions and faults on all nodes of a cluster. */
 class Play {
   readonly cluster = new StoreCluster(3);
   private random: number;
   private attaching: { readonly store: StoreHarness; readonly callId: number }[] = [];
-  /** Also those that are over. */
+  /** All attachments so far, including those that have ended. */
   private readonly attachments = [1];
   private published = 0;
 
   constructor(seed: number) {
-    this.random = seed * 7919;
+    this.random = Math.imul(seed, 7919) >>> 0;
   }
 
   private draw(max: number): number {
@@ -55,7 +56,7 @@ class Play {
     const { nowMs } = this.cluster.stores[index]!;
     const attachment = this.of(this.attachments.slice(-CLIENTS * 2));
     const expirySeconds = this.of([0, 2, 1000, 1000]);
-    const say = (op: number, write: (writer: ByteWriter) => void) =>
+    const send = (op: number, write: (writer: ByteWriter) => void) =>
       this.cluster.stores[index]!.ask(1, op, write);
     const kind = this.draw(16);
     if (kind < 3) {
@@ -67,29 +68,29 @@ class Play {
         expirySeconds,
         nowMs,
       };
-      const callId = say(OP.INBOX_ATTACH, attachRequest({ ...request, ...will }));
+      const callId = send(OP.INBOX_ATTACH, attachRequest({ ...request, ...will }));
       this.attaching.push({ store: this.cluster.stores[index]!, callId });
     } else if (kind < 5) {
       const detached = { attachment, expirySeconds, nowMs, sentSeq: this.draw(5) };
-      say(OP.INBOX_DETACH, writer =>
+      send(OP.INBOX_DETACH, writer =>
         writeDetach(writer, { ...detached, will: this.of(Object.values(WILL)) }),
       );
     } else if (kind < 8)
-      say(
+      send(
         OP.INBOX_SUBSCRIBE,
         subscribeRequest(attachment, to(this.of(FILTERS), this.draw(16), this.draw(3))),
       );
     else if (kind === 8)
-      say(OP.INBOX_UNSUBSCRIBE, writer => writeFilters(writer.u53(attachment), [this.of(FILTERS)]));
+      send(OP.INBOX_UNSUBSCRIBE, writer => writeFilters(writer.u53(attachment), [this.of(FILTERS)]));
     else if (kind < 13) this.insert(index, attachment);
     else if (kind === 13)
-      say(this.of([OP.INBOX_ACKED, OP.INBOX_RECEIVED]), writer =>
+      send(this.of([OP.INBOX_ACKED, OP.INBOX_RECEIVED]), writer =>
         writeSeqs(writer, attachment, [this.draw(9) + 1]),
       );
     else if (kind === 14)
-      say(OP.INBOX_RELEASED, writer => writeReleased(writer, attachment, this.draw(4) + 1));
+      send(OP.INBOX_RELEASED, writer => writeReleased(writer, attachment, this.draw(4) + 1));
     else
-      say(
+      send(
         OP.RETAIN_SET,
         setRequest(this.of(TOPICS), this.of(['', 'x', 'xy']), { expirySeconds: this.of([-1, 9]) }),
       );
@@ -120,7 +121,7 @@ class Play {
     }
   }
 
-  /** All stores are there, and what was asked is done. */
+  /** Reconnects all stores and waits until every request is done. */
   rest(): void {
     this.cluster.cutOff.clear();
     for (let seconds = 0; seconds < 20; seconds++) {
@@ -129,7 +130,9 @@ class Play {
     }
   }
 
-  /** What is said from now on reaches whom it did where it was never forgotten. */
+  /**
+   * Publishes more messages. A store that has rebuilt its memory must deliver them to the same sessions as the others.
+   */
   finale(): void {
     for (let left = 40; left > 0; left--) this.insert(this.draw(this.cluster.stores.length), 0);
     this.rest();
@@ -145,15 +148,15 @@ class Play {
 }
 
 describe('the sessions and retained messages of a cluster', () => {
-  it.each([1, 2, 3, 4, 5, 6, 7, 8])(
-    'are the same in all stores, byte by byte, whatever happens (%i)',
+  it.each(Array.from({ length: cases(2) }, (_, at) => SEED + at))(
+    'are identical in all stores, byte for byte, whatever happens (seed %i)',
     seed => {
       const play = new Play(seed);
       const { cluster } = play;
       for (let round = 0; round < ROUNDS; round++) play.round();
       play.rest();
       play.expectAlike();
-      // Who comes late is given the state, and makes from it what the others have in memory.
+      // A new store gets a snapshot, and must rebuild from it the same memory that the others have.
       const late = cluster.add();
       for (const service of FULLY_REPLICATED) cluster.join(service, late);
       cluster.until(() => late.ranges.isStored);
@@ -165,7 +168,7 @@ describe('the sessions and retained messages of a cluster', () => {
     },
   );
 
-  it('are found by who looks on another node, right behind what was published', () => {
+  it('are visible to a lookup on another node directly after they were published', () => {
     const cluster = new StoreCluster(3);
     for (let round = 0; round < 20; round++) {
       const [from, at] = [cluster.stores[round % 3]!, cluster.stores[(round + 1 + (round % 2)) % 3]!];

@@ -5,7 +5,7 @@ import type { TestClient } from '../mqtt/test-client.js';
 const MEMBER = { clientId: 'member', expiry: 1000, clean: false } as const;
 const PUBLISHER = { clientId: 'publisher', expiry: 1000, clean: false } as const;
 const PLAIN = { clientId: 'plain', expiry: 1000, clean: false } as const;
-/** More than a PUBLISH of QoS 2 takes until its PUBREC. */
+/** This is more turns than a QoS 2 PUBLISH takes until its PUBREC. */
 const TURNS = 60;
 
 function opened(memberStays: boolean): { broker: Broker; publisher: TestClient } {
@@ -23,8 +23,8 @@ function opened(memberStays: boolean): { broker: Broker; publisher: TestClient }
 }
 
 /**
- * What a shared group's persistent member is given and the mark that the packet id has been received are one
- * transaction: the publisher's repetition after a crash is then known, or nothing of the first attempt is there.
+ * The message for a shared group's persistent member and the publisher's received mark are stored in one transaction.
+ * After a crash, either the retransmission is recognised or nothing of the first attempt remains.
  */
 describe('a QoS 2 message of a persistent publisher to a persistent member of a shared group', () => {
   it.each([

@@ -57,8 +57,8 @@ function waiting(store, clientId) {
 
 const once = (text: string) => message('a/b', text, { qos: 2 });
 
-/** What the range at that place is asked is lost, until what this gives is called. */
-function deafen(store, at) {
+/** Drops all proposals to the range at index `at` until the returned function is called. */
+function dropProposals(store, at) {
   const range = store.ranges.inbox.proposer.ranges[at];
   range.proposeInOrder = () => undefined;
   return () => delete range.proposeInOrder;
@@ -68,7 +68,7 @@ function deafen(store, at) {
 function halfDelivered() {
   const store = begin();
   const source = attach(store, { clientId: 'bob' }).attachment;
-  deafen(store, 1);
+  dropProposals(store, 1);
   const call = store.ask(1, OP.INBOX_INSERT, insertRequest(once('x'), { source, packetId: 7 }));
   store.settle();
   expect([store.reply(call), store.ranges.inbox.memory.messages]).toEqual([undefined, 1]);
@@ -76,7 +76,7 @@ function halfDelivered() {
 }
 
 describe('a tenant in several ranges', () => {
-  it('gets what was under way at a division once and in order, over the connections that it has', () => {
+  it('receives messages that were in flight during a split once and in order, without reconnecting', () => {
     const store = new StoreHarness();
     for (const clientId of ['ann', 'zoe']) {
       const { attachment } = attach(store, { clientId });
@@ -92,9 +92,9 @@ describe('a tenant in several ranges', () => {
   });
 
   it.each([
-    ['as they were', () => undefined],
+    ['unchanged', () => undefined],
     ['merged', merge],
-    ['divided elsewhere', store => [merge(store), split(store, 'acme/b', 'acme/x')]],
+    ['split elsewhere', store => [merge(store), split(store, 'acme/b', 'acme/x')]],
   ])('gets QoS 2 once though its node died half-way, with the ranges %s', (_, reshape) => {
     const store = halfDelivered();
     reshape(store);
@@ -108,7 +108,7 @@ describe('a tenant in several ranges', () => {
     for (const clientId of ['ann', 'zoe']) expect(waiting(store, clientId)).toEqual(['1:x', '2:y']);
   });
 
-  it('has nothing left of a packet id that was released while a copy of its range lay beside the tenant', () => {
+  it('forgets a released packet id even if a split left a copy in a range outside the tenant', () => {
     const store = begin();
     const from = { source: attach(store, { clientId: 'bob' }).attachment, packetId: 7 };
     insert(store, once('x'), from);
@@ -118,7 +118,7 @@ describe('a tenant in several ranges', () => {
     expect(insert(store, once('y'), from).receivers).toBe(2);
   });
 
-  it('refuses in all ranges what a former connection of the publisher still brings', () => {
+  it('refuses a delayed message from the previous connection of a publisher in all ranges', () => {
     const cluster = new StoreCluster(3);
     const [old, young] = cluster.stores;
     for (const store of [old, young]) {
@@ -131,19 +131,19 @@ describe('a tenant in several ranges', () => {
     young.split(SESSIONS, 'acme/m');
     cluster.pass(3000);
     subscribe(young, attach(young, { clientId: 'zoe' }).attachment, to('a/b', 2));
-    const former = attach(old, { clientId: 'bob' }).attachment;
-    const hear = deafen(old, 1);
-    const late = old.ask(1, OP.INBOX_INSERT, insertRequest(once('x'), { source: former, packetId: 7 }));
+    const previous = attach(old, { clientId: 'bob' }).attachment;
+    const restore = dropProposals(old, 1);
+    const late = old.ask(1, OP.INBOX_INSERT, insertRequest(once('x'), { source: previous, packetId: 7 }));
     const source = attach(young, { clientId: 'bob' }).attachment;
     insert(young, once('x'), { source, packetId: 7 });
     released(young, source, 7);
-    hear();
+    restore();
     cluster.pass(3000);
     expect(old.reply(late).u8()).toBe(STATUS.GONE);
     expect(waiting(young, 'zoe')).toEqual(['1:x']);
   });
 
-  it('has a shared group served once, whichever member is drawn when the message comes again', () => {
+  it('serves a shared group once, even if a retransmission would choose another member', () => {
     const store = begin(GROUP);
     const source = attach(store, { clientId: 'bob' }).attachment;
     for (let packetId = 1; packetId <= 20; packetId++)
@@ -161,26 +161,26 @@ describe('a tenant in several ranges', () => {
     });
   });
 
-  it('lets no will overtake what its client has published', () => {
+  it('never lets a will overtake the messages of its client', () => {
     const store = begin();
     const { attachment } = attach(store, {
       clientId: 'bob',
       will: { delaySeconds: 0, message: once('gone') },
     });
-    const hear = deafen(store, 1);
+    const restore = dropProposals(store, 1);
     store.ask(1, OP.INBOX_INSERT, insertRequest(once('x'), { source: attachment, packetId: 7 }));
     const left = { attachment, expirySeconds: FOREVER, nowMs: store.nowMs, will: WILL.KEEP, sentSeq: 0 };
     store.ask(1, OP.INBOX_DETACH, writer => writeDetach(writer, left));
     store.pass(500);
     expect(store.take(OP.INBOX_WILL)).toHaveLength(0);
-    hear();
+    restore();
     store.pass(2000);
     expect(store.take(OP.INBOX_WILL)).toHaveLength(1);
   });
 
-  it('is refused once, after ten seconds, when one range takes nothing; other tenants go on', () => {
+  it('refuses a message once after ten seconds if one range is stalled, and serves other tenants', () => {
     const store = begin();
-    deafen(store, 1);
+    dropProposals(store, 1);
     const call = store.ask(1, OP.INBOX_INSERT, insertRequest(message('a/b', 'x')));
     expect(insert(store, 'y', { tenant: 'abc' }).status).toBe(STATUS.OK);
     store.pass(10_200);
@@ -200,7 +200,7 @@ describe('a tenant in several ranges', () => {
     expect(notes()).toBe(0);
   });
 
-  it('has its sessions expire in all of them, also after a restart', () => {
+  it('expires its sessions in all ranges, also after a restart', () => {
     const first = begin();
     for (const clientId of ['ann', 'zoe'])
       detach(first, attach(first, { clientId }).attachment, { expirySeconds: 5 });
@@ -213,7 +213,7 @@ describe('a tenant in several ranges', () => {
 });
 
 describe('a range of sessions', () => {
-  it('would be divided between tenants, and never within a client', () => {
+  it('proposes splits between tenants, and refuses to split within a client', () => {
     const store = new StoreHarness();
     const [range] = store.ranges.inbox.proposer.coprocessors;
     for (const clientId of 'abcd') attach(store, { clientId });
@@ -224,7 +224,7 @@ describe('a range of sessions', () => {
     expect(store.starts(SESSIONS)).toEqual(['']);
   });
 
-  it('of a former release is brought to lie by client with all that it has, and is divided only then', () => {
+  it('converts the keys of an older release without loss, and splits only afterwards', () => {
     const cluster = new StoreCluster(1, SPLIT_VERSION - 1);
     let [store] = cluster.stores;
     for (let at = 100; at < 200; at++) {
@@ -237,7 +237,8 @@ describe('a range of sessions', () => {
       received(store, attachment, 1);
       detach(store, attachment, { expirySeconds: 30 });
     }
-    const all = () => [...new StoredState(store.engine, CURRENT_LAYOUT).sessions(0)].map(({ session }) => session);
+    const all = () =>
+      [...new StoredState(store.engine, CURRENT_LAYOUT).sessions(0)].map(({ session }) => session);
     const before = all();
     cluster.restart(0);
     cluster.pass(2000);
@@ -257,7 +258,7 @@ describe('a range of sessions', () => {
     expect([store.take(OP.INBOX_WILL).length, store.ranges.inbox.storedCount]).toEqual([100, 0]);
   });
 
-  it('has a will published once though its leader changes meanwhile', () => {
+  it('publishes a will once although its leader changes meanwhile', () => {
     const cluster = new StoreCluster(3);
     const leader = cluster.stores.find(({ ranges }) => ranges.inbox.proposer.leadsFirst);
     const heir = cluster.stores.find(store => store !== leader);

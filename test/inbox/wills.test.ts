@@ -1,8 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader } from '../../src/base/bytes.js';
+import { TIMINGS } from '../../src/base/timings.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { WILL } from '../../src/contract/inbox.js';
-import { REATTACH_GRACE_MS, STOP_GRACE_MS } from '../../src/inbox/state/lifecycle.js';
+import { STOP_GRACE_MS } from '../../src/inbox/state/lifecycle.js';
 import { message, readMessageCopy, type Sent, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { attach, attachRequest, detach, readAttachReply } from './inbox-calls.js';
 
@@ -19,7 +20,7 @@ function asked(store: StoreHarness): Sent[] {
   return wills;
 }
 
-/** How many are published while time passes. */
+/** Lets time pass, and returns the number of wills that were published. */
 function published(store: StoreHarness, ms: number): number {
   store.pass(ms);
   const wills = asked(store);
@@ -47,7 +48,7 @@ describe('a will', () => {
     expect(asked(store)).toHaveLength(1);
   });
 
-  it('is discarded when told so, and when the client is back in time', () => {
+  it('is discarded on request, and when the client reconnects in time', () => {
     const store = new StoreHarness();
     detach(store, attach(store, { clientId: 'c', will: PROMPT }).attachment, { will: WILL.DISCARD });
     expect(published(store, 100_000)).toBe(0);
@@ -74,7 +75,7 @@ describe('a will', () => {
     expect(published(store, 100_000)).toBe(0);
   });
 
-  it('that nobody publishes holds its client off for ten seconds, and is not lost', () => {
+  it('that cannot be published blocks its client for ten seconds, and is not lost', () => {
     const store = new StoreHarness();
     detach(store, attach(store, { clientId: 'c', will: PROMPT }).attachment);
     const waiting = store.ask(2, OP.INBOX_ATTACH, attachRequest({ clientId: 'c' }));
@@ -85,7 +86,7 @@ describe('a will', () => {
     expect(published(store.restarted(), 1000)).toBe(1);
   });
 
-  it('is asked of another thread when the one that was asked died, and again when it had no room', () => {
+  it('is sent to another thread if the first one dies, and is retried after a failure', () => {
     const store = new StoreHarness();
     detach(store, attach(store, { clientId: 'c', will: PROMPT }).attachment);
     const [first] = asked(store);
@@ -98,14 +99,14 @@ describe('a will', () => {
     expect(published(store, 3000)).toBe(0);
   });
 
-  it('of a receiver whose queue is full is not asked for again', () => {
+  it('is not retried for a receiver whose queue is full', () => {
     const store = new StoreHarness();
     detach(store, attach(store, { clientId: 'c', will: PROMPT }).attachment);
     store.answer(asked(store)[0]!, STATUS.FULL);
     expect(published(store, 10_000)).toBe(0);
   });
 
-  it('is kept when a thread dies, and when the node does: then clients have some time to come back', () => {
+  it('survives the death of a thread or node, and the death of a node starts a grace period', () => {
     const store = new StoreHarness();
     attach(store, { clientId: 'c', will: PROMPT });
     store.ranges.peerLost(1);
@@ -114,8 +115,8 @@ describe('a will', () => {
     for (const clientId of ['d', 'back']) attach(store, { clientId, will: PROMPT }, 2);
     const next = store.restarted();
     attach(next, { clientId: 'back' });
-    // That of `c` was not answered.
-    expect(published(next, REATTACH_GRACE_MS - 100)).toBe(1);
+    // The will of `c` is published again because the first request was never answered.
+    expect(published(next, TIMINGS.reconnectGraceMs - 100)).toBe(1);
     expect(published(next, 1100)).toBe(1);
     expect(published(next, 100_000)).toBe(0);
   });

@@ -4,7 +4,7 @@ import type { Message } from '../../src/contract/message.js';
 import { readPageCount, readPageEnd, writeLookup, writeRetain } from '../../src/contract/retain.js';
 import { message, readMessageCopy, type StoreHarness, TENANT } from '../kv/store-harness.js';
 
-// What an mqtt thread asks of retained messages, as calls.
+// These helpers send the retained-message requests of an mqtt thread to a store.
 
 export function setRequest(
   topic: string,
@@ -34,11 +34,11 @@ export function lookRequest(filters: readonly string[], look: Look = {}): (write
 export interface Page {
   readonly messages: readonly Message[];
   readonly topics: readonly string[];
-  /** Where to go on; undefined when there are no more. */
+  /** The position at which the lookup continues, or undefined if there are no more messages. */
   readonly cursor: Uint8Array | undefined;
 }
 
-/** For each filter that was looked at. */
+/** Reads one page for each filter that the lookup has covered. */
 export function readPages(reply: ByteReader): Page[] {
   if (reply.u8() !== STATUS.OK) throw new Error('a look-up failed');
   const pages = Array.from({ length: reply.u32() }, () => {

@@ -5,6 +5,7 @@ import { OP, STATUS } from '../../src/contract/contract.js';
 import { writeMessage } from '../../src/contract/message.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
+import { cases } from '../seed.js';
 import { type Look, look, lookRequest, page, readPages, set, setRequest } from './retain-calls.js';
 
 const scan = (store: StoreHarness, filter: string, options?: Look) => look(store, [filter], options)[0]!;
@@ -64,11 +65,11 @@ describe('retained messages', () => {
           expect(look(store, filters, { messagesMax })).toEqual(wanted);
         },
       ),
-      { numRuns: 300 },
+      { numRuns: cases(100) },
     );
   });
 
-  it('are there for who asks behind them, done or not', () => {
+  it('are visible to a lookup that follows them, even before they are acknowledged', () => {
     const store = new StoreHarness();
     const topics = Array.from({ length: 50 }, (_, i) => `a/${100 + i}`);
     for (const topic of topics) store.tell(2, OP.RETAIN_SET, setRequest(topic, 'x'));
@@ -77,7 +78,7 @@ describe('retained messages', () => {
     expect(readPages(store.reply(asked)!)[0]!.topics).toEqual(topics);
   });
 
-  it('are held to the limits, and may shrink and go whatever these are', () => {
+  it('obey the limits, but may always shrink or be cleared', () => {
     const store = new StoreHarness({ retain: { messagesMax: 2, bytesMax: 150 } });
     expect(set(store, 'a', 'x')).toBe(STATUS.OK);
     expect(set(store, 'b', 'x')).toBe(STATUS.OK);
@@ -88,7 +89,7 @@ describe('retained messages', () => {
     expect(set(store, 'c', 'x')).toBe(STATUS.OK);
   });
 
-  it('are left out when they have expired, and removed in the store’s own time', () => {
+  it('are omitted once they have expired, and deleted later', () => {
     const store = new StoreHarness();
     const { retain } = store.ranges;
     const expiring = (expirySeconds: number) => ({ expirySeconds, publishedAtMs: 1000 });
@@ -116,24 +117,24 @@ describe('retained messages', () => {
     expect(scan(restarted, '#')).toEqual(['a', 'b/c']);
   });
 
-  it('that nodes had for themselves come in once, and the newest of a topic stays', () => {
+  it('are imported once, and the newest message of a topic wins', () => {
     const store = new StoreHarness();
-    const adopt = (step: number, topic: string, payload: string, publishedAtMs: number) => {
+    const importStep = (step: number, topic: string, payload: string, publishedAtMs: number) => {
       const bytes = new ByteWriter(64);
       writeMessage(bytes, message(topic, payload, { retain: true, publishedAtMs }));
       store.ranges.retain.importMessage(7, step, TENANT, bytes.copy());
       store.turn();
     };
     set(store, 'a', 'live', { publishedAtMs: 500 });
-    adopt(1, 'a', 'older', 400);
-    adopt(2, 'b', 'old', 100);
-    adopt(3, 'b', 'newer', 200);
-    adopt(2, 'b', 'once more', 900);
+    importStep(1, 'a', 'older', 400);
+    importStep(2, 'b', 'old', 100);
+    importStep(3, 'b', 'newer', 200);
+    importStep(2, 'b', 'once more', 900);
     const payloads = ['a', 'b'].map(topic => `${page(store, topic).messages[0]!.payload}`);
     expect(payloads).toEqual(['live', 'newer']);
   });
 
-  it('of the node itself are apart, and gone with it', () => {
+  it('below $SYS are kept apart in memory, and are gone after a restart', () => {
     const store = new StoreHarness();
     set(store, 'a', 'x');
     const { commits } = store.ranges.raft;
@@ -143,7 +144,7 @@ describe('retained messages', () => {
     expect(scan(store.restarted(), '$SYS/#')).toEqual([]);
   });
 
-  it('are looked through in bounded shares, without what cannot match', () => {
+  it('are scanned in bounded pages that skip topics which cannot match', () => {
     const store = new StoreHarness();
     for (let i = 0; i < 3000; i++)
       for (const last of ['temperature/now', 'z'])
@@ -158,7 +159,7 @@ describe('retained messages', () => {
     expect(page(store, 'nothing/+/here')).toMatchObject({ topics: [], cursor: undefined });
   });
 
-  it('are looked through for so long per call, which comes to an end however slow the store is', () => {
+  it('are scanned for a bounded time per call, and the scan ends however slow the store is', () => {
     const store = new StoreHarness();
     const topics = Array.from({ length: 300 }, (_, i) => `dev/${1000 + i}/a`);
     for (const topic of topics) set(store, topic, 'x');
@@ -175,7 +176,7 @@ describe('retained messages', () => {
 });
 
 describe('No Local', () => {
-  it('withholds what its own client publishes, but not what it has retained before', () => {
+  it('withholds the live messages of its own client, but not its retained ones', () => {
     for (const expiry of [undefined, 1000]) {
       const broker = new Broker();
       const client = broker.connect({ clientId: 'own', expiry });

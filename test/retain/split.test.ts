@@ -22,7 +22,7 @@ function begin(more = {}) {
 const counts = store => store.ranges.retain.proposer.coprocessors.map(({ messages }) => messages);
 
 describe('retained messages in several ranges', () => {
-  it('are divided in the middle, read as one set page by page, and limited together', () => {
+  it('are split in the middle, read as one set page by page, and limited together', () => {
     const store = begin();
     expect([store.starts(RETAINED), counts(store)]).toEqual([
       ['', 'acme/d/x'],
@@ -44,7 +44,7 @@ describe('retained messages in several ranges', () => {
     expect([store.ranges.retain.bytes, isEmpty(store.engine, wholeService(RETAINED))]).toEqual([0, true]);
   });
 
-  it('are not merged while an import has come further in one range, and lose none of it', () => {
+  it('are not merged while an import is further ahead in one range, and lose no imported message', () => {
     const first = begin();
     const record = new ByteWriter();
     writeMessage(record, message('z', 'brought'));

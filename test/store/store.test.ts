@@ -27,6 +27,7 @@ import { CrashEngine } from '../kv/crash-engine.js';
 import { Cluster, SERVICE as OTHER_SERVICE } from '../kv/replicated/cluster.js';
 import { message, StoreHarness } from '../kv/store-harness.js';
 import { page, set, setRequest } from '../retain/retain-calls.js';
+import { cases } from '../seed.js';
 
 const NO_CLOCK = { monotonicMs: () => 0 };
 
@@ -45,13 +46,15 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     weight: 5,
     arbitrary: fc.record({ kind: fc.constantFrom('retain', 'subscribe', 'ack'), pick: fc.nat(9) }),
   },
-  ...[plain('turn', 5), plain('flush', 4), plain('crash', 1)],
+  plain('turn', 5),
+  plain('flush', 4),
+  plain('crash', 1),
 );
 
 interface Asked {
   readonly callId: number;
   readonly text: string;
-  /** Of a message with QoS 2; otherwise 0. */
+  /** The packet id of a QoS 2 message, or 0. */
   readonly packetId: number;
 }
 
@@ -65,7 +68,7 @@ class World {
   private inserts: Asked[] = [];
   private retains: Asked[] = [];
   private subscribes: Asked[] = [];
-  /** What the store has said is done. */
+  /** The writes that the store has acknowledged. */
   private readonly queued = new Set<string>();
   private readonly finished = new Set<string>();
   private readonly retained = new Map<string, number>();
@@ -171,14 +174,14 @@ class World {
 }
 
 describe('a store and crashes', () => {
-  it('loses nothing that it has acknowledged, and doubles nothing that is sent again with its packet id', () => {
+  it('loses no acknowledged write, and duplicates no message that is resent with its packet id', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), steps => {
         const world = new World();
         for (const action of steps) world.run(action);
         world.crash();
       }),
-      { numRuns: 150 },
+      { numRuns: cases(50) },
     );
   });
 
@@ -194,7 +197,7 @@ describe('a store and crashes', () => {
     store.ask(1, OP.RETAIN_SET, setRequest('t', 'x'));
     store.ask(1, OP.INBOX_SUBSCRIBE, subscribeRequest(attachment, to('u')));
     store.turn();
-    // What comes meanwhile waits for the next transaction.
+    // A request that arrives during a commit waits for the next transaction.
     insertSoon('y');
     store.turn();
     expect(store.sent).toEqual([]);
@@ -204,19 +207,19 @@ describe('a store and crashes', () => {
   });
 });
 
-/** Has room for a while. */
+/** An engine whose transactions fail while `isFull` is set. */
 class FullEngine extends MemoryEngine {
   isFull = false;
 
   override write(...[work, durable]: Parameters<MemoryEngine['write']>): void {
     super.write(writer => {
       work(writer);
-      if (this.isFull) throw new ShoalError('SHOAL_STORAGE_FULL', 'no room');
+      if (this.isFull) throw new ShoalError('SHOAL_STORAGE_FULL', 'no space');
     }, durable);
   }
 }
 
-describe('a store without room', () => {
+describe('a store with a full disk', () => {
   const opened = () => {
     const engine = new FullEngine();
     const store = new StoreHarness({ engine });
@@ -235,7 +238,7 @@ describe('a store without room', () => {
     return { engine, store, attachment, answers };
   };
 
-  it('does what it was asked, once, if there is room soon', () => {
+  it('applies its pending requests once if space is freed soon', () => {
     const { engine, store, answers } = opened();
     store.pass(5000);
     expect([answers(), payloads(store)]).toEqual([[undefined, undefined, undefined], []]);
@@ -246,7 +249,7 @@ describe('a store without room', () => {
     expect(attach(store, { clientId: 'c' }).subscriptions).toHaveLength(2);
   });
 
-  it('says after ten seconds that it is not known to be done, and goes on when there is room', () => {
+  it('answers NO_QUORUM after ten seconds, and recovers when space is freed', () => {
     const { engine, store, answers } = opened();
     store.pass(11_000);
     expect(answers()).toEqual([STATUS.NO_QUORUM, STATUS.NO_QUORUM, STATUS.NO_QUORUM]);
@@ -258,7 +261,7 @@ describe('a store without room', () => {
     expect(store.restarted().ranges.retain.messages).toBe(1);
   });
 
-  it('notes that a connection has ended though so much waits that nothing else is taken', () => {
+  it('records a DETACH even while its backlog is too large for other requests', () => {
     const { engine, store, attachment } = opened();
     const large = insertRequest(message('nobody', 'x'.repeat(4 * 1024 * 1024)));
     for (let i = 0; i < 20; i++) store.tell(1, OP.INBOX_INSERT, large);
@@ -271,7 +274,7 @@ describe('a store without room', () => {
     expect(attach(store, { clientId: 'c' }).sessionPresent).toBe(false);
   });
 
-  it('keeps what an older release had retained, however long there is no room', () => {
+  it('keeps an imported retained message pending for as long as the disk is full', () => {
     const { engine, store } = opened();
     const old = new ByteWriter(64);
     writeMessage(old, message('old', 'x'));
@@ -285,10 +288,10 @@ describe('a store without room', () => {
 });
 
 describe('a store that is opened', () => {
-  it('is refused by name when it has ranges of a service that nobody here serves', () => {
-    const former = new Cluster({ stores: 1 });
-    former.found(5);
-    expect(() => new StoreHarness({ engine: former.hosts[0]!.engine })).toThrow(
+  it('fails and names the service if it holds a range of an unknown service', () => {
+    const oldCluster = new Cluster({ stores: 1 });
+    oldCluster.found(5);
+    expect(() => new StoreHarness({ engine: oldCluster.hosts[0]!.engine })).toThrow(
       expect.objectContaining({
         code: 'SHOAL_STORAGE_VERSION',
         message: expect.stringContaining(`0x${OTHER_SERVICE.toString(16)}`),
@@ -296,16 +299,19 @@ describe('a store that is opened', () => {
     );
   });
 
-  it('brings what a former release has stored to the level of this one, as nobody else has to follow', () => {
+  it('raises the ranges of an older release to the current version if it has no cluster', () => {
     const service = { id: SERVICE.RETAINED, coprocessor: range => new RetainCoprocessor(range, NO_CLOCK) };
-    const former = new Cluster({ stores: 1, service });
-    const range = { ...former.descriptor(5, '', '', former.hosts), boundary: wholeService(SERVICE.RETAINED) };
-    former.hosts[0].store.bootstrap(range);
-    former.run(1000);
-    const store = new StoreHarness({ engine: former.hosts[0].engine });
-    const levels = () => [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level).sort();
-    expect(levels()).toEqual([RANGE_VERSION_FIRST, RANGE_VERSION]);
+    const oldCluster = new Cluster({ stores: 1, service });
+    const range = {
+      ...oldCluster.descriptor(5, '', '', oldCluster.hosts),
+      boundary: wholeService(SERVICE.RETAINED),
+    };
+    oldCluster.hosts[0].store.bootstrap(range);
+    oldCluster.run(1000);
+    const store = new StoreHarness({ engine: oldCluster.hosts[0].engine });
+    const versions = () => [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level).sort();
+    expect(versions()).toEqual([RANGE_VERSION_FIRST, RANGE_VERSION]);
     store.pass(3000);
-    expect(levels()).toEqual([RANGE_VERSION, RANGE_VERSION]);
+    expect(versions()).toEqual([RANGE_VERSION, RANGE_VERSION]);
   });
 });

@@ -1,4 +1,4 @@
-/** Nodes whose main does nothing but relay, each with one store thread: the real one but for threads, disks and time. */
+/** Simulates nodes with one real store each and a main thread that only relays, without threads, disks or real time. */
 import { expect, vi } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import type { Env } from '../../src/base/env.js';
@@ -23,7 +23,7 @@ const MAIN = 0;
 const STORE = 1;
 const STEP_MS = 10;
 
-/** What main was told, but for frames of stores and entries of the map. */
+/** A frame that main has received, other than Raft frames and map entries. */
 export interface Heard {
   readonly op: number;
   readonly caller: number;
@@ -32,13 +32,13 @@ export interface Heard {
 
 export interface NodeOptions {
   readonly engine?: MemoryEngine;
-  /** In no cluster. */
+  /** True for a node without a cluster. */
   readonly isLone?: boolean;
   readonly ringBytes?: number;
 }
 
 const SERVICES = [SERVICE.MAP, ...FULLY_REPLICATED];
-const NOBODY = { peers: () => [], ask: () => undefined, answer: () => undefined };
+const NO_PEERS = { peers: () => [], ask: () => undefined, answer: () => undefined };
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 const TICK_MS = 100;
 
@@ -61,11 +61,11 @@ export class ThreadNode {
   readonly frames: { readonly to: number; readonly bytes: Buffer }[] = [];
   readonly failures: unknown[] = [];
   storeId = 0;
-  /** Its services, as main was told. */
+  /** The services that the store announced in KV_OPEN. */
   services: readonly number[] | undefined;
   /** Main stops reading its ring. */
   isDeaf = false;
-  /** Times that it wanted a turn without having been told something. */
+  /** The number of turns that the store has requested on its own. */
   wanted = 0;
   private readonly rings = { polls: 0, more: false, pollsMax: 1 };
   private callId = 0;
@@ -97,15 +97,13 @@ export class ThreadNode {
       schedule: () => this.want(),
     });
     this.ranges = new StoreRanges({
-      ...{
-        engine,
-        env,
-        isLone,
-        rings: this.rings,
-        mqttPeers: [MAIN],
-        matchPeer: MAIN,
-        hashKeys: hashKeys(1),
-      },
+      engine,
+      env,
+      isLone,
+      rings: this.rings,
+      mqttPeers: [MAIN],
+      matchPeer: MAIN,
+      hashKeys: hashKeys(1),
       nowMs: () => Date.now(),
       limits: {
         inbox: { queueMessagesMax: 1000, queueBytesMax: 2 ** 20, queueDropPolicy: 'newest' },
@@ -114,13 +112,17 @@ export class ThreadNode {
       send: (peer, bytes, start, stop) => end.send(peer, bytes, start, stop),
       congested: () => end.port(MAIN)!.congested,
       sendFrame: this.kv.frame,
-      writeBarrierWire: NOBODY,
+      writeBarrierWire: NO_PEERS,
       flush: () => undefined,
       isGone: store => this.host.statuses.isGone(store),
     });
     const services = isLone ? [] : SERVICES;
     this.host = new StoreDriver({
-      ...{ store: this.ranges.raft, attempts: this.ranges.attempts, env, name: `apply-0@${name}`, cores: 1 },
+      store: this.ranges.raft,
+      attempts: this.ranges.attempts,
+      env,
+      name: `apply-0@${name}`,
+      cores: 1,
       services: services.map(wholeService),
       publish: this.kv.publish,
       turnSoon: () => this.want(),
@@ -142,7 +144,7 @@ export class ThreadNode {
     if (this.ranges.pending) this.mesh.schedule(STORE);
   }
 
-  /** What the thread does by the clock, beside its host. */
+  /** Runs the store thread's periodic work, apart from the driver's own timers. */
   passed(ms: number): void {
     this.sinceTickMs += ms;
     if (this.sinceTickMs < TICK_MS) return;
@@ -177,13 +179,13 @@ export class ThreadNode {
     }
   }
 
-  /** Whatever can be done without time passing. */
+  /** Does all work that needs no time to pass. */
   pump(): void {
     if (!this.isDeaf) {
       this.mesh.pump();
       return;
     }
-    // An awake thread alone.
+    // Only the store thread takes turns.
     for (let turn = 0; turn < 100 && (this.mesh.turn(STORE) > 0 || this.ranges.pending); turn++);
   }
 
@@ -207,7 +209,7 @@ export class ThreadNode {
     });
   }
 
-  /** Has a retained message set. Gives the number of the call. */
+  /** Sets a retained message and returns the call id. */
   set(topic: string): number {
     const message = new Message();
     message.topic = Buffer.from(topic);
@@ -219,7 +221,7 @@ export class ThreadNode {
     return callId;
   }
 
-  /** What it was answered; undefined as long as it is not. */
+  /** Returns the status of a call's reply, or undefined if there is no reply yet. */
   statusOf(callId: number): number | undefined {
     return this.of(OP.REPLY, callId)[0]?.[0];
   }
@@ -237,7 +239,7 @@ export class ThreadNode {
     return [...this.ranges.raft.replicas].find(({ descriptor }) => descriptor?.service === SERVICE.MAP);
   }
 
-  /** What main was told by one kind of frame about one caller. */
+  /** Returns the bodies of the frames with one op code that main has received for one caller. */
   of(op: number, caller: number): Buffer[] {
     return this.heard.filter(one => one.op === op && one.caller === caller).map(({ body }) => body);
   }
@@ -310,7 +312,7 @@ export class ThreadWorld {
         moved = true;
         if (bytes === undefined) this.map.delete(key);
         else this.map.set(key, bytes);
-        for (const other of this.nodes) hear(other, key, bytes);
+        for (const other of this.nodes) sendMapChange(other, key, bytes);
       }
     }
     return moved;
@@ -320,7 +322,7 @@ export class ThreadWorld {
     return this.nodes.find(({ shared }) => shared?.isLeader === true);
   }
 
-  /** All ranges, with as many voters. */
+  /** Forms the cluster, and waits until all ranges exist with the given number of voters. */
   form(voters: number): ThreadNode {
     this.meet();
     this.until(() => this.leader?.shared?.raft.configuration.voters.length === voters);
@@ -341,7 +343,7 @@ export class ThreadWorld {
     return this.attempt(node, caller, ASK.QUERY, encodeGet(key));
   }
 
-  /** Gives its number. */
+  /** Sends an attempt and returns its sequence number. */
   attempt(node: ThreadNode, caller: number, ask: number, body: Uint8Array, range?: number): number {
     const { rangeId, descriptor } = (this.leader ?? node).shared ?? { rangeId: 1, descriptor: undefined };
     const sequence = ++this.sequence;
@@ -357,7 +359,7 @@ export class ThreadWorld {
   }
 }
 
-function hear(node: ThreadNode, key: string, bytes: Buffer | undefined): void {
+function sendMapChange(node: ThreadNode, key: string, bytes: Buffer | undefined): void {
   node.tell(OP.KV_MAP_CHANGED, writer =>
     writer
       .u32(1)

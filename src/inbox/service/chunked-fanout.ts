@@ -5,58 +5,66 @@ import { STATUS } from '../../contract/contract.js';
 import { InsertReader, readInserted, writeInserted } from '../../contract/inbox-messages.js';
 import type { Sessions } from '../state/sessions.js';
 
-/** An INBOX_INSERT that goes out in shares. */
+/** An INBOX_INSERT request that is proposed in chunks. */
 interface FanoutJob {
   readonly number: number;
-  /** -1: nobody waits for the answer any more. */
+  /** The thread that waits for the reply, or -1 if that thread is gone. */
   peer: number;
   readonly callId: number;
   readonly body: Buffer;
   readonly tenant: string;
   readonly topic: string;
-  /** Client ids between the shares; not known before it is its turn. */
+  /** The client ids that separate the chunks. They may be undefined until the job reaches the front of the queue. */
   bounds: readonly string[] | undefined;
-  sharesDone: number;
+  chunksDone: number;
   receivers: number;
   dropped: number;
   readonly named: { readonly clientId: string; readonly result: number }[];
 }
 
 export interface ChunkedFanoutOptions {
-  /** Sessions that a share has, about; only tests have others than the default. */
-  readonly shareSessions: number | undefined;
-  /** Gives the range the request for the clients from `from` to before `to`; '' for no end. `applied` or `late` follows. */
-  readonly give: (number: number, from: string, to: string, body: Uint8Array) => void;
-  /** Whether ranges note how far a QoS 2 message has come. If not, it has to be one entry. */
-  readonly notesShares: () => boolean;
-  readonly isAway: (tenant: string) => boolean;
+  /** The approximate number of sessions per chunk. Only tests override the default. */
+  readonly chunkSessions: number | undefined;
+  /**
+   * Proposes the request for the client ids in [from, to), where '' is an open end. `applied` or `timedOut` follows.
+   */
+  readonly propose: (number: number, from: string, to: string, body: Uint8Array) => void;
+  /**
+   * Returns true if ranges record the progress of a chunked QoS 2 message. Otherwise the message must be one log entry.
+   */
+  readonly tracksChunks: () => boolean;
+  readonly isMovedOut: (tenant: string) => boolean;
   readonly reply: (peer: number, callId: number, body: Uint8Array) => void;
 }
 
-/** It takes some 10 ms to put a message into their queues (perf/micro/store.bench.ts). */
-const SHARE_SESSIONS = 500;
-/** Waiting requests. More are refused, as they are when the lane is full. */
+/** Queuing a message for this many sessions takes about 10 ms (perf/micro/store.bench.ts). */
+const CHUNK_SESSIONS = 500;
+/** New requests are refused while the waiting jobs exceed this size, as they are when the proposal queue is full. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
 
-/** The next share is given at the end of the turn behind that which has brought the last: others have that to themselves. */
+/**
+ * The next chunk is proposed one full turn after the previous chunk was applied, so other requests get a turn to
+ * themselves.
+ */
 const PAUSE_TURNS = 2;
 
-const UNDIVIDED: readonly string[] = [];
+const SINGLE_CHUNK: readonly string[] = [];
 
 /**
- * Messages for so many stored sessions that all others would have to wait while one entry puts them into their queues. They
- * go as one entry for each share of the clients. Between two shares is a turn for what others have asked meanwhile. The
- * answer comes behind the last.
+ * Splits a message for very many stored sessions into one log entry per chunk of clients, because a single entry would
+ * stall all other requests. Other requests get a turn between two chunks. The publisher gets its reply after the last
+ * chunk.
  *
- * One message at a time, and what follows on its topic waits behind it: so each session has the messages of a publisher and
- * topic in their order. Who subscribes or leaves meanwhile may get the message or not, as if it did so before or after.
+ * One message is processed at a time, and later messages on its topic wait behind it, so each session receives a
+ * publisher's messages on a topic in order. A client that subscribes or unsubscribes meanwhile may or may not get the
+ * message, as if it had acted before or after the publish.
  */
 export class ChunkedFanout {
   private readonly options: ChunkedFanoutOptions;
-  private readonly shareSessions: number;
+  private readonly chunkSessions: number;
   private readonly waiting = new Fifo<FanoutJob>();
   private heldBytes = 0;
-  /** Turns that have to end before the next share. */
+  /** The number of turns that must end before the next chunk is proposed. */
   private pauseTurns = 0;
   private lastNumber = 0;
   private readonly insert = new InsertReader();
@@ -65,47 +73,50 @@ export class ChunkedFanout {
 
   constructor(options: ChunkedFanoutOptions) {
     this.options = options;
-    this.shareSessions = options.shareSessions ?? SHARE_SESSIONS;
+    this.chunkSessions = options.chunkSessions ?? CHUNK_SESSIONS;
   }
 
   get isFull(): boolean {
     return this.heldBytes > HELD_BYTES_MAX;
   }
 
-  /** Waits for turns to end. */
+  /** True if the next chunk is waiting for further turns. */
   get behind(): boolean {
     return this.pauseTurns > 0;
   }
 
-  /** The store has had its turn. */
+  /** Proposes the next chunk once its pause is over. Call it after each turn of the store. */
   turned(sessions: Sessions | undefined): void {
-    if (this.pauseTurns > 0 && --this.pauseTurns === 0) this.give(sessions);
+    if (this.pauseTurns > 0 && --this.pauseTurns === 0) this.propose(sessions);
   }
 
-  /** False: nothing of its topic is under way, and it is for few or there are no `sessions` to tell. `body` is copied. */
+  /**
+   * Takes over an INBOX_INSERT, copying `body`. Returns false if the caller should propose it as one command: no
+   * message on its topic is waiting, and it has few receivers or `sessions` is undefined.
+   */
   take(peer: number, callId: number, body: ByteReader, sessions: Sessions | undefined): boolean {
     const { insert, waiting } = this;
     const { tenant, isForAll, packetId } = insert.over(this.reader.over(body.bytes, body.position, body.end));
-    // Most need not be looked up twice.
-    if (waiting.length === 0 && !sessions?.subscribersOf(tenant)?.mayReach(this.shareSessions)) return false;
-    if (this.options.isAway(tenant)) return false;
+    // This cheap check spares most messages a second match against the subscriptions.
+    if (waiting.length === 0 && !sessions?.subscribersOf(tenant)?.mayReach(this.chunkSessions)) return false;
+    if (this.options.isMovedOut(tenant)) return false;
     const { topic } = insert;
-    const isDivided = isForAll && (packetId === 0 || this.options.notesShares());
-    let bounds: readonly string[] | undefined = isDivided ? undefined : UNDIVIDED;
-    if (!this.isUnderWay(tenant, topic)) {
-      bounds = isDivided ? this.divide(tenant, topic, sessions) : UNDIVIDED;
+    const isChunked = isForAll && (packetId === 0 || this.options.tracksChunks());
+    let bounds: readonly string[] | undefined = isChunked ? undefined : SINGLE_CHUNK;
+    if (!this.hasJobFor(tenant, topic)) {
+      bounds = isChunked ? this.chunkBounds(tenant, topic, sessions) : SINGLE_CHUNK;
       if (bounds.length === 0) return false;
     }
     const bytes = body.bytes.subarray(body.position, body.end);
-    const wide = { number: ++this.lastNumber, peer, callId, body: Buffer.from(bytes), tenant, topic, bounds };
-    waiting.push({ ...wide, sharesDone: 0, receivers: 0, dropped: 0, named: [] });
+    const job = { number: ++this.lastNumber, peer, callId, body: Buffer.from(bytes), tenant, topic, bounds };
+    waiting.push({ ...job, chunksDone: 0, receivers: 0, dropped: 0, named: [] });
     this.heldBytes += bytes.length;
-    // To divide it was enough for this turn.
+    // Computing the chunk bounds was enough work for this turn.
     if (waiting.length === 1) this.pauseTurns = PAUSE_TURNS;
     return true;
   }
 
-  private isUnderWay(tenant: string, topic: string): boolean {
+  private hasJobFor(tenant: string, topic: string): boolean {
     const { waiting } = this;
     for (let i = 0; i < waiting.length; i++) {
       const other = waiting.at(i)!;
@@ -114,48 +125,51 @@ export class ChunkedFanout {
     return false;
   }
 
-  private divide(tenant: string, topic: string, sessions: Sessions | undefined): readonly string[] {
-    return sessions?.subscribersOf(tenant)?.divide(topic, this.shareSessions) ?? UNDIVIDED;
+  private chunkBounds(tenant: string, topic: string, sessions: Sessions | undefined): readonly string[] {
+    return sessions?.subscribersOf(tenant)?.chunkBounds(topic, this.chunkSessions) ?? SINGLE_CHUNK;
   }
 
-  /** The next share of the first. */
-  private give(sessions: Sessions | undefined): void {
-    const wide = this.waiting.at(0)!;
-    const { number, tenant, topic, body, sharesDone } = wide;
-    wide.bounds ??= this.divide(tenant, topic, sessions);
-    this.options.give(number, wide.bounds[sharesDone - 1] ?? '', wide.bounds[sharesDone] ?? '', body);
+  /** Proposes the next chunk of the oldest job. */
+  private propose(sessions: Sessions | undefined): void {
+    const job = this.waiting.at(0)!;
+    const { number, tenant, topic, body, chunksDone } = job;
+    job.bounds ??= this.chunkBounds(tenant, topic, sessions);
+    this.options.propose(number, job.bounds[chunksDone - 1] ?? '', job.bounds[chunksDone] ?? '', body);
   }
 
-  /** `output`: what the range has said. */
+  /** Adds the range's output for one chunk to its job, and replies after the last chunk or a failure. */
   applied(number: number, output: ByteReader): void {
-    const wide = this.waiting.at(0);
-    if (wide?.number !== number) return;
+    const job = this.waiting.at(0);
+    if (job?.number !== number) return;
     const status = output.u8();
     if (status === STATUS.OK) {
       const { receivers, dropped, named } = readInserted(output);
-      wide.receivers += receivers;
-      wide.dropped += dropped;
-      wide.named.push(...named);
+      job.receivers += receivers;
+      job.dropped += dropped;
+      job.named.push(...named);
     }
-    if (status !== STATUS.OK || ++wide.sharesDone > wide.bounds!.length) this.end(status);
+    if (status !== STATUS.OK || ++job.chunksDone > job.bounds!.length) this.end(status);
     if (this.waiting.length > 0) this.pauseTurns = PAUSE_TURNS;
   }
 
-  /** No majority has taken it in time. With it go all behind it: whoever sends it again would find it overtaken by them. */
-  late(number: number): void {
+  /**
+   * Fails all waiting jobs when a chunk times out. Otherwise they could overtake the message when its publisher sends
+   * it again.
+   */
+  timedOut(number: number): void {
     if (this.waiting.at(0)?.number === number) while (this.waiting.length > 0) this.end(STATUS.NO_QUORUM);
   }
 
-  /** Of the first. */
+  /** Removes the oldest job and sends its reply. */
   private end(status: number): void {
-    const wide = this.waiting.shift()!;
-    this.heldBytes -= wide.body.length;
+    const job = this.waiting.shift()!;
+    this.heldBytes -= job.body.length;
     const answer = this.answer.reset().u8(status);
-    if (status === STATUS.OK) writeInserted(answer, wide);
-    if (wide.peer >= 0 && wide.callId !== 0) this.options.reply(wide.peer, wide.callId, answer.view());
+    if (status === STATUS.OK) writeInserted(answer, job);
+    if (job.peer >= 0 && job.callId !== 0) this.options.reply(job.peer, job.callId, answer.view());
   }
 
-  /** What it has asked is done all the same. */
+  /** Drops the replies for a thread that has died. Its messages are still delivered. */
   peerLost(peer: number): void {
     const { waiting } = this;
     for (let i = 0; i < waiting.length; i++) if (waiting.at(i)!.peer === peer) waiting.at(i)!.peer = -1;

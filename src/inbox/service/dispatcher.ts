@@ -16,17 +16,17 @@ import { DATA } from '../state/keys.js';
 import type { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 
-/** A connection of this node that has a session, and how far it has been served. */
+/** The delivery state of a connection on this node that owns a session. */
 class Owner {
   readonly peer: number;
   readonly attachment: number;
-  /** Next sequence number to push. */
+  /** The sequence number of the next message to push. */
   cursor = 1;
-  /** Messages that it may still be sent. */
+  /** The number of messages that the connection may still be sent. */
   credit = 0;
-  /** In the list of those who wait for messages to be read back. */
+  /** True while the connection is listed in `pumping`, waiting for messages to be read from storage. */
   isPumping = false;
-  /** Pushed in the turn at hand; what it was before, should that fail. */
+  /** True if messages were pushed in this turn. The saved cursor and credit are restored if the transaction fails. */
   isTouched = false;
   savedCursor = 1;
   savedCredit = 0;
@@ -42,18 +42,20 @@ const PUMP_BYTES_MAX = 256 * 1024;
 
 export interface DispatcherOptions {
   readonly send: FrameSender;
-  /** True while frames for the peer wait outside its ring. */
+  /** Returns true while frames for the peer are waiting because its ring is full. */
   readonly congested: (peer: number) => boolean;
-  /** What the sessions are to be told that messages are finished: those that have expired. */
+  /** Reports queued messages that have expired, so that they are removed like acknowledged ones. */
   readonly expired: (attachment: number, seqs: readonly number[]) => void;
 }
 
 /**
- * Serves the connections of this node from the replica here: a message for one that is caught up and has credit goes out
- * straight from the entry that brings it, when the turn is over. Otherwise it waits until a PULL, and is read back in shares
- * of `PUMP_MESSAGES_MAX` an owner and `PUMP_BYTES_MAX` a turn, and not to a thread whose ring is full.
+ * Pushes queued messages to this node's connections from the local replica. If a connection is caught up and has
+ * credit, a message goes out straight from the log entry that brings it, at the end of the turn. Otherwise the message
+ * waits for a PULL and is read back from storage. Each turn reads at most `PUMP_MESSAGES_MAX` messages per connection
+ * and `PUMP_BYTES_MAX` in total, and none for a thread whose ring is full.
  *
- * It keeps nothing that matters: whoever connects elsewhere is served there, from what its client has acknowledged.
+ * The dispatcher holds no durable state. A client that reconnects to another node is served there, from its first
+ * unacknowledged message.
  */
 export class Dispatcher {
   private readonly options: DispatcherOptions;
@@ -61,7 +63,7 @@ export class Dispatcher {
   private pumping: Owner[] = [];
   private touched: Owner[] = [];
   private readonly out = new FrameBatch();
-  /** The owner and count field of the push that the batch's last frame is. */
+  /** The connection to which the batch's last frame pushes messages, and the offset of that frame's count field. */
   private lastPush: Owner | undefined;
   private lastPushCountAt = 0;
   private readonly pull = new PullReader();
@@ -86,7 +88,7 @@ export class Dispatcher {
     return [...this.owners.values()].filter(owner => owner.peer === peer).map(({ attachment }) => attachment);
   }
 
-  /** INBOX_PULL. */
+  /** Handles INBOX_PULL, which grants a connection credit for more messages. */
   grant(peer: number, body: ByteReader): void {
     const { attachment, fromSeq, credit } = this.pull.over(body);
     const owner = this.owners.get(attachment);
@@ -96,7 +98,9 @@ export class Dispatcher {
     this.pumpLater(owner);
   }
 
-  /** A message is queued; it is kept when the turn is over. */
+  /**
+   * Pushes a newly queued message if its connection is caught up. The frame is sent only when the turn has committed.
+   */
   queued(session: Session, seq: number, bytes: Uint8Array, start: number, end: number): void {
     const owner = this.owners.get(session.attachment);
     if (owner === undefined || owner.credit === 0) return;
@@ -113,7 +117,9 @@ export class Dispatcher {
     this.out.end();
   }
 
-  /** The frame that a push to `owner` belongs into: the last one if it is theirs, a new one otherwise. */
+  /**
+   * Returns the frame for a push to `owner`: the last frame if it goes to the same connection, and otherwise a new one.
+   */
   private pushTo(owner: Owner): ByteWriter {
     const { out } = this;
     if (this.lastPush === owner) {
@@ -133,7 +139,10 @@ export class Dispatcher {
     this.pumping.push(owner);
   }
 
-  /** The turn came to nothing, or queues have changed unseen: all are served from what is stored. */
+  /**
+   * Discards this turn's pushes and serves all connections from storage. It is called after a failed transaction or a
+   * snapshot.
+   */
   reset(): void {
     for (const owner of this.touched) {
       owner.isTouched = false;
@@ -146,7 +155,7 @@ export class Dispatcher {
     for (const owner of this.owners.values()) this.pumpLater(owner);
   }
 
-  /** The turn is over: what it has brought goes out, and what waits is read back. */
+  /** Sends the pushes of a committed turn, and then reads from storage for the connections that are behind. */
   settled(sessions: Sessions, reader: KvReader): void {
     if (this.touched.length > 0) {
       for (const owner of this.touched) owner.isTouched = false;
@@ -162,8 +171,8 @@ export class Dispatcher {
     return this.owners.keys();
   }
 
-  /** Who has no session any more is told, or would wait for messages for ever. */
-  tellLost(attachments: Iterable<number>, sessions: Sessions): void {
+  /** Notifies the connections that have lost their sessions, which would otherwise wait for messages for ever. */
+  notifyLost(attachments: Iterable<number>, sessions: Sessions): void {
     for (const attachment of attachments) {
       const peer = this.owners.get(attachment)?.peer;
       if (peer === undefined || sessions.attached.has(attachment)) continue;
@@ -179,7 +188,7 @@ export class Dispatcher {
     if (this.out.count > 0) this.out.sendAll(this.options.send);
   }
 
-  /** Whether owners wait for messages that can be read back now. */
+  /** True if a connection waits for stored messages and its thread can take them now. */
   get behind(): boolean {
     return this.pumping.some(({ peer }) => !this.options.congested(peer));
   }
@@ -189,7 +198,7 @@ export class Dispatcher {
     this.pumping = [];
     for (const [i, owner] of waiting.entries()) {
       if (this.out.bytes > PUMP_BYTES_MAX) {
-        // The rest is first in the next turn.
+        // The remaining connections are served first in the next turn.
         this.pumping = waiting.slice(i).concat(this.pumping);
         break;
       }
@@ -206,16 +215,16 @@ export class Dispatcher {
     const { nextSeq, sentSeq } = session;
     const start = copyOf(keys.seq(session, DATA.QUEUED, owner.cursor));
     const end = copyOf(keys.seq(session, DATA.QUEUED, nextSeq));
-    const share = Math.min(owner.credit, PUMP_MESSAGES_MAX);
+    const countMax = Math.min(owner.credit, PUMP_MESSAGES_MAX);
     let sent = 0;
     let last = nextSeq - 1;
     reader.scan(start, end, (key, value) => {
       const seq = readOrdered53(key, key.length - 7);
-      if (sent === share || this.out.bytes > PUMP_BYTES_MAX) {
+      if (sent === countMax || this.out.bytes > PUMP_BYTES_MAX) {
         last = seq - 1;
         return false;
       }
-      // What the client may have begun to receive is completed, expired or not [MQTT-4.3.3-7].
+      // A message whose delivery may have begun is completed even if it has expired [MQTT-4.3.3-7].
       if (seq > sentSeq && this.isExpired(value)) this.expiredSeqs.push(seq);
       else {
         writeQueuedSeq(this.pushTo(owner), seq).raw(value);

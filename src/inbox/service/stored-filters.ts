@@ -6,15 +6,15 @@ import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
 
 const FRAME_BYTES = 32 * 1024;
 
-/** A match thread, and what it is still to be told. */
+/** Buffers the filter changes that have yet to be sent to one match thread. */
 class Listener {
   private readonly peer: number;
   private readonly send: FrameSender;
   private readonly frame = new ByteWriter(FRAME_BYTES * 2);
   private readonly changes = new ChangesWriter(this.frame);
   private isOpen = false;
-  /** All is to be told, so single changes need not be. */
-  mustHearAll = true;
+  /** True if the match thread needs the full set of filters, which makes single changes unnecessary. */
+  needsFullSet = true;
 
   constructor(peer: number, send: FrameSender) {
     this.peer = peer;
@@ -22,7 +22,7 @@ class Listener {
   }
 
   begin(): void {
-    this.mustHearAll = true;
+    this.needsFullSet = true;
     this.isOpen = false;
   }
 
@@ -53,14 +53,14 @@ class Listener {
 }
 
 /**
- * Tells match threads what the stored sessions of the cluster subscribe to, that of this node and those of nodes which keep no
- * sessions: all of it when the replica here, or such a thread, begins; then each first and last subscription to a filter, in
- * the turn in which it is applied.
+ * Tells match threads which filters the cluster's stored sessions subscribe to. It serves this node's match thread and
+ * those of nodes that store no sessions. A thread gets the full set when it starts or when a local replica is reloaded.
+ * After that it hears of each filter's first and last subscription, in the turn that applies the change.
  */
 export class StoredFilters {
   private readonly send: FrameSender;
   private readonly listeners = new Map<number, Listener>();
-  /** It alone is being told all. */
+  /** The listener that is receiving the full set of filters at the moment, if any. */
   private only: Listener | undefined;
   private isComplete = false;
 
@@ -68,7 +68,7 @@ export class StoredFilters {
     this.send = send;
   }
 
-  /** A match thread has come, or its successor. */
+  /** Registers a match thread that has started or restarted. */
   join(peer: number): void {
     this.listeners.set(peer, new Listener(peer, this.send));
   }
@@ -88,29 +88,31 @@ export class StoredFilters {
   changed(tenant: string, want: Want): void {
     if (this.only !== undefined) this.only.add(tenant, want);
     else
-      for (const listener of this.listeners.values()) if (!listener.mustHearAll) listener.add(tenant, want);
+      for (const listener of this.listeners.values()) if (!listener.needsFullSet) listener.add(tenant, want);
   }
 
-  /** The turn is over. `all`: undefined while not all ranges are here. */
-  flush(all: { tellFilters(): void } | undefined): void {
+  /** Sends the buffered changes at the end of a turn. `all` is undefined while a range has no local replica. */
+  flush(all: { announceFilters(): void } | undefined): void {
     for (const listener of this.listeners.values()) {
-      if (!listener.mustHearAll || all === undefined) {
+      if (!listener.needsFullSet || all === undefined) {
         listener.end();
         continue;
       }
-      listener.mustHearAll = false;
+      listener.needsFullSet = false;
       listener.open(STORED_PART.FIRST);
       this.only = listener;
-      all.tellFilters();
+      all.announceFilters();
       this.only = undefined;
       listener.end();
       if (this.isComplete) listener.complete();
     }
   }
 
-  /** The replica here has all that there was when this node came: what is not told is not stored. */
+  /**
+   * Tells the match threads that the local replicas have caught up, so a filter that was not announced is not stored.
+   */
   complete(): void {
     this.isComplete = true;
-    for (const listener of this.listeners.values()) if (!listener.mustHearAll) listener.complete();
+    for (const listener of this.listeners.values()) if (!listener.needsFullSet) listener.complete();
   }
 }

@@ -1,4 +1,5 @@
 import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
+import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
@@ -9,92 +10,93 @@ import { KIND } from '../state/keys.js';
 import { numberOfWill } from '../state/lifecycle.js';
 import type { RangeMeta } from '../state/range-meta.js';
 import { REKEYED_MAX } from '../state/rekey.js';
-import { type LeftWill, nameOf, type Sessions } from '../state/sessions.js';
+import { type FiredWill, nameOf, type Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
 
-/** Gives the range a command of this node that nobody waits for. */
-export type Order = (write: (command: ByteWriter) => void) => void;
+/** Proposes a command for whose result no caller waits. */
+export type Submit = (write: (command: ByteWriter) => void) => void;
 
 const TENANTS_PER_TICK = 512;
 const DUE_PER_TICK = 1000;
 const DUE_PER_COMMAND = 20;
 const REKEYS_PER_TICK = 16;
-/** What is due, and the command that sees to it. */
-const CHORES = [
+/** Each kind of deadline entry, with the command that handles it when it is due. */
+const DEADLINE_COMMANDS = [
   [KIND.EXPIRY, INBOX_COMMAND.EXPIRE],
   [KIND.WILL_DUE, INBOX_COMMAND.WILLS_DUE],
   [KIND.GARBAGE, INBOX_COMMAND.COLLECT],
 ] as const;
-/** A will that could not be published is tried again after so many ticks. */
-const AGAIN_TICKS = 1;
-/** A new leader publishes none for so long. */
-const SUCCESSION_MS = 1500;
-/** Wills that threads are publishing. */
-const UNDERWAY_MAX = 256;
-/** Of a request's number. */
+/** A will that could not be published is retried after this many ticks. */
+const RETRY_TICKS = 1;
+/** The most wills that mqtt threads may be publishing at once. */
+const IN_FLIGHT_MAX = 256;
+/** The highest call id, after which the ids wrap around to 1. */
 const CALL_ID_MAX = 0xffff_ffff;
 
-/** The store of another node, which has no mqtt threads. */
-interface Asker {
+/** A request to publish a will, from the store of a node that has no mqtt threads. */
+interface Requester {
   readonly peer: number;
   readonly callId: number;
 }
 
-/** A will that a thread was asked to publish. */
+/** An INBOX_WILL request that an mqtt thread has not answered yet. */
 interface Call {
   readonly peer: number;
-  /** Of the range that is led here; undefined when another store asks. */
-  readonly will?: LeftWill & { readonly number: number };
-  readonly asker?: Asker;
+  /** The will, if this store is publishing it as the leader. It is undefined if another store sent the request. */
+  readonly will?: FiredWill & { readonly number: number };
+  readonly requester?: Requester;
 }
 
 /**
- * What the leader of the first range sees to for all, about once a second: sessions that expire, what they leave, and wills,
- * which an mqtt thread publishes, of its own node if that has any. What a former leader has published is
- * dropped where it comes again (contract/will.ts), except by shared groups of clean sessions: for their sake a new leader leaves
- * the former one time to say what it has done.
+ * Runs the inbox's background work on the leader of the first range, about once a second. It expires sessions, deletes
+ * their entries, and has an mqtt thread publish their wills, on the same node if possible. Receivers drop a will that a
+ * previous leader has already published (contract/will.ts), but shared groups of clean sessions cannot. For their sake
+ * a new leader gives its predecessor time to report the wills that it has published.
  */
 export class Sweeper {
   private readonly mqttPeers: readonly number[];
-  private readonly order: Order;
+  private readonly submit: Submit;
   private readonly calls = new Map<number, Call>();
   private lastCallId: number;
   private lastPeer = 0;
-  /** Wills that a thread has or had, by {@link idOf}; with the tick at which they may be asked for again. */
-  private readonly underWay = new Map<string, number>();
-  /** Tenants take turns. */
+  /** The wills that were handed to a thread, by {@link idOf}, each with the tick from which it may be retried. */
+  private readonly retryTicks = new Map<string, number>();
+  /** The position of the round-robin iteration over the tenants. */
   private round: Iterator<TenantState> | undefined;
   private ticks = 0;
   private term = 0;
   private mayPublishMs = 0;
   private readonly reader = new Reader();
 
-  /** `seed`: another for each life of this thread, so that an answer to a former one names no call of this one. */
-  constructor(mqttPeers: readonly number[], seed: number, order: Order) {
+  /**
+   * `seed` must differ for each incarnation of this thread, so that a reply to an earlier incarnation matches no new
+   * call.
+   */
+  constructor(mqttPeers: readonly number[], seed: number, submit: Submit) {
     this.mqttPeers = mqttPeers;
-    this.order = order;
+    this.submit = submit;
     this.lastCallId = seed;
   }
 
   tick(sessions: Sessions, first: RangeMeta, nowMs: number): void {
     this.ticks++;
     let work = 0;
-    let rekeys = first.level < SPLIT_VERSION ? 0 : REKEYS_PER_TICK;
+    let rekeys = first.version < SPLIT_VERSION ? 0 : REKEYS_PER_TICK;
     for (
       let left = Math.min(TENANTS_PER_TICK, sessions.tenantStates.size);
       left > 0 && work < DUE_PER_TICK;
       left--
     ) {
       const { tenant, deadlines, byInstance } = this.nextOf(sessions);
-      const isAway = first.placements.isMovedOut(tenant);
-      for (const [kind, command] of CHORES) {
-        if (isAway && kind !== KIND.GARBAGE) continue;
+      const isMovedOut = first.placements.isMovedOut(tenant);
+      for (const [kind, command] of DEADLINE_COMMANDS) {
+        if (isMovedOut && kind !== KIND.GARBAGE) continue;
         const due = deadlines.get(kind)?.due(nowMs, DUE_PER_TICK) ?? [];
-        this.give(command, tenant, due, nowMs);
+        this.proposeDue(command, tenant, due, nowMs);
         work += due.length;
       }
-      for (let rest = isAway ? 0 : byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
-        this.order(writer => writer.u8(INBOX_COMMAND.REKEY).text(tenant));
+      for (let rest = isMovedOut ? 0 : byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
+        this.submit(writer => writer.u8(INBOX_COMMAND.REKEY).text(tenant));
     }
   }
 
@@ -105,46 +107,47 @@ export class Sweeper {
     return this.nextOf(sessions);
   }
 
-  private give(command: number, tenant: string, due: readonly Uint8Array[], nowMs: number): void {
+  private proposeDue(command: number, tenant: string, due: readonly Uint8Array[], nowMs: number): void {
     for (let i = 0; i < due.length; i += DUE_PER_COMMAND) {
-      const share = due.slice(i, i + DUE_PER_COMMAND);
-      this.order(writer => {
+      const batch = due.slice(i, i + DUE_PER_COMMAND);
+      this.submit(writer => {
         writer.u8(command);
         if (command !== INBOX_COMMAND.COLLECT) writer.u53(nowMs);
-        writer.u32(share.length);
-        for (const key of share) writer.text(tenant).blob(key);
+        writer.u32(batch.length);
+        for (const key of batch) writer.text(tenant).blob(key);
       });
     }
   }
 
   // -- Wills ---------------------------------------------------------------------------------------------------
 
-  /** To be asked in each turn. */
+  /** Returns true if this store leads the range and its wait as a new leader is over. Call it in every turn. */
   mayPublish({ isLeader, raft }: Replica, nowMs: () => number): boolean {
     if (isLeader && raft.term !== this.term) {
       const { voters, learners } = raft.configuration;
       this.term = raft.term;
-      this.mayPublishMs = voters.length + learners.length > 1 ? nowMs() + SUCCESSION_MS : 0;
+      this.mayPublishMs = voters.length + learners.length > 1 ? nowMs() + TIMINGS.newLeaderPauseMs : 0;
     }
     if (this.mayPublishMs > 0 && nowMs() >= this.mayPublishMs) this.mayPublishMs = 0;
     return isLeader && this.mayPublishMs === 0;
   }
 
-  /** Has wills published that have left their sessions. */
+  /** Asks mqtt threads to publish the wills that have fired. */
   publish(sessions: Sessions, reader: KvReader, out: FrameBatch): void {
-    for (const wills of sessions.leftWills.values())
+    for (const wills of sessions.firedWills.values())
       for (const will of wills.values()) {
-        if (this.calls.size >= UNDERWAY_MAX || this.mqttPeers.length === 0) return;
-        if ((this.underWay.get(idOf(will)) ?? 0) <= this.ticks) this.publishOne(will, sessions, reader, out);
+        if (this.calls.size >= IN_FLIGHT_MAX || this.mqttPeers.length === 0) return;
+        if ((this.retryTicks.get(idOf(will)) ?? 0) <= this.ticks)
+          this.publishOne(will, sessions, reader, out);
       }
   }
 
-  /** By the mqtt threads in turn. What one is asked that is just being replaced is lost, and `peerLost` says so. */
-  private publishOne(will: LeftWill, { keys }: Sessions, reader: KvReader, out: FrameBatch): void {
+  /** Sends a will to the next mqtt thread in turn. If that thread is being replaced, `peerLost` reports the loss. */
+  private publishOne(will: FiredWill, { keys }: Sessions, reader: KvReader, out: FrameBatch): void {
     const { tenant } = will;
-    const stored = reader.get(keys.ofInstance(will, KIND.LEFT_WILL));
+    const stored = reader.get(keys.ofInstance(will, KIND.FIRED_WILL));
     if (stored === undefined) return;
-    this.underWay.set(idOf(will), Number.POSITIVE_INFINITY);
+    this.retryTicks.set(idOf(will), Number.POSITIVE_INFINITY);
     const value = this.reader.over(stored);
     value.text();
     const call = { will: { ...will, number: numberOfWill(stored) } };
@@ -160,49 +163,49 @@ export class Sweeper {
     return out.begin(peer, OP.INBOX_WILL, this.lastCallId);
   }
 
-  /** The same for another store; it tries again what is not done. */
-  publishFor(asker: Asker, body: ByteReader, out: FrameBatch): void {
-    if (this.calls.size >= UNDERWAY_MAX || this.mqttPeers.length === 0) return refuse(asker, out);
-    this.begin({ asker }, out).raw(body.bytes, body.position, body.end);
+  /** Has an mqtt thread publish a will for another store, which retries if the request fails. */
+  publishFor(requester: Requester, body: ByteReader, out: FrameBatch): void {
+    if (this.calls.size >= IN_FLIGHT_MAX || this.mqttPeers.length === 0) return refuse(requester, out);
+    this.begin({ requester }, out).raw(body.bytes, body.position, body.end);
     out.end();
   }
 
-  /** `body` stands at the status. */
+  /** Handles the reply to an INBOX_WILL request. `body` is positioned at the status. */
   answered(peer: number, callId: number, body: ByteReader, out: FrameBatch): void {
     const call = this.calls.get(callId);
     if (call?.peer !== peer) return;
     this.calls.delete(callId);
     const status = body.u8();
-    const { asker, will } = call;
-    if (asker !== undefined) return out.reply(asker.peer, asker.callId, Uint8Array.of(status));
+    const { requester, will } = call;
+    if (requester !== undefined) return out.reply(requester.peer, requester.callId, Uint8Array.of(status));
     const { tenant, clientId, instance, number } = will!;
-    // A receiver whose queue is full does not get it: that is not to be tried again.
+    // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
     if (status === STATUS.OK || status === STATUS.FULL)
-      this.order(writer =>
+      this.submit(writer =>
         writer.u8(INBOX_COMMAND.WILL_DONE).text(tenant).text(clientId).u53(instance).u53(number),
       );
-    else this.underWay.set(idOf(will!), this.ticks + AGAIN_TICKS);
+    else this.retryTicks.set(idOf(will!), this.ticks + RETRY_TICKS);
   }
 
-  /** What is done needs not be remembered. */
-  willDone(will: Omit<LeftWill, 'isByClient'>): void {
-    this.underWay.delete(idOf(will));
+  /** Forgets a will once its WILL_DONE command has been applied. */
+  willDone(will: Omit<FiredWill, 'isByClient'>): void {
+    this.retryTicks.delete(idOf(will));
   }
 
   peerLost(peer: number, out: FrameBatch): void {
-    for (const [callId, { peer: asked, will, asker }] of this.calls) {
+    for (const [callId, { peer: asked, will, requester }] of this.calls) {
       if (asked !== peer) continue;
       this.calls.delete(callId);
-      if (will !== undefined) this.underWay.delete(idOf(will));
-      else refuse(asker!, out);
+      if (will !== undefined) this.retryTicks.delete(idOf(will));
+      else refuse(requester!, out);
     }
   }
 }
 
-function idOf({ tenant, clientId, instance }: Omit<LeftWill, 'isByClient'>): string {
+function idOf({ tenant, clientId, instance }: Omit<FiredWill, 'isByClient'>): string {
   return `${instance} ${nameOf(tenant, clientId)}`;
 }
 
-function refuse({ peer, callId }: Asker, out: FrameBatch): void {
+function refuse({ peer, callId }: Requester, out: FrameBatch): void {
   out.reply(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE));
 }

@@ -4,11 +4,14 @@ import { copyOf, kindAt, prefixEnd } from '../../kv/keys.js';
 import { type Boundary, onlyKey } from '../../kv/kv.js';
 import { DATA, KIND, NUMBER_BYTES } from './keys.js';
 
-/** Messages that are stepped over before a seek is cheaper. */
+/** After stepping over this many queued messages, a seek is cheaper than further steps. */
 const STEPS_MAX = 4;
 const PAGE_RECORDS = 64;
 
-/** Visits what lies by client in `span`, but not queued messages, until `visit` gives false. `at`: where the kind is. */
+/**
+ * Visits the per-client entries in `span`, skipping queued messages, until `visit` returns false. `at` is the offset of
+ * the entry's kind in its key.
+ */
 export function walkClients(
   reader: KvReader,
   span: Boundary,
@@ -30,12 +33,12 @@ export function walkClients(
   }
 }
 
-/** Of a key that {@link walkClients} visits. */
+/** Returns the client id in a key that {@link walkClients} has visited. */
 export function clientOf(key: Uint8Array, at: number): string {
   return readUtf8(key, kindAt(key) + 1, at - 1);
 }
 
-/** The records of the sessions there, as copies. */
+/** Yields the client id and a copy of the record of each session in the span. */
 export function* recordsByClient(reader: KvReader, { start, end }: Boundary) {
   for (let from = start; ; ) {
     const page: (readonly [clientId: string, record: Uint8Array])[] = [];

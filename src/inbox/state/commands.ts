@@ -2,11 +2,14 @@ import { ByteWriter } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
 
 /**
- * What a range of sessions is asked: a u8, then the body of the request (contract/inbox.ts) unless something else is said. It
- * says the reply to that request, or what stands in brackets.
+ * The commands of a session range. Unless its comment says otherwise, a command is this byte followed by the body of
+ * the request of the same name (contract/inbox.ts), and its output is that request's reply. Other outputs are given in
+ * brackets.
  */
 export const INBOX_COMMAND = {
-  /** u53 store, u53 its life, u32 claim, u53 newest number that was known of the range, body [u8 ATTACH, reply]. */
+  /**
+   * Layout: u53 store, u53 store incarnation, u32 claim, u53 newest known number of the range, body [u8 ATTACH, reply].
+   */
   ATTACH: 1,
   DETACH: 2,
   SUBSCRIBE: 3,
@@ -15,55 +18,66 @@ export const INBOX_COMMAND = {
   ACKED: 6,
   RECEIVED: 7,
   RELEASED: 8,
-  /** Both: u53 nowMs, u32 n, n × (tenant, blob key). */
+  /** EXPIRE and WILLS_DUE have the layout u53 nowMs, u32 n, n × (tenant, blob key). */
   EXPIRE: 9,
   WILLS_DUE: 10,
-  /** Tenant, client id, u53 instance, [u53 number of the will]. */
+  /** Removes a will that has been published. Layout: tenant, client id, u53 instance, optional u53 will number. */
   WILL_DONE: 11,
-  /** u32 n, n × (tenant, blob key). */
+  /** Deletes more entries of ended sessions. Layout: u32 n, n × (tenant, blob key). */
   COLLECT: 12,
-  /** u53 store, u53 its life, u53 nowMs, u8 isAlone. */
+  /**
+   * Detaches the sessions of a store that died or restarted. Layout: u53 store, u53 incarnation, u53 nowMs, u8 isAlone.
+   */
   DETACH_STORE: 13,
-  /** Those of the node whose commands follow in the entry. */
+  /** Sets the proposing node's queue limits for the commands that follow in the same log entry. */
   LIMITS: 14,
-  /** Both: see import.ts. A range that does not have the client gets the step alone. */
+  /**
+   * ADD and ADD_QUEUED import sessions (import.ts). A range that does not hold the client gets only the step header.
+   */
   ADD: 15,
   ADD_QUEUED: 16,
-  /** Text from, text to, body: for the clients from the one to before the other (service/chunked-fanout.ts). */
-  INSERT_SHARE: 17,
-  /** Placement, u53 nowMs: a step of a tenant's move (kv/coprocessor/placements.ts). */
+  /**
+   * Inserts a message for the client ids in [from, to) (inbox/service/chunked-fanout.ts). Layout: text from, text to,
+   * body.
+   */
+  INSERT_CHUNK: 17,
+  /** Takes one step of a tenant's move (kv/coprocessor/placements.ts). Layout: Placement, u53 nowMs. */
   PLACE: 18,
-  /** Tenant: see rekey.ts. */
+  /** Converts some of a tenant's sessions to the current key layout (rekey.ts). Layout: tenant. */
   REKEY: 19,
 
-  // Where there are several ranges (service/range-router.ts); for Stamp see publisher-dedup.ts.
+  // The remaining commands are used only with several ranges (inbox/service/range-router.ts). publisher-dedup.ts
+  // defines Stamp.
 
-  /** u32 count [u53 the last of so many attachments]. */
+  /** Reserves a block of attachment numbers. Layout: u32 count [u53 last number of the block]. */
   NUMBERS: 20,
-  /** u53 attachment, then as ATTACH. */
+  /** Attaches under a reserved number. Layout: u53 attachment, then the fields of ATTACH. */
   ATTACH_AS: 21,
-  /** Blob first key, blob end, Stamp, then as INSERT_SHARE with all members drawn, [DeliveredSet]: for the clients between those keys. */
+  /**
+   * Inserts a message for the clients between two keys. Layout: blob start, blob end, Stamp, the fields of INSERT_CHUNK
+   * with all group members already chosen, optional DeliveredSet.
+   */
   INSERT_PART: 22,
-  /** Stamp, u16 packet id [u8 STATUS]. */
+  /** Forgets which clients have a released QoS 2 message. Layout: Stamp, u16 packet id [u8 STATUS]. */
   RELEASE_PART: 23,
-  /** Stamp, u16 packet id, u8 isReceived [u8 STATUS]. */
+  /** Sets or clears a session's QoS 2 received mark. Layout: Stamp, u16 packet id, u8 isReceived [u8 STATUS]. */
   MARK: 24,
-  /** (blob name, blob value)…: what is known of publishers goes, unless it has changed. */
+  /** Deletes publisher entries unless their values have changed. Layout: any number of (blob name, blob value). */
   FORGET: 25,
 } as const;
 
-/** Of an ATTACH, before the request: store, lane, claim, and the newest attachment that was known. */
+/** The size of the ATTACH fields before the request: store, incarnation, claim and newest known number. */
 export const OWNER_BYTES = 8 + 8 + 4 + 8;
-/** What an INSERT is taken to have said, where that was lost. */
+/** The output that is assumed for a successful INSERT whose real output was lost. */
 export const INSERTED = new ByteWriter(16).u8(STATUS.OK).u32(1).u32(0).u8(0).copy();
 
-/** Commands that somebody waits for. */
-export const WANTED: ReadonlySet<number> = new Set([
+/** Commands that express a request and may be refused or dropped. All others record facts and must be applied. */
+export const CANCELLABLE: ReadonlySet<number> = new Set([
   INBOX_COMMAND.ATTACH,
   INBOX_COMMAND.SUBSCRIBE,
   INBOX_COMMAND.UNSUBSCRIBE,
   INBOX_COMMAND.INSERT,
-  INBOX_COMMAND.INSERT_SHARE,
+  INBOX_COMMAND.INSERT_CHUNK,
 ]);
 
 export const COMMAND_OF: Readonly<Record<number, number>> = {

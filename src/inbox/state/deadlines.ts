@@ -1,43 +1,46 @@
 import { latin1 } from '../../kv/keys.js';
 import { dueMsOf } from './keys.js';
 
-/** Keys of entries that say when something is due, by the second: they lie with their clients, so no scan would find them. */
+/**
+ * An in-memory index of deadline entries, bucketed by second. The entries are stored under their clients, so a scan
+ * cannot find them in time order.
+ */
 export class Deadlines {
-  /** Those of seconds up to `second`. */
-  private readonly ripe = new Set<string>();
+  /** The keys whose deadlines fall in or before the second `second`. */
+  private readonly current = new Set<string>();
   private readonly later = new Map<number, Set<string>>();
   private second = 0;
 
   get isEmpty(): boolean {
-    return this.ripe.size + this.later.size === 0;
+    return this.current.size + this.later.size === 0;
   }
 
   add(key: Uint8Array): void {
     const second = secondOf(dueMsOf(key));
-    const keys = second <= this.second ? this.ripe : this.later.get(second);
+    const keys = second <= this.second ? this.current : this.later.get(second);
     if (keys === undefined) this.later.set(second, new Set([latin1(key)]));
     else keys.add(latin1(key));
   }
 
   remove(key: Uint8Array): void {
     const second = secondOf(dueMsOf(key));
-    const keys = this.later.get(second) ?? this.ripe;
+    const keys = this.later.get(second) ?? this.current;
     keys.delete(latin1(key));
     if (keys.size === 0) this.later.delete(second);
   }
 
-  /** They stay until they are removed. */
+  /** Returns up to `countMax` keys whose deadlines have passed. The keys stay in the index until `remove` is called. */
   due(nowMs: number, countMax: number): Uint8Array[] {
-    this.ripen(secondOf(nowMs));
+    this.advanceTo(secondOf(nowMs));
     const due: Uint8Array[] = [];
-    for (const name of this.ripe) {
+    for (const name of this.current) {
       const key = Buffer.from(name, 'latin1');
       if (dueMsOf(key) <= nowMs && due.push(key) === countMax) break;
     }
     return due;
   }
 
-  private ripen(now: number): void {
+  private advanceTo(now: number): void {
     const { later, second: last } = this;
     if (now <= last) return;
     const passed =
@@ -45,7 +48,7 @@ export class Deadlines {
         ? Array.from({ length: now - last }, (_, at) => last + 1 + at)
         : [...later.keys()].filter(second => second <= now).sort((one, other) => one - other);
     for (const second of passed) {
-      for (const name of later.get(second) ?? []) this.ripe.add(name);
+      for (const name of later.get(second) ?? []) this.current.add(name);
       later.delete(second);
     }
     this.second = now;

@@ -4,26 +4,27 @@ import { copyOf } from '../../kv/keys.js';
 import { type Boundary, covers, union } from '../../kv/kv.js';
 
 /**
- * Who has a message that is to come once, and may be brought again: a will, or QoS 2 that takes more than one entry. It is about
- * keys, not ranges, so it stays true when they divide and merge, and in another group of stores.
+ * The clients that already have a message which must arrive once but may be submitted again: a will, or a QoS 2 message
+ * that takes several log entries. The set names keys instead of ranges, so it stays valid across splits, merges and
+ * moves to another store group.
  *
  * Layout: u32 n, n × (blob start, blob end), text…
  */
 export interface DeliveredSet {
-  /** All who subscribe among the clients of these keys. */
+  /** The key spans in which every matching subscriber has the message. */
   readonly spans: readonly Boundary[];
-  /** Members of shared groups, by {@link memberName}. */
+  /** The members of shared groups that have the message, as named by {@link memberName}. */
   readonly named: readonly string[];
 }
 
-export const NOBODY: DeliveredSet = { spans: [], named: [] };
+export const NO_RECEIVERS: DeliveredSet = { spans: [], named: [] };
 
-export function isNobody({ spans, named }: DeliveredSet): boolean {
+export function hasNoReceivers({ spans, named }: DeliveredSet): boolean {
   return spans.length + named.length === 0;
 }
 
 export function readDeliveredSet(value: Uint8Array | undefined): DeliveredSet {
-  if (value === undefined || value.length === 0) return NOBODY;
+  if (value === undefined || value.length === 0) return NO_RECEIVERS;
   const reader = new ByteReader(copyOf(value));
   const spans = Array.from({ length: reader.u32() }, () => ({ start: reader.blob(), end: reader.blob() }));
   const named: string[] = [];
@@ -31,7 +32,7 @@ export function readDeliveredSet(value: Uint8Array | undefined): DeliveredSet {
   return { spans, named };
 }
 
-/** Never empty; valid until the next call. */
+/** Encodes a delivered set. The result is never empty, and is valid until the next call. */
 export function bytesOf({ spans, named }: DeliveredSet): Uint8Array {
   VALUE.reset().u32(spans.length);
   for (const { start, end } of spans) VALUE.blob(start).blob(end);
@@ -42,7 +43,7 @@ export function bytesOf({ spans, named }: DeliveredSet): Uint8Array {
 const VALUE = new ByteWriter(128);
 
 export function join(one: DeliveredSet, other: DeliveredSet): DeliveredSet {
-  if (isNobody(other)) return one;
+  if (hasNoReceivers(other)) return one;
   const spans = [...one.spans];
   for (const span of other.spans) {
     if (spans.some(known => covers(known, span))) continue;
@@ -53,7 +54,9 @@ export function join(one: DeliveredSet, other: DeliveredSet): DeliveredSet {
   return { spans, named: [...new Set([...one.named, ...other.named])] };
 }
 
-/** Taken for a client id, it lies in the same range as the member. */
+/**
+ * Returns the name of a group member in a delivered set. Read as a client id, the name falls in the member's own range.
+ */
 export function memberName({ clientId, group }: Addressee): string {
   return group === '' ? clientId : `${clientId}\0${group}`;
 }
@@ -62,9 +65,12 @@ export function hasServed({ named }: DeliveredSet, { group }: Addressee): boolea
   return named.some(name => name.endsWith(`\0${group}`));
 }
 
-/** Those of whose groups no member has the message. Below ONCE_VERSION members are noted without groups, and can only be counted. */
-export function unserved(reach: DeliveredSet, all: readonly Addressee[]): readonly Addressee[] {
-  if (reach.named.length === 0) return all;
-  const isCounted = reach.named.filter(name => !name.includes('\0')).length >= all.length;
-  return isCounted ? [] : all.filter(one => !hasServed(reach, one));
+/**
+ * Returns the targets whose shared group has not received the message yet. Below ONCE_VERSION members are recorded
+ * without their groups, so they can only be counted.
+ */
+export function unserved(delivered: DeliveredSet, all: readonly Addressee[]): readonly Addressee[] {
+  if (delivered.named.length === 0) return all;
+  const isCounted = delivered.named.filter(name => !name.includes('\0')).length >= all.length;
+  return isCounted ? [] : all.filter(one => !hasServed(delivered, one));
 }

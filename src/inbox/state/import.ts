@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { NO_BYTES } from '../../base/bytes.js';
+import { TIMINGS } from '../../base/timings.js';
 import { skipTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readSubscriptions, type Subscription, writeSubscriptions } from '../../contract/subscription.js';
@@ -8,47 +9,50 @@ import type { KvWriter } from '../../kv/engine/engine.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { bytesOf, type DeliveredSet, readDeliveredSet } from './delivered-set.js';
 import { DATA } from './keys.js';
-import { REATTACH_GRACE_MS, type SessionLifecycle } from './lifecycle.js';
+import type { SessionLifecycle } from './lifecycle.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
-/** A message as it lies in a queue. */
+/** A queued message in its stored form, with its sequence number. */
 export interface QueuedEntry {
   readonly seq: number;
   readonly value: Uint8Array;
 }
 
-/** A session that a node had stored by itself, before sessions were those of the cluster. */
-export interface FormerSession {
+/** A session in portable form, read from a backup, another store group or a node's old data directory. */
+export interface SessionExport {
   readonly tenant: string;
   readonly clientId: string;
   readonly expirySeconds: number;
   readonly detachedAtMs: number;
   readonly nextSeq: number;
   readonly sentSeq: number;
-  readonly will: FormerWill | undefined;
+  readonly will: WillExport | undefined;
   readonly subscriptions: readonly Subscription[];
-  /** QoS 2 messages that came from the client and are not released; PUBRELs that it is owed. */
+  /**
+   * `received` holds the packet ids of the client's unreleased QoS 2 messages, and `owed` the sequence numbers that
+   * need a PUBREL.
+   */
   readonly received: readonly number[];
   readonly owed: readonly number[];
-  /** In their order; more may follow. */
+  /** The first queued messages, in order. ADD_QUEUED commands may bring more. */
   readonly queue: readonly QueuedEntry[];
-  /** Of a tenant that moves: QoS 2 messages of the client that only some have, by packet id. */
-  readonly begun?: ReadonlyMap<number, DeliveredSet>;
+  /** The client's QoS 2 messages that only some receivers have, by packet id. It is set only for a tenant's move. */
+  readonly partlyDelivered?: ReadonlyMap<number, DeliveredSet>;
 }
 
-export interface FormerWill {
+export interface WillExport {
   readonly delaySeconds: number;
-  /** 0: not known yet. */
+  /** The time at which the will fires, or 0 if its delay has not started. */
   readonly dueMs: number;
-  /** Client id and Message, as it is stored. */
+  /** The will in its stored form: client id and Message. */
   readonly value: Uint8Array;
 }
 
-/** ADD, behind the command and its step (kv/coprocessor/import-progress.ts). */
-export function writeFormerSession(writer: ByteWriter, session: FormerSession): void {
+/** Writes the body of an ADD command, which follows the step header (kv/coprocessor/import-progress.ts). */
+export function writeSessionExport(writer: ByteWriter, session: SessionExport): void {
   const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq, will, received, owed } = session;
   writer.text(tenant).text(clientId);
   writer.u32(expirySeconds).u53(detachedAtMs).u53(nextSeq).u53(sentSeq);
@@ -60,14 +64,15 @@ export function writeFormerSession(writer: ByteWriter, session: FormerSession): 
   writer.u32(owed.length);
   for (const seq of owed) writer.u53(seq);
   writeEntries(writer, session.queue);
-  for (const [packetId, reach] of session.begun ?? []) writer.u16(packetId).blob(bytesOf(reach));
+  for (const [packetId, delivered] of session.partlyDelivered ?? [])
+    writer.u16(packetId).blob(bytesOf(delivered));
 }
 
-/** What {@link writeSessionExport} wrote; the bytes in it are views. */
-export function readFormerSession(input: ByteReader): FormerSession {
+/** Reads a session that {@link writeSessionExport} wrote. Its byte arrays are views of the input. */
+export function readSessionExport(input: ByteReader): SessionExport {
   const tenant = input.text();
   const clientId = input.text();
-  const left = { expirySeconds: input.u32(), detachedAtMs: input.u53() };
+  const expiry = { expirySeconds: input.u32(), detachedAtMs: input.u53() };
   const numbers = { nextSeq: input.u53(), sentSeq: input.u53() };
   const will =
     input.u8() === 0 ? undefined : { delaySeconds: input.u32(), dueMs: input.u53(), value: input.blob() };
@@ -75,21 +80,32 @@ export function readFormerSession(input: ByteReader): FormerSession {
   const received = Array.from({ length: input.u32() }, () => input.u16());
   const owed = Array.from({ length: input.u32() }, () => input.u53());
   const queue = readEntries(input);
-  const begun = new Map<number, DeliveredSet>();
-  while (input.remaining > 0) begun.set(input.u16(), readDeliveredSet(input.blob()));
-  return { tenant, clientId, ...left, ...numbers, will, subscriptions, received, owed, queue, begun };
+  const partlyDelivered = new Map<number, DeliveredSet>();
+  while (input.remaining > 0) partlyDelivered.set(input.u16(), readDeliveredSet(input.blob()));
+  return {
+    tenant,
+    clientId,
+    ...expiry,
+    ...numbers,
+    will,
+    subscriptions,
+    received,
+    owed,
+    queue,
+    partlyDelivered,
+  };
 }
 
-/** ADD_QUEUED, likewise: more of the queue of a session that was added. */
+/** Writes the body of an ADD_QUEUED command, which holds more queued messages of an imported session. */
 export function writeQueueExport(
   writer: ByteWriter,
-  { tenant, clientId }: Pick<FormerSession, 'tenant' | 'clientId'>,
+  { tenant, clientId }: Pick<SessionExport, 'tenant' | 'clientId'>,
   entries: readonly QueuedEntry[],
 ): void {
   writeEntries(writer.text(tenant).text(clientId), entries);
 }
 
-/** Of {@link writeQueueExport}, behind the names. */
+/** Reads the queued messages that {@link writeQueueExport} wrote after the tenant and the client id. */
 export function readEntries(input: ByteReader): QueuedEntry[] {
   return Array.from({ length: input.u32() }, () => ({ seq: input.u53(), value: input.blob() }));
 }
@@ -100,72 +116,72 @@ function writeEntries(writer: ByteWriter, entries: readonly QueuedEntry[]): void
 }
 
 /**
- * Takes sessions into the range that nodes had for themselves. Each comes with its queue and what was in flight, so its client
- * notices nothing.
+ * Imports sessions into a range. Each session comes with its queue and its in-flight state, so its client notices
+ * nothing.
  *
- * A client may have been at several nodes, and has one session from now on: that which came first, with the packet
- * identifiers that it knows. What was stored elsewhere joins it: subscriptions that it does not have, waiting messages
- * that it subscribes to, and the longer life. But where the client has begun a session since, under this release, it knows
- * of no other: that stays as it is, and gets waiting messages that it subscribes to.
+ * A client may have had sessions on several nodes, but has only one after the import. The first session to be imported
+ * wins and keeps its packet ids. Later ones add their missing subscriptions, the queued messages that match a
+ * subscription, and their expiry if it is later. If the client has already created a session in this cluster, that
+ * session stays as it is and only gains the queued messages that match its subscriptions.
  */
-export class Adoption {
+export class SessionImporter {
   private readonly sessions: Sessions;
-  private readonly own: RangeMeta;
-  private readonly incarnation: SessionLifecycle;
+  private readonly meta: RangeMeta;
+  private readonly lifecycle: SessionLifecycle;
   private readonly queue: Queue;
-  private readonly adopted: ImportProgress;
+  private readonly progress: ImportProgress;
   private readonly message = new Message();
 
   constructor(
     sessions: Sessions,
-    own: RangeMeta,
-    incarnation: SessionLifecycle,
+    meta: RangeMeta,
+    lifecycle: SessionLifecycle,
     queue: Queue,
-    adopted: ImportProgress,
+    progress: ImportProgress,
   ) {
-    this.own = own;
+    this.meta = meta;
     this.sessions = sessions;
-    this.incarnation = incarnation;
+    this.lifecycle = lifecycle;
     this.queue = queue;
-    this.adopted = adopted;
+    this.progress = progress;
   }
 
   add(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    if (!this.adopted.begins(input, writer) || input.remaining === 0) return;
-    const former = readFormerSession(input);
-    const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq } = former;
-    if (!this.own.placements.admits(tenant, source)) return;
+    if (!this.progress.acceptStep(input, writer) || input.remaining === 0) return;
+    const exported = readSessionExport(input);
+    const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq } = exported;
+    if (!this.meta.placements.admits(tenant, source)) return;
     const known = this.sessions.load(tenant, clientId, writer);
-    const session = known ?? this.sessions.create(tenant, clientId, this.own);
+    const session = known ?? this.sessions.create(tenant, clientId, this.meta);
     if (known === undefined) {
       Object.assign(session, { expirySeconds, detachedAtMs, nextSeq, sentSeq, source });
-      this.begin(session, former, writer);
+      this.begin(session, exported, writer);
     } else if (session.source !== 0) {
-      for (const subscription of former.subscriptions) this.subscribe(session, subscription, writer);
-      this.incarnation.prolong(session, { expirySeconds, detachedAtMs }, writer);
+      for (const subscription of exported.subscriptions) this.subscribe(session, subscription, writer);
+      this.lifecycle.prolong(session, { expirySeconds, detachedAtMs }, writer);
     }
-    this.takeQueue(session, source, former.queue, writer);
+    this.takeQueue(session, source, exported.queue, writer);
   }
 
   private begin(
     session: Session,
-    { will, subscriptions, received, owed, begun }: FormerSession,
+    { will, subscriptions, received, owed, partlyDelivered }: SessionExport,
     writer: KvWriter,
   ): void {
     const { keys } = this.sessions;
     const { detachedAtMs } = session;
     if (will !== undefined) {
-      const dueMs = will.dueMs || detachedAtMs + REATTACH_GRACE_MS;
-      this.incarnation.leaveWill(session, will.delaySeconds, dueMs, will.value, writer);
+      const dueMs = will.dueMs || detachedAtMs + TIMINGS.reconnectGraceMs;
+      this.lifecycle.importWill(session, will.delaySeconds, dueMs, will.value, writer);
     }
     for (const subscription of subscriptions) this.subscribe(session, subscription, writer);
-    if (this.own.hasOnceLevel)
-      for (const [packetId, reach] of begun ?? [])
-        writer.put(keys.received(session, packetId), bytesOf(reach));
+    if (this.meta.hasOnceVersion)
+      for (const [packetId, delivered] of partlyDelivered ?? [])
+        writer.put(keys.received(session, packetId), bytesOf(delivered));
     for (const packetId of received) writer.put(keys.received(session, packetId), NO_BYTES);
     for (const seq of owed) writer.put(keys.seq(session, DATA.OWED, seq), NO_BYTES);
-    this.incarnation.schedule(session, writer);
+    this.lifecycle.schedule(session, writer);
   }
 
   private subscribe(session: Session, subscription: Subscription, writer: KvWriter): void {
@@ -179,25 +195,28 @@ export class Adoption {
 
   addQueued(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    if (!this.adopted.begins(input, writer) || input.remaining === 0) return;
+    if (!this.progress.acceptStep(input, writer) || input.remaining === 0) return;
     const session = this.sessions.load(input.text(), input.text(), writer);
-    if (session !== undefined && this.own.placements.admits(session.tenant, source))
+    if (session !== undefined && this.meta.placements.admits(session.tenant, source))
       this.takeQueue(session, source, readEntries(input), writer);
   }
 
-  /** Messages keep their places, by which clients know those under way; but a client that is served already is past them. */
+  /**
+   * Imports queued messages under their old sequence numbers, from which their packet ids are derived. Unsent messages
+   * of a connected client are appended instead, because its cursor has passed their positions.
+   */
   private takeQueue(
     session: Session,
     source: number,
     entries: readonly QueuedEntry[],
     writer: KvWriter,
   ): void {
-    const isOwn = session.source === source;
-    const subscriptions = isOwn ? [] : this.sessions.subscriptions(session, writer);
+    const isSameSource = session.source === source;
+    const subscriptions = isSameSource ? [] : this.sessions.subscriptions(session, writer);
     for (const { seq, value } of entries) {
-      if (isOwn && (!session.isAttached || seq <= session.sentSeq))
+      if (isSameSource && (!session.isAttached || seq <= session.sentSeq))
         this.queue.put(session, seq, value, writer);
-      else if (isOwn || this.isWanted(value, subscriptions)) this.queue.append(session, value, writer);
+      else if (isSameSource || this.isWanted(value, subscriptions)) this.queue.append(session, value, writer);
     }
     this.sessions.touch(session);
   }
@@ -209,7 +228,7 @@ export class Adoption {
     const name = Buffer.from(topic).toString('utf8');
     return subscriptions.some(({ filter }) => {
       const parsed = parseFilter(filter, PROTOCOL_TOPIC_LIMITS);
-      // What a shared subscription has given to this client nobody else gets.
+      // Shared subscriptions count too: no other member gets a message that was queued for this client.
       return parsed.kind !== 'invalid' && matches(parsed.filter, name);
     });
   }

@@ -11,11 +11,11 @@ import {
   hasServed,
   join,
   memberName,
-  NOBODY,
+  NO_RECEIVERS,
   readDeliveredSet,
   unserved,
 } from './delivered-set.js';
-import { type Publishers, readStamp } from './publisher-dedup.js';
+import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
@@ -23,61 +23,68 @@ import type { Sessions } from './sessions.js';
 import { type Chunk, EVERYBODY } from './subscriber-chunks.js';
 import type { Subscribers } from './subscribers.js';
 
-/** Into whose queues a message goes: all who want it, but not those whom it has reached before (delivered-set.ts). */
+/** Puts a message into the queue of every matching session that has not received it before (delivered-set.ts). */
 export class Insertion {
   private readonly sessions: Sessions;
-  private readonly own: RangeMeta;
-  private readonly publishers: Publishers;
+  private readonly meta: RangeMeta;
+  private readonly publishers: PublisherDedup;
   private readonly queue: Queue;
   private readonly request = new InsertReader();
   private readonly outcome = new InsertOutcome();
 
-  constructor(sessions: Sessions, own: RangeMeta, publishers: Publishers, queue: Queue) {
+  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, queue: Queue) {
     this.sessions = sessions;
-    this.own = own;
+    this.meta = meta;
     this.publishers = publishers;
     this.queue = queue;
   }
 
-  /** `share`: of those whose subscriptions match, only these. The first has the addressees as well, the last the mark. */
-  insert(input: ByteReader, writer: KvWriter, output: ByteWriter, share = EVERYBODY): void {
-    const { source, tenant, packetId, will } = this.request.over(input).readRest(this.own.hasOnceLevel);
+  /**
+   * Applies an INSERT for the subscribers within `chunk`. The first chunk of a message also serves its addressees, and
+   * the last one marks its QoS 2 packet id as received.
+   */
+  insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
+    const { source, tenant, packetId, will } = this.request.over(input).readRest(this.meta.hasOnceVersion);
     const outcome = this.outcome.begin(output);
-    const session = source === 0 ? undefined : this.sessions.attachedIn(this.own, source);
+    const session = source === 0 ? undefined : this.sessions.attachedIn(this.meta, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
-    if (this.own.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
-    if (session !== undefined && packetId !== 0) this.insertAndMark(session, share, writer);
-    else if (will === 0) this.deliver(tenant, share, NOBODY, writer);
+    if (this.meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
+    if (session !== undefined && packetId !== 0) this.insertAndMark(session, chunk, writer);
+    else if (will === 0) this.deliver(tenant, chunk, NO_RECEIVERS, writer);
     else {
-      const reached = readDeliveredSet(this.own.wills.get(will, writer));
-      this.noteWill(reached, this.reachOf(share, this.deliver(tenant, share, reached, writer)), writer);
+      const delivered = readDeliveredSet(this.meta.wills.get(will, writer));
+      this.noteWill(
+        delivered,
+        this.deliveredOf(chunk, this.deliver(tenant, chunk, delivered, writer)),
+        writer,
+      );
     }
     outcome.end(STATUS.OK);
   }
 
-  private insertAndMark(session: Session, share: Chunk, writer: KvWriter): void {
+  private insertAndMark(session: Session, chunk: Chunk, writer: KvWriter): void {
     const { keys } = this.sessions;
     const { packetId } = this.request;
     const mark = writer.get(keys.received(session, packetId));
     if (mark?.length === 0) return;
-    const reached = join(readDeliveredSet(mark), this.publishers.reachOf(session, packetId, writer));
-    const served = this.deliver(session.tenant, share, reached, writer);
-    const note = share.to === '' ? NO_BYTES : bytesOf(join(reached, this.reachOf(share, served)));
+    const delivered = join(readDeliveredSet(mark), this.publishers.deliveredOf(session, packetId, writer));
+    const served = this.deliver(session.tenant, chunk, delivered, writer);
+    const note = chunk.to === '' ? NO_BYTES : bytesOf(join(delivered, this.deliveredOf(chunk, served)));
     writer.put(keys.received(session, packetId), note);
   }
 
-  /** Gives the addressees that were served. */
+  /** Queues the message for its subscribers and addressees, and returns the addressees that were served. */
   private deliver(
     tenant: string,
-    share: Chunk,
-    reached: DeliveredSet,
+    chunk: Chunk,
+    delivered: DeliveredSet,
     writer: KvWriter,
   ): readonly Addressee[] {
     const { request } = this;
-    if (request.isForAll) this.toSubscribers(tenant, share, this.among(tenant, reached), writer);
-    if (share.from !== '' || request.addressees.length === 0) return NONE;
+    if (request.isForAll) this.toSubscribers(tenant, chunk, this.clientFilter(tenant, delivered), writer);
+    if (chunk.from !== '' || request.addressees.length === 0) return NONE;
     const served = withMembers(
-      unserved(reached, request.addressees),
+      unserved(delivered, request.addressees),
       this.sessions.subscribersOf(tenant),
       request,
     );
@@ -85,34 +92,39 @@ export class Insertion {
     return served;
   }
 
-  /** For some clients of a tenant that lies in several ranges (service/range-router.ts). */
+  /**
+   * Applies an INSERT_PART, which serves some clients of a tenant that spans several ranges
+   * (inbox/service/range-router.ts).
+   */
   insertPart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const { publishers, own, sessions } = this;
+    const { publishers, meta, sessions } = this;
     const scope = { start: input.blob(), end: input.blob() };
     const stamp = readStamp(input);
-    const share = { from: input.text(), to: input.text() };
+    const chunk = { from: input.text(), to: input.text() };
     const { tenant, packetId, isForAll, will, addressees } = this.request
       .over(input)
-      .readRest(own.hasOnceLevel);
+      .readRest(meta.hasOnceVersion);
     const outcome = this.outcome.begin(output);
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
-    if (own.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
+    if (meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
     const isMarked = stamp !== undefined && packetId !== 0;
-    const reached = isMarked
-      ? join(publishers.reachOf(stamp, packetId, writer), readDeliveredSet(input.raw(input.remaining)))
-      : readDeliveredSet(will === 0 ? undefined : own.wills.get(will, writer));
-    if (isForAll) this.toSubscribers(tenant, share, this.among(tenant, reached, scope), writer);
+    const delivered = isMarked
+      ? join(publishers.deliveredOf(stamp, packetId, writer), readDeliveredSet(input.raw(input.remaining)))
+      : readDeliveredSet(will === 0 ? undefined : meta.wills.get(will, writer));
+    if (isForAll) this.toSubscribers(tenant, chunk, this.clientFilter(tenant, delivered, scope), writer);
     const served = addressees.filter(
-      one => contains(scope, sessions.keys.client(tenant, one.clientId)) && !hasServed(reached, one),
+      one => contains(scope, sessions.keys.client(tenant, one.clientId)) && !hasServed(delivered, one),
     );
     this.toAddressees(tenant, served, writer);
-    if (isMarked) publishers.reach(stamp, packetId, this.reachOf(share, served, scope), writer);
-    else if (will !== 0) this.noteWill(reached, this.reachOf(share, served, scope), writer);
+    if (isMarked) publishers.addDelivered(stamp, packetId, this.deliveredOf(chunk, served, scope), writer);
+    else if (will !== 0) this.noteWill(delivered, this.deliveredOf(chunk, served, scope), writer);
     outcome.end(STATUS.OK);
   }
 
-  /** Which clients of a share are meant; undefined for all. */
-  private among(tenant: string, { spans }: DeliveredSet, scope?: Boundary): Among {
+  /**
+   * Returns a predicate for the clients that are in `scope` and do not have the message, or undefined if all qualify.
+   */
+  private clientFilter(tenant: string, { spans }: DeliveredSet, scope?: Boundary): ClientFilter {
     if (scope === undefined && spans.length === 0) return undefined;
     return clientId => {
       const key = this.sessions.keys.client(tenant, clientId);
@@ -120,9 +132,9 @@ export class Insertion {
     };
   }
 
-  private toSubscribers(tenant: string, share: Chunk, among: Among, writer: KvWriter): void {
+  private toSubscribers(tenant: string, chunk: Chunk, clientFilter: ClientFilter, writer: KvWriter): void {
     const { request } = this;
-    for (const wanted of this.sessions.subscribersOf(tenant)?.match(request, share, among) ?? NONE) {
+    for (const wanted of this.sessions.subscribersOf(tenant)?.match(request, chunk, clientFilter) ?? NONE) {
       const result = this.queue.enqueue(tenant, wanted, request, writer);
       if (result !== INSERT_RESULT.GONE) this.outcome.add(wanted.clientId, result);
     }
@@ -133,8 +145,8 @@ export class Insertion {
       this.outcome.add(one.clientId, this.queue.enqueue(tenant, one, this.request, writer));
   }
 
-  /** Of the request at hand. */
-  private reachOf({ from, to }: Chunk, served: readonly Addressee[], within?: Boundary): DeliveredSet {
+  /** Returns the set of clients to which the current request has delivered the message. */
+  private deliveredOf({ from, to }: Chunk, served: readonly Addressee[], within?: Boundary): DeliveredSet {
     const { tenant, isForAll } = this.request;
     const { keys } = this.sessions;
     const scope = within ?? keys.ofTenant(tenant);
@@ -146,11 +158,14 @@ export class Insertion {
 
   private noteWill(before: DeliveredSet, now: DeliveredSet, writer: KvWriter): void {
     const { will, message } = this.request;
-    this.own.wills.put(will, message.publishedAtMs, bytesOf(join(before, now)), writer);
+    this.meta.wills.put(will, message.publishedAtMs, bytesOf(join(before, now)), writer);
   }
 }
 
-/** Draws those that are to be drawn. Where a group has no member the name stays empty: a range says that it is gone. */
+/**
+ * Chooses a member for each shared group among the addressees. If a group has no member, the client id stays empty and
+ * the range reports GONE for it.
+ */
 export function withMembers(
   all: readonly Addressee[],
   subscribers: Subscribers | undefined,
@@ -161,6 +176,6 @@ export function withMembers(
   );
 }
 
-type Among = ((clientId: string) => boolean) | undefined;
+type ClientFilter = ((clientId: string) => boolean) | undefined;
 
 const NONE: readonly never[] = [];

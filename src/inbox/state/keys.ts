@@ -11,25 +11,31 @@ import {
 import type { Boundary } from '../../kv/kv.js';
 
 /**
- * Entries, all behind `s tenant 0 z client-id 0`, so that a range can end between any two clients:
- *   s                        → Session (session.ts)
- *   d instance f filter      → u8 options, u32 subscription id
- *   d instance q seq         → u8 QoS, u8 flags, u8 s, s × u32 subscription ids, Message: waiting or in flight
- *   d instance o seq         → nothing: PUBREC came, PUBREL is owed
- *   d instance r packet id   → nothing: QoS 2 publish received, PUBREL not yet; or a DeliveredSet (delivered-set.ts): only these have it so far
- *   w instance               → text client id, Message: the will
- *   l instance               → the same, of a will that is being published
- *   v due instance           → client id: when the will is due
- *   x due instance           → client id: when the session expires
- *   g 0 instance             → nothing: entries under `d instance` still to be deleted
+ * The kinds of stored entries. Every key starts with `s tenant 0 z client-id 0`, so a range can end between any two
+ * clients.
  *
- * What began below SPLIT_VERSION lies by instance until it is moved (rekey.ts): the same behind `s tenant 0`, with the client
- * id behind the `s` of the record. `n instance` was an index there, of which entries may be left.
+ * | rest of the key | value | meaning |
+ * | --- | --- | --- |
+ * | s | Session (session.ts) | the session's record |
+ * | d instance f filter | u8 options, u32 subscription id | a subscription |
+ * | d instance q seq | u8 QoS, u8 flags, u8 s, s × u32 subscription ids, Message | a queued or in-flight message |
+ * | d instance o seq | empty | PUBREC has arrived, and PUBREL is owed |
+ * | d instance r packet id | empty | a QoS 2 publish was received, and its PUBREL was not |
+ * | d instance r packet id | DeliveredSet (delivered-set.ts) | only these clients have the QoS 2 message so far |
+ * | w instance | text client id, Message | the will |
+ * | l instance | text client id, Message | a will that has fired and is being published |
+ * | v due instance | client id | the time at which the will fires |
+ * | x due instance | client id | the time at which the session expires |
+ * | g 0 instance | empty | entries under `d instance` remain to be deleted |
+ *
+ * Sessions that were created below SPLIT_VERSION are keyed by instance until rekey.ts converts them. Their keys have
+ * the same endings directly after `s tenant 0`, and the client id follows the `s` of the record. That layout also had
+ * an index, `n instance`, of which entries may remain.
  */
 export const KIND = {
   DATA: 0x64,
   GARBAGE: 0x67,
-  LEFT_WILL: 0x6c,
+  FIRED_WILL: 0x6c,
   NAME: 0x6e,
   SESSION: 0x73,
   WILL: 0x77,
@@ -38,12 +44,12 @@ export const KIND = {
   CLIENTS: KIND_CLIENT,
 } as const;
 
-/** Kinds of a session's own entries, under DATA and the instance. */
+/** The kinds of entries that a session stores under `KIND.DATA` and its instance number. */
 export const DATA = { FILTER: 0x66, OWED: 0x6f, QUEUED: 0x71, RECEIVED: 0x72 } as const;
 
-/** Of an instance, a time or a sequence number in a key. */
+/** The size of an instance number, a time or a sequence number in a key. */
 export const NUMBER_BYTES = 7;
-/** What the key of a `v`, `x` or `g` entry ends in: kind, time, instance. */
+/** The size of the suffix of a `v`, `x` or `g` key, which consists of the kind, the time and the instance. */
 export const DUE_BYTES = 1 + 2 * NUMBER_BYTES;
 
 export interface Client {
@@ -51,20 +57,23 @@ export interface Client {
   readonly clientId: string;
 }
 
-/** Where the entries of a session lie. */
+/** The fields that determine the keys of a session's entries. */
 export interface SessionAddress extends Client {
   readonly instance: number;
   readonly isByClient: boolean;
 }
 
-/** Makes the keys of inbox entries. Each call overwrites what the one before returned, but boundaries are copies. */
+/**
+ * Builds the keys of inbox entries. Each call overwrites the key that the previous call returned; boundaries are
+ * copies.
+ */
 export class InboxKeys {
   private readonly service: number;
   private readonly writer = new ByteWriter(256);
-  /** Messages of one session follow each other: it still has what their keys begin with. */
+  /** Caches the key prefix of the session used last, because a session's messages tend to come in sequence. */
   private readonly last = {
     key: new ByteWriter(256),
-    home: undefined as SessionAddress | undefined,
+    address: undefined as SessionAddress | undefined,
     bytes: 0,
   };
 
@@ -76,12 +85,12 @@ export class InboxKeys {
     return under(rawText(this.writer.reset().u8(this.service), tenant).u8(0));
   }
 
-  /** For CLIENTS, and what lies by instance. */
+  /** Returns the span of a tenant's keys of one kind: `KIND.CLIENTS`, or a kind in the old layout by instance. */
   ofKind(tenant: string, kind: number): Boundary {
     return under(tenantKey(this.writer, this.service, tenant, kind));
   }
 
-  /** The range that has this key has all of the client. */
+  /** Returns the prefix of a client's keys. The range that contains the prefix holds all entries of the client. */
   client(tenant: string, clientId: string): Uint8Array {
     return rawText(tenantKey(this.writer, this.service, tenant, KIND.CLIENTS), clientId).view();
   }
@@ -97,31 +106,31 @@ export class InboxKeys {
       .u8(kind);
   }
 
-  session(home: Omit<SessionAddress, 'instance'>): Uint8Array {
-    const key = this.begin(home, KIND.SESSION);
-    return (home.isByClient ? key : rawText(key, home.clientId)).view();
+  session(address: Omit<SessionAddress, 'instance'>): Uint8Array {
+    const key = this.begin(address, KIND.SESSION);
+    return (address.isByClient ? key : rawText(key, address.clientId)).view();
   }
 
-  /** For WILL, LEFT_WILL. */
-  ofInstance(home: SessionAddress, kind: number): Uint8Array {
-    return ordered53(this.begin(home, kind), home.instance).view();
+  /** Returns the key of a session's WILL or FIRED_WILL entry. */
+  ofInstance(address: SessionAddress, kind: number): Uint8Array {
+    return ordered53(this.begin(address, kind), address.instance).view();
   }
 
-  /** For WILL_DUE, EXPIRY, GARBAGE. */
-  due(home: SessionAddress, kind: number, dueMs: number): Uint8Array {
-    return ordered53(ordered53(this.begin(home, kind), dueMs), home.instance).view();
+  /** Returns the key of a session's WILL_DUE, EXPIRY or GARBAGE entry. */
+  due(address: SessionAddress, kind: number, dueMs: number): Uint8Array {
+    return ordered53(ordered53(this.begin(address, kind), dueMs), address.instance).view();
   }
 
-  /** All entries that begin so belong to the session alone. */
-  data(home: SessionAddress, writer = this.writer): ByteWriter {
-    return ordered53(this.begin(home, KIND.DATA, writer), home.instance);
+  /** Writes the prefix of a session's data keys, which no other session shares. */
+  data(address: SessionAddress, writer = this.writer): ByteWriter {
+    return ordered53(this.begin(address, KIND.DATA, writer), address.instance);
   }
 
-  allData(home: SessionAddress): Boundary {
-    return { start: this.data(home).copy(), end: this.writer.u8(0xff).copy() };
+  allData(address: SessionAddress): Boundary {
+    return { start: this.data(address).copy(), end: this.writer.u8(0xff).copy() };
   }
 
-  /** The same of the session that a key of {@link due} is about. */
+  /** Returns the span of the data keys of the session to which a key from {@link due} belongs. */
   dataBeside(due: Uint8Array): Boundary {
     const key = this.writer
       .reset()
@@ -130,23 +139,23 @@ export class InboxKeys {
     return { start: key.raw(due, due.length - NUMBER_BYTES).copy(), end: key.u8(0xff).copy() };
   }
 
-  /** For OWED, QUEUED. */
-  seq(home: SessionAddress, kind: number, seq: number): Uint8Array {
+  /** Returns the key of a session's OWED or QUEUED entry. */
+  seq(address: SessionAddress, kind: number, seq: number): Uint8Array {
     const { last } = this;
-    if (home !== last.home) {
-      last.bytes = this.data(home, last.key).length;
-      last.home = home.isByClient ? home : undefined;
+    if (address !== last.address) {
+      last.bytes = this.data(address, last.key).length;
+      last.address = address.isByClient ? address : undefined;
     }
     last.key.length = last.bytes;
     return ordered53(last.key.u8(kind), seq).view();
   }
 
-  filter(home: SessionAddress, filter: string): Uint8Array {
-    return rawText(this.data(home).u8(DATA.FILTER), filter).view();
+  filter(address: SessionAddress, filter: string): Uint8Array {
+    return rawText(this.data(address).u8(DATA.FILTER), filter).view();
   }
 
-  received(home: SessionAddress, packetId: number): Uint8Array {
-    return this.data(home)
+  received(address: SessionAddress, packetId: number): Uint8Array {
+    return this.data(address)
       .u8(DATA.RECEIVED)
       .u8(packetId >>> 8)
       .u8(packetId & 255)
@@ -154,7 +163,7 @@ export class InboxKeys {
   }
 }
 
-/** Of a key made by `InboxKeys.due`. */
+/** Returns the deadline in a key that `InboxKeys.due` built. */
 export function dueMsOf(key: Uint8Array): number {
   return readOrdered53(key, key.length - 2 * NUMBER_BYTES);
 }

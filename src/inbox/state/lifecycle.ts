@@ -1,5 +1,6 @@
 import { ByteReader, type ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
+import { TIMINGS } from '../../base/timings.js';
 import { STATUS } from '../../contract/contract.js';
 import {
   type AttachRequest,
@@ -20,65 +21,68 @@ import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type Session } from './session.js';
 import { nameOf, type Sessions } from './sessions.js';
 
-/** Entries of an ended session deleted in one command. */
+/** One command deletes at most this many entries of an ended session. */
 export const COLLECT_MAX = 64;
-/** Sessions of a tenant that one command clears away. */
+/** One command deletes at most this many sessions of a tenant that has moved out. */
 const CLEARED_MAX = 16;
-/** After a node or its store has died, clients have this long to come back before wills without delay are due. */
-export const REATTACH_GRACE_MS = 3000;
-/** After an orderly stop, and again after the start of a node that is alone, they have this long. */
+/**
+ * Clients have this long to reconnect after an orderly stop, and again after a single node restarts, before their wills
+ * fire.
+ */
 export const STOP_GRACE_MS = 60_000;
 
-/** What ATTACH says first. */
+/** The first byte of the output of an ATTACH command. */
 export const ATTACH = {
   DONE: 0,
-  /** A former session of the client has a will that is not published yet: to be asked again when it is. */
+  /**
+   * An earlier session of the client has an unpublished will. The ATTACH must be repeated once the will is published.
+   */
   LATER: 1,
-  /** Another connection has had the session since this was asked: who still waits is to ask again. */
-  OUTRUN: 2,
+  /** Another connection has attached since this ATTACH was proposed. A caller that still waits must repeat it. */
+  SUPERSEDED: 2,
 } as const;
 
-/** How sessions begin, are left, and end; their wills. */
+/** Applies the commands that attach, detach and end sessions, and manages their wills. */
 export class SessionLifecycle {
   private readonly sessions: Sessions;
-  private readonly own: RangeMeta;
-  private readonly taken: (attachment: number) => void;
+  private readonly meta: RangeMeta;
+  private readonly sessionLost: (attachment: number) => void;
 
-  /** `taken`: hears of each connection that has lost its session by what others have said. */
-  constructor(sessions: Sessions, own: RangeMeta, taken: (attachment: number) => void) {
-    this.own = own;
+  /** `sessionLost` is called for each connection that loses its session through a command that it did not send. */
+  constructor(sessions: Sessions, meta: RangeMeta, sessionLost: (attachment: number) => void) {
+    this.meta = meta;
     this.sessions = sessions;
-    this.taken = taken;
+    this.sessionLost = sessionLost;
   }
 
   // -- Connections ---------------------------------------------------------------------------------------------
 
-  /** `given`: the attachment, where this range does not hand them out. */
+  /** Applies an ATTACH. `given` is a reserved attachment number, which is used when the service has several ranges. */
   attach(input: ByteReader, writer: KvWriter, output: ByteWriter, given?: number): void {
-    const owner = { store: input.u53(), lane: input.u53(), claim: input.u32() };
+    const owner = { store: input.u53(), storeIncarnation: input.u53(), claim: input.u32() };
     const seen = input.u53();
     const request = readAttach(input);
     const { tenant, clientId, cleanStart, nowMs } = request;
-    if (this.own.placements.isMovedOut(tenant)) {
+    if (this.meta.placements.isMovedOut(tenant)) {
       writeAttached(output.u8(ATTACH.DONE).u8(STATUS.NO_QUORUM), NOT_ATTACHED);
       return;
     }
     let session = this.sessions.load(tenant, clientId, writer);
     if (session?.isAttached && isSame(session, owner)) {
-      // Asked again, since the first answer was lost.
+      // The same ATTACH was proposed again because its first output was lost.
       this.answer(output.u8(ATTACH.DONE), session, !session.isNew, writer);
       return;
     }
     if (session !== undefined && session.lastAttachment > seen) {
-      output.u8(ATTACH.OUTRUN);
+      output.u8(ATTACH.SUPERSEDED);
       return;
     }
-    if (session?.isAttached) this.taken(session.attachment);
+    if (session?.isAttached) this.sessionLost(session.attachment);
     if (session !== undefined && (cleanStart || session.isExpired(nowMs))) {
       this.end(session, writer);
       session = undefined;
     }
-    if (this.sessions.leftWills.has(nameOf(tenant, clientId))) {
+    if (this.sessions.firedWills.has(nameOf(tenant, clientId))) {
       output.u8(ATTACH.LATER);
       return;
     }
@@ -88,16 +92,16 @@ export class SessionLifecycle {
       return;
     }
     const isPresent = session !== undefined;
-    if (session === undefined) session = this.sessions.create(tenant, clientId, this.own);
+    if (session === undefined) session = this.sessions.create(tenant, clientId, this.meta);
     else this.resume(session, writer);
-    const lastAttachment = this.own.nextNumber();
+    const lastAttachment = this.meta.nextNumber();
     Object.assign(session, owner, { isNew: !isPresent, attachment: given ?? lastAttachment, lastAttachment });
     this.sessions.attached.set(session.attachment, session);
-    this.take(session, request, input, writer);
+    this.storeRequest(session, request, input, writer);
     this.answer(output, session, isPresent, writer);
   }
 
-  private take(session: Session, request: AttachRequest, will: ByteReader, writer: KvWriter): void {
+  private storeRequest(session: Session, request: AttachRequest, will: ByteReader, writer: KvWriter): void {
     const { hasWill, expirySeconds } = request;
     session.expirySeconds = expirySeconds;
     session.hasWill = hasWill;
@@ -114,8 +118,8 @@ export class SessionLifecycle {
     const owed: number[] = [];
     if (isPresent) {
       const marks = this.sessions.keys.data(session).u8(DATA.RECEIVED).copy();
-      reader.scan(marks, prefixEnd(marks), (key, reach) => {
-        if (reach.length === 0) received.push((key[key.length - 2]! << 8) | key[key.length - 1]!);
+      reader.scan(marks, prefixEnd(marks), (key, delivered) => {
+        if (delivered.length === 0) received.push((key[key.length - 2]! << 8) | key[key.length - 1]!);
         return true;
       });
       const releases = this.sessions.keys.data(session).u8(DATA.OWED).copy();
@@ -137,7 +141,7 @@ export class SessionLifecycle {
     writeAttached(output.u8(STATUS.OK), attached);
   }
 
-  /** Takes a session that was left, or that another connection still has: it neither expires nor dies now. */
+  /** Prepares an existing session for a new connection by cancelling its expiry and its will. */
   private resume(session: Session, writer: KvWriter): void {
     if (session.isAttached) session.sentSeq = session.nextSeq - 1;
     this.sessions.attached.delete(session.attachment);
@@ -145,12 +149,12 @@ export class SessionLifecycle {
     if (!session.hasWill) return;
     this.unscheduleWill(session, writer);
     writer.remove(this.willKey(KIND.WILL, session));
-    session.hasWill = session.isWillPutOff = false;
+    session.hasWill = session.isWillDeferred = false;
   }
 
   detach(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { attachment, expirySeconds, nowMs, will, sentSeq } = readDetach(input);
-    const session = this.sessions.attachedIn(this.own, attachment);
+    const session = this.sessions.attachedIn(this.meta, attachment);
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     session.sentSeq = Math.min(Math.max(session.sentSeq, sentSeq), session.nextSeq - 1);
@@ -159,48 +163,51 @@ export class SessionLifecycle {
       writer.remove(this.willKey(KIND.WILL, session));
       session.hasWill = false;
     }
-    session.isWillPutOff = session.hasWill && will === WILL.PUT_OFF;
-    this.leave(session, nowMs, session.isWillPutOff ? STOP_GRACE_MS : 0, writer);
+    session.isWillDeferred = session.hasWill && will === WILL.DEFER;
+    this.detachSession(session, nowMs, session.isWillDeferred ? STOP_GRACE_MS : 0, writer);
   }
 
-  /** The sessions that a store's node has had are left: it died, or this is a new life of it (`lane`). */
+  /**
+   * Detaches the sessions that were attached through a store which has died or has restarted with a new incarnation.
+   */
   detachStore(input: ByteReader, writer: KvWriter): void {
     const store = input.u53();
-    const lane = input.u53();
+    const storeIncarnation = input.u53();
     const nowMs = input.u53();
     const isAlone = input.u8() === 1;
-    const isLeft = (session: Session) => session.store === store && session.lane !== lane;
-    this.leaveAll(isLeft, nowMs, REATTACH_GRACE_MS, writer);
-    if (isAlone) this.putOffAgain(nowMs, writer);
+    const isAffected = (session: Session) =>
+      session.store === store && session.storeIncarnation !== storeIncarnation;
+    this.detachAll(isAffected, nowMs, TIMINGS.reconnectGraceMs, writer);
+    if (isAlone) this.deferWillsAgain(nowMs, writer);
   }
 
-  private leaveAll(
-    isLeft: (session: Session) => boolean,
+  private detachAll(
+    isAffected: (session: Session) => boolean,
     nowMs: number,
     graceMs: number,
     writer: KvWriter,
   ): void {
     for (const session of [...this.sessions.attached.values()]) {
-      if (!isLeft(session) || !this.own.holds(session)) continue;
+      if (!isAffected(session) || !this.meta.holds(session)) continue;
       session.sentSeq = session.nextSeq - 1;
-      this.taken(session.attachment);
-      this.leave(session, nowMs, graceMs, writer);
+      this.sessionLost(session.attachment);
+      this.detachSession(session, nowMs, graceMs, writer);
     }
   }
 
-  /** Nobody could come back while the only node was down. */
-  private putOffAgain(nowMs: number, writer: KvWriter): void {
-    for (const { tenant, clientId } of [...this.sessions.putOff.values()].filter(one =>
-      this.own.holds(one),
+  /** Restarts the grace period of deferred wills, because no client could reconnect while the only node was down. */
+  private deferWillsAgain(nowMs: number, writer: KvWriter): void {
+    for (const { tenant, clientId } of [...this.sessions.deferredWills.values()].filter(one =>
+      this.meta.holds(one),
     )) {
       const session = this.sessions.load(tenant, clientId, writer);
-      if (session === undefined || !session.isWillPutOff || session.isAttached) continue;
+      if (session === undefined || !session.isWillDeferred || session.isAttached) continue;
       this.unscheduleWill(session, writer);
       this.scheduleWill(session, nowMs + STOP_GRACE_MS, writer);
     }
   }
 
-  private leave(session: Session, nowMs: number, graceMs: number, writer: KvWriter): void {
+  private detachSession(session: Session, nowMs: number, graceMs: number, writer: KvWriter): void {
     this.sessions.attached.delete(session.attachment);
     session.attachment = 0;
     session.detachedAtMs = nowMs;
@@ -210,11 +217,11 @@ export class SessionLifecycle {
     if (expirySeconds === 0 && graceMs === 0) return this.end(session, writer);
     this.schedule(session, writer);
     if (!session.hasWill) return;
-    if (delayMs + graceMs === 0) this.letGoWill(session, writer);
+    if (delayMs + graceMs === 0) this.fireWill(session, writer);
     else this.scheduleWill(session, nowMs + Math.max(delayMs, graceMs), writer);
   }
 
-  /** When nobody comes back in time it ends. */
+  /** Schedules the expiry of a detached session. */
   schedule(session: Session, writer: KvWriter): void {
     const { dueMs } = session;
     if (dueMs >= 0) this.putDue(session, KIND.EXPIRY, dueMs, writer);
@@ -229,7 +236,7 @@ export class SessionLifecycle {
     );
   }
 
-  /** Of a session that nobody has: it lives as long as another would that was left at `left`. */
+  /** Extends the expiry of a detached session if the expiry interval and detach time in `other` give a later one. */
   prolong(session: Session, left: Pick<Session, 'expirySeconds' | 'detachedAtMs'>, writer: KvWriter): void {
     const { dueMs } = session;
     if (session.isAttached || dueMs < 0) return;
@@ -248,27 +255,28 @@ export class SessionLifecycle {
 
   // -- Wills ---------------------------------------------------------------------------------------------------
 
-  private willKey(kind: number, home: SessionAddress): Uint8Array {
-    return this.sessions.keys.ofInstance(home, kind);
+  private willKey(kind: number, address: SessionAddress): Uint8Array {
+    return this.sessions.keys.ofInstance(address, kind);
   }
 
   private scheduleWill(session: Session, dueMs: number, writer: KvWriter): void {
     session.willDueMs = dueMs;
     this.sessions.touch(session);
     this.putDue(session, KIND.WILL_DUE, dueMs, writer);
-    if (session.isWillPutOff) this.sessions.putOff.set(nameOf(session.tenant, session.clientId), session);
+    if (session.isWillDeferred)
+      this.sessions.deferredWills.set(nameOf(session.tenant, session.clientId), session);
   }
 
   private unscheduleWill(session: Session, writer: KvWriter): void {
     const { tenant, clientId, willDueMs } = session;
-    this.sessions.putOff.delete(nameOf(tenant, clientId));
+    this.sessions.deferredWills.delete(nameOf(tenant, clientId));
     if (willDueMs === 0) return;
     this.sessions.removeDue(this.sessions.keys.due(session, KIND.WILL_DUE, willDueMs), writer);
     session.willDueMs = 0;
   }
 
-  /** Of a session that is taken over. */
-  leaveWill(
+  /** Stores and schedules the will of an imported session. */
+  importWill(
     session: Session,
     delaySeconds: number,
     dueMs: number,
@@ -281,57 +289,59 @@ export class SessionLifecycle {
     this.scheduleWill(session, dueMs, writer);
   }
 
-  /** It is to be published now: the session does not have it any more, and nobody has the client id until that is done. */
-  private letGoWill(session: Session, writer: KvWriter): void {
+  /**
+   * Separates a will from its session for publication. The client id cannot attach until the will has been published.
+   */
+  private fireWill(session: Session, writer: KvWriter): void {
     const { tenant, clientId, instance, isByClient } = session;
     const will = copyOf(writer.get(this.willKey(KIND.WILL, session))!);
     writer.remove(this.willKey(KIND.WILL, session));
-    writer.put(this.willKey(KIND.LEFT_WILL, session), will);
+    writer.put(this.willKey(KIND.FIRED_WILL, session), will);
     this.unscheduleWill(session, writer);
-    session.hasWill = session.isWillPutOff = false;
+    session.hasWill = session.isWillDeferred = false;
     this.sessions.touch(session);
-    this.sessions.addLeftWill({ tenant, clientId, instance, isByClient });
+    this.sessions.addFiredWill({ tenant, clientId, instance, isByClient });
   }
 
-  /** `v` entries whose time has come, if they still count. */
+  /** Applies WILLS_DUE: fires the wills of the listed `v` entries if they are still due, and removes stale entries. */
   willsDue(input: ByteReader, writer: KvWriter): void {
     const nowMs = input.u53();
     for (let left = input.u32(); left > 0; left--) {
       const tenant = input.text();
       const key = copyOf(input.blob());
-      if (!this.own.has(key) || this.own.placements.isMovedOut(tenant)) continue;
+      if (!this.meta.has(key) || this.meta.placements.isMovedOut(tenant)) continue;
       const clientId = writer.get(key);
       const session = clientId && this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const instance = readOrdered53(key, key.length - 7);
       const isDue = session && session.instance === instance && session.willDueMs > 0;
-      if (isDue && session.willDueMs <= nowMs) this.letGoWill(session, writer);
+      if (isDue && session.willDueMs <= nowMs) this.fireWill(session, writer);
       else if (!isDue) this.sessions.removeDue(key, writer);
     }
   }
 
   willDone(input: ByteReader, writer: KvWriter): void {
-    const will = this.sessions.leftWills.get(nameOf(input.text(), input.text()))?.get(input.u53());
+    const will = this.sessions.firedWills.get(nameOf(input.text(), input.text()))?.get(input.u53());
     if (will === undefined) return;
-    const key = this.willKey(KIND.LEFT_WILL, will);
-    // A former leader may say so of an earlier will of the session.
-    const number = this.own.hasOnceLevel ? readWillNumber(input) : 0;
+    const key = this.willKey(KIND.FIRED_WILL, will);
+    // A previous leader may report an earlier will of the same session, so compare the will numbers.
+    const number = this.meta.hasOnceVersion ? readWillNumber(input) : 0;
     if (number !== 0 && number !== numberOfWill(writer.get(key)!)) return;
     writer.remove(key);
-    this.sessions.dropLeftWill(will);
+    this.sessions.dropFiredWill(will);
   }
 
-  // -- The end -------------------------------------------------------------------------------------------------
+  // -- Ending sessions -----------------------------------------------------------------------------------------
 
-  /** A will that it still has is due now: the session's end comes before the rest of the delay. */
+  /** Ends a session. A pending will fires at once, because the session's end cuts the will delay short. */
   private end(session: Session, writer: KvWriter): void {
     this.unschedule(session, writer);
-    if (session.hasWill) this.letGoWill(session, writer);
+    if (session.hasWill) this.fireWill(session, writer);
     this.sessions.remove(session, writer);
     const garbage = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
     if (!this.collect(garbage, writer)) this.sessions.putDue(garbage, NO_BYTES, writer);
   }
 
-  /** Deletes entries of an ended session, by the key of its `g` entry; true when none is left. */
+  /** Deletes some entries of an ended session, given the key of its `g` entry. Returns true when none is left. */
   private collect(garbage: Uint8Array, writer: KvWriter): boolean {
     const { start, end } = this.sessions.keys.dataBeside(garbage);
     const found: Uint8Array[] = [];
@@ -343,54 +353,59 @@ export class SessionLifecycle {
     return found.length < COLLECT_MAX;
   }
 
-  /** `g` entries. */
+  /** Applies COLLECT: continues to delete the ended sessions of the listed `g` entries. */
   collectMore(input: ByteReader, writer: KvWriter): void {
     for (let left = input.u32(); left > 0; left--) {
       input.text();
       const key = copyOf(input.blob());
-      if (this.own.has(key) && this.collect(key, writer)) this.sessions.removeDue(key, writer);
+      if (this.meta.has(key) && this.collect(key, writer)) this.sessions.removeDue(key, writer);
     }
   }
 
-  /** `x` entries whose time has come, if they still count. */
+  /** Applies EXPIRE: ends the sessions of the listed `x` entries if they are still expired. */
   expire(input: ByteReader, writer: KvWriter): void {
     const nowMs = input.u53();
     for (let left = input.u32(); left > 0; left--) {
       const tenant = input.text();
       const key = copyOf(input.blob());
-      const clientId = this.own.has(key) ? writer.get(key) : undefined;
-      if (clientId === undefined || this.own.placements.isMovedOut(tenant)) continue;
+      const clientId = this.meta.has(key) ? writer.get(key) : undefined;
+      if (clientId === undefined || this.meta.placements.isMovedOut(tenant)) continue;
       const session = this.sessions.load(tenant, readUtf8(clientId, 0), writer);
-      const isSameIncarnation = session?.instance === readOrdered53(key, key.length - 7);
-      if (isSameIncarnation && session.isExpired(nowMs)) this.end(session, writer);
+      const isSameInstance = session?.instance === readOrdered53(key, key.length - 7);
+      if (isSameInstance && session.isExpired(nowMs)) this.end(session, writer);
     }
   }
 
-  // -- Tenants that go to another group ------------------------------------------------------------------------
+  // -- Moving a tenant to another group ------------------------------------------------------------------------
 
-  /** GONE has to be said until all sessions are deleted. */
-  reside(input: ByteReader, writer: KvWriter): void {
+  /**
+   * Applies one step of a tenant's move. The GONE step must be repeated until all the tenant's sessions are deleted.
+   */
+  applyPlacement(input: ByteReader, writer: KvWriter): void {
     const placement = readPlacement(input);
     const nowMs = input.u53();
     const { tenant, phase } = placement;
-    if (!this.own.placements.isNext(placement)) return;
-    if (phase === PHASE.LEAVING) this.sendAway(tenant, nowMs, writer);
+    if (!this.meta.placements.isNext(placement)) return;
+    if (phase === PHASE.LEAVING) this.detachTenant(tenant, nowMs, writer);
     if (phase === PHASE.GONE && !this.clear(tenant, writer)) return;
-    this.own.placements.set(placement, writer);
-    if (this.own.isFirst) this.sessions.tellPlacement(placement);
+    this.meta.placements.set(placement, writer);
+    if (this.meta.isFirst) this.sessions.announcePlacement(placement);
   }
 
-  /** Its clients cannot come back before all is copied, so their wills wait from their arrival on. */
-  private sendAway(tenant: string, nowMs: number, writer: KvWriter): void {
-    const isLeft = (session: Session) => session.tenant === tenant && this.own.holds(session);
+  /**
+   * Detaches all sessions of a tenant that is moving out. Its clients cannot reconnect before the copy is complete, so
+   * the grace period of their wills starts in the new store group.
+   */
+  private detachTenant(tenant: string, nowMs: number, writer: KvWriter): void {
+    const isAffected = (session: Session) => session.tenant === tenant && this.meta.holds(session);
     for (const session of this.sessions.attached.values())
-      if (isLeft(session)) session.isWillPutOff = session.hasWill;
-    this.leaveAll(isLeft, nowMs, STOP_GRACE_MS, writer);
+      if (isAffected(session)) session.isWillDeferred = session.hasWill;
+    this.detachAll(isAffected, nowMs, STOP_GRACE_MS, writer);
   }
 
-  /** Ends some sessions, without their wills; true when none is left. */
+  /** Ends some of a tenant's sessions without firing their wills. Returns true when none is left. */
   private clear(tenant: string, writer: KvWriter): boolean {
-    const some = this.sessions.someOf(tenant, this.own.boundary, CLEARED_MAX, writer);
+    const some = this.sessions.someOf(tenant, this.meta.boundary, CLEARED_MAX, writer);
     for (const session of some) {
       this.unscheduleWill(session, writer);
       writer.remove(this.willKey(KIND.WILL, session));
@@ -401,13 +416,17 @@ export class SessionLifecycle {
   }
 }
 
-/** Of the value of a `w` or `l` entry. */
+/** Returns the will number (contract/will.ts) in the value of a `w` or `l` entry. */
 export function numberOfWill(stored: Uint8Array): number {
   const reader = new ByteReader(stored);
   reader.text();
   return readMessage(reader, new Message()).publishedAtMs;
 }
 
-function isSame(session: Session, owner: Pick<Session, 'store' | 'lane' | 'claim'>): boolean {
-  return session.store === owner.store && session.lane === owner.lane && session.claim === owner.claim;
+function isSame(session: Session, owner: Pick<Session, 'store' | 'storeIncarnation' | 'claim'>): boolean {
+  return (
+    session.store === owner.store &&
+    session.storeIncarnation === owner.storeIncarnation &&
+    session.claim === owner.claim
+  );
 }

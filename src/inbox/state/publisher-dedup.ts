@@ -11,18 +11,28 @@ import {
   overlap,
   type RangeSplit,
 } from '../../kv/kv.js';
-import { bytesOf, type DeliveredSet, isNobody, join, NOBODY, readDeliveredSet } from './delivered-set.js';
+import {
+  bytesOf,
+  type DeliveredSet,
+  hasNoReceivers,
+  join,
+  NO_RECEIVERS,
+  readDeliveredSet,
+} from './delivered-set.js';
 import type { Client } from './keys.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Sessions } from './sessions.js';
 
-/** A session, by name. */
-export interface Incarnation extends Client {
+/** Identifies one session of a client, as distinct from the client's earlier and later sessions. */
+export interface SessionInstance extends Client {
   readonly instance: number;
 }
 
-/** A connection with a session, for ranges that do not have that: u8 1, then these; or u8 0 for none. */
-export interface Stamp extends Incarnation {
+/**
+ * Identifies a publisher's connection to ranges that do not hold its session. It is encoded as u8 1 and the fields, or
+ * as u8 0 if there is none.
+ */
+export interface Stamp extends SessionInstance {
   readonly lastAttachment: number;
   readonly nowMs: number;
 }
@@ -45,31 +55,35 @@ export function readStamp(reader: ByteReader): Stamp | undefined {
 }
 
 const KIND_PUBLISHER = 0x70;
-/** A node proposes nothing for longer than ten seconds, unless it stands still. */
+/**
+ * A publisher's latest connection is remembered for this long. A node stops proposing a command after ten seconds,
+ * unless its process is paused.
+ */
 const KNOWN_MS = 3_600_000;
 const SWEPT_MAX = 512;
 
 /**
- * What a range knows of persistent sessions that publish to a tenant of which it has only a part. A node may die when some
- * ranges have a message, and its client sends it again by another.
+ * Deduplicates and orders the messages of persistent publishers whose tenant spans several ranges. A node may die when
+ * only some ranges have a message, and the client then sends the message again through another node.
  *
- * Entries, behind `L s range 0x70`; the rest of the key is their name:
- *   text tenant, text client id             → u53 lastAttachment, u53 nowMs: what former connections still send is refused
- *   the same, u53 instance, u16 packet id   → the DeliveredSet of a QoS 2 message that is not released, among this range's keys
+ * Entries follow the prefix `L s range 0x70`, and the rest of the key is the entry's name.
+ * - text tenant, text client id → u53 lastAttachment, u53 nowMs. Commands from earlier connections are refused.
+ * - text tenant, text client id, u53 instance, u16 packet id → the DeliveredSet of an unreleased QoS 2 message, limited
+ *   to this range's keys.
  */
-export class Publishers {
+export class PublisherDedup {
   private readonly sessions: Sessions;
-  private readonly own: RangeMeta;
+  private readonly meta: RangeMeta;
   private readonly span: Boundary;
   private readonly key = new ByteWriter(128);
   private readonly value = new ByteWriter(128);
   private mayHaveAny = false;
   private nextSwept: Uint8Array;
 
-  constructor(sessions: Sessions, own: RangeMeta) {
+  constructor(sessions: Sessions, meta: RangeMeta) {
     this.sessions = sessions;
-    this.own = own;
-    this.span = spanOf(own.rangeId);
+    this.meta = meta;
+    this.span = spanOf(meta.rangeId);
     this.nextSwept = this.span.start;
   }
 
@@ -81,16 +95,16 @@ export class Publishers {
     return this.key.reset().raw(this.span.start).text(tenant).text(clientId);
   }
 
-  private reachKey(incarnation: Incarnation, packetId: number): Uint8Array {
-    return this.keyOf(incarnation).u53(incarnation.instance).u16(packetId).view();
+  private deliveredKey(publisher: SessionInstance, packetId: number): Uint8Array {
+    return this.keyOf(publisher).u53(publisher.instance).u16(packetId).view();
   }
 
   // -- Commands ------------------------------------------------------------------------------------------------
 
-  /** False if a later connection of the client is known here. */
+  /** Records the publisher's connection, or returns false if the range knows a later connection of the same client. */
   admits(stamp: Stamp, writer: KvWriter): boolean {
     const { tenant, clientId, lastAttachment, nowMs } = stamp;
-    const session = this.own.holds(stamp) ? this.sessions.load(tenant, clientId, writer) : undefined;
+    const session = this.meta.holds(stamp) ? this.sessions.load(tenant, clientId, writer) : undefined;
     const key = this.keyOf(stamp).view();
     const known = lastOf(writer.get(key));
     if (Math.max(known, session?.lastAttachment ?? 0) > lastAttachment) return false;
@@ -103,26 +117,28 @@ export class Publishers {
     return lastOf(reader.get(this.keyOf(stamp).view())) > stamp.lastAttachment;
   }
 
-  reachOf(incarnation: Incarnation, packetId: number, reader: KvReader): DeliveredSet {
-    return this.mayHaveAny ? readDeliveredSet(reader.get(this.reachKey(incarnation, packetId))) : NOBODY;
+  deliveredOf(publisher: SessionInstance, packetId: number, reader: KvReader): DeliveredSet {
+    return this.mayHaveAny
+      ? readDeliveredSet(reader.get(this.deliveredKey(publisher, packetId)))
+      : NO_RECEIVERS;
   }
 
-  /** The message has come to these as well. */
-  reach(incarnation: Incarnation, packetId: number, more: DeliveredSet, writer: KvWriter): void {
-    this.widen(this.reachKey(incarnation, packetId), more, writer);
+  /** Adds clients to the delivered set of a QoS 2 message. */
+  addDelivered(publisher: SessionInstance, packetId: number, more: DeliveredSet, writer: KvWriter): void {
+    this.widen(this.deliveredKey(publisher, packetId), more, writer);
   }
 
   private widen(key: Uint8Array, more: DeliveredSet, writer: KvWriter): void {
-    this.putReach(key, join(readDeliveredSet(writer.get(key)), more), writer);
+    this.putDelivered(key, join(readDeliveredSet(writer.get(key)), more), writer);
   }
 
-  private putReach(key: Uint8Array, reach: DeliveredSet, writer: KvWriter): void {
-    if (isNobody(reach)) writer.remove(key);
-    else writer.put(key, bytesOf(reach));
+  private putDelivered(key: Uint8Array, delivered: DeliveredSet, writer: KvWriter): void {
+    if (hasNoReceivers(delivered)) writer.remove(key);
+    else writer.put(key, bytesOf(delivered));
   }
 
-  release(incarnation: Incarnation, packetId: number, writer: KvWriter): void {
-    if (this.mayHaveAny) writer.remove(this.reachKey(incarnation, packetId));
+  release(publisher: SessionInstance, packetId: number, writer: KvWriter): void {
+    if (this.mayHaveAny) writer.remove(this.deliveredKey(publisher, packetId));
   }
 
   releasePart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
@@ -132,13 +148,13 @@ export class Publishers {
     output.u8(isAdmitted ? STATUS.OK : STATUS.GONE);
   }
 
-  // -- What is needed no more ----------------------------------------------------------------------------------
+  // -- Garbage collection --------------------------------------------------------------------------------------
 
-  /** Looks at the next few entries, and writes the body of a FORGET. */
+  /** Checks the next few publisher entries, and writes the obsolete ones into the body of a FORGET command. */
   sweep(
     reader: KvReader,
     nowMs: number,
-    isOver: (incarnation: Incarnation) => boolean,
+    hasEnded: (publisher: SessionInstance) => boolean,
     command: ByteWriter,
   ): void {
     if (!this.mayHaveAny) return;
@@ -146,9 +162,9 @@ export class Publishers {
     const entries = entriesIn(reader, { start: this.nextSwept, end }, SWEPT_MAX);
     this.nextSwept = entries[SWEPT_MAX - 1]?.[0] ?? start;
     for (const [key, value] of entries) {
-      const incarnation = readName(key, start.length);
+      const publisher = readName(key, start.length);
       const isOld =
-        incarnation.instance === 0 ? new ByteReader(value, 8).u53() + KNOWN_MS < nowMs : isOver(incarnation);
+        publisher.instance === 0 ? new ByteReader(value, 8).u53() + KNOWN_MS < nowMs : hasEnded(publisher);
       if (isOld) command.blob(key, start.length).blob(value);
     }
   }
@@ -160,46 +176,53 @@ export class Publishers {
     }
   }
 
-  // -- Divisions and merges ------------------------------------------------------------------------------------
+  // -- Splits and merges ---------------------------------------------------------------------------------------
 
-  divide({ lower, upper, child }: RangeSplit, writer: KvWriter): void {
+  split({ lower, upper, child }: RangeSplit, writer: KvWriter): void {
     this.narrow(this.span, lower, writer);
     this.narrow(spanOf(child), upper, writer);
   }
 
-  /** A copy beyond `boundary` might miss its release, and would swallow the next message with that packet id after a merge. */
+  /**
+   * Limits each delivered set to `boundary` after a split. A part outside the boundary could miss its release, and
+   * would then suppress the next message with the same packet id after a merge.
+   */
   private narrow(entries: Boundary, boundary: Boundary, writer: KvWriter): void {
     for (const [key, value] of entriesIn(writer, entries)) {
       const { tenant, instance } = readName(key, entries.start.length);
       if (instance === 0) continue;
-      const reach = readDeliveredSet(value);
-      const spans = reach.spans
+      const delivered = readDeliveredSet(value);
+      const spans = delivered.spans
         .filter(span => overlap(span, boundary))
         .map(span => intersection(span, boundary));
-      const named = reach.named.filter(clientId =>
+      const named = delivered.named.filter(clientId =>
         contains(boundary, this.sessions.keys.client(tenant, clientId)),
       );
-      this.putReach(key, { spans, named }, writer);
+      this.putDelivered(key, { spans, named }, writer);
     }
   }
 
   absorb(absorbed: number, writer: KvWriter): void {
     const from = spanOf(absorbed);
-    for (const [former, value] of entriesIn(writer, from)) {
-      const key = Buffer.concat([this.span.start, former.subarray(from.start.length)]);
-      if (readName(former, from.start.length).instance !== 0)
+    for (const [absorbedKey, value] of entriesIn(writer, from)) {
+      const key = Buffer.concat([this.span.start, absorbedKey.subarray(from.start.length)]);
+      if (readName(absorbedKey, from.start.length).instance !== 0)
         this.widen(key, readDeliveredSet(value), writer);
       else if (lastOf(value) > lastOf(writer.get(key))) writer.put(key, value);
     }
   }
 }
 
-/** What a range has of the messages of a session. */
-export function reachesIn(range: number, { tenant, clientId, instance }: Incarnation, reader: KvReader) {
+/** Returns the delivered sets that a range holds for a session's unreleased QoS 2 messages. */
+export function deliveredSetsIn(
+  range: number,
+  { tenant, clientId, instance }: SessionInstance,
+  reader: KvReader,
+) {
   const start = new ByteWriter(128).raw(spanOf(range).start).text(tenant).text(clientId).u53(instance).view();
   return entriesIn(reader, { start, end: prefixEnd(start) }).map(([key, value]) => ({
     packetId: new ByteReader(key, start.length).u16(),
-    reach: readDeliveredSet(value),
+    delivered: readDeliveredSet(value),
   }));
 }
 
@@ -208,8 +231,8 @@ function spanOf(range: number): Boundary {
   return { start, end: prefixEnd(start) };
 }
 
-/** The instance is 0 unless it is that of a DeliveredSet. */
-function readName(key: Uint8Array, at: number): Incarnation {
+/** Parses the name of a publisher entry. The instance is 0 unless the entry holds a DeliveredSet. */
+function readName(key: Uint8Array, at: number): SessionInstance {
   const name = new ByteReader(key, at);
   return { tenant: name.text(), clientId: name.text(), instance: name.remaining > 0 ? name.u53() : 0 };
 }

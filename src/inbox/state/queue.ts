@@ -13,7 +13,7 @@ import {
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { DATA } from './keys.js';
-import { type Publishers, readStamp } from './publisher-dedup.js';
+import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
@@ -24,7 +24,7 @@ export interface InboxLimits {
   readonly queueDropPolicy: 'newest' | 'oldest';
 }
 
-/** Told of each message that is queued for a session with a connection. The bytes are valid during the call. */
+/** Receives each message that is queued for an attached session. The bytes are valid only during the call. */
 export type QueuedSink = (
   session: Session,
   seq: number,
@@ -33,35 +33,38 @@ export type QueuedSink = (
   end: number,
 ) => void;
 
-/** What waits for sessions and what they have received. */
+/** Maintains the message queues of sessions and their QoS 2 state. */
 export class Queue {
-  /** Of the node whose commands are at hand. */
+  /** The queue limits of the node that proposed the current log entry. */
   limits: InboxLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
   private readonly sessions: Sessions;
-  private readonly own: RangeMeta;
-  private readonly publishers: Publishers;
+  private readonly meta: RangeMeta;
+  private readonly publishers: PublisherDedup;
   private readonly onQueued: QueuedSink;
 
-  constructor(sessions: Sessions, own: RangeMeta, publishers: Publishers, onQueued: QueuedSink) {
-    this.own = own;
+  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, onQueued: QueuedSink) {
+    this.meta = meta;
     this.publishers = publishers;
     this.sessions = sessions;
     this.onQueued = onQueued;
   }
 
-  /** A QoS 2 message has come to all ranges, or is released in all: the session of its publisher is the last to know. */
+  /**
+   * Applies MARK, the last step of a QoS 2 publish or release across several ranges: it updates the publisher's
+   * session.
+   */
   mark(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { tenant, clientId, lastAttachment } = readStamp(input)!;
     const session = this.sessions.load(tenant, clientId, writer);
-    const isOwn = session?.lastAttachment === lastAttachment && !this.own.placements.isMovedOut(tenant);
-    output.u8(isOwn ? STATUS.OK : STATUS.GONE);
-    if (!isOwn) return;
+    const isCurrent = session?.lastAttachment === lastAttachment && !this.meta.placements.isMovedOut(tenant);
+    output.u8(isCurrent ? STATUS.OK : STATUS.GONE);
+    if (!isCurrent) return;
     const key = this.sessions.keys.received(session, input.u16());
     if (input.u8() === 1) writer.put(key, NO_BYTES);
     else writer.remove(key);
   }
 
-  /** Gives one of INSERT_RESULT. */
+  /** Appends a message to a client's queue, and returns one of INSERT_RESULT. */
   enqueue(
     tenant: string,
     { clientId, qos, retain, ids }: Omit<Addressee, 'group' | 'draw'>,
@@ -74,7 +77,7 @@ export class Queue {
     return this.appendValue(session, writer);
   }
 
-  /** Puts the value at the end of the queue. */
+  /** Appends an encoded message to a session's queue, subject to the queue limits. */
   append(session: Session, value: Uint8Array, writer: KvWriter): void {
     this.sessions.value.reset().raw(value);
     this.appendValue(session, writer);
@@ -98,7 +101,7 @@ export class Queue {
     return result;
   }
 
-  /** Puts the value into its place. */
+  /** Stores an encoded message in a session's queue under the given sequence number. */
   put(session: Session, seq: number, value: Uint8Array, writer: KvWriter): void {
     this.sessions.countQueued(session, 1, value.length);
     writer.put(this.sessions.keys.seq(session, DATA.QUEUED, seq), value);
@@ -114,7 +117,7 @@ export class Queue {
     return oldest >= 0 && this.unqueue(session, oldest, writer);
   }
 
-  /** Removes a message from the queue; false if it is not there. */
+  /** Removes a message from a session's queue. Returns false if the message is not there. */
   private unqueue(session: Session, seq: number, writer: KvWriter): boolean {
     const key = this.sessions.keys.seq(session, DATA.QUEUED, seq);
     const bytes = takeSize(session, seq) ?? writer.get(key)?.length;
@@ -125,7 +128,7 @@ export class Queue {
   }
 
   acked(input: ByteReader, writer: KvWriter): void {
-    const session = this.sessions.attachedIn(this.own, input.u53());
+    const session = this.sessions.attachedIn(this.meta, input.u53());
     for (let left = readSeqCount(input); left > 0; left--) {
       const seq = readSeq(input);
       if (session !== undefined && !this.unqueue(session, seq, writer))
@@ -134,7 +137,7 @@ export class Queue {
   }
 
   received(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const session = this.sessions.attachedIn(this.own, input.u53());
+    const session = this.sessions.attachedIn(this.meta, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     for (let left = readSeqCount(input); left > 0; left--) {
@@ -145,7 +148,7 @@ export class Queue {
   }
 
   released(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const session = this.sessions.attachedIn(this.own, input.u53());
+    const session = this.sessions.attachedIn(this.meta, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     const packetId = readReleased(input);
@@ -156,7 +159,7 @@ export class Queue {
 
 const SIZES_MAX = 2048;
 
-/** Of a message that leaves the queue; undefined unless it is the first whose size is known. */
+/** Takes the cached size of a message that leaves the queue. Returns undefined unless it is the oldest cached size. */
 function takeSize(session: Session, seq: number): number | undefined {
   const { lastSizes, nextSeq } = session;
   if (lastSizes === undefined || seq < nextSeq - lastSizes.length) return undefined;

@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { Placements } from '../../kv/coprocessor/placements.js';
-import { SeenWills } from '../../kv/coprocessor/will-dedup.js';
+import { WillDedup } from '../../kv/coprocessor/will-dedup.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
@@ -8,22 +8,22 @@ import { ONCE_VERSION } from '../../kv/replicated/records.js';
 import { bytesOf, join, readDeliveredSet } from './delivered-set.js';
 import { type Client, InboxKeys } from './keys.js';
 
-const KIND_BOOK = 0x6e;
+const KIND_COUNTER = 0x6e;
 const ALL = wholeService(SERVICE.SESSIONS);
 
 /**
- * What a range of sessions has for itself: which clients, at which level, and a counter, `L s range 0x6e` → u53. Both halves of
- * a division count on from the same number and a merge takes the higher, so for each client numbers only rise. Attachments
- * have to differ between clients as well: the first range hands them out for all.
+ * Holds the metadata of a session range: its boundary, its version and a counter, stored as `L s range 0x6e` → u53.
+ * After a split both halves continue from the same number, and a merge takes the higher one, so a client's numbers only
+ * rise. Attachment numbers must also be unique across clients, so the first range allocates them for all ranges.
  */
 export class RangeMeta {
   readonly rangeId: number;
   readonly placements: Placements;
-  /** With the DeliveredSet of each. */
-  readonly wills: SeenWills;
+  /** The wills that the range has received recently, each with its DeliveredSet. */
+  readonly wills: WillDedup;
   boundary = ALL;
-  level = 0;
-  /** The last number that was given. */
+  version = 0;
+  /** The last number that the counter has allocated. */
   newest = 0;
   private isOnly = true;
   private isDirty = false;
@@ -34,11 +34,11 @@ export class RangeMeta {
   constructor(rangeId: number) {
     this.rangeId = rangeId;
     this.placements = new Placements(SERVICE.SESSIONS, rangeId);
-    this.wills = new SeenWills(SERVICE.SESSIONS, rangeId);
+    this.wills = new WillDedup(SERVICE.SESSIONS, rangeId);
   }
 
-  get hasOnceLevel(): boolean {
-    return this.level >= ONCE_VERSION;
+  get hasOnceVersion(): boolean {
+    return this.version >= ONCE_VERSION;
   }
 
   get isFirst(): boolean {
@@ -53,7 +53,7 @@ export class RangeMeta {
     return this.isOnly || this.has(this.keys.client(client.tenant, client.clientId));
   }
 
-  /** The last of `count` new ones. */
+  /** Allocates `count` numbers and returns the last of them. */
   nextNumber(count = 1): number {
     this.isDirty = true;
     return (this.newest += count);
@@ -81,11 +81,11 @@ export class RangeMeta {
   }
 
   private newestOf(range: number, reader: KvReader): number {
-    const book = reader.get(this.keyOf(range));
-    return book === undefined ? 0 : new ByteReader(book).u53();
+    const counter = reader.get(this.keyOf(range));
+    return counter === undefined ? 0 : new ByteReader(counter).u53();
   }
 
   private keyOf(range: number): Uint8Array {
-    return localKey(this.key, SERVICE.SESSIONS, range, KIND_BOOK).view();
+    return localKey(this.key, SERVICE.SESSIONS, range, KIND_COUNTER).view();
   }
 }

@@ -7,24 +7,24 @@ import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
-/** Sessions that one command moves, each with all that it has; fewer where they have many entries. */
+/** One REKEY command converts at most this many whole sessions, and fewer if they have many entries. */
 export const REKEYED_MAX = 32;
 const ENTRIES_MAX = 256;
 
 /**
- * Moves some sessions of a tenant that lie by instance to where they lie by client (keys.ts), while they are served.
- * Not of a tenant that is being copied: each reading has to find them in the same order.
+ * Converts some of a tenant's sessions from keys by instance to keys by client (keys.ts) while they stay in use. A
+ * tenant that is moving is skipped, because every export of it must find the sessions in the same order.
  */
-export function rekey(sessions: Sessions, own: RangeMeta, tenant: string, writer: KvWriter): void {
+export function rekey(sessions: Sessions, meta: RangeMeta, tenant: string, writer: KvWriter): void {
   const records = sessions.keys.ofKind(tenant, KIND.SESSION);
-  if (!overlap(own.boundary, records) || own.placements.isMovedOut(tenant)) return;
+  if (!overlap(meta.boundary, records) || meta.placements.isMovedOut(tenant)) return;
   if (removeSome(writer, sessions.keys.ofKind(tenant, KIND.NAME), ENTRIES_MAX) === ENTRIES_MAX) return;
   let entries = 0;
   for (const session of sessions.someOf(tenant, records, REKEYED_MAX, writer))
     if (entries < ENTRIES_MAX) entries += move(sessions, session, writer);
 }
 
-/** Gives how many entries it has. */
+/** Converts the keys of one session and returns the number of its entries. */
 function move(sessions: Sessions, session: Session, writer: KvWriter): number {
   const { keys } = sessions;
   const { tenant, clientId, dueMs, willDueMs } = session;

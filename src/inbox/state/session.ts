@@ -1,45 +1,55 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 
-/** A persistent session as its range holds it. All times are milliseconds since 1970. */
+/** The record of a persistent session in its range. All times are milliseconds since 1970. */
 export class Session {
   readonly tenant: string;
   readonly clientId: string;
-  /** Names this life of the session: what it stores lies under that. */
+  /** Distinguishes this session from the client's earlier sessions. The keys of its data contain the number. */
   instance = 0;
-  /** How its entries lie (keys.ts). */
+  /**
+   * True if the session's keys use the current layout by client, and false for the old layout by instance (keys.ts).
+   */
   isByClient = true;
-  /** Names the connection that has it: what any other says is not heard. 0: none. */
+  /**
+   * Identifies the connection that owns the session, or is 0 if there is none. Other connections' commands are ignored.
+   */
   attachment = 0;
-  /** Rises with each connection that gets a session of this client. In the first range it is that one's attachment. */
+  /** Rises each time a connection attaches to a session of this client. In the first range it equals `attachment`. */
   lastAttachment = 0;
-  /** Who asked for the attachment: the store of its node, that store's lane, and the number of the request there. */
+  /** These three identify the ATTACH request: the store that proposed it, its incarnation, and its request counter. */
   store = 0;
-  lane = 0;
+  storeIncarnation = 0;
   claim = 0;
-  /** It was made by this attachment. */
+  /** True if the current attachment created the session. */
   isNew = false;
   hasWill = false;
-  /** Incarnation without a connection; NEVER_EXPIRES for ever. */
+  /** The time for which the session survives without a connection, or NEVER_EXPIRES. */
   expirySeconds = 0;
   willDelaySeconds = 0;
   detachedAtMs = 0;
-  /** The server was stopped with the client online: its will waits until the client had time to come back. */
-  isWillPutOff = false;
-  /** When the will is due; 0 while there is none or the session is attached. */
+  /**
+   * True if the server stopped while the client was online. The will then waits until the client has had time to
+   * reconnect.
+   */
+  isWillDeferred = false;
+  /** The time at which the will fires. It is 0 if there is no will or the session is attached. */
   willDueMs = 0;
   nextSeq = 1;
-  /** Messages up to this one have been sent at least once. */
+  /** Messages up to this sequence number have been sent at least once. */
   sentSeq = 0;
   queueMessages = 0;
   queueBytes = 0;
-  /** The store that it was taken over from; 0 for none. */
+  /** The id of the source from which the session was imported, or 0 if it was not imported. */
   source = 0;
-  /** Bytes of the last messages that were queued while it had a connection: their acknowledgements need not read them. */
+  /**
+   * The sizes of the latest messages queued while attached, cached so that an acknowledgement need not read the
+   * message.
+   */
   lastSizes: number[] | undefined;
-  /** Its record is to be written at the end of the transaction. */
+  /** True if the session's record must be written at the end of the transaction. */
   isDirty = false;
-  /** It has ended. */
-  isOver = false;
+  /** True once the session has ended, so that its record is not written again. */
+  hasEnded = false;
 
   constructor(tenant: string, clientId: string) {
     this.tenant = tenant;
@@ -50,7 +60,7 @@ export class Session {
     return this.attachment !== 0;
   }
 
-  /** When it expires; -1 while it does not. */
+  /** Returns the time at which the session expires, or -1 if it is attached or never expires. */
   get dueMs(): number {
     if (this.isAttached || this.expirySeconds === NEVER_EXPIRES) return -1;
     return this.detachedAtMs + this.expirySeconds * 1000;
@@ -65,12 +75,12 @@ export class Session {
     const flags = reader.u8();
     this.isNew = (flags & IS_NEW) !== 0;
     this.hasWill = (flags & HAS_WILL) !== 0;
-    this.isWillPutOff = (flags & WILL_PUT_OFF) !== 0;
+    this.isWillDeferred = (flags & WILL_DEFERRED) !== 0;
     this.instance = reader.u53();
     this.attachment = reader.u53();
     if (this.isAttached) {
       this.store = reader.u53();
-      this.lane = reader.u53();
+      this.storeIncarnation = reader.u53();
       this.claim = reader.u32();
     }
     this.lastAttachment = reader.u53();
@@ -82,7 +92,7 @@ export class Session {
     this.sentSeq = reader.u53();
     this.queueMessages = reader.u32();
     this.queueBytes = reader.u53();
-    if ((flags & IS_TAKEN) !== 0) this.source = reader.u53();
+    if ((flags & IS_IMPORTED) !== 0) this.source = reader.u53();
     return this;
   }
 
@@ -90,11 +100,11 @@ export class Session {
     writer.u8(
       (this.isNew ? IS_NEW : 0) |
         (this.hasWill ? HAS_WILL : 0) |
-        (this.isWillPutOff ? WILL_PUT_OFF : 0) |
-        (this.source === 0 ? 0 : IS_TAKEN),
+        (this.isWillDeferred ? WILL_DEFERRED : 0) |
+        (this.source === 0 ? 0 : IS_IMPORTED),
     );
     writer.u53(this.instance).u53(this.attachment);
-    if (this.isAttached) writer.u53(this.store).u53(this.lane).u32(this.claim);
+    if (this.isAttached) writer.u53(this.store).u53(this.storeIncarnation).u32(this.claim);
     writer.u53(this.lastAttachment).u32(this.expirySeconds).u32(this.willDelaySeconds);
     writer.u53(this.detachedAtMs).u53(this.willDueMs).u53(this.nextSeq).u53(this.sentSeq);
     writer.u32(this.queueMessages).u53(this.queueBytes);
@@ -105,5 +115,5 @@ export class Session {
 export const NEVER_EXPIRES = 0xffff_ffff;
 const IS_NEW = 1;
 const HAS_WILL = 2;
-const WILL_PUT_OFF = 4;
-const IS_TAKEN = 8;
+const WILL_DEFERRED = 4;
+const IS_IMPORTED = 8;

@@ -17,30 +17,30 @@ import { Session } from './session.js';
 import { type FilterSink, Subscribers } from './subscribers.js';
 import { TenantState } from './tenant-state.js';
 
-/** Sessions that nobody has and that are kept in memory. */
+/** Detached sessions are evicted from memory after this many sessions have been loaded. */
 const DETACHED_MAX = 50_000;
 const ALL = wholeService(SERVICE.SESSIONS);
 
-/** A will whose session has ended, or that is due: it is being published, and nobody has the client id before it is. */
-export type LeftWill = SessionAddress;
+/** A will that has fired and is being published. Its client id cannot attach until the will has been published. */
+export type FiredWill = SessionAddress;
 
 /**
- * The sessions of all ranges of a store: found, made, and written back once per transaction; and what they hold together.
- * What it says of a range that is not here means nothing, and is read anew when that has come.
+ * Caches the sessions of all ranges of a store, writes changed records once per transaction, and keeps totals. Data
+ * about a range that has no local replica is meaningless, and is reloaded when the replica arrives.
  */
 export class Sessions {
   readonly keys = new InboxKeys();
   readonly tenantStates = new Map<string, TenantState>();
-  /** By {@link nameOf}, then instance. */
-  readonly leftWills = new Map<string, Map<number, LeftWill>>();
-  /** With a connection, by attachment. */
+  /** The wills that are being published, by {@link nameOf} and then by instance. */
+  readonly firedWills = new Map<string, Map<number, FiredWill>>();
+  /** The sessions that have a connection, by attachment number. */
   readonly attached = new Map<number, Session>();
-  /** Whose wills wait for clients that an orderly stop has sent away, by {@link nameOf}. */
-  readonly putOff = new Map<string, Client>();
-  /** Scratch of whoever makes an entry; each use overwrites the one before. */
+  /** The clients whose wills are deferred after an orderly stop, by {@link nameOf}. */
+  readonly deferredWills = new Map<string, Client>();
+  /** A shared scratch buffer for encoding values. Each use overwrites the previous one. */
   readonly value = new ByteWriter(1024);
   readonly reader = new ByteReader();
-  /** How many there are, and what waits for them. */
+  /** The total number of sessions, and the number and size of their queued messages. */
   count = 0;
   messages = 0;
   bytes = 0;
@@ -49,12 +49,12 @@ export class Sessions {
   private readonly stored: StoredClients | undefined;
   private readonly want = new Want();
   private dirty: Session[] = [];
-  /** Taken into memory since that was last trimmed. */
-  private kept = 0;
-  /** Tenants with keys in these are to be read anew. */
-  private doubtful: Boundary[] = [];
+  /** The number of sessions that were loaded since the cache was last trimmed. */
+  private loaded = 0;
+  /** The key spans whose tenants must be reloaded from storage. */
+  private stale: Boundary[] = [];
 
-  /** `stored`: left out in a cluster. */
+  /** `stored` is given only on a node without a cluster. */
   constructor(hashKeys: HashKeys, onFilter: FilterSink, stored?: StoredClients) {
     this.hashKeys = hashKeys;
     this.onFilter = onFilter;
@@ -95,7 +95,7 @@ export class Sessions {
     reader: KvReader,
   ): Session | undefined {
     const record = reader.get(this.keys.session({ tenant, clientId, isByClient }));
-    return record && this.keep(this.sessionOf(tenant, clientId, isByClient, record));
+    return record && this.cache(this.sessionOf(tenant, clientId, isByClient, record));
   }
 
   private sessionOf(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): Session {
@@ -104,21 +104,21 @@ export class Sessions {
     return session;
   }
 
-  private keep(session: Session): Session {
+  private cache(session: Session): Session {
     this.tenantStateOf(session.tenant).byClient.set(session.clientId, session);
-    this.kept++;
+    this.loaded++;
     return session;
   }
 
   create(tenant: string, clientId: string, range: RangeMeta): Session {
     const session = new Session(tenant, clientId);
     session.instance = range.nextNumber();
-    session.isByClient = range.level >= SPLIT_VERSION;
+    session.isByClient = range.version >= SPLIT_VERSION;
     this.countSession(session, 1);
-    return this.keep(session);
+    return this.cache(session);
   }
 
-  /** Removes its record and its subscriptions from memory; the rest of its entries stay. */
+  /** Deletes a session's record and removes its subscriptions from the index. Its other entries stay in storage. */
   remove(session: Session, writer: KvWriter): void {
     const tenantState = this.tenantStateOf(session.tenant);
     this.attached.delete(session.attachment);
@@ -126,7 +126,7 @@ export class Sessions {
     writer.remove(this.keys.session(session));
     tenantState.byClient.delete(session.clientId);
     this.countSession(session, -1);
-    session.isOver = true;
+    session.hasEnded = true;
     if (tenantState.isEmpty) this.tenantStates.delete(session.tenant);
   }
 
@@ -141,11 +141,11 @@ export class Sessions {
     else this.stored?.remove(clientId);
   }
 
-  /** So much more waits for it. */
+  /** Adds to the number and size of a session's queued messages. The amounts may be negative. */
   countQueued(session: Session, messages: number, bytes: number): void {
     session.queueMessages += messages;
     session.queueBytes += bytes;
-    assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'what leaves a queue was counted in');
+    assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'the totals of a queue are never negative');
     this.add(this.tenantStateOf(session.tenant), 0, messages, bytes);
     this.touch(session);
   }
@@ -159,28 +159,29 @@ export class Sessions {
     this.bytes += bytes;
   }
 
-  /** Has the session written at the end of the transaction. */
+  /** Marks a session to be written at the end of the transaction. */
   touch(session: Session): void {
     if (session.isDirty) return;
     session.isDirty = true;
     this.dirty.push(session);
   }
 
-  /** The first of a tenant whose records are in `span`. */
+  /** Returns the first `countMax` sessions of a tenant whose records lie in `span`. */
   someOf(tenant: string, span: Boundary, countMax: number, writer: KvWriter): Session[] {
-    // Replicas differ in where their transactions end.
+    // Write pending records first. Replicas end their transactions at different points, but must all scan the same
+    // entries.
     this.finish(writer);
     const records = this.keys.ofKind(tenant, KIND.SESSION);
     const clients = this.keys.ofKind(tenant, KIND.CLIENTS);
-    const former = overlap(span, records) ? entriesIn(writer, records, countMax) : [];
-    const ids = former.map(([key]) => readUtf8(key, records.start.length));
+    const oldRecords = overlap(span, records) ? entriesIn(writer, records, countMax) : [];
+    const ids = oldRecords.map(([key]) => readUtf8(key, records.start.length));
     if (ids.length < countMax && overlap(span, clients))
       for (const [clientId] of recordsByClient(writer, intersection(span, clients)))
         if (ids.push(clientId) === countMax) break;
     return ids.map(clientId => this.load(tenant, clientId, writer)!);
   }
 
-  // -- What is due ---------------------------------------------------------------------------------------------
+  // -- Deadlines -----------------------------------------------------------------------------------------------
 
   putDue(key: Uint8Array, value: Uint8Array, writer: KvWriter): void {
     writer.put(key, value);
@@ -196,7 +197,7 @@ export class Sessions {
 
   // -- Subscriptions -------------------------------------------------------------------------------------------
 
-  /** All of a session. */
+  /** Reads all subscriptions of a session from storage. */
   subscriptions(session: Session, reader: KvReader): Subscription[] {
     const prefix = this.keys.data(session).u8(DATA.FILTER).copy();
     const out: Subscription[] = [];
@@ -229,75 +230,81 @@ export class Sessions {
     return this.tenantStates.get(tenant)?.subscribers;
   }
 
-  tellPlacement({ tenant, phase }: Placement): void {
+  announcePlacement({ tenant, phase }: Placement): void {
     const wants = phase === PHASE.HERE ? WANTS.STORED : 0;
     this.onFilter(tenant, Object.assign(new Want(), { filter: PLACEMENT_FILTER, wants }));
   }
 
   // -- Wills that are being published --------------------------------------------------------------------------
 
-  addLeftWill(will: LeftWill): void {
+  addFiredWill(will: FiredWill): void {
     const name = nameOf(will.tenant, will.clientId);
-    const wills = this.leftWills.get(name);
+    const wills = this.firedWills.get(name);
     if (wills !== undefined) {
       wills.set(will.instance, will);
       return;
     }
-    this.leftWills.set(name, new Map([[will.instance, will]]));
+    this.firedWills.set(name, new Map([[will.instance, will]]));
     this.stored?.add(will.clientId);
   }
 
-  dropLeftWill({ tenant, clientId, instance }: LeftWill): void {
+  dropFiredWill({ tenant, clientId, instance }: FiredWill): void {
     const name = nameOf(tenant, clientId);
-    const wills = this.leftWills.get(name);
+    const wills = this.firedWills.get(name);
     if (!wills?.delete(instance) || wills.size > 0) return;
-    this.leftWills.delete(name);
+    this.firedWills.delete(name);
     this.stored?.remove(clientId);
   }
 
-  // -- Memory and entries --------------------------------------------------------------------------------------
+  // -- Writing and reloading -----------------------------------------------------------------------------------
 
-  /** Writes what changed. */
+  /** Writes the records of the changed sessions at the end of a transaction. */
   finish(writer: KvWriter): void {
     const { dirty } = this;
     for (const session of dirty) {
       session.isDirty = false;
-      if (session.isOver) continue;
+      if (session.hasEnded) continue;
       session.write(this.value.reset());
       writer.put(this.keys.session(session), this.value.view());
     }
     if (dirty.length > 0) this.dirty = [];
-    if (this.kept > DETACHED_MAX) this.trim();
+    if (this.loaded > DETACHED_MAX) this.trim();
   }
 
-  /** Forgets sessions without a connection; what is not here is read again. */
+  /** Evicts detached sessions from memory. They are read from storage again when needed. */
   private trim(): void {
-    this.kept = 0;
+    this.loaded = 0;
     for (const { byClient } of this.tenantStates.values())
       for (const [clientId, session] of byClient) if (!session.isAttached) byClient.delete(clientId);
   }
 
-  /** Of these keys only the entries count. They are read by the next `refresh`: once, though many ranges open at a start. */
-  distrust(boundary: Boundary): void {
+  /**
+   * Invalidates the cached state for a span of keys. The next `refresh` reloads it, so that start-up reads the entries
+   * only once however many ranges open.
+   */
+  invalidate(boundary: Boundary): void {
     this.dirty = this.dirty.filter(session => !contains(boundary, this.keys.session(session)));
-    // What other threads see can only be noted anew as a whole.
+    // The `StoredClients` filter that other threads read can only be rebuilt as a whole.
     this.stored?.clear();
-    this.doubtful.push(this.stored === undefined ? boundary : ALL);
+    this.stale.push(this.stored === undefined ? boundary : ALL);
   }
 
-  /** Has to come before any use. `writer`: within a transaction, where other ranges may have changed sessions. */
+  /**
+   * Reloads invalidated tenants, and must be called before any other use. Pass `writer` inside a transaction, in which
+   * other ranges may have changed sessions.
+   */
   refresh(reader: KvReader, writer?: KvWriter): void {
-    if (this.doubtful.length === 0) return;
+    if (this.stale.length === 0) return;
     if (writer !== undefined) this.finish(writer);
-    const doubtful = this.doubtful.splice(0);
-    const isDoubtful = (span: Boundary) => doubtful.some(one => overlap(one, span));
-    this.forget(isDoubtful);
+    const stale = this.stale.splice(0);
+    const isStale = (span: Boundary) => stale.some(one => overlap(one, span));
+    this.forget(isStale);
     for (let { start } = ALL; ; ) {
       const [first] = entriesIn(reader, { start, end: ALL.end }, 1);
       if (first === undefined) return;
       const tenant = tenantOf(first[0]);
       const span = this.keys.ofTenant(tenant);
-      if (isDoubtful(span)) {
+      if (isStale(span)) {
         if (first[0][kindAt(first[0])] !== KIND.CLIENTS) this.readByInstance(tenant, reader);
         this.readByClient(tenant, reader);
       }
@@ -305,32 +312,32 @@ export class Sessions {
     }
   }
 
-  private forget(isDoubtful: (span: Boundary) => boolean): void {
-    const { tenantStates, attached, putOff, leftWills } = this;
+  private forget(isStale: (span: Boundary) => boolean): void {
+    const { tenantStates, attached, deferredWills, firedWills } = this;
     for (const tenantState of tenantStates.values()) {
-      if (!isDoubtful(tenantState.span)) continue;
+      if (!isStale(tenantState.span)) continue;
       this.add(tenantState, -tenantState.count, -tenantState.messages, -tenantState.bytes);
       tenantStates.delete(tenantState.tenant);
     }
     for (const [attachment, { tenant }] of attached)
       if (!tenantStates.has(tenant)) attached.delete(attachment);
-    for (const [name, { tenant }] of putOff) if (!tenantStates.has(tenant)) putOff.delete(name);
-    for (const [name, wills] of leftWills)
+    for (const [name, { tenant }] of deferredWills) if (!tenantStates.has(tenant)) deferredWills.delete(name);
+    for (const [name, wills] of firedWills)
       for (const { tenant } of wills.values())
-        if (isDoubtful(this.keys.ofTenant(tenant))) leftWills.delete(name);
+        if (isStale(this.keys.ofTenant(tenant))) firedWills.delete(name);
   }
 
   private readByClient(tenant: string, reader: KvReader): void {
-    // They come before the record, among them those of sessions that have ended.
+    // Subscription entries sort before their session's record, and some may belong to sessions that have ended.
     const filters: { clientId: string; instance: number; subscription: Subscription }[] = [];
     walkClients(reader, this.keys.ofKind(tenant, KIND.CLIENTS), (key, at, value) => {
       const dataAt = at + 1 + NUMBER_BYTES;
       if (key[at] === KIND.SESSION) {
-        const session = this.take(this.sessionOf(tenant, clientOf(key, at), true, value));
+        const session = this.register(this.sessionOf(tenant, clientOf(key, at), true, value));
         for (const { clientId, instance, subscription } of filters.splice(0))
           if (instance === session.instance && clientId === session.clientId)
             this.subscribed(session, subscription);
-      } else if (key[at] !== KIND.DATA) this.takeOther(tenant, key, at, value);
+      } else if (key[at] !== KIND.DATA) this.registerOther(tenant, key, at, value);
       else if (key[dataAt] === DATA.FILTER) {
         const subscription = this.subscriptionOf(key, dataAt + 1, value);
         filters.push({ clientId: clientOf(key, at), instance: readOrdered53(key, at + 1), subscription });
@@ -345,29 +352,29 @@ export class Sessions {
     const found: Session[] = [];
     reader.scan(start, this.keys.ofKind(tenant, KIND.CLIENTS).start, (key, value) => {
       if (key[at] === KIND.SESSION)
-        found.push(this.take(this.sessionOf(tenant, readUtf8(key, at + 1), false, value)));
-      else this.takeOther(tenant, key, at, value);
+        found.push(this.register(this.sessionOf(tenant, readUtf8(key, at + 1), false, value)));
+      else this.registerOther(tenant, key, at, value);
       return true;
     });
     for (const session of found)
       for (const subscription of this.subscriptions(session, reader)) this.subscribed(session, subscription);
   }
 
-  private take(session: Session): Session {
+  private register(session: Session): Session {
     this.countSession(session, 1);
-    if (session.isAttached) this.attached.set(session.attachment, this.keep(session));
-    if (session.isWillPutOff) this.putOff.set(nameOf(session.tenant, session.clientId), session);
+    if (session.isAttached) this.attached.set(session.attachment, this.cache(session));
+    if (session.isWillDeferred) this.deferredWills.set(nameOf(session.tenant, session.clientId), session);
     return session;
   }
 
-  /** `at`: where the kind is. */
-  private takeOther(tenant: string, key: Uint8Array, at: number, value: Uint8Array): void {
+  /** Loads a deadline or fired-will entry. `at` is the offset of the entry's kind in its key. */
+  private registerOther(tenant: string, key: Uint8Array, at: number, value: Uint8Array): void {
     const kind = key[at];
     if (kind === KIND.EXPIRY || kind === KIND.WILL_DUE || kind === KIND.GARBAGE)
       this.tenantStateOf(tenant).addDue(key);
-    if (kind !== KIND.LEFT_WILL) return;
+    if (kind !== KIND.FIRED_WILL) return;
     const clientId = this.reader.over(value).text();
-    this.addLeftWill({
+    this.addFiredWill({
       tenant,
       clientId,
       instance: readOrdered53(key, at + 1),
@@ -376,7 +383,7 @@ export class Sessions {
   }
 }
 
-/** U+0000 is in no tenant and no client id. */
+/** Joins a tenant and a client id into a map key. Neither of them can contain U+0000. */
 export function nameOf(tenant: string, clientId: string): string {
   return `${tenant}\0${clientId}`;
 }

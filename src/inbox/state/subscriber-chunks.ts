@@ -1,4 +1,4 @@
-/** Clients from `from` to before `to`, by the code units of their ids; '' for no end. */
+/** The client ids in [from, to), compared by UTF-16 code units. An empty string leaves that end open. */
 export interface Chunk {
   readonly from: string;
   readonly to: string;
@@ -7,15 +7,16 @@ export interface Chunk {
 export const EVERYBODY: Chunk = { from: '', to: '' };
 
 /**
- * The subscriptions that a topic leads to, in sections by client id. A message for very many takes an entry for each share of
- * them (service/chunked-fanout.ts), and to go through all for each share would take as long as storing it.
+ * Caches the subscriptions that match a topic, bucketed by client id. A message for very many sessions takes one log
+ * entry per chunk (inbox/service/chunked-fanout.ts), and matching all subscriptions again for each chunk would take as
+ * long as storing the message.
  */
 export class SubscriberChunks {
   private readonly bounds: readonly string[];
   private readonly sections: string[][];
   private readonly clientOf: (subscription: string) => string;
 
-  /** `bounds`: rising client ids. Any will do. */
+  /** `bounds` are ascending client ids that separate the buckets. They affect only speed. */
   constructor(bounds: readonly string[], clientOf: (subscription: string) => string) {
     this.bounds = bounds;
     this.clientOf = clientOf;
@@ -40,7 +41,7 @@ export class SubscriberChunks {
     this.sectionOf(subscription).push(subscription);
   }
 
-  /** One that was added. */
+  /** Removes a subscription, which must have been added before. */
   remove(subscription: string): void {
     const section = this.sectionOf(subscription);
     section.splice(section.indexOf(subscription), 1);

@@ -13,17 +13,17 @@ import {
 import { TopicTrie } from '../../topic/trie.js';
 import { type Chunk, SubscriberChunks } from './subscriber-chunks.js';
 
-/** Who of a shared group has a persistent session. */
+/** The members of a shared group that have persistent sessions. */
 interface Group {
   readonly filter: string;
   readonly group: string;
   readonly ordered: boolean;
-  /** What they wrote, by client id. */
+  /** The encoded subscription of each member, by client id. */
   readonly members: Map<string, string>;
 }
 
-/** What a session gets of one message. */
-export class Wanted {
+/** The QoS, RETAIN flag and subscription identifiers with which one session receives a message. */
+export class MatchedSession {
   readonly clientId: string;
   qos = 0;
   retain = false;
@@ -33,7 +33,7 @@ export class Wanted {
     this.clientId = clientId;
   }
 
-  /** One more of its subscriptions matches. */
+  /** Merges in the options of another matching subscription of the same session. */
   add(options: number, id: number, isRetained: boolean, qos: number): void {
     const effective = Math.min(qos, options & OPTION.QOS);
     if (effective > this.qos) this.qos = effective;
@@ -42,24 +42,26 @@ export class Wanted {
   }
 }
 
-/** Their count is a byte where they are kept. */
+/** A queued message stores the count of its subscription identifiers in one byte. */
 const IDS_MAX = 255;
 
 /**
- * What the stored sessions of a tenant subscribe to, in memory: made from the entries, the same in every replica.
+ * An in-memory index of the subscriptions of a tenant's stored sessions. It is built from the stored entries, and is
+ * the same in every replica.
  *
- * A subscription is a text, `options id U+0000 client id`: among a million the cheapest form, and a set compares it.
+ * A subscription is encoded as the string `options id U+0000 client id`. A string is the cheapest form for a million
+ * subscriptions, and a set compares strings by value.
  */
 export class Subscribers {
   private readonly tenant: string;
   private readonly trie: TopicTrie<string>;
   private readonly groups = new Map<string, Group>();
-  /** By topic, from the first share of a message to its last. */
-  private audiences: Map<string, SubscriberChunks> | undefined;
+  /** The cached matches of each topic whose message is between its first and its last chunk. */
+  private matchCache: Map<string, SubscriberChunks> | undefined;
   private readonly changed: FilterSink;
   private readonly want: Want;
 
-  /** `changed` hears of the first and the last subscription to a filter. */
+  /** `changed` is called when a filter gains its first subscription or loses its last. */
   constructor(tenant: string, keys: HashKeys, want: Want, changed: FilterSink) {
     this.tenant = tenant;
     this.trie = new TopicTrie(keys);
@@ -78,11 +80,11 @@ export class Subscribers {
     if (parsed.kind === 'shared') return this.join(parsed, clientId, text);
     const { sizeFilters } = this.trie;
     if (this.trie.add(parsed.filter, text))
-      for (const audience of this.audiencesOf(parsed.filter)) audience.add(text);
-    if (this.trie.sizeFilters > sizeFilters) this.tell(parsed.filter, WANTS.STORED);
+      for (const cached of this.cachedMatchesOf(parsed.filter)) cached.add(text);
+    if (this.trie.sizeFilters > sizeFilters) this.announce(parsed.filter, WANTS.STORED);
   }
 
-  /** `subscription` as it was added. */
+  /** Removes a subscription. Its options and identifier must equal those with which it was added. */
   remove(clientId: string, subscription: Subscription): void {
     const parsed = parseFilter(subscription.filter, PROTOCOL_TOPIC_LIMITS);
     if (parsed.kind === 'invalid') return;
@@ -90,13 +92,13 @@ export class Subscribers {
     const { sizeFilters } = this.trie;
     const text = textOf(clientId, subscription);
     if (this.trie.remove(parsed.filter, text))
-      for (const audience of this.audiencesOf(parsed.filter)) audience.remove(text);
-    if (this.trie.sizeFilters < sizeFilters) this.tell(parsed.filter, 0);
+      for (const cached of this.cachedMatchesOf(parsed.filter)) cached.remove(text);
+    if (this.trie.sizeFilters < sizeFilters) this.announce(parsed.filter, 0);
   }
 
-  private audiencesOf(filter: string): readonly SubscriberChunks[] {
-    if (this.audiences === undefined) return NOBODY;
-    return [...this.audiences].filter(([topic]) => matches(filter, topic)).map(([, audience]) => audience);
+  private cachedMatchesOf(filter: string): readonly SubscriberChunks[] {
+    if (this.matchCache === undefined) return NONE;
+    return [...this.matchCache].filter(([topic]) => matches(filter, topic)).map(([, cached]) => cached);
   }
 
   private join(shared: Shared, clientId: string, text: string): void {
@@ -104,7 +106,7 @@ export class Subscribers {
     let group = this.groups.get(key);
     if (group === undefined) {
       this.groups.set(key, (group = { ...shared, members: new Map() }));
-      this.tell(shared.filter, WANTS.STORED, shared);
+      this.announce(shared.filter, WANTS.STORED, shared);
     }
     group.members.set(clientId, text);
   }
@@ -114,10 +116,10 @@ export class Subscribers {
     const group = this.groups.get(key);
     if (group === undefined || !group.members.delete(clientId) || group.members.size > 0) return;
     this.groups.delete(key);
-    this.tell(shared.filter, 0, shared);
+    this.announce(shared.filter, 0, shared);
   }
 
-  private tell(filter: string, wants: number, shared?: Shared): void {
+  private announce(filter: string, wants: number, shared?: Shared): void {
     const { want } = this;
     want.filter = filter;
     want.wants = wants;
@@ -126,70 +128,77 @@ export class Subscribers {
     this.changed(this.tenant, want);
   }
 
-  /** Says all filters as if they were new. */
-  tellAll(): void {
-    for (const [filter] of this.trie.entries()) this.tell(filter, WANTS.STORED);
+  /** Reports every filter to the filter sink, as if each were new. */
+  announceAll(): void {
+    for (const [filter] of this.trie.entries()) this.announce(filter, WANTS.STORED);
     for (const { filter, group, ordered } of this.groups.values())
-      this.tell(filter, WANTS.STORED, { kind: 'shared', filter, group, ordered });
+      this.announce(filter, WANTS.STORED, { kind: 'shared', filter, group, ordered });
   }
 
-  /** False where nearly each filter is one client's: no topic leads to as many as `count` then, but by chance. */
+  /**
+   * Estimates cheaply whether a topic could match `count` subscriptions. If nearly every filter has a single
+   * subscriber, that happens only by chance, and the result is false.
+   */
   mayReach(count: number): boolean {
     return this.trie.sizeValues - this.trie.sizeFilters >= count;
   }
 
-  /** Client ids that divide those whom the topic leads to into shares of about `count`; none if they are hardly more. */
-  divide(topic: string, count: number): readonly string[] {
+  /** Returns client ids that cut a topic's subscribers into chunks of about `count`, or none below twice that many. */
+  chunkBounds(topic: string, count: number): readonly string[] {
     const matched: string[] = [];
     this.trie.match(topic, matched);
     return boundsOf(matched, count);
   }
 
-  /** Each session once that wants the message, of those that ordinary subscriptions lead to. */
-  match(insert: InsertReader, share: Chunk, isMeant?: (clientId: string) => boolean): readonly Wanted[] {
+  /** Returns each session in `chunk` whose ordinary subscriptions match the message, once per session. */
+  match(
+    insert: InsertReader,
+    chunk: Chunk,
+    isMeant?: (clientId: string) => boolean,
+  ): readonly MatchedSession[] {
     const { qos, retain: isRetained, topicStart, topicEnd } = insert.message;
     let matched: string[] = [];
-    if (share.from === '' && share.to === '')
+    if (chunk.from === '' && chunk.to === '')
       this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched);
-    else matched = this.matchShare(insert.topic, share);
+    else matched = this.matchChunk(insert.topic, chunk);
     if (isMeant !== undefined) matched = matched.filter(text => isMeant(clientOf(text)));
-    if (matched.length === 0) return NOBODY;
+    if (matched.length === 0) return NONE;
     if (matched.length === 1) {
-      const wanted = wantedOf(matched[0]!, qos, isRetained, insert);
-      return wanted === undefined ? NOBODY : [wanted];
+      const session = matchedSessionOf(matched[0]!, qos, isRetained, insert);
+      return session === undefined ? NONE : [session];
     }
-    const byClient = new Map<string, Wanted>();
+    const byClient = new Map<string, MatchedSession>();
     for (const text of matched) {
-      const wanted = wantedOf(text, qos, isRetained, insert, byClient);
-      if (wanted !== undefined) byClient.set(wanted.clientId, wanted);
+      const session = matchedSessionOf(text, qos, isRetained, insert, byClient);
+      if (session !== undefined) byClient.set(session.clientId, session);
     }
-    return [...byClient.values()].filter(wanted => wanted.qos > 0);
+    return [...byClient.values()].filter(session => session.qos > 0);
   }
 
-  private matchShare(topic: string, share: Chunk): string[] {
-    const audiences = (this.audiences ??= new Map());
-    const audience = audiences.get(topic) ?? this.gather(topic);
-    // The rest of some may never come.
-    if (audiences.size > AUDIENCES_MAX) audiences.clear();
-    if (share.to !== '') audiences.set(topic, audience);
-    else audiences.delete(topic);
-    if (audiences.size === 0) this.audiences = undefined;
-    return audience.within(share);
+  private matchChunk(topic: string, chunk: Chunk): string[] {
+    const matchCache = (this.matchCache ??= new Map());
+    const cached = matchCache.get(topic) ?? this.gather(topic);
+    // The last chunks of some messages may never arrive, so bound the cache.
+    if (matchCache.size > CACHED_TOPICS_MAX) matchCache.clear();
+    if (chunk.to !== '') matchCache.set(topic, cached);
+    else matchCache.delete(topic);
+    if (matchCache.size === 0) this.matchCache = undefined;
+    return cached.within(chunk);
   }
 
   private gather(topic: string): SubscriberChunks {
     const matched: string[] = [];
     this.trie.match(topic, matched);
-    const audience = new SubscriberChunks(boundsOf(matched, SECTION_SUBSCRIPTIONS), clientOf);
-    for (const text of matched) audience.add(text);
-    return audience;
+    const cached = new SubscriberChunks(boundsOf(matched, SECTION_SUBSCRIPTIONS), clientOf);
+    for (const text of matched) cached.add(text);
+    return cached;
   }
 
-  /** One member of a group; of all that have equal chances the one that `source` draws. */
-  pick(key: string, source: number, qos: number, isRetained: boolean): Wanted | undefined {
+  /** Chooses a member of a shared group. All members have equal chances, and `source` seeds the choice. */
+  pick(key: string, source: number, qos: number, isRetained: boolean): MatchedSession | undefined {
     const members = this.groups.get(key)?.members;
     if (members === undefined) return undefined;
-    // By whole numbers alone, and of equal draws by name: the same in every replica.
+    // Integer hashes, with ties broken by client id, make every replica choose the same member.
     let best: string | undefined;
     let bestDraw = -1;
     for (const clientId of members.keys()) {
@@ -198,40 +207,43 @@ export class Subscribers {
       best = clientId;
       bestDraw = draw;
     }
-    return best === undefined ? undefined : wantedOf(members.get(best)!, qos, isRetained);
+    return best === undefined ? undefined : matchedSessionOf(members.get(best)!, qos, isRetained);
   }
 }
 
-/** Topics whose messages go in shares at the same time: each node has one under way. */
-const AUDIENCES_MAX = 16;
+/** The most topics whose matches are cached at once. Each node has at most one chunked message in progress. */
+const CACHED_TOPICS_MAX = 16;
 const SECTION_SUBSCRIPTIONS = 1000;
-const SAMPLES_A_SHARE = 32;
-/** Without it a bound parts ids by their code units just as it parts their keys by bytes, which a DeliveredSet goes by. */
+const SAMPLES_PER_CHUNK = 32;
+/**
+ * Matches the tail of a client id from its first code unit above U+D7FF. A chunk bound without this tail separates
+ * client ids by code units exactly as it separates their keys by bytes, on which a DeliveredSet relies.
+ */
 const HIGH_REST = /[\ud800-\uffff].*/s;
 
 function boundsOf(texts: readonly string[], count: number): readonly string[] {
   if (texts.length < 2 * count) return [];
-  // By a sample: to sort them all takes longer than a share.
-  const step = Math.ceil(count / SAMPLES_A_SHARE);
+  // Sort only a sample, because sorting all client ids would take longer than applying a chunk.
+  const step = Math.ceil(count / SAMPLES_PER_CHUNK);
   const sample: string[] = [];
   for (let i = 0; i < texts.length; i += step) sample.push(clientOf(texts[i]!).replace(HIGH_REST, ''));
   sample.sort();
   const bounds: string[] = [];
-  const share = Math.ceil(count / step);
-  // The first is small: with it each replica gathers the audience.
-  for (let i = 1; i < sample.length; i += share)
+  const chunk = Math.ceil(count / step);
+  // The first chunk is small, because each replica also builds its cache of matches while applying it.
+  for (let i = 1; i < sample.length; i += chunk)
     if (sample[i] !== (bounds.at(-1) ?? '')) bounds.push(sample[i]!);
   return bounds;
 }
 
-/** What the stored sessions want of a filter is now this; valid during the call. */
+/** Receives a change in the stored sessions' interest in a filter. `want` is valid only during the call. */
 export type FilterSink = (tenant: string, want: Want) => void;
 
 type Shared = Extract<ParsedFilter, { kind: 'shared' }>;
 
-const NOBODY: readonly never[] = [];
+const NONE: readonly never[] = [];
 
-/** Options have four bits; the letters behind `@` stand for them. */
+/** The four option bits of a subscription are encoded as one character, counted from `@`. */
 const OPTIONS_AT = 0x40;
 
 function textOf(clientId: string, { options, subscriptionId }: Subscription): string {
@@ -243,19 +255,19 @@ function clientOf(text: string): string {
   return text.slice(text.indexOf('\0') + 1);
 }
 
-function wantedOf(
+function matchedSessionOf(
   text: string,
   qos: number,
   isRetained: boolean,
   from?: Pick<InsertReader, 'publisher'>,
-  known?: ReadonlyMap<string, Wanted>,
-): Wanted | undefined {
+  known?: ReadonlyMap<string, MatchedSession>,
+): MatchedSession | undefined {
   const options = text.charCodeAt(0) & 15;
   const end = text.indexOf('\0');
   const clientId = text.slice(end + 1);
   if ((options & OPTION.NO_LOCAL) !== 0 && clientId === from?.publisher) return undefined; // [MQTT-3.8.3-3]
   if (known === undefined && Math.min(qos, options & OPTION.QOS) === 0) return undefined;
-  const wanted = known?.get(clientId) ?? new Wanted(clientId);
-  wanted.add(options, end === 1 ? 0 : Number.parseInt(text.slice(1, end), 36), isRetained, qos);
-  return wanted;
+  const session = known?.get(clientId) ?? new MatchedSession(clientId);
+  session.add(options, end === 1 ? 0 : Number.parseInt(text.slice(1, end), 36), isRetained, qos);
+  return session;
 }

@@ -5,20 +5,20 @@ import { DUE_BYTES } from './keys.js';
 import type { Session } from './session.js';
 import type { Subscribers } from './subscribers.js';
 
-/** What a store has in memory of one tenant, in whichever ranges that lies. */
+/** A store's in-memory state for one tenant, shared by all ranges that hold a part of the tenant. */
 export class TenantState {
   readonly tenant: string;
-  /** All its keys. */
+  /** The span that contains all keys of the tenant. */
   readonly span: Boundary;
-  /** Sessions that have a connection, or were read lately. */
+  /** The sessions that are attached or were read recently, by client id. */
   readonly byClient = new Map<string, Session>();
-  /** By kind of entry. */
+  /** The tenant's deadlines, by kind of entry: EXPIRY, WILL_DUE or GARBAGE. */
   readonly deadlines = new Map<number, Deadlines>();
   subscribers: Subscribers | undefined;
-  /** Sessions, and those of them that do not lie by client. */
+  /** The number of the tenant's sessions, and of those that are still keyed by instance. */
   count = 0;
   byInstance = 0;
-  /** What waits for them. */
+  /** The number and total size of the tenant's queued messages. */
   messages = 0;
   bytes = 0;
 
@@ -45,28 +45,29 @@ export class TenantState {
   }
 }
 
-/** A record with a subscription, about. */
+/** The approximate size of a session record with one subscription. */
 const SESSION_BYTES = 200;
 const SAMPLES = 64;
-/** On the lesser side of a division. */
+/** The smaller side of a split must hold at least this many samples. */
 const SAMPLES_MIN = SAMPLES / 8;
 
 /**
- * What a range holds; of a tenant that lies in several each is taken to have as much. The key is between two tenants: a
- * division within one makes each of its messages a command for both halves, so that is left to an operator.
+ * Estimates a range's size and proposes a split key. A tenant that spans several ranges is assumed to be spread evenly.
+ * The split key always lies between two tenants: a split within a tenant turns each of its messages into a command for
+ * both halves, so only an operator may ask for one.
  */
-export function weigh(
+export function estimateHints(
   all: Iterable<TenantState>,
   boundary: Boundary,
   rangesIn: (span: Boundary) => number,
 ): RangeHints {
-  const own = [...all].filter(({ span }) => overlap(span, boundary));
+  const tenants = [...all].filter(({ span }) => overlap(span, boundary));
   const bytesOf = ({ bytes, count, span }: TenantState) =>
     Math.round((bytes + count * SESSION_BYTES) / (covers(boundary, span) ? 1 : rangesIn(span)));
-  const bytes = own.reduce((sum, one) => sum + bytesOf(one), 0);
+  const bytes = tenants.reduce((sum, one) => sum + bytesOf(one), 0);
   const sample: Uint8Array[] = [];
   let below = 0;
-  for (const one of own)
+  for (const one of tenants)
     for (below += bytesOf(one); sample.length * bytes < below * SAMPLES; ) sample.push(one.span.start);
   sample.sort(compareKeys);
   for (let lesser = SAMPLES / 2; lesser >= SAMPLES_MIN; lesser--)

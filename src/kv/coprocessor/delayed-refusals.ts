@@ -4,13 +4,11 @@ interface Refusal {
   readonly dueMs: number;
 }
 
-/** How long a tenant may be on its way before those who wait for it are told that nothing can be kept for it. */
-export const MOVING_MS_MAX = 10_000;
-/** Beyond so many, requests are refused at once. */
+/** Requests are refused at once while this many refusals are pending. */
 const REFUSALS_MAX = 100_000;
 
-/** Requests that are refused, but not at once: whoever waits may soon have a better place to ask (placements.ts). */
-export class Withheld {
+/** Delays refusals, because the caller may soon learn which store group now serves the tenant (placements.ts). */
+export class DelayedRefusals {
   private readonly refuse: (peer: number, callId: number) => void;
   private refusals: Refusal[] = [];
 
@@ -29,7 +27,7 @@ export class Withheld {
     for (const { peer, callId, dueMs } of refusals) if (dueMs <= nowMs) this.refuse(peer, callId);
   }
 
-  /** Nobody waits there any more. */
+  /** Drops the pending refusals for a peer that is gone. */
   forget(peer: number): void {
     this.refusals = this.refusals.filter(one => one.peer !== peer);
   }

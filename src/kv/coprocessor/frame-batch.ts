@@ -2,10 +2,13 @@ import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
 
-/** Hands a frame to another thread. The bytes may be reused as soon as it returns. False: there is no such thread now. */
+/**
+ * Sends a frame to another thread, and returns false if that thread does not exist. The caller may reuse the bytes at
+ * once.
+ */
 export type FrameSender = (peer: number, bytes: Uint8Array, start: number, end: number) => boolean;
 
-/** Frames of one turn, held back until what they report is durable. */
+/** Holds back the frames of one turn until the changes that they report are durable. */
 export class FrameBatch {
   private readonly writer = new ByteWriter(16 * 1024);
   private peers: number[] = [];
@@ -34,13 +37,13 @@ export class FrameBatch {
     this.ends.push(this.writer.length);
   }
 
-  /** A reply with the bytes of `body` behind the header. */
+  /** Adds a reply frame with the given body. */
   reply(peer: number, callId: number, body: Uint8Array, start = 0, end = body.length): void {
     this.begin(peer, OP.REPLY, callId).raw(body, start, end);
     this.end();
   }
 
-  /** Opens the last frame again to append to it; gives its writer. */
+  /** Reopens the last frame and returns its writer, so that the caller can append to it. */
   reopen(): ByteWriter {
     assert(!this.open && this.ends.length > 0, 'there is a last frame');
     this.open = true;
@@ -48,7 +51,7 @@ export class FrameBatch {
     return this.writer;
   }
 
-  /** Sends all frames in their order, and is empty again. */
+  /** Sends all frames in order and empties the batch. */
   sendAll(send: FrameSender): void {
     const { bytes } = this.writer;
     let start = 0;

@@ -3,15 +3,15 @@ import { crc32c } from '../engine/crc32c.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { localKey, prefixEnd } from '../keys.js';
 
-const KIND_ADOPTED = 0x61;
+const KIND_IMPORT_STEP = 0x61;
 
 /**
- * How far a range has taken over what nodes had stored for themselves. Such a store says what it has in steps, numbered from
- * 1, and begins again after a crash: what is done is not done twice, since much may have happened to it, and a step whose
- * predecessor is missing waits until it is said again. Each range of the service counts all steps, whoever
- * has their records.
+ * Records how far a range has imported the data of each source, such as a backup or a node's old store. A source sends
+ * its data in steps numbered from 1, and starts over after a crash. A step is never applied twice, because the data may
+ * have changed since. A step whose predecessor is missing is ignored until it is sent again. Every range of the service
+ * counts all steps, including those whose records belong to other ranges.
  *
- * Entries: `L service range 0x61 store` → u53, the last step.
+ * Entries: `L service range 0x61 store` → u53, the last applied step.
  */
 export class ImportProgress {
   private readonly service: number;
@@ -25,8 +25,8 @@ export class ImportProgress {
     this.rangeId = rangeId;
   }
 
-  /** Whether the step that `input` names is to be done now. It stands behind that then. */
-  begins(input: ByteReader, reader: KvReader): boolean {
+  /** Reads a step header from `input`. If the step is the next one of its source, records it and returns true. */
+  acceptStep(input: ByteReader, reader: KvReader): boolean {
     const store = input.u53();
     const step = input.u53();
     if (step !== this.stepsOf(store, reader) + 1) return false;
@@ -42,9 +42,9 @@ export class ImportProgress {
     return value === undefined ? 0 : this.reader.over(value).u53();
   }
 
-  /** Equal in ranges that have come equally far. */
+  /** Returns a checksum that is equal in ranges whose imports have made the same progress. */
   digest(reader: KvReader): number {
-    const prefix = localKey(new ByteWriter(32), this.service, this.rangeId, KIND_ADOPTED).view();
+    const prefix = localKey(new ByteWriter(32), this.service, this.rangeId, KIND_IMPORT_STEP).view();
     let digest = 0;
     reader.scan(prefix, prefixEnd(prefix), (key, value) => {
       digest = crc32c(value, 0, value.length, crc32c(key, prefix.length, key.length, digest));
@@ -54,10 +54,10 @@ export class ImportProgress {
   }
 
   private key(store: number): Uint8Array {
-    return localKey(new ByteWriter(32), this.service, this.rangeId, KIND_ADOPTED).u53(store).view();
+    return localKey(new ByteWriter(32), this.service, this.rangeId, KIND_IMPORT_STEP).u53(store).view();
   }
 
-  /** The transaction ends. */
+  /** Writes the changed step counters at the end of a transaction. */
   finish(writer: KvWriter): void {
     if (this.dirty.size === 0) return;
     for (const store of this.dirty)
@@ -65,14 +65,14 @@ export class ImportProgress {
     this.dirty.clear();
   }
 
-  /** Only what is stored counts. */
+  /** Discards the cached step counters, so that they are read from storage again. */
   reset(): void {
     this.steps.clear();
     this.dirty.clear();
   }
 }
 
-/** The store of the step that `input` stands at, and stays at. */
+/** Returns the source id of the step header at the reader's position, without advancing the reader. */
 export function peekSource(input: ByteReader): number {
   const at = input.position;
   const source = input.u53();
@@ -80,19 +80,24 @@ export function peekSource(input: ByteReader): number {
   return source;
 }
 
-/** What a step begins with. */
+/** Writes the header of an import step. */
 export function writeStep(writer: ByteWriter, store: number, step: number): ByteWriter {
   return writer.u53(store).u53(step);
 }
 
-/** Of a command that is a step: its kind, and what {@link writeStep} writes. */
+/**
+ * The offset at which the step header ends in an import command: the command byte, then the fields of
+ * {@link writeStep}.
+ */
 export const STEP_END = 1 + 8 + 8;
 
-/** Steps of a store that all ranges have done; 0 without ranges. */
+/** Returns the number of a source's steps that all ranges have applied, or 0 if there are no ranges. */
 export function stepsInAll(
-  ranges: readonly { readonly adopted: ImportProgress }[],
+  ranges: readonly { readonly importProgress: ImportProgress }[],
   store: number,
   reader: KvReader,
 ): number {
-  return ranges.length === 0 ? 0 : Math.min(...ranges.map(({ adopted }) => adopted.stepsOf(store, reader)));
+  return ranges.length === 0
+    ? 0
+    : Math.min(...ranges.map(({ importProgress }) => importProgress.stepsOf(store, reader)));
 }

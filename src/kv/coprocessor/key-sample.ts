@@ -3,76 +3,83 @@ import type { KvReader } from '../engine/engine.js';
 import { copyOf, latin1 } from '../keys.js';
 import { type Boundary, NO_HINTS, type RangeHints } from '../kv.js';
 
-/** How many bytes of a key (one character each) its group begins with: a range may be divided where a group begins. */
+/**
+ * Returns the length of the prefix that names a key's group. A range may be split only where a group begins. The key
+ * has one character per byte.
+ */
 export type Grouping = (key: string) => number;
 
-/** Each key by itself. */
+/** Makes each key a group of its own. */
 export const BY_KEY: Grouping = key => key.length;
-/** All that a tenant has: service, tenant and terminator. */
+/** Groups keys by tenant. The prefix consists of the service, the tenant and its terminator. */
 export const BY_TENANT: Grouping = key => key.indexOf('\0') + 1;
 
-/** Which entries are sampled, by what is read of them. Must say of each what {@link KeySample.put} was told of it. */
-export interface Reading {
-  /** Bytes that the entry stands for, its own or more; -1 if it is not sampled. */
+/**
+ * Decides which stored entries are sampled. It must give the same size for an entry that {@link KeySample.put} was
+ * given.
+ */
+export interface EntrySizer {
+  /** Returns the bytes that the entry accounts for, which may exceed its own size, or -1 if it is not sampled. */
   sizeOf(key: Uint8Array, value: Uint8Array): number;
-  /** A key above, from which on the next one can be that is; asked of one that is not. */
+  /** Given a key that is not sampled, returns a later key at which the scan may resume. */
   next?(key: Uint8Array): Uint8Array;
 }
 
-const EVERY_ENTRY: Reading = { sizeOf: (key, value) => key.length + value.length };
+const EVERY_ENTRY: EntrySizer = { sizeOf: (key, value) => key.length + value.length };
 
 const SAMPLE_KEYS_MAX = 256;
-/** With fewer, though there are more in the range, the sample is made anew with twice as many. */
+/** If a partial sample shrinks below this many keys, it is rebuilt at twice the sampling rate. */
 const SAMPLE_KEYS_MIN = 64;
-/** Longer keys are left out. */
+/** Keys longer than this are never sampled. */
 const SAMPLED_KEY_BYTES_MAX = 1024;
-/** One call walks so far after a reset. */
+/** After a reset, each call of `hints` scans at most this many entries and bytes. */
 const WALK_ENTRIES = 512;
 const WALK_BYTES = 256 * 1024;
-/** What a seek costs, in entries. */
+/** The cost of a seek, expressed in scanned entries. */
 const SEEK_ENTRIES = 8;
-/** A division in which one side has a smaller share than this is none. */
-const SHARE_MIN = 1 / 8;
-/** With this share on both sides a coarser grouping is good enough. */
-const SHARE_GOOD = 1 / 4;
+/** A split is rejected if its smaller side has less than this fraction of the bytes. */
+const FRACTION_MIN = 1 / 8;
+/** A coarse grouping is accepted if both sides of its split have at least this fraction of the bytes. */
+const FRACTION_GOOD = 1 / 4;
 const ALL_HASHES = 2 ** 32;
 
 /**
- * A sample of a range's keys, from which its bytes are estimated and a key is found that divides them in halves,
- * without ever looking at all of it at once. It is of those keys whose hash is below a limit, which is halved whenever
- * there are too many, and doubled when few are left: so each key is in it with the same chance, however often it is
- * written, and leaves it when it is removed. What is written goes by here; what lies there from before is walked over by
- * and by, a share at each call of {@link hints}.
+ * Samples a range's keys in order to estimate the range's size and to find a key that splits it in half, without ever
+ * scanning the whole range at once. The sample holds the keys whose hash is below a limit. The limit is halved when the
+ * sample grows too large and doubled when few keys are left. Each key therefore has the same chance of being sampled,
+ * however often it is written, and leaves the sample when it is removed. The coprocessor reports new writes. Existing
+ * entries are scanned gradually, a few at each call of {@link hints}.
  *
- * Accuracy: below 256 keys it is exact. Beyond, it is off by 6 to 12 % of the bytes (a standard error), and the key found
- * is 3 to 6 % of the keys away from the middle, if values are of about the same size; a few that hold most of the bytes
- * are likely to be missed. Until all has been walked over there is no key, and the bytes are what was seen so far: a
- * million entries take half an hour at a call a second, of which each is a millisecond of the store's thread.
+ * Accuracy: below 256 keys the result is exact. Above that, the size has a standard error of 6 to 12 %, and the split
+ * key lies 3 to 6 % of the keys from the middle, provided that values are of similar size. A few values that hold most
+ * of the bytes are likely to be missed. Until the scan is complete there is no split key, and the size covers only the
+ * entries seen so far. A million entries take half an hour at one call a second, and each call takes a millisecond of
+ * the store thread.
  *
- * Cost: a hash of the key for each write, 50 ns for 40 bytes, or nothing but a comparison where whoever writes keeps that,
- * for all but the few keys that are in it. Not replicated; replicas need not agree.
+ * Cost: each write hashes its key, which takes 50 ns for 40 bytes. If the writer caches the hash, all but the few
+ * sampled keys cost one comparison. The sample is not replicated, and replicas need not agree.
  */
 export class KeySample {
   private readonly groupings: readonly Grouping[];
-  private readonly reading: Reading;
-  /** Bytes by key, as Latin-1, which orders as bytes do. */
+  private readonly sizer: EntrySizer;
+  /** The size of each sampled entry. Keys are Latin-1 strings, which sort like their bytes. */
   private readonly sizes = new Map<string, number>();
   private bytes = 0;
   private limit = ALL_HASHES;
   private boundary: Boundary = { start: NO_HINTS.splitKey, end: NO_HINTS.splitKey };
-  /** Where the walk goes on; undefined when all was walked over. */
+  /** The key at which the background scan resumes, or undefined once the scan is complete. */
   private cursor: Uint8Array | undefined;
   private isChanged = false;
   private last: RangeHints = NO_HINTS;
 
-  /** `groupings`: coarse ones first, of which the first that is good is taken. */
-  constructor(groupings: readonly Grouping[], reading: Reading = EVERY_ENTRY) {
-    assert(groupings.length > 0, 'a range is divided where a group of keys begins');
+  /** `groupings` are ordered from coarse to fine. The first one that gives a good split is used. */
+  constructor(groupings: readonly Grouping[], sizer: EntrySizer = EVERY_ENTRY) {
+    assert(groupings.length > 0, 'a key sample needs at least one grouping');
     this.groupings = groupings;
-    this.reading = reading;
+    this.sizer = sizer;
   }
 
-  /** Begins anew. `isFilled`: whoever has the range will put all that lies there, so there is nothing to walk over. */
+  /** Empties the sample. Pass `isFilled` if the caller will `put` every existing entry, so that no scan is needed. */
   reset(boundary: Boundary, isFilled = false): void {
     this.sizes.clear();
     this.bytes = 0;
@@ -82,19 +89,19 @@ export class KeySample {
     this.isChanged = true;
   }
 
-  /** Whether a key with this {@link hashOf} is one of those in the sample: of others it need not be told. */
+  /** Returns true if a key with this {@link hashOf} belongs in the sample. Other keys need not be reported. */
   takes(hash: number): boolean {
     return hash < this.limit;
   }
 
-  /** The entry is there and stands for `bytes`, its own or more. */
+  /** Records that an entry exists and accounts for `bytes`, which may exceed its own size. */
   put(key: Uint8Array, bytes: number): void {
     if (!this.takes(hashOf(key)) || key.length > SAMPLED_KEY_BYTES_MAX) return;
     const name = latin1(key);
-    const former = this.sizes.get(name) ?? 0;
-    if (former === bytes) return;
+    const previous = this.sizes.get(name) ?? 0;
+    if (previous === bytes) return;
     this.sizes.set(name, bytes);
-    this.bytes += bytes - former;
+    this.bytes += bytes - previous;
     this.isChanged = true;
     if (this.sizes.size > SAMPLE_KEYS_MAX) this.thin();
   }
@@ -117,7 +124,7 @@ export class KeySample {
     }
   }
 
-  /** As `Coprocessor.hints`. `bytes`: what the range holds if that is known; estimated otherwise. */
+  /** Implements `Coprocessor.hints`. Pass the range's size in `bytes` if it is known; otherwise it is estimated. */
   hints(reader: KvReader, bytes = -1, fanOut = 0): RangeHints {
     if (this.cursor === undefined && this.sizes.size < SAMPLE_KEYS_MIN && this.limit < ALL_HASHES) {
       this.limit *= 2;
@@ -127,7 +134,7 @@ export class KeySample {
     if (isWalking) this.walk(reader, this.cursor!);
     const held = bytes >= 0 ? bytes : Math.round(this.bytes * (ALL_HASHES / this.limit));
     const isSame = !this.isChanged && held === this.last.bytes && fanOut === this.last.fanOut;
-    // Whoever asks until nothing is new asks until all was walked over.
+    // Callers poll until they get the same object twice, so return a new one while the scan is incomplete.
     if (isSame && !isWalking) return this.last;
     const splitKey = this.isChanged ? this.splitKey() : this.last.splitKey;
     this.isChanged = false;
@@ -136,7 +143,7 @@ export class KeySample {
   }
 
   private walk(reader: KvReader, from: Uint8Array): void {
-    const { reading } = this;
+    const { sizer } = this;
     let entries = WALK_ENTRIES;
     let bytes = WALK_BYTES;
     let next: Uint8Array | undefined = from;
@@ -145,10 +152,10 @@ export class KeySample {
       next = undefined;
       entries -= SEEK_ENTRIES;
       reader.scan(start, this.boundary.end, (key, value) => {
-        const size = reading.sizeOf(key, value);
+        const size = sizer.sizeOf(key, value);
         if (entries-- <= 0 || bytes <= 0) next = copyOf(key);
         else if (size >= 0) this.put(key, size);
-        else next = reading.next?.(key);
+        else next = sizer.next?.(key);
         bytes -= key.length + value.length;
         return next === undefined;
       });
@@ -160,26 +167,26 @@ export class KeySample {
   private splitKey(): Uint8Array {
     if (this.cursor !== undefined) return NO_HINTS.splitKey;
     const keys = [...this.sizes.keys()].sort();
-    let best = NOWHERE;
+    let best = NO_CUT;
     for (const grouping of this.groupings) {
       const cut = this.bestCut(keys, grouping);
-      if (cut.share > best.share) best = cut;
-      if (best.share >= SHARE_GOOD) break;
+      if (cut.fraction > best.fraction) best = cut;
+      if (best.fraction >= FRACTION_GOOD) break;
     }
-    return best.share < SHARE_MIN ? NO_HINTS.splitKey : Buffer.from(best.key, 'latin1');
+    return best.fraction < FRACTION_MIN ? NO_HINTS.splitKey : Buffer.from(best.key, 'latin1');
   }
 
   private bestCut(keys: readonly string[], grouping: Grouping): Cut {
     const start = latin1(this.boundary.start);
-    let best = NOWHERE;
+    let best = NO_CUT;
     let below = 0;
     let group = '';
     for (const key of keys) {
-      const own = key.slice(0, grouping(key));
-      if (own !== group) {
-        group = own;
-        const share = Math.min(below, this.bytes - below) / this.bytes;
-        if (own > start && share > best.share) best = { key: own, share };
+      const prefix = key.slice(0, grouping(key));
+      if (prefix !== group) {
+        group = prefix;
+        const fraction = Math.min(below, this.bytes - below) / this.bytes;
+        if (prefix > start && fraction > best.fraction) best = { key: prefix, fraction };
       }
       below += this.sizes.get(key)!;
     }
@@ -189,13 +196,13 @@ export class KeySample {
 
 interface Cut {
   readonly key: string;
-  /** Of the bytes, on the lesser side. */
-  readonly share: number;
+  /** The fraction of the bytes that lies on the smaller side of the split. */
+  readonly fraction: number;
 }
 
-const NOWHERE: Cut = { key: '', share: 0 };
+const NO_CUT: Cut = { key: '', fraction: 0 };
 
-/** 32 bits, four bytes of the key at a time. Nothing that is stored depends on it. */
+/** Computes a 32-bit hash of a key, four bytes at a time. No stored data depends on the hash. */
 export function hashOf(key: Uint8Array): number {
   const { length } = key;
   let hash = length;

@@ -6,21 +6,21 @@ import { localKey, prefixEnd, rawText } from '../keys.js';
 
 const KIND_PLACEMENT = 0x73;
 
-interface Noted extends Placement {
-  /** Counts the changes of all residences of the range. */
+interface NumberedPlacement extends Placement {
+  /** The number of this change among all placement changes of the range. */
   readonly change: number;
 }
 
 /**
- * The tenants that have come to a range or left it (contract/placement.ts). A residence only takes its next step, so a
- * command that comes twice, late, or from a rival does nothing.
+ * Records the tenants that have moved into or out of a range's store group (contract/placement.ts). A placement accepts
+ * only its next step, so a command that is repeated, delayed or sent by a competing move has no effect.
  *
  * Entries: `L service range 0x73 tenant` → u53 change, Placement.
  */
 export class Placements {
   private readonly prefix: Uint8Array;
-  /** In the order of their changes. */
-  private readonly byTenant = new Map<string, Noted>();
+  /** The placements by tenant, ordered by the time of their last change. */
+  private readonly byTenant = new Map<string, NumberedPlacement>();
   private lastChange = 0;
 
   constructor(service: number, rangeId: number) {
@@ -31,18 +31,20 @@ export class Placements {
     return this.byTenant.get(tenant);
   }
 
-  /** The same as the entries of `reader` have it. */
+  /** Reads a tenant's placement from `reader` instead of from memory. */
   storedIn(reader: KvReader, tenant: string): Placement | undefined {
     const value = reader.get(this.key(tenant));
-    return value && readNoted(value);
+    return value && readNumbered(value);
   }
 
-  /** The range does not serve the tenant. */
+  /**
+   * Returns true if the range does not serve the tenant, because the tenant is moving or has moved to another group.
+   */
   isMovedOut(tenant: string): boolean {
     return this.byTenant.size > 0 && (this.byTenant.get(tenant)?.phase ?? PHASE.HERE) !== PHASE.HERE;
   }
 
-  /** Whether records of the tenant that come from `source` belong here. */
+  /** Returns true if the range accepts the tenant's records from the import `source`. */
   admits(tenant: string, source: number): boolean {
     if (!this.isMovedOut(tenant)) return true;
     const found = this.of(tenant)!;
@@ -63,12 +65,12 @@ export class Placements {
     writer.put(this.key(placement.tenant), writePlacement(new ByteWriter(64).u53(change), placement).view());
   }
 
-  /** Those that changed after `change`, the oldest first. */
-  since(change: number): readonly Noted[] {
+  /** Returns the placements that changed after the change number `change`, oldest first. */
+  since(change: number): readonly NumberedPlacement[] {
     return change >= this.lastChange ? [] : [...this.byTenant.values()].filter(one => one.change > change);
   }
 
-  /** Equal in ranges that know the same, in whatever order they were told. */
+  /** A checksum that is equal in ranges with the same placements, whatever the order in which they were set. */
   get digest(): number {
     const writer = new ByteWriter(64);
     let digest = 0;
@@ -81,10 +83,10 @@ export class Placements {
     return rawText(new ByteWriter(64).raw(this.prefix), tenant).view();
   }
 
-  /** Only what is stored counts. */
+  /** Reloads all placements from storage. */
   reset(reader: KvReader): void {
-    const all: Noted[] = [];
-    reader.scan(this.prefix, prefixEnd(this.prefix), (_, value) => all.push(readNoted(value)) > 0);
+    const all: NumberedPlacement[] = [];
+    reader.scan(this.prefix, prefixEnd(this.prefix), (_, value) => all.push(readNumbered(value)) > 0);
     all.sort((one, other) => one.change - other.change);
     this.byTenant.clear();
     for (const one of all) this.byTenant.set(one.tenant, one);
@@ -92,11 +94,14 @@ export class Placements {
   }
 }
 
-function readNoted(value: Uint8Array): Noted {
+function readNumbered(value: Uint8Array): NumberedPlacement {
   const reader = new ByteReader(value);
   return { change: reader.u53(), ...readPlacement(reader) };
 }
 
-export function isAwayInAny(ranges: readonly { readonly placements: Placements }[], tenant: string): boolean {
+export function isMovedOutInAny(
+  ranges: readonly { readonly placements: Placements }[],
+  tenant: string,
+): boolean {
   return ranges.some(({ placements }) => placements.isMovedOut(tenant));
 }

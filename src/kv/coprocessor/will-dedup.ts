@@ -6,17 +6,24 @@ import { type Boundary, entriesIn } from '../kv.js';
 const KIND_SEEN = 0x75;
 const KIND_AGE = 0x76;
 const NUMBER_BYTES = 7;
-/** A will is published again within seconds, and a node that wakes up later has given its own attempt up. */
+/**
+ * A will's number is remembered for this long. A repeat comes within seconds, and a node that was paused for longer has
+ * abandoned its own attempt.
+ */
 export const WILL_KNOWN_MS = 600_000;
-/** For each that is noted: so there are never more than came within that time once. */
+/**
+ * Each new will evicts up to this many old ones, so the record never exceeds the peak number of wills per
+ * `WILL_KNOWN_MS`.
+ */
 const FORGOTTEN_MAX = 2;
 
 /**
- * The wills that a range has had lately, by number (contract/will.ts). Both halves of a division know all of them.
+ * Remembers the wills that a range has received recently, by number (contract/will.ts). After a split, both halves know
+ * all of them.
  *
- * Entries, behind `L service range`: `0x75 number` → what the service has noted; `0x76 time number` → nothing.
+ * Entries, after `L service range`: `0x75 number` → a note of the service; `0x76 time number` → empty.
  */
-export class SeenWills {
+export class WillDedup {
   private readonly service: number;
   private readonly rangeId: number;
   private readonly key = new ByteWriter(32);
@@ -46,7 +53,7 @@ export class SeenWills {
     }
   }
 
-  /** `join`: makes one note of those that both ranges have of a will. */
+  /** Takes over the wills of a range that is merged into this one. `join` combines two notes about the same will. */
   absorb(
     absorbed: number,
     writer: KvWriter,
@@ -54,8 +61,8 @@ export class SeenWills {
   ): void {
     for (const kind of [KIND_SEEN, KIND_AGE]) {
       const from = this.spanOf(kind, absorbed);
-      for (const [former, note] of entriesIn(writer, from)) {
-        const key = this.keyOf(kind, former.subarray(from.start.length));
+      for (const [absorbedKey, note] of entriesIn(writer, from)) {
+        const key = this.keyOf(kind, absorbedKey.subarray(from.start.length));
         const own = writer.get(key);
         if (own === undefined) writer.put(key, note);
         else if (kind === KIND_SEEN && join !== undefined) writer.put(key, join(own, note));

@@ -1,138 +1,147 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
+import { TIMINGS } from '../../base/timings.js';
 import { NOBODY } from '../raft/configuration.js';
 import { OUTCOME } from '../replicated/commands.js';
-import { SEQUENCE_STATE, type ProposalDedup } from '../replicated/proposal-dedup.js';
+import { type ProposalDedup, SEQUENCE_STATE } from '../replicated/proposal-dedup.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
 
-/** Who gave a lane its commands. The readers are valid during the call. */
+/** Receives the results of a proposal queue's commands. The readers are valid only during the call. */
 export interface ProposalQueueOwner<Call = number> {
   /**
-   * The range has done it, and so has the replica here. `output` is what the coprocessor said; undefined if that was lost:
-   * what was refused is then not known to be done. `asker` is -1 where nobody waits any more.
+   * Reports that the local replica has applied the command. `output` is the coprocessor's result. It is undefined if
+   * the result was lost, and the coprocessor may then have refused the command. `caller` is `NO_CALLER` if no caller
+   * waits any more.
    */
-  applied(asker: number, callId: Call, command: ByteReader, output: ByteReader | undefined): void;
+  applied(caller: number, callId: Call, command: ByteReader, output: ByteReader | undefined): void;
   /**
-   * No majority has taken it in time: it is not known to be done. If it is done all the same, `applied` follows. True: it has
-   * to be, whoever waits. Otherwise it is not proposed any more: what comes of it, if anything, comes of what was.
+   * Reports that no majority committed the command in time, so its outcome is unknown. If the command is applied later
+   * after all, `applied` follows. The owner returns true if the command must still be applied. Otherwise the queue
+   * stops proposing it, and only an earlier proposal of it can still take effect.
    */
-  timedOut(asker: number, callId: Call, command: ByteReader): boolean;
+  timedOut(caller: number, callId: Call, command: ByteReader): boolean;
 }
 
-export const NOBODY_ASKS = -1;
-/** Nobody asks any more, and it is not proposed any more. */
+export const NO_CALLER = -1;
+/** Replaces the caller of a command that has timed out and is no longer proposed. */
 const WITHDRAWN = -2;
-/** Stands in an entry for a command that is withdrawn. */
-const NOTHING = Buffer.alloc(4);
+/** An empty command, which takes the place of a withdrawn command in a log entry. */
+const EMPTY_COMMAND = Buffer.alloc(4);
 
-/** The commands of a turn, or a part of them: one entry. */
+/** The commands that go into one Raft log entry: all or some of those that one event loop turn brought. */
 class Batch<Call> {
-  /** Counts those of the lane, also the ones that were never proposed. */
+  /** The batch's position in its queue. Batches that were never proposed count too. */
   readonly number: number;
-  /** Under which it is proposed; 0 until then. */
+  /** The sequence number under which the batch is proposed, or 0 before its first proposal. */
   sequence = 0;
-  /** Each a blob. */
+  /** The batch's commands, each prefixed with its length. */
   readonly commands: Buffer;
-  /** The same without what is withdrawn. */
+  /** The bytes to propose: `commands`, with each withdrawn command replaced by an empty one. */
   proposal: Buffer;
-  readonly askers: number[];
+  readonly callers: number[];
   readonly callIds: readonly Call[];
-  /** Their askers are told then. */
+  /** The monotonic time at which the batch's commands time out. */
   readonly dueMs: number;
-  isLate = false;
+  isTimedOut = false;
 
-  constructor(number: number, commands: Buffer, askers: number[], callIds: readonly Call[], dueMs: number) {
+  constructor(number: number, commands: Buffer, callers: number[], callIds: readonly Call[], dueMs: number) {
     this.number = number;
     this.commands = this.proposal = commands;
-    this.askers = askers;
+    this.callers = callers;
     this.callIds = callIds;
     this.dueMs = dueMs;
   }
 }
 
-interface Patience {
-  /** The last batch that it waits for. */
+interface Waiter {
+  /** The number of the last batch that must be applied before `run` is called. */
   readonly upTo: number;
   readonly dueMs: number;
   run(): void;
 }
 
-interface Left<Call> {
-  readonly asker: number;
+interface PendingCommand<Call> {
+  readonly caller: number;
   readonly callId: Call;
   readonly command: Uint8Array;
 }
 
-interface Legacy<Call> {
-  /** In their order. */
-  readonly left: readonly Left<Call>[];
-  /** When they would have been refused. */
+interface Unapplied<Call> {
+  /** The unapplied commands, in the order in which they were submitted. */
+  readonly unapplied: readonly PendingCommand<Call>[];
+  /** The monotonic time at which the oldest of the commands times out. */
   readonly dueMs: number;
-  readonly patient: readonly Patience[];
+  readonly waiters: readonly Waiter[];
 }
 
-/** What has no majority, or no range yet, is refused after so long. */
-const WITHHELD_MS = 10_000;
-/** A batch is one entry; one command may be larger. */
+/** A batch is closed once it exceeds this size. A single command may be larger. */
 const BATCH_BYTES_MAX = 128 * 1024;
-/** Of what can wait. Acknowledgements of some sixty messages: a queue has to shrink as fast as its client reads. */
-const PATIENT_BYTES_MAX = 512;
-/** Batches that are proposed and not applied. */
-const UNDER_WAY_MAX = 32;
-/** Everything that waits. What comes beyond is refused at once. */
+/**
+ * Deferrable commands are proposed once they exceed this size, about 60 acknowledgements. A session's queue must shrink
+ * as fast as its client reads.
+ */
+const DEFERRED_BYTES_MAX = 512;
+/** The most batches that may be proposed and not yet applied. */
+const IN_FLIGHT_MAX = 32;
+/** New commands are refused at once while the unapplied batches exceed this size. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
-/** With so much waiting, in a range that does go on, no more should be brought. */
+/** The queue applies back-pressure above this backlog, provided that the range is making progress. */
 const BEHIND_BYTES = 1024 * 1024;
 const PROGRESS_MS = 250;
-/** Proposed anew if nothing was applied for so long, and later after twice as long each time. */
-const REPEAT_MS_MIN = 20;
-const REPEAT_MS_MAX = 2_000;
+/** The pause before batches are proposed again starts at the minimum and doubles with each attempt. */
+const RETRY_MS_MIN = 20;
+const RETRY_MS_MAX = 2_000;
 const SILENCE_MS = 1_000;
 
 /**
- * Commands of this store to a range of which it has a replica: they are done in the order in which they
- * were given, each once, whoever leads the range and whatever is lost on the way.
+ * Proposes this store's commands to one range of which the store has a replica. The range applies the commands in the
+ * order of submission and exactly once, despite leader changes and lost messages.
  *
- * All that a turn brings is one entry. The replica here passes it on to the leader, and tells what became of it when it
- * applies it itself, so whoever hears that something is done can read it here. Each entry has the next number of this
- * lane's session, and a range applies none whose predecessor it has not applied (`OUTCOME.EARLY`): so all that are under
- * way may be proposed anew at any time, as they are when the leader changes, when one is refused, and after a silence.
+ * All commands of one event loop turn become one log entry. The local replica forwards the entry to the leader and
+ * reports the results only when it has applied the entry itself, so a caller can read its own writes locally. Each
+ * entry carries the next sequence number of the queue's session, and a range rejects an entry whose predecessor it has
+ * not applied (`OUTCOME.EARLY`). It is therefore always safe to propose all in-flight entries again. The queue does so
+ * after a leader change, after a rejection, and after a period without progress.
  *
- * Pure: `flush` is to be called at the end of each turn, before that of the store; `tick` some times a second.
+ * The class is pure. Call `flush` at the end of each turn, before the store takes its turn, and `tick` several times a
+ * second.
  */
 export class ProposalQueue<Call = number> {
-  /** Names this lane and no other ever. */
+  /** The id of the proposal session, which no other queue ever uses. */
   readonly session: number;
   private readonly store: RaftStore;
   private readonly find: () => Replica | undefined;
   private readonly owner: ProposalQueueOwner<Call>;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
-  /** Begins each entry: what the commands in it count on. */
+  /** An optional command that opens each entry and sets the context for the entry's other commands. */
   prelude: Uint8Array | undefined;
-  /** What is given now is refused by then at the latest: it has waited elsewhere. */
+  /** Caps the deadline of new batches. It is set while commands that have waited in another queue are moved here. */
   dueMs = Number.POSITIVE_INFINITY;
-  /** Of this turn. */
+  /** The commands that were submitted since the last batch was closed. */
   private readonly gathered = new ByteWriter(16 * 1024);
-  private askers: number[] = [];
+  private callers: number[] = [];
   private callIds: Call[] = [];
   private lengthAt = 0;
   private isUrgent = false;
   private readonly waiting = new Fifo<Batch<Call>>();
-  private underWay: Batch<Call>[] = [];
+  private inFlight: Batch<Call>[] = [];
   private lastNumber = 0;
   private lastSequence = 0;
   private heldBytes = 0;
   private progressMs = Number.NEGATIVE_INFINITY;
-  /** Under which leader and epoch they were proposed last. */
-  private askedLeader = NOBODY;
-  private askedTerm = 0;
-  private repeatMs = Number.POSITIVE_INFINITY;
-  private pauseMs = REPEAT_MS_MIN;
-  /** One of those under way was refused: all are proposed anew soon, whatever else is done by then. */
-  private isRefused = false;
-  private patient: Patience[] = [];
+  /** The Raft leader and term under which the in-flight batches were last proposed. */
+  private proposedLeader = NOBODY;
+  private proposedTerm = 0;
+  private reproposeAtMs = Number.POSITIVE_INFINITY;
+  private pauseMs = RETRY_MS_MIN;
+  /**
+   * True if the range rejected an in-flight batch. All of them are then proposed again soon, even if some make
+   * progress.
+   */
+  private isRejected = false;
+  private waiters: Waiter[] = [];
   private readonly command = new ByteReader();
   private readonly output = new ByteReader();
 
@@ -150,32 +159,35 @@ export class ProposalQueue<Call = number> {
     this.clock = clock;
   }
 
-  /** The replica here, once it has all that there was when it came. */
+  /** Returns the local replica, or undefined until it holds the range's state. */
   get range(): Replica | undefined {
     const replica = this.find();
     return replica?.state === undefined ? undefined : replica;
   }
 
-  /** Whoever brings commands should stop for a while. Not so when nothing is done: others want to be served. */
+  /**
+   * True if callers should pause because the backlog is large. It is false while the range makes no progress, so that a
+   * stalled range does not block requests for other ranges.
+   */
   get isBehind(): boolean {
-    return this.holdsMuch && this.clock.monotonicMs() - this.progressMs < PROGRESS_MS;
+    return this.hasBacklog && this.clock.monotonicMs() - this.progressMs < PROGRESS_MS;
   }
 
-  /** For whoever can wait until all that is done. */
-  get holdsMuch(): boolean {
+  /** True if the backlog is large, whether or not the range makes progress. Bulk imports pause on it. */
+  get hasBacklog(): boolean {
     return this.heldBytes > BEHIND_BYTES;
   }
 
-  /** A turn is wanted for what is gathered. */
+  /** True if submitted commands need another turn in order to be proposed. */
   get pending(): boolean {
     return this.isUrgent;
   }
 
   get isEmpty(): boolean {
-    return this.underWay.length + this.waiting.length + this.askers.length === 0;
+    return this.inFlight.length + this.waiting.length + this.callers.length === 0;
   }
 
-  /** So much waits that nothing more is taken. */
+  /** True if the backlog has reached its limit, so new commands must be refused. */
   get isFull(): boolean {
     return this.heldBytes > HELD_BYTES_MAX;
   }
@@ -186,170 +198,177 @@ export class ProposalQueue<Call = number> {
 
   // -- Commands ------------------------------------------------------------------------------------------------
 
-  /** Starts a command; whoever calls appends it and calls `end`. */
-  begin(asker: number, callId: Call): ByteWriter {
+  /** Starts a command. The caller writes the command to the returned writer and then calls `end`. */
+  begin(caller: number, callId: Call): ByteWriter {
     const { gathered, prelude } = this;
-    if (prelude !== undefined && this.askers.length === 0) {
-      this.askers.push(NOBODY_ASKS);
+    if (prelude !== undefined && this.callers.length === 0) {
+      this.callers.push(NO_CALLER);
       this.callIds.push(callId);
       gathered.blob(prelude);
     }
-    this.askers.push(asker);
+    this.callers.push(caller);
     this.callIds.push(callId);
     this.lengthAt = gathered.length;
     return gathered.u32(0);
   }
 
-  /** `canWait`: the next turn that brings something else will do, or the next tick, as long as it is little. */
+  /**
+   * Completes a command. With `canWait`, a small command is deferred until another command or the next tick arrives.
+   */
   end(canWait = false): void {
     const { gathered, lengthAt } = this;
     gathered.bytes.writeUInt32LE(gathered.length - lengthAt - 4, lengthAt);
-    if (!canWait || gathered.length > PATIENT_BYTES_MAX) this.isUrgent = true;
+    if (!canWait || gathered.length > DEFERRED_BYTES_MAX) this.isUrgent = true;
     if (gathered.length > BATCH_BYTES_MAX) this.cut();
   }
 
-  /** Whoever asked from there is gone. */
-  forget(asker: number): void {
-    const forgetIn = (askers: number[]) => {
-      for (let i = 0; i < askers.length; i++) if (askers[i] === asker) askers[i] = NOBODY_ASKS;
+  /** Stops reporting results to a caller that is gone. Its commands are still applied. */
+  forget(caller: number): void {
+    const forgetIn = (callers: number[]) => {
+      for (let i = 0; i < callers.length; i++) if (callers[i] === caller) callers[i] = NO_CALLER;
     };
-    forgetIn(this.askers);
-    for (const { askers } of this.underWay) forgetIn(askers);
-    for (let i = 0; i < this.waiting.length; i++) forgetIn(this.waiting.at(i)!.askers);
+    forgetIn(this.callers);
+    for (const { callers } of this.inFlight) forgetIn(callers);
+    for (let i = 0; i < this.waiting.length; i++) forgetIn(this.waiting.at(i)!.callers);
   }
 
-  /** What is gathered becomes an entry. */
+  /** Closes the current batch, which becomes one log entry. */
   cut(): void {
-    const { gathered, askers, callIds } = this;
-    if (askers.length === 0) return;
-    const dueMs = Math.min(this.dueMs, this.clock.monotonicMs() + WITHHELD_MS);
-    this.waiting.push(new Batch(++this.lastNumber, gathered.copy(), askers, callIds, dueMs));
+    const { gathered, callers, callIds } = this;
+    if (callers.length === 0) return;
+    const dueMs = Math.min(this.dueMs, this.clock.monotonicMs() + TIMINGS.refuseAfterMs);
+    this.waiting.push(new Batch(++this.lastNumber, gathered.copy(), callers, callIds, dueMs));
     this.heldBytes += gathered.length;
-    this.askers = [];
+    this.callers = [];
     this.callIds = [];
     this.isUrgent = false;
     gathered.reset();
   }
 
-  /** The turn has brought all that it will. */
+  /** Proposes the waiting batches at the end of a turn, as far as the in-flight limit allows. */
   flush(): void {
     if (this.isUrgent) this.cut();
-    const { waiting, underWay } = this;
-    if (waiting.length === 0 || !this.isLed) return;
-    while (waiting.length > 0 && underWay.length < UNDER_WAY_MAX) {
+    const { waiting, inFlight } = this;
+    if (waiting.length === 0 || !this.hasLeader) return;
+    while (waiting.length > 0 && inFlight.length < IN_FLIGHT_MAX) {
       const batch = waiting.shift()!;
       batch.sequence = ++this.lastSequence;
-      underWay.push(batch);
+      inFlight.push(batch);
       this.propose(batch);
     }
   }
 
-  /** Somebody can be asked. */
-  private get isLed(): boolean {
+  /** True if the local replica knows a leader to which it can forward proposals. */
+  private get hasLeader(): boolean {
     const { range } = this;
     return range !== undefined && range.raft.leader !== NOBODY;
   }
 
   private propose({ sequence, proposal }: Batch<Call>): void {
-    const { range, session, store, underWay } = this;
-    range!.proposeInOrder(session, sequence, underWay[0]!.sequence, range!.descriptor!.epoch, proposal);
-    this.askedLeader = range!.raft.leader;
-    this.askedTerm = range!.raft.term;
-    if (this.repeatMs === Number.POSITIVE_INFINITY) this.repeatMs = this.clock.monotonicMs() + SILENCE_MS;
+    const { range, session, store, inFlight } = this;
+    range!.proposeInOrder(session, sequence, inFlight[0]!.sequence, range!.descriptor!.epoch, proposal);
+    this.proposedLeader = range!.raft.leader;
+    this.proposedTerm = range!.raft.term;
+    if (this.reproposeAtMs === Number.POSITIVE_INFINITY)
+      this.reproposeAtMs = this.clock.monotonicMs() + SILENCE_MS;
     store.touch(range!);
   }
 
-  private repeat(): void {
-    this.isRefused = false;
-    this.repeatMs = this.clock.monotonicMs() + SILENCE_MS + this.pauseMs;
-    this.pauseMs = Math.min(this.pauseMs * 2, REPEAT_MS_MAX);
-    if (this.isLed) for (const batch of this.underWay) this.propose(batch);
+  private repropose(): void {
+    this.isRejected = false;
+    this.reproposeAtMs = this.clock.monotonicMs() + SILENCE_MS + this.pauseMs;
+    this.pauseMs = Math.min(this.pauseMs * 2, RETRY_MS_MAX);
+    if (this.hasLeader) for (const batch of this.inFlight) this.propose(batch);
   }
 
-  // -- What becomes of them ------------------------------------------------------------------------------------
+  // -- Results -------------------------------------------------------------------------------------------------
 
-  /** Of a proposal of this session. */
+  /** Handles the outcome that the range reports for one proposal of this queue's session. */
   outcome(sequence: number, outcome: number, bytes: Uint8Array, start: number, end: number): void {
-    const [first] = this.underWay;
+    const [first] = this.inFlight;
     if (first === undefined || sequence < first.sequence) return;
     const isDone = outcome === OUTCOME.DONE;
     if (!isDone && outcome !== OUTCOME.DONE_BEFORE && outcome !== OUTCOME.FORGOTTEN) {
-      this.repeatMs = Math.min(this.repeatMs, this.clock.monotonicMs() + this.pauseMs);
-      this.isRefused = true;
+      this.reproposeAtMs = Math.min(this.reproposeAtMs, this.clock.monotonicMs() + this.pauseMs);
+      this.isRejected = true;
       return;
     }
-    // What is done has all before it done, though their outcomes were lost with a state that was received.
+    // Entries apply in order, so all earlier batches were applied too. Their outcomes were skipped by a snapshot.
     this.finishBelow(sequence);
-    if (this.underWay[0]?.sequence === sequence)
+    if (this.inFlight[0]?.sequence === sequence)
       this.finish(isDone ? this.output.over(bytes, start, end) : undefined);
-    this.settlePatient();
+    this.wakeWaiters();
   }
 
   private finishBelow(sequence: number): void {
-    while (this.underWay.length > 0 && this.underWay[0]!.sequence < sequence) this.finish(undefined);
+    while (this.inFlight.length > 0 && this.inFlight[0]!.sequence < sequence) this.finish(undefined);
   }
 
   private finish(output: ByteReader | undefined): void {
     const { owner, command } = this;
-    const { commands, askers, callIds } = this.underWay.shift()!;
+    const { commands, callers, callIds } = this.inFlight.shift()!;
     this.heldBytes -= commands.length;
     this.progressMs = this.clock.monotonicMs();
-    this.pauseMs = REPEAT_MS_MIN;
-    if (this.underWay.length === 0) {
-      this.repeatMs = Number.POSITIVE_INFINITY;
-      this.isRefused = false;
-    } else if (!this.isRefused) this.repeatMs = this.progressMs + SILENCE_MS;
+    this.pauseMs = RETRY_MS_MIN;
+    if (this.inFlight.length === 0) {
+      this.reproposeAtMs = Number.POSITIVE_INFINITY;
+      this.isRejected = false;
+    } else if (!this.isRejected) this.reproposeAtMs = this.progressMs + SILENCE_MS;
     let at = 0;
     let outputAt = output?.position ?? 0;
     const outputEnd = output?.end ?? 0;
-    for (let i = 0; i < askers.length; i++) {
+    for (let i = 0; i < callers.length; i++) {
       const length = commands.readUInt32LE(at);
       command.over(commands, at + 4, at + 4 + length);
       at += 4 + length;
       if (output !== undefined) {
-        const said = output.over(output.bytes, outputAt, outputEnd).u32();
-        output.over(output.bytes, outputAt + 4, outputAt + 4 + said);
-        outputAt += 4 + said;
+        const outputLength = output.over(output.bytes, outputAt, outputEnd).u32();
+        output.over(output.bytes, outputAt + 4, outputAt + 4 + outputLength);
+        outputAt += 4 + outputLength;
       }
       if (i < this.preludes) continue;
-      const asker = askers[i]!;
-      // Where nothing was said nothing was done.
-      if (asker === WITHDRAWN && output?.remaining === 0) continue;
-      owner.applied(Math.max(asker, NOBODY_ASKS), callIds[i]!, command, output);
+      const caller = callers[i]!;
+      // An empty output means that the range applied the empty placeholder, not the withdrawn command.
+      if (caller === WITHDRAWN && output?.remaining === 0) continue;
+      owner.applied(Math.max(caller, NO_CALLER), callIds[i]!, command, output);
     }
   }
 
-  /** Some range has changed: its leader, its replica here. */
+  /** Proposes the in-flight batches again if the range has a new leader or term. Call it whenever any range changes. */
   changed(): void {
     const { raft } = this.range ?? {};
-    if (raft === undefined || raft.leader === NOBODY || this.underWay.length === 0) return;
-    if (raft.leader !== this.askedLeader || raft.term !== this.askedTerm) this.repeat();
+    if (raft === undefined || raft.leader === NOBODY || this.inFlight.length === 0) return;
+    if (raft.leader !== this.proposedLeader || raft.term !== this.proposedTerm) this.repropose();
   }
 
-  // -- The end -------------------------------------------------------------------------------------------------
+  // -- Hand-over after a split or merge ------------------------------------------------------------------------
 
-  /** The range applies nothing more of this lane. `sessions`: of a range that has come out of it, which knows what it has. */
-  conclude(sessions: ProposalDedup): void {
-    const { underWay, session } = this;
-    const undone = underWay.find(({ sequence }) => sessions.lookup(session, sequence) === SEQUENCE_STATE.NEW);
+  /**
+   * Finishes the batches that the range applied before it split or merged; it will apply no others. `sessions` belongs
+   * to a successor range, which has inherited the record of applied proposals.
+   */
+  finishApplied(sessions: ProposalDedup): void {
+    const { inFlight, session } = this;
+    const undone = inFlight.find(({ sequence }) => sessions.lookup(session, sequence) === SEQUENCE_STATE.NEW);
     this.finishBelow(undone?.sequence ?? Number.POSITIVE_INFINITY);
   }
 
-  /** What is left to others then. */
-  legacy(): Legacy<Call> {
+  /** Removes and returns all unapplied commands, so that the queues of successor ranges can take them over. */
+  takeUnapplied(): Unapplied<Call> {
     this.cut();
-    const dueMs = this.firstInTime?.dueMs ?? Number.POSITIVE_INFINITY;
-    const batches = this.underWay.splice(0);
+    const dueMs = this.oldestPending?.dueMs ?? Number.POSITIVE_INFINITY;
+    const batches = this.inFlight.splice(0);
     while (this.waiting.length > 0) batches.push(this.waiting.shift()!);
-    const left: Left<Call>[] = [];
-    for (const { commands, askers, callIds } of batches) {
+    const unapplied: PendingCommand<Call>[] = [];
+    for (const { commands, callers, callIds } of batches) {
       const reader = new ByteReader(commands);
-      for (const [i, asker] of askers.entries()) {
+      for (const [i, caller] of callers.entries()) {
         const command = reader.blob();
-        if (i >= this.preludes && asker !== WITHDRAWN) left.push({ asker, callId: callIds[i]!, command });
+        if (i >= this.preludes && caller !== WITHDRAWN)
+          unapplied.push({ caller, callId: callIds[i]!, command });
       }
     }
-    return { left, dueMs, patient: this.patient };
+    return { unapplied, dueMs, waiters: this.waiters };
   }
 
   // -- Time ----------------------------------------------------------------------------------------------------
@@ -357,56 +376,62 @@ export class ProposalQueue<Call = number> {
   tick(): void {
     const nowMs = this.clock.monotonicMs();
     this.cut();
-    if (this.underWay.length > 0 && nowMs >= this.repeatMs) this.repeat();
-    const first = this.firstInTime;
-    if (first !== undefined && first.dueMs <= nowMs) this.refuse();
-    this.settlePatient();
+    if (this.inFlight.length > 0 && nowMs >= this.reproposeAtMs) this.repropose();
+    const first = this.oldestPending;
+    if (first !== undefined && first.dueMs <= nowMs) this.timeOutAll();
+    this.wakeWaiters();
   }
 
-  /** The first that is not refused. */
-  private get firstInTime(): Batch<Call> | undefined {
-    const { underWay, waiting } = this;
-    for (const batch of underWay) if (!batch.isLate) return batch;
-    for (let i = 0; i < waiting.length; i++) if (!waiting.at(i)!.isLate) return waiting.at(i);
+  /** Returns the oldest batch that has not timed out. */
+  private get oldestPending(): Batch<Call> | undefined {
+    const { inFlight, waiting } = this;
+    for (const batch of inFlight) if (!batch.isTimedOut) return batch;
+    for (let i = 0; i < waiting.length; i++) if (!waiting.at(i)!.isTimedOut) return waiting.at(i);
     return undefined;
   }
 
   /**
-   * With the first that has waited for too long go all behind it: whoever sends that again would find it overtaken by them.
-   * What was refused before, and has to be done, stands in front.
+   * Times out every pending batch once the oldest has waited too long. Otherwise later commands could overtake a
+   * command that its caller sends again. Commands that timed out earlier and must still be applied stay at the front.
    */
-  private refuse(): void {
-    const { underWay, waiting } = this;
-    for (const batch of underWay) if (!batch.isLate) this.tellLate(batch);
+  private timeOutAll(): void {
+    const { inFlight, waiting } = this;
+    for (const batch of inFlight) if (!batch.isTimedOut) this.timeOutBatch(batch);
     for (let left = waiting.length; left > 0; left--) {
       const batch = waiting.shift()!;
       this.heldBytes -= batch.commands.length;
-      const kept = batch.isLate ? batch : this.tellLate(batch);
+      const kept = batch.isTimedOut ? batch : this.timeOutBatch(batch);
       if (kept === undefined) continue;
       this.heldBytes += kept.commands.length;
       waiting.push(kept);
     }
   }
 
-  /** Gives what has to be done all the same, if that was not proposed yet. */
-  private tellLate(batch: Batch<Call>): Batch<Call> | undefined {
-    const { commands, askers, callIds } = batch;
+  /**
+   * Reports a time-out for each command of a batch. If the batch was never proposed, returns a new batch of the
+   * commands that must still be applied.
+   */
+  private timeOutBatch(batch: Batch<Call>): Batch<Call> | undefined {
+    const { commands, callers, callIds } = batch;
     const isProposed = batch.sequence > 0;
     const kept: Buffer[] = [];
     const calls: Call[] = [];
     const { preludes } = this;
-    batch.isLate = true;
+    batch.isTimedOut = true;
     let at = 0;
-    for (let i = 0; i < askers.length; i++) {
+    for (let i = 0; i < callers.length; i++) {
       const end = at + 4 + commands.readUInt32LE(at);
-      const asker = askers[i]!;
-      askers[i] = NOBODY_ASKS;
-      if (i < preludes || this.owner.timedOut(asker, callIds[i]!, this.command.over(commands, at + 4, end))) {
+      const caller = callers[i]!;
+      callers[i] = NO_CALLER;
+      if (
+        i < preludes ||
+        this.owner.timedOut(caller, callIds[i]!, this.command.over(commands, at + 4, end))
+      ) {
         kept.push(commands.subarray(at, end));
         calls.push(callIds[i]!);
       } else if (isProposed) {
-        kept.push(NOTHING);
-        askers[i] = WITHDRAWN;
+        kept.push(EMPTY_COMMAND);
+        callers[i] = WITHDRAWN;
       }
       at = end;
     }
@@ -415,28 +440,28 @@ export class ProposalQueue<Call = number> {
       return undefined;
     }
     if (kept.length === preludes) return undefined;
-    const nobody = kept.map(() => NOBODY_ASKS);
-    const rest = new Batch(batch.number, Buffer.concat(kept), nobody, calls, batch.dueMs);
-    rest.isLate = true;
+    const noCallers = kept.map(() => NO_CALLER);
+    const rest = new Batch(batch.number, Buffer.concat(kept), noCallers, calls, batch.dueMs);
+    rest.isTimedOut = true;
     return rest;
   }
 
-  /** Calls it when all that is here now is done, or after `timeoutMs`; maybe at once. */
+  /** Calls `run` once all commands submitted so far are applied, or after `timeoutMs`. The call may be synchronous. */
   whenDone(run: () => void, timeoutMs: number): void {
     this.cut();
-    if (this.underWay.length + this.waiting.length === 0) return run();
-    this.patient.push({ upTo: this.lastNumber, dueMs: this.clock.monotonicMs() + timeoutMs, run });
+    if (this.inFlight.length + this.waiting.length === 0) return run();
+    this.waiters.push({ upTo: this.lastNumber, dueMs: this.clock.monotonicMs() + timeoutMs, run });
   }
 
-  private settlePatient(): void {
-    if (this.patient.length === 0) return;
+  private wakeWaiters(): void {
+    if (this.waiters.length === 0) return;
     const nowMs = this.clock.monotonicMs();
-    const next = (this.underWay[0] ?? this.waiting.at(0))?.number ?? this.lastNumber + 1;
-    const { patient } = this;
-    this.patient = [];
-    for (const one of patient) {
+    const next = (this.inFlight[0] ?? this.waiting.at(0))?.number ?? this.lastNumber + 1;
+    const { waiters } = this;
+    this.waiters = [];
+    for (const one of waiters) {
       if (one.upTo < next || one.dueMs <= nowMs) one.run();
-      else this.patient.push(one);
+      else this.waiters.push(one);
     }
   }
 }

@@ -13,26 +13,29 @@ import type { Descriptor } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
-import { NOBODY_ASKS, ProposalQueue, type ProposalQueueOwner } from './proposal-queue.js';
+import { NO_CALLER, ProposalQueue, type ProposalQueueOwner } from './proposal-queue.js';
 
 export interface RangeProposerOwner extends ProposalQueueOwner {
-  /** There are several ranges, or others than when the command was given: it has to be passed on, or asked. */
-  route(rangeRequest: RangeRequest): void;
+  /**
+   * Routes a command with `forward` or `scatter`. It is called if the service has several ranges, or if its ranges have
+   * changed since the command was submitted.
+   */
+  route(request: RangeRequest): void;
 }
 
-/** A command on its way to the ranges that it concerns. */
+/** A command that is being routed to the ranges that it concerns. */
 export class RangeRequest {
-  asker: number;
+  caller: number;
   readonly callId: number;
   readonly command: Uint8Array;
   readonly canWait: boolean;
-  /** What its owner has said to its being late; undefined while it is not. */
-  isOwed: boolean | undefined;
-  /** Called once, when it is finished or late. */
+  /** The owner's answer to the time-out: true if the command must still be applied. Undefined before a time-out. */
+  mustApply: boolean | undefined;
+  /** A callback that runs once, when the request finishes or times out. */
   onEnd: (() => void) | undefined;
 
-  constructor(asker: number, callId: number, command: Uint8Array, canWait = false) {
-    this.asker = asker;
+  constructor(caller: number, callId: number, command: Uint8Array, canWait = false) {
+    this.caller = caller;
     this.callId = callId;
     this.command = command;
     this.canWait = canWait;
@@ -44,326 +47,339 @@ export class RangeRequest {
   }
 }
 
-/** Writes what a range with the boundary `range` is asked about the keys of `scope`. Called again when ranges change. */
+/**
+ * Encodes the command for the range with the boundary `range`, limited to the keys in `scope`. It is called again if
+ * the range splits or merges.
+ */
 export type CommandEncoder = (writer: ByteWriter, scope: Boundary, range: Boundary) => unknown;
-/** What ranges have said; undefined for each whose words were lost. */
+/** The outputs of several ranges for one request. An output that was lost is undefined. */
 export type Outputs = readonly (Uint8Array | undefined)[];
 
-/** One question to the ranges of some keys. */
+/** One command that is sent to all ranges that overlap a span of keys. */
 interface Round {
-  readonly rangeRequest: RangeRequest;
+  readonly request: RangeRequest;
   readonly write: CommandEncoder;
   readonly done: ((outputs: Outputs) => void) | undefined;
   readonly outputs: (Uint8Array | undefined)[];
   open: number;
 }
 
-/** What one range has of it. */
-interface Piece {
+/** The part of a round that goes to a single range. */
+interface Part {
   readonly round: Round;
   readonly scope: Boundary;
 }
 
-type Call = number | Piece;
-type Shape = Pick<Descriptor, 'id' | 'epoch' | 'boundary'>;
+type Call = number | Part;
+type RangeShape = Pick<Descriptor, 'id' | 'epoch' | 'boundary'>;
 
-interface Way extends Shape {
-  readonly lane: ProposalQueue<Call>;
+interface RangeQueue extends RangeShape {
+  readonly queue: ProposalQueue<Call>;
 }
 
 /**
- * Commands of this store to a service of whose ranges it has all replicas: those about one key are done in the order in which
- * they were given, each once, however ranges divide and merge. While there is one range they go straight into its lane.
+ * Proposes this store's commands to a service, of whose ranges the store has all replicas. Commands for one key are
+ * applied in the order of submission and exactly once, even while ranges split and merge. As long as the service has a
+ * single range, commands go straight into that range's proposal queue.
  *
- * A lane is for one range at one epoch. When the replicas here show other ranges for its keys, nothing more of it can be
- * applied anywhere, and they know how much was: divisions and merges hand that down (replicated/proposal-dedup.ts). The rest goes into the lanes
- * of the new ranges, in its order and before anything else, each piece for no other keys than it was meant for.
+ * A `ProposalQueue` serves one range at one epoch. Once the local replicas show other ranges for its keys, no range can
+ * apply any more of its proposals. The new ranges know how many were applied, because splits and merges pass that
+ * record on (kv/replicated/proposal-dedup.ts). The remaining commands move to the queues of the new ranges, in order
+ * and ahead of any new command. Each of them stays limited to the keys for which it was meant.
  *
- * Nothing new is proposed while a range is missing here. Pure, and driven as a lane is.
+ * Nothing new is proposed while a replica is missing locally. The class is pure, and is driven like a `ProposalQueue`.
  */
-export class RangeProposer<Of extends Coprocessor = Coprocessor> {
-  /** Names this life of the store and no other ever. */
+export class RangeProposer<C extends Coprocessor = Coprocessor> {
+  /** A random id that is new each time the store starts. */
   readonly incarnation: number;
   private readonly store: RaftStore;
   private readonly service: number;
   private readonly owner: RangeProposerOwner;
   private readonly prelude: Uint8Array | undefined;
-  /** In the order of their keys, and together for all. */
-  private ways: readonly Way[];
-  private found: Found<Of> | undefined;
+  /** One queue per range, in key order. Together they cover all keys of the service. */
+  private rangeQueues: readonly RangeQueue[];
+  private cached: LocalRanges<C> | undefined;
   private isChanged = true;
-  private readonly begun = { asker: 0, callId: 0, command: new ByteWriter(1024) };
+  private readonly staged = { caller: 0, callId: 0, command: new ByteWriter(1024) };
 
-  /** `prelude`: as that of a lane. */
+  /** `prelude` is a command that opens every log entry (see `ProposalQueue.prelude`). */
   constructor(store: RaftStore, service: number, owner: RangeProposerOwner, prelude?: Uint8Array) {
     this.incarnation = randomU53(store.env.random) || 1;
     this.store = store;
     this.service = service;
     this.owner = owner;
     this.prelude = prelude;
-    this.ways = [this.wayTo({ id: 0, epoch: 0, boundary: wholeService(service) })];
+    this.rangeQueues = [this.queueFor({ id: 0, epoch: 0, boundary: wholeService(service) })];
   }
 
   // -- Ranges --------------------------------------------------------------------------------------------------
 
-  private get here(): Found<Of> {
-    return (this.found ??= findRanges(this.store, this.service));
+  private get local(): LocalRanges<C> {
+    return (this.cached ??= findRanges(this.store, this.service));
   }
 
-  /** The replicas here in the order of their keys; none unless they are all. */
+  /** Returns the service's local replicas in key order, or an empty list if any range is missing. */
   get ranges(): readonly Replica[] {
-    return this.here.ranges;
+    return this.local.ranges;
   }
 
-  /** Of these. */
-  get coprocessors(): readonly Of[] {
-    return this.here.coprocessors;
+  /** Returns the coprocessors of the local replicas, in the same order as `ranges`. */
+  get coprocessors(): readonly C[] {
+    return this.local.coprocessors;
   }
 
-  holderOf(key: Uint8Array): Of | undefined {
-    const { descriptors, coprocessors } = this.here;
+  coprocessorFor(key: Uint8Array): C | undefined {
+    const { descriptors, coprocessors } = this.local;
     return coprocessors[descriptors.findIndex(({ boundary }) => contains(boundary, key))];
   }
 
-  get isWhole(): boolean {
+  get hasAllRanges(): boolean {
     return this.ranges.length > 0;
   }
 
-  get isLed(): boolean {
-    return this.isWhole && this.ranges.every(({ leaderStore }) => leaderStore !== 0);
+  get hasLeaders(): boolean {
+    return this.hasAllRanges && this.ranges.every(({ leaderStore }) => leaderStore !== 0);
   }
 
   get leadsFirst(): boolean {
     return this.ranges[0]?.isLeader === true;
   }
 
-  /** That all can follow. */
-  get level(): number {
-    return this.here.level;
+  /** Returns the highest command format version that all ranges of the service support. */
+  get version(): number {
+    return this.local.version;
   }
 
-  /** Some range has changed: its leader, its boundary, its replica here. */
+  /** Must be called when the leader, the boundary or the local replica of any range has changed. */
   changed(): void {
-    this.found = undefined;
+    this.cached = undefined;
     this.isChanged = true;
-    for (const { lane } of this.ways) lane.changed();
+    for (const { queue } of this.rangeQueues) queue.changed();
   }
 
-  private wayTo({ id, epoch, boundary }: Shape): Way {
+  private queueFor({ id, epoch, boundary }: RangeShape): RangeQueue {
     const { store } = this;
     const find = () => {
       const replica = store.replica(id);
       return replica?.descriptor?.epoch === epoch ? replica : undefined;
     };
-    const lane = new ProposalQueue<Call>(
+    const queue = new ProposalQueue<Call>(
       randomU53(store.env.random) || 1,
       store,
       find,
-      this.teller,
+      this.queueOwner,
       store.env.clock,
     );
-    lane.prelude = this.prelude;
-    return { id, epoch, boundary, lane };
+    queue.prelude = this.prelude;
+    return { id, epoch, boundary, queue };
   }
 
-  /** Makes the lanes those of the ranges that there are now. */
-  private follow(): void {
+  /** Replaces the queues of ranges that have split or merged, and moves their unapplied commands to the new queues. */
+  private followRanges(): void {
     this.isChanged = false;
-    const { ranges, descriptors } = this.here;
-    const former = this.ways;
-    const ended = former.filter(way => !descriptors.some(range => isSame(range, way)));
+    const { ranges, descriptors } = this.local;
+    const previous = this.rangeQueues;
+    const ended = previous.filter(entry => !descriptors.some(range => isSame(range, entry)));
     if (ranges.length === 0 || ended.length === 0) return;
-    for (const { lane, boundary } of ended)
-      lane.conclude(ranges.find(range => overlap(range.heldBoundary!, boundary))!.state!.sessions);
-    const legacies = ended.map(({ lane }) => lane.legacy());
-    this.ways = descriptors.map(range => former.find(way => isSame(range, way)) ?? this.wayTo(range));
-    const begun = this.ways.filter(way => !former.includes(way));
-    for (const { lane } of begun) lane.dueMs = Math.min(...legacies.map(({ dueMs }) => dueMs));
-    for (const { asker, callId, command } of legacies.flatMap(({ left }) => left))
-      if (typeof callId === 'number') this.owner.route(new RangeRequest(asker, callId, command));
-      else this.hand(take(callId, asker), callId.scope);
-    for (const { lane } of begun) {
-      lane.cut();
-      lane.dueMs = Number.POSITIVE_INFINITY;
+    for (const { queue, boundary } of ended)
+      queue.finishApplied(ranges.find(range => overlap(range.heldBoundary!, boundary))!.state!.sessions);
+    const remainders = ended.map(({ queue }) => queue.takeUnapplied());
+    this.rangeQueues = descriptors.map(
+      range => previous.find(entry => isSame(range, entry)) ?? this.queueFor(range),
+    );
+    const created = this.rangeQueues.filter(entry => !previous.includes(entry));
+    for (const { queue } of created) queue.dueMs = Math.min(...remainders.map(({ dueMs }) => dueMs));
+    for (const { caller, callId, command } of remainders.flatMap(({ unapplied }) => unapplied))
+      if (typeof callId === 'number') this.owner.route(new RangeRequest(caller, callId, command));
+      else this.enqueueParts(dequeuePart(callId, caller), callId.scope);
+    for (const { queue } of created) {
+      queue.cut();
+      queue.dueMs = Number.POSITIVE_INFINITY;
     }
     const nowMs = this.store.env.clock.monotonicMs();
-    for (const { run, dueMs } of legacies.flatMap(({ patient }) => patient))
+    for (const { run, dueMs } of remainders.flatMap(({ waiters }) => waiters))
       this.whenDone(run, dueMs - nowMs);
   }
 
   // -- Commands ------------------------------------------------------------------------------------------------
 
-  /** As `ProposalQueue.begin`. */
-  begin(asker: number, callId: number): ByteWriter {
-    const { ways, begun } = this;
-    if (ways.length === 1) return ways[0]!.lane.begin(asker, callId);
-    begun.asker = asker;
-    begun.callId = callId;
-    return begun.command.reset();
+  /** Starts a command. The caller writes the command to the returned writer and then calls `end`. */
+  begin(caller: number, callId: number): ByteWriter {
+    const { rangeQueues, staged } = this;
+    if (rangeQueues.length === 1) return rangeQueues[0]!.queue.begin(caller, callId);
+    staged.caller = caller;
+    staged.callId = callId;
+    return staged.command.reset();
   }
 
   end(canWait = false): void {
-    const { ways, begun } = this;
-    if (ways.length === 1) ways[0]!.lane.end(canWait);
-    else this.owner.route(new RangeRequest(begun.asker, begun.callId, begun.command.copy(), canWait));
+    const { rangeQueues, staged } = this;
+    if (rangeQueues.length === 1) rangeQueues[0]!.queue.end(canWait);
+    else this.owner.route(new RangeRequest(staged.caller, staged.callId, staged.command.copy(), canWait));
   }
 
-  /** A command that nobody waits for, to the range with `key`. */
-  order(key: Uint8Array, command: Uint8Array): void {
-    this.ask(new RangeRequest(NOBODY_ASKS, 0, command), onlyKey(key), writer => writer.raw(command));
+  /** Submits a command to the range that contains `key`. No caller waits for the result. */
+  submitTo(key: Uint8Array, command: Uint8Array): void {
+    this.scatter(new RangeRequest(NO_CALLER, 0, command), onlyKey(key), writer => writer.raw(command));
   }
 
-  /** How many ranges would be asked about these keys. */
+  /** Returns the number of ranges that overlap `span`. */
   countIn(span: Boundary): number {
     let count = 0;
-    for (const { boundary } of this.ways) if (overlap(boundary, span)) count++;
+    for (const { boundary } of this.rangeQueues) if (overlap(boundary, span)) count++;
     return count;
   }
 
-  /** The command is one for the range with `key`, as it is or as `write` has it. It is routed again if that range changes. */
-  pass(
-    { asker, callId, command, canWait }: RangeRequest,
+  /**
+   * Forwards a request to the range that contains `key`, unchanged or as encoded by `write`. The request is routed
+   * again if that range splits or merges.
+   */
+  forward(
+    { caller, callId, command, canWait }: RangeRequest,
     key: Uint8Array,
     write?: (writer: ByteWriter) => unknown,
   ): void {
-    const { lane } = this.ways.find(({ boundary }) => contains(boundary, key))!;
-    const writer = lane.begin(asker, callId);
+    const { queue } = this.rangeQueues.find(({ boundary }) => contains(boundary, key))!;
+    const writer = queue.begin(caller, callId);
     if (write === undefined) writer.raw(command);
     else write(writer);
-    lane.end(canWait);
+    queue.end(canWait);
   }
 
-  /** Asks all ranges about their part of `span`; `done` asks on, or calls {@link finish}. What was refused goes no further. */
-  ask(
-    rangeRequest: RangeRequest,
+  /**
+   * Sends each range that overlaps `span` a command for its part of the span. `done` receives all outputs, and must
+   * start another round or call {@link finish}. A request that was withdrawn after a time-out is not sent.
+   */
+  scatter(
+    request: RangeRequest,
     span: Boundary,
     write: CommandEncoder,
     done?: (outputs: Outputs) => void,
   ): void {
-    this.hand({ rangeRequest, write, done, outputs: [], open: 0 }, span);
+    this.enqueueParts({ request, write, done, outputs: [], open: 0 }, span);
   }
 
-  private hand(round: Round, span: Boundary): void {
-    const { asker, canWait, isOwed } = round.rangeRequest;
-    for (const { boundary, lane } of this.ways) {
+  private enqueueParts(round: Round, span: Boundary): void {
+    const { caller, canWait, mustApply } = round.request;
+    for (const { boundary, queue } of this.rangeQueues) {
       if (!overlap(boundary, span)) continue;
       round.open++;
-      if (isOwed === false) continue;
+      if (mustApply === false) continue;
       const scope = intersection(boundary, span);
-      round.write(lane.begin(asker, { round, scope }), scope, boundary);
-      lane.end(canWait);
+      round.write(queue.begin(caller, { round, scope }), scope, boundary);
+      queue.end(canWait);
     }
   }
 
-  /** Its owner is told as if one range had said `output`. */
-  finish(rangeRequest: RangeRequest, output: Uint8Array | undefined): void {
-    rangeRequest.end();
+  /** Reports a request to the owner as applied, as if a single range had returned `output`. */
+  finish(request: RangeRequest, output: Uint8Array | undefined): void {
+    request.end();
     this.owner.applied(
-      rangeRequest.asker,
-      rangeRequest.callId,
-      new ByteReader(rangeRequest.command),
+      request.caller,
+      request.callId,
+      new ByteReader(request.command),
       output && new ByteReader(output),
     );
   }
 
-  private readonly teller: ProposalQueueOwner<Call> = {
-    applied: (asker, call, command, output) => {
-      if (typeof call === 'number') return this.owner.applied(asker, call, command, output);
-      const round = take(call, asker);
+  private readonly queueOwner: ProposalQueueOwner<Call> = {
+    applied: (caller, call, command, output) => {
+      if (typeof call === 'number') return this.owner.applied(caller, call, command, output);
+      const round = dequeuePart(call, caller);
       round.outputs.push(output && copyOf(output.bytes, output.position, output.end));
       if (round.open === 0) round.done?.(round.outputs);
     },
-    timedOut: (asker, call, command) => {
-      if (typeof call === 'number') return this.owner.timedOut(asker, call, command);
-      const { rangeRequest } = call.round;
-      rangeRequest.isOwed ??= this.owner.late(
-        asker,
-        rangeRequest.callId,
-        new ByteReader(rangeRequest.command),
-      );
-      rangeRequest.asker = NOBODY_ASKS;
-      rangeRequest.end();
-      return rangeRequest.isOwed;
+    timedOut: (caller, call, command) => {
+      if (typeof call === 'number') return this.owner.timedOut(caller, call, command);
+      const { request } = call.round;
+      request.mustApply ??= this.owner.timedOut(caller, request.callId, new ByteReader(request.command));
+      request.caller = NO_CALLER;
+      request.end();
+      return request.mustApply;
     },
   };
 
-  // -- As of a lane --------------------------------------------------------------------------------------------
+  // -- Operations on all queues --------------------------------------------------------------------------------
 
   proposalQueueOf(session: number): Pick<ProposalQueue, 'outcome'> | undefined {
-    for (const { lane } of this.ways) if (lane.session === session) return lane;
+    for (const { queue } of this.rangeQueues) if (queue.session === session) return queue;
     return undefined;
   }
 
   get isBehind(): boolean {
-    return this.ways.some(({ lane }) => lane.isBehind);
+    return this.rangeQueues.some(({ queue }) => queue.isBehind);
   }
 
-  get holdsMuch(): boolean {
-    return this.ways.some(({ lane }) => lane.holdsMuch);
+  get hasBacklog(): boolean {
+    return this.rangeQueues.some(({ queue }) => queue.hasBacklog);
   }
 
   get isFull(): boolean {
-    return this.ways.some(({ lane }) => lane.isFull);
+    return this.rangeQueues.some(({ queue }) => queue.isFull);
   }
 
   get isEmpty(): boolean {
-    return this.ways.every(({ lane }) => lane.isEmpty);
+    return this.rangeQueues.every(({ queue }) => queue.isEmpty);
   }
 
   get pending(): boolean {
-    return (this.isChanged && !this.store.isCommitting) || this.ways.some(({ lane }) => lane.pending);
+    return (
+      (this.isChanged && !this.store.isCommitting) || this.rangeQueues.some(({ queue }) => queue.pending)
+    );
   }
 
   flush(): void {
-    if (this.isChanged && !this.store.isCommitting) this.follow();
-    for (const { lane } of this.ways)
-      if (this.isWhole) lane.flush();
-      else lane.cut();
+    if (this.isChanged && !this.store.isCommitting) this.followRanges();
+    for (const { queue } of this.rangeQueues)
+      if (this.hasAllRanges) queue.flush();
+      else queue.cut();
   }
 
   tick(): void {
-    for (const { lane } of this.ways) lane.tick();
+    for (const { queue } of this.rangeQueues) queue.tick();
   }
 
-  forget(asker: number): void {
-    for (const { lane } of this.ways) lane.forget(asker);
+  forget(caller: number): void {
+    for (const { queue } of this.rangeQueues) queue.forget(caller);
   }
 
   whenDone(run: () => void, timeoutMs: number): void {
-    let waits = this.ways.length;
+    let waits = this.rangeQueues.length;
     const one = () => {
       if (--waits === 0) run();
     };
-    for (const { lane } of this.ways) lane.whenDone(one, timeoutMs);
+    for (const { queue } of this.rangeQueues) queue.whenDone(one, timeoutMs);
   }
 }
 
-/** The piece has left its lane, which knows whether its asker is still there. */
-function take({ round }: Piece, asker: number): Round {
+/**
+ * Accounts for a part that has left its queue, and records in the request if the queue says that the caller is gone.
+ */
+function dequeuePart({ round }: Part, caller: number): Round {
   round.open--;
-  if (asker === NOBODY_ASKS) round.rangeRequest.asker = asker;
+  if (caller === NO_CALLER) round.request.caller = caller;
   return round;
 }
 
-function isSame(one: Shape, other: Shape): boolean {
+function isSame(one: RangeShape, other: RangeShape): boolean {
   return one.id === other.id && one.epoch === other.epoch;
 }
 
-interface Found<Of> {
+interface LocalRanges<C> {
   readonly ranges: readonly Replica[];
   readonly descriptors: readonly Descriptor[];
-  readonly coprocessors: readonly Of[];
-  readonly level: number;
+  readonly coprocessors: readonly C[];
+  readonly version: number;
 }
 
-function findRanges<Of>(store: RaftStore, service: number): Found<Of> {
+function findRanges<C>(store: RaftStore, service: number): LocalRanges<C> {
   const ranges = [...store.replicas].filter(({ descriptor }) => descriptor?.service === service);
   ranges.sort((one, other) => compareKeys(one.heldBoundary!.start, other.heldBoundary!.start));
   const descriptors = ranges.map(({ descriptor }) => descriptor!);
   const { start, end } = wholeService(service);
   const ends = [start, ...descriptors.map(({ boundary }) => boundary.end)];
   if (ends.some((key, at) => compareKeys(key, descriptors[at]?.boundary.start ?? end) !== 0))
-    return { ranges: [], descriptors: [], coprocessors: [], level: 0 };
-  const coprocessors = ranges.map(({ state }) => state!.coprocessor as Of);
-  return { ranges, descriptors, coprocessors, level: Math.min(...descriptors.map(({ level }) => level)) };
+    return { ranges: [], descriptors: [], coprocessors: [], version: 0 };
+  const coprocessors = ranges.map(({ state }) => state!.coprocessor as C);
+  return { ranges, descriptors, coprocessors, version: Math.min(...descriptors.map(({ level }) => level)) };
 }

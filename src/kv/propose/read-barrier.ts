@@ -7,32 +7,33 @@ interface Reader {
   readonly dueMs: number;
 }
 
-/** To all ranges. */
-interface Question {
+/** One read request, sent to all ranges of the service on behalf of several readers. */
+interface ReadRequest {
   readers: Reader[];
-  /** The epochs of those that have not answered, by id: at another one a range does not speak for the same keys. */
+  /** The epoch of each range that has not answered yet, by range id. An answer at another epoch covers other keys. */
   readonly open: Map<number, number>;
 }
 
-/** Whoever has not said how long it waits: then what is here has to do. */
+/** The default time-out, after which a reader proceeds with the local state even though it may be stale. */
 const WAIT_MS = 1_000;
 
 /**
- * Lets a service be read here as the leaders of its ranges would have it: with all that was done before the question. One
- * question is for all readers of a turn; who leads needs none. What is refused is asked again, and each reader waits for as
- * long as it has said, also while there is no range here.
+ * Makes local reads of a service linearizable: it delays a reader until the local replicas have applied every command
+ * that was committed before the reader arrived. All readers of one turn share one request to the leaders, and a store
+ * that leads all ranges needs no request. A refused request is repeated. Each reader waits until its own time-out at
+ * most, even while no range exists locally.
  *
- * To be flushed behind the lanes, before the store's turn.
+ * Call `flush` after flushing the proposal queues and before the store takes its turn.
  */
 export class ReadBarrier {
   private readonly store: RaftStore;
   private readonly ranges: () => readonly Replica[];
   private readonly clock: Pick<Clock, 'monotonicMs'>;
-  /** To be asked for in the next turn. */
+  /** The readers for which the next turn sends a request. */
   private gathered: Reader[] = [];
-  /** To be asked for again after the next tick. */
-  private refusals: Reader[] = [];
-  private readonly asked = new Map<number, Question>();
+  /** The readers whose request was refused. They are retried after the next tick. */
+  private retries: Reader[] = [];
+  private readonly requests = new Map<number, ReadRequest>();
   private lastContext = 0;
 
   constructor(store: RaftStore, ranges: () => readonly Replica[], clock: Pick<Clock, 'monotonicMs'>) {
@@ -41,19 +42,19 @@ export class ReadBarrier {
     this.clock = clock;
   }
 
-  /** Whether a read of the store is one of these. */
+  /** Returns true if a read context of the store belongs to a read barrier. */
   static owns(context: number): boolean {
     return context < 0;
   }
 
-  /** Calls it when all can be read that was done before now, or after `waitMs` all the same; maybe at once. */
+  /** Calls `run` once all earlier commits can be read locally, or after `waitMs`. The call may be synchronous. */
   after(run: () => void, waitMs = WAIT_MS): void {
     const ranges = this.ranges();
-    if (ranges.length > 0 && ranges.every(hasAll)) run();
+    if (ranges.length > 0 && ranges.every(isUpToDateLeader)) run();
     else this.gathered.push({ run, dueMs: this.clock.monotonicMs() + waitMs });
   }
 
-  /** `flush` has something to do. */
+  /** True if `flush` would send a request. */
   get pending(): boolean {
     return this.gathered.length > 0 && this.ranges().length > 0;
   }
@@ -62,20 +63,20 @@ export class ReadBarrier {
     if (!this.pending) return;
     const context = --this.lastContext;
     const open = new Map(this.ranges().map(({ rangeId, descriptor }) => [rangeId, descriptor?.epoch ?? 0]));
-    this.asked.set(context, { readers: this.gathered, open });
+    this.requests.set(context, { readers: this.gathered, open });
     this.gathered = [];
     for (const range of open.keys()) this.store.read(range, context, 'lease');
   }
 
   private take(context: number): Reader[] {
-    const readers = this.asked.get(context)?.readers ?? [];
-    this.asked.delete(context);
+    const readers = this.requests.get(context)?.readers ?? [];
+    this.requests.delete(context);
     return readers;
   }
 
-  /** As `RangeSink` says. */
+  /** Handles `RangeSink.readable`: the local replica of a range has caught up with the read request. */
   readable(range: number, context: number): void {
-    const open = this.asked.get(context)?.open;
+    const open = this.requests.get(context)?.open;
     if (open === undefined) return;
     if (open.get(range) !== this.store.replica(range)?.descriptor?.epoch) return this.refused(context);
     open.delete(range);
@@ -83,24 +84,24 @@ export class ReadBarrier {
   }
 
   refused(context: number): void {
-    this.refusals.push(...this.take(context));
+    this.retries.push(...this.take(context));
   }
 
-  /** Some times a second. */
+  /** Retries refused requests and releases readers that have timed out. Call it several times a second. */
   tick(): void {
     const nowMs = this.clock.monotonicMs();
-    const late: Reader[] = [];
-    const withoutLate = (readers: Reader[]) => {
-      late.push(...readers.filter(({ dueMs }) => dueMs <= nowMs));
+    const timedOut: Reader[] = [];
+    const withoutTimedOut = (readers: Reader[]) => {
+      timedOut.push(...readers.filter(({ dueMs }) => dueMs <= nowMs));
       return readers.filter(({ dueMs }) => dueMs > nowMs);
     };
-    this.gathered = withoutLate([...this.gathered, ...this.refusals]);
-    this.refusals = [];
-    for (const question of this.asked.values()) question.readers = withoutLate(question.readers);
-    for (const { run } of late) run();
+    this.gathered = withoutTimedOut([...this.gathered, ...this.retries]);
+    this.retries = [];
+    for (const request of this.requests.values()) request.readers = withoutTimedOut(request.readers);
+    for (const { run } of timedOut) run();
   }
 }
 
-function hasAll({ isLeader, appliedIndex, raft }: Replica): boolean {
+function isUpToDateLeader({ isLeader, appliedIndex, raft }: Replica): boolean {
   return isLeader && appliedIndex === raft.lastIndex && raft.hasLease;
 }

@@ -1,93 +1,100 @@
 import type { Marks } from '../../contract/stores.js';
 
-/** How the store threads of a cluster speak of fences: one a node. */
+/** Carries write barrier messages between the store threads of different nodes. */
 export interface WriteBarrierWire {
-  /** Those of other nodes. */
+  /** Returns the peer numbers of the other nodes' store threads. */
   peers(): Iterable<number>;
-  /** "Tell me when all that you have now is done." */
+  /** Asks a peer to answer once all writes that are pending on its node have been applied. */
   ask(peer: number, round: number): void;
   answer(peer: number, round: number, marks: Marks): void;
 }
 
-/** How this thread reads what the others of its node send. */
+/** Describes the store thread's progress in polling the rings from the other threads of its node. */
 export interface Rings {
-  /** Times that it has read, the one under way included. */
+  /** The number of polls so far, including a poll in progress. */
   readonly polls: number;
-  /** The last time did not read all that there was. */
+  /** True if the last poll left frames unread. */
   readonly more: boolean;
-  /** After so many times all has been read that was there at first. */
+  /** The number of polls after which every frame that was in a ring before them has been read. */
   readonly pollsMax: number;
 }
 
-/** What this store has under way. */
-export interface Fenced {
-  /** Calls it when all that is here now is done, or after a time. */
+/** The writes that a store has accepted and not yet applied. */
+export interface PendingWrites {
+  /** Calls `run` once all writes that are pending now have been applied, or after `timeoutMs`. */
   whenDone(run: () => void, timeoutMs: number): void;
-  /** How far the ranges are by then. */
+  /** Returns the applied index of each range. */
   marks(): Marks;
 }
 
-/** What this store has to read. */
-export interface Readable {
-  /** Whether the replica here is not as far; false for a range that is none of this store's business. */
+/** The local replicas from which a store serves reads. */
+export interface LocalReplicas {
+  /**
+   * Returns true if the local replica has not applied `index` yet, and false for a range that this store does not read.
+   */
   lacks(range: number, index: number): boolean;
 }
 
 interface Round {
   readonly number: number;
-  /** Whom it still waits for; this thread is {@link SELF}. */
+  /** The peers that have not answered yet. {@link SELF} stands for this thread. */
   readonly missing: Set<number>;
-  /** How far the ranges have to be here. */
+  /** The index that the local replica of each range must reach. */
   readonly marks: Map<number, number>;
   readonly runs: readonly (() => void)[];
   readonly dueMs: number;
 }
 
-interface Question {
+interface BarrierRequest {
   readonly peer: number;
   readonly round: number;
-  /** Times that the rings had been read when it came. */
+  /** The number of ring polls at the time when the barrier request arrived. */
   readonly since: number;
 }
 
 const SELF = 0;
-/** Longer than this nobody is waited for. */
+/** The barrier releases its readers after this long even if a peer has not answered. */
 const WAIT_MS = 1_000;
 
 /**
- * Lets a reader see all that was given to any node's ranges before it asked.
+ * Delays a reader until it can see every write that any node had accepted before the reader arrived.
  *
- * Who subscribes gets what is published from then on, and looks up what was published before. A message between the two
- * would be neither: dispatched when nobody knew of the subscription yet, and still on its way into the range when that is
- * looked through. So a reader waits until all that was on its way has arrived here: from the other threads of this node, by
- * reading all rings to their ends once more, and from other nodes by asking them to do the same. One round is for all
- * readers that gathered during the last.
+ * A new subscriber receives the messages that are published from then on, and looks up the retained messages that were
+ * published before. It could miss a message in both ways: the message is routed before the subscription is known, and
+ * is still on its way into the range when the range is scanned. The reader therefore waits until all writes in flight
+ * have been applied locally. The barrier drains the rings from this node's other threads once more, and asks every
+ * other node to do the same. One round serves all readers that arrived during the previous round.
  */
 export class WriteBarrier {
   private readonly rings: Rings;
   private readonly wire: WriteBarrierWire;
-  private readonly own: Fenced & Readable;
+  private readonly store: PendingWrites & LocalReplicas;
   private readonly nowMs: () => number;
   private gathered: (() => void)[] = [];
   private round: Round | undefined;
   private lastNumber = 0;
-  /** Not answered before all rings have been read. */
-  private questions: Question[] = [];
+  /** Barrier requests that can be answered only after all rings have been drained. */
+  private requests: BarrierRequest[] = [];
 
-  /** `nowMs`: monotonic. */
-  constructor(rings: Rings, wire: WriteBarrierWire, own: Fenced & Readable, nowMs: () => number) {
+  /** `nowMs` must read a monotonic clock. */
+  constructor(
+    rings: Rings,
+    wire: WriteBarrierWire,
+    store: PendingWrites & LocalReplicas,
+    nowMs: () => number,
+  ) {
     this.rings = rings;
     this.wire = wire;
-    this.own = own;
+    this.store = store;
     this.nowMs = nowMs;
   }
 
-  /** The rings have to be read once more, soon. */
+  /** True if a barrier request waits for the rings to be polled again. */
   get isWaiting(): boolean {
-    return this.questions.length > 0;
+    return this.requests.length > 0;
   }
 
-  /** Calls it when all that was given before now can be read here. */
+  /** Calls `run` once all writes that any node has accepted so far can be read locally. */
   after(run: () => void): void {
     this.gathered.push(run);
     if (this.round === undefined) this.begin();
@@ -105,25 +112,25 @@ export class WriteBarrier {
   }
 
   asked(peer: number, round: number): void {
-    this.questions.push({ peer, round, since: this.rings.polls });
+    this.requests.push({ peer, round, since: this.rings.polls });
   }
 
-  /** The rings have been read. */
+  /** Answers the barrier requests for which the rings are now drained. Call it after each poll. */
   polled(): void {
-    if (this.questions.length === 0) return;
+    if (this.requests.length === 0) return;
     const { polls, more, pollsMax } = this.rings;
-    const { questions } = this;
-    this.questions = [];
-    for (const question of questions) {
-      const times = polls - question.since;
-      if (times >= pollsMax || (times > 0 && !more)) this.own.whenDone(() => this.isDone(question), WAIT_MS);
-      else this.questions.push(question);
+    const { requests } = this;
+    this.requests = [];
+    for (const request of requests) {
+      const times = polls - request.since;
+      if (times >= pollsMax || (times > 0 && !more)) this.store.whenDone(() => this.isDone(request), WAIT_MS);
+      else this.requests.push(request);
     }
   }
 
-  private isDone({ peer, round }: Question): void {
+  private isDone({ peer, round }: BarrierRequest): void {
     if (peer === SELF) this.answered(SELF, round, NO_MARKS);
-    else this.wire.answer(peer, round, this.own.marks());
+    else this.wire.answer(peer, round, this.store.marks());
   }
 
   answered(peer: number, number: number, marks: Marks): void {
@@ -133,25 +140,25 @@ export class WriteBarrier {
     this.settle(peer);
   }
 
-  /** Nothing more is heard of it. */
+  /** Stops waiting for a peer that is gone. */
   lost(peer: number): void {
     if (this.round !== undefined) this.settle(peer);
   }
 
   private settle(peer: number): void {
     this.round!.missing.delete(peer);
-    this.look();
+    this.checkApplied();
   }
 
-  /** The ranges may be further. */
-  look(): void {
+  /** Ends the round if all peers have answered and the local replicas have reached their marks. */
+  checkApplied(): void {
     const { round } = this;
     if (round === undefined || round.missing.size > 0) return;
-    for (const [range, index] of round.marks) if (this.own.lacks(range, index)) return;
+    for (const [range, index] of round.marks) if (this.store.lacks(range, index)) return;
     this.end();
   }
 
-  /** Some times a second. */
+  /** Ends a round that has timed out. Call it several times a second. */
   tick(): void {
     if (this.round !== undefined && this.nowMs() >= this.round.dueMs) this.end();
   }

@@ -7,27 +7,30 @@ import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { reserveBytesOf } from '../../kv/io/disk.js';
 import type { Mesh } from '../../shard/mesh.js';
 
-const LOOK_MS = 1000;
-/** A transaction can fail where there seems to be room: a quota, a message larger than any gap. */
+const CHECK_INTERVAL_MS = 1000;
+/**
+ * The disk counts as full for this long after a failed transaction. A write can fail although space seems free, because
+ * of a quota or a message larger than any gap.
+ */
 const FAILURE_MS = 10_000;
 
 /**
- * Refuses new messages while a store has next to no room. A transaction that fails is undone with all that is in it, and
- * deletions would be among that: so who comes may still read, acknowledge, and empty what is retained.
+ * Refuses new messages while the store's disk is nearly full. A failed transaction is rolled back as a whole, including
+ * its deletions. Refusing early lets clients still connect, read, acknowledge and clear retained messages.
  */
 export class DiskGuard {
   private readonly engine: Pick<SnapshotEngine, 'roomBytes'>;
   private readonly reserveBytes: number;
   private readonly counters: CounterBlock;
   private readonly wire: Pick<Mesh, 'send'>;
-  /** Until there is seen to be twice the reserve; then until there is less than the reserve. */
+  /** Becomes true when the free space falls below the reserve, and false when it reaches twice the reserve. */
   private isFull = true;
   private failures = 0;
   private failedAtMs = Number.NEGATIVE_INFINITY;
-  private lookedAtMs = Number.NEGATIVE_INFINITY;
-  /** When it was looked at last, and how much has come in since. */
-  private leftBytes = 0;
-  private takenBytes = 0;
+  private checkedAtMs = Number.NEGATIVE_INFINITY;
+  /** The free space at the last check, and the size of the requests received since then. */
+  private freeSpaceBytes = 0;
+  private receivedBytes = 0;
   private readonly reader = new ByteReader();
   private readonly message = new Message();
   private readonly answer = new ByteWriter(8);
@@ -45,25 +48,33 @@ export class DiskGuard {
     this.check(0);
   }
 
-  /** After each turn, with the number of those that failed for want of room so far. */
+  /**
+   * Checks the free space if a check is due. Call it after each turn, with the number of turns that have failed for
+   * lack of space.
+   */
   check(failures: number): void {
     const nowMs = performance.now();
     const isNewFailure = failures !== this.failures;
-    if (!isNewFailure && nowMs - this.lookedAtMs < LOOK_MS && this.takenBytes * 8 < this.leftBytes) return;
+    if (
+      !isNewFailure &&
+      nowMs - this.checkedAtMs < CHECK_INTERVAL_MS &&
+      this.receivedBytes * 8 < this.freeSpaceBytes
+    )
+      return;
     if (isNewFailure) this.failedAtMs = nowMs;
     this.failures = failures;
-    this.lookedAtMs = nowMs;
-    this.takenBytes = 0;
-    this.leftBytes = this.engine.freeBytes?.() ?? Number.POSITIVE_INFINITY;
+    this.checkedAtMs = nowMs;
+    this.receivedBytes = 0;
+    this.freeSpaceBytes = this.engine.freeBytes?.() ?? Number.POSITIVE_INFINITY;
     const enoughBytes = this.isFull ? 2 * this.reserveBytes : this.reserveBytes;
-    this.isFull = this.leftBytes < enoughBytes || nowMs - this.failedAtMs < FAILURE_MS;
+    this.isFull = this.freeSpaceBytes < enoughBytes || nowMs - this.failedAtMs < FAILURE_MS;
     this.counters.values[STORE_FULL] = this.isFull ? 1 : 0;
   }
 
-  /** True when the request has been answered: there is no room for it. */
+  /** Refuses a request that would store a message while the disk is full. Returns true if it has sent the refusal. */
   refuses(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
-    this.takenBytes += end - start;
-    if (!this.isFull || !this.brings(this.reader.over(bytes, start, end))) return false;
+    this.receivedBytes += end - start;
+    if (!this.isFull || !this.storesMessage(this.reader.over(bytes, start, end))) return false;
     const callId = this.reader.over(bytes, start + 1, end).u32();
     const { answer } = this;
     answer.reset().u8(OP.REPLY).u32(callId).u8(STATUS.UNAVAILABLE).u8(DISK_FULL);
@@ -71,8 +82,8 @@ export class DiskGuard {
     return true;
   }
 
-  /** A message to be stored; an empty one that is retained deletes. */
-  private brings(request: ByteReader): boolean {
+  /** Returns true if a request would store a message. An empty retained message is a deletion and does not count. */
+  private storesMessage(request: ByteReader): boolean {
     const op = request.u8();
     if (op !== OP.RETAIN_SET) return op === OP.INBOX_INSERT;
     request.u32();

@@ -14,90 +14,102 @@ import { RANGE_VERSION } from '../../kv/replicated/records.js';
 import type { RangeState } from '../../kv/replicated/state.js';
 import type { HostId } from '../../underlay/message.js';
 
-export interface KvHostOptions {
+export interface StoreDriverOptions {
   readonly store: RaftStore;
-  /** The store's sink. */
+  /** Serves the calls of remote callers, and receives the store's outcomes. */
   readonly attempts: Attempts;
   readonly env: Env;
-  /** How operators call the store. */
+  /** The name under which operators see the store. */
   readonly name: string;
   readonly cores: number;
-  /** The key spaces that the store takes ranges of. */
+  /** The key spans of the services whose ranges the store replicates. */
   readonly services: readonly Boundary[];
-  /** Its node keeps nothing any more: the ranges that it has are to go to others. */
+  /** True if the node is no longer configured to store data, so its replicas must move to other stores. */
   readonly isDraining?: boolean;
-  /** The shared map is to be changed so. */
+  /** Applies changes to the cluster's shared map. */
   publish(changes: readonly Publication[]): void;
-  /** The store is `pending`: have it take a turn, soon and not from within this call. */
+  /** Schedules a turn of the store. The turn must not run within this call. */
   turnSoon(): void;
-  /** What a timer's work has thrown: a broken invariant, or storage that cannot be trusted. The host is closed. */
+  /**
+   * Receives an error thrown in a timer, such as a broken invariant or corrupt storage. The driver is already closed.
+   */
   failed(error: unknown): void;
 }
 
 const MANAGER_MS = 1_000;
-/** After a change of a range the manager looks this soon, once for all that changes meanwhile. */
+/** The manager runs this long after a range has changed, once for all changes in the meantime. */
 const MANAGER_SOON_MS = 20;
-/** A look costs more the more ranges there are: so many times what it took it pauses, for news and without any. */
-const PAUSE_FOR_NEWS = 10;
-const PAUSE_WITHOUT = 200;
+/**
+ * A manager run costs more with more ranges. The pause after a run is its duration times the first factor if something
+ * has changed, and times the second otherwise.
+ */
+const PAUSE_FACTOR_CHANGED = 10;
+const PAUSE_FACTOR_IDLE = 200;
 const MANAGER_MS_MAX = 10_000;
 
-interface Hinted {
-  readonly asked: RangeHints;
+interface CachedHints {
+  readonly raw: RangeHints;
   readonly hints: RangeHints;
   readonly appliedIndex: number;
-  /** The coprocessor had nothing new to say. */
+  /** True if the coprocessor returned the same hints twice in a row. */
   readonly isSettled: boolean;
 }
 
 /**
- * What drives a store, wherever it runs: its ticks, its manager, and the attempts of callers. How
- * bytes come and go is its owner's part, and so are the turns: `turnSoon` asks for one, and `turned` is to be called
- * behind it.
+ * Drives a store with timers: it ticks Raft, runs the store manager and passes on the attempts of callers. The owner
+ * moves the bytes and runs the turns. `turnSoon` asks the owner for a turn, and the owner calls `turned` after each
+ * one.
  *
- * Ticks stop while nobody would hear them: a lone store at rest costs one look of the manager a second. The manager begins with the first `standing`.
+ * Ticks stop while no replica needs them, so an idle single store costs one manager run a second. The manager starts
+ * with the first call of `setClusterView`.
  */
 export class StoreDriver implements Closable, StoreHandler {
   readonly store: RaftStore;
   readonly manager: StoreManager;
-  private readonly options: KvHostOptions;
-  private readonly hints = new WeakMap<RangeState, Hinted>();
+  private readonly options: StoreDriverOptions;
+  private readonly hints = new WeakMap<RangeState, CachedHints>();
   private ticker: NodeJS.Timeout | undefined;
   private managerTimer: NodeJS.Timeout | undefined;
   private managerDueMs = Number.POSITIVE_INFINITY;
-  /** Of the manager's last look: how long it took, and its end. */
-  private lookMs = 0;
-  private lookedMs = Number.NEGATIVE_INFINITY;
+  /** The duration of the manager's last run, and the time at which it ended. */
+  private managerTookMs = 0;
+  private managerEndedMs = Number.NEGATIVE_INFINITY;
   private hosts: ReadonlySet<HostId> | undefined;
-  /** Of the services, those that have a beginning somewhere. */
-  private begun: ReadonlySet<number> = new Set();
+  /** The services whose first range has been bootstrapped somewhere in the cluster. */
+  private bootstrapped: ReadonlySet<number> = new Set();
   private isClosed = false;
 
-  constructor(options: KvHostOptions) {
+  constructor(options: StoreDriverOptions) {
     const { store, attempts, env, name, cores, services, publish } = options;
     this.options = options;
     this.store = store;
-    const mayBegin = () =>
-      options.isDraining === true ? [] : services.filter(({ start }) => !this.begun.has(start[0]!));
+    const mayBootstrap = () =>
+      options.isDraining === true ? [] : services.filter(({ start }) => !this.bootstrapped.has(start[0]!));
     this.manager = new StoreManager({
-      ...{ store, env, publish },
+      store,
+      env,
+      publish,
       get services() {
-        return mayBegin();
+        return mayBootstrap();
       },
       status: {
-        ...{ host: 0, name, cores, draining: options.isDraining === true, level: RANGE_VERSION },
+        host: 0,
+        name,
+        cores,
+        draining: options.isDraining === true,
+        level: RANGE_VERSION,
         services: services.map(({ start }) => start[0]!),
       },
       loadOf: range => ({ ...this.hintsOf(range), ...attempts.load.of(range) }),
     });
     attempts.serve(store, {
       outcome: (session, sequence, outcome) => this.manager.outcome(session, sequence, outcome),
-      changed: () => this.careSoon(MANAGER_SOON_MS),
+      changed: () => this.scheduleManager(MANAGER_SOON_MS),
     });
     this.wake();
   }
 
-  /** It was told to hand over what it leads, since its node is about to go. */
+  /** True if the store was told to hand over its leaderships because its node is about to stop. */
   get isLeaving(): boolean {
     return this.manager.isLeaving;
   }
@@ -106,7 +118,10 @@ export class StoreDriver implements Closable, StoreHandler {
     return this.manager.statuses;
   }
 
-  /** Asked again when commands were applied since, and until that gives nothing new. */
+  /**
+   * Returns a range's size and split key. The coprocessor is polled after new commands, until its answer stops
+   * changing.
+   */
   private hintsOf(range: number): RangeHints {
     const { store } = this;
     const replica = store.replica(range);
@@ -115,16 +130,16 @@ export class StoreDriver implements Closable, StoreHandler {
     const { appliedIndex } = replica;
     const known = this.hints.get(state);
     if (known?.isSettled === true && known.appliedIndex === appliedIndex) return known.hints;
-    const asked = state.coprocessor.hints(store.engine);
-    const isSettled = known?.asked === asked;
-    // Such a range cannot be divided there: its halves could not be told to the others.
-    const isTooLong = asked.splitKey.length > BOUNDARY_BYTES_MAX;
-    const hints = isTooLong ? { ...asked, splitKey: NO_HINTS.splitKey } : asked;
-    this.hints.set(state, { asked, hints, appliedIndex, isSettled });
+    const raw = state.coprocessor.hints(store.engine);
+    const isSettled = known?.raw === raw;
+    // Drop an overlong split key, because the boundaries of the two halves could not be published to the other stores.
+    const isTooLong = raw.splitKey.length > BOUNDARY_BYTES_MAX;
+    const hints = isTooLong ? { ...raw, splitKey: NO_HINTS.splitKey } : raw;
+    this.hints.set(state, { raw, hints, appliedIndex, isSettled });
     return hints;
   }
 
-  // -- What comes in -------------------------------------------------------------------------------------------
+  // -- Input ---------------------------------------------------------------------------------------------------
 
   frame(bytes: Uint8Array): void {
     const head = readFrameHead(new VarintReader(bytes));
@@ -142,32 +157,38 @@ export class StoreDriver implements Closable, StoreHandler {
   steer(order: Uint8Array, answered: (answer: Uint8Array) => void): void {
     if (this.isClosed) return;
     answered(this.manager.order(order));
-    this.careSoon(MANAGER_SOON_MS);
+    this.scheduleManager(MANAGER_SOON_MS);
     this.wake();
   }
 
-  /** An entry of the shared map is now this; undefined: it is gone. The bytes are not kept. */
+  /** Handles a changed entry of the shared map. `bytes` is undefined for a deleted entry, and is not retained. */
   mapChanged(key: string, bytes: Uint8Array | undefined): void {
     this.statuses.applyEntry(key, bytes);
-    this.careSoon(MANAGER_SOON_MS);
+    this.scheduleManager(MANAGER_SOON_MS);
   }
 
   /**
-   * The underlay's view. Not settled: the cluster was not found yet, or this node is out of it, so nothing is changed.
-   * `begun`: services that nothing may begin of.
+   * Sets the underlay's view of the cluster. The manager changes nothing unless `isSettled`, which is false before the
+   * node has found the cluster and while it is cut off. `bootstrapped` lists the services for which no first range may
+   * be created.
    */
-  setClusterView(isSettled: boolean, self: HostId, hosts: ReadonlySet<HostId>, begun = this.begun): void {
+  setClusterView(
+    isSettled: boolean,
+    self: HostId,
+    hosts: ReadonlySet<HostId>,
+    bootstrapped = this.bootstrapped,
+  ): void {
     const { name, cores } = this.options;
     this.hosts = hosts;
-    this.begun = begun;
+    this.bootstrapped = bootstrapped;
     this.manager.isSettled = isSettled;
     this.manager.setHost({ host: self, name, cores });
-    this.careSoon(0);
+    this.scheduleManager(0);
   }
 
-  // -- What drives it ------------------------------------------------------------------------------------------
+  // -- Timers --------------------------------------------------------------------------------------------------
 
-  /** The store has had a turn. */
+  /** Resumes ticking if necessary. Call it after each turn of the store. */
   turned(): void {
     if (this.ticker === undefined) this.tickSoon();
   }
@@ -197,29 +218,31 @@ export class StoreDriver implements Closable, StoreHandler {
     }, waitMs);
   }
 
-  private careSoon(waitMs: number): void {
+  private scheduleManager(waitMs: number): void {
     if (this.isClosed || this.hosts === undefined) return;
     const nowMs = this.options.env.clock.monotonicMs();
-    const dueMs = Math.max(nowMs + waitMs, this.lookedMs + PAUSE_FOR_NEWS * this.lookMs);
+    const dueMs = Math.max(nowMs + waitMs, this.managerEndedMs + PAUSE_FACTOR_CHANGED * this.managerTookMs);
     if (dueMs >= this.managerDueMs) return;
     this.managerDueMs = dueMs;
     clearTimeout(this.managerTimer);
-    this.managerTimer = this.later(dueMs - nowMs, () => this.care(this.hosts!));
+    this.managerTimer = this.later(dueMs - nowMs, () => this.runManager(this.hosts!));
   }
 
-  private care(hosts: ReadonlySet<HostId>): void {
+  private runManager(hosts: ReadonlySet<HostId>): void {
     const { clock } = this.options.env;
     const beganMs = clock.monotonicMs();
     this.managerDueMs = Number.POSITIVE_INFINITY;
     this.statuses.setHosts(hosts);
     this.manager.tick();
     this.wake();
-    this.lookedMs = clock.monotonicMs();
-    this.lookMs = this.lookedMs - beganMs;
-    this.careSoon(Math.min(Math.max(MANAGER_MS, PAUSE_WITHOUT * this.lookMs), MANAGER_MS_MAX));
+    this.managerEndedMs = clock.monotonicMs();
+    this.managerTookMs = this.managerEndedMs - beganMs;
+    this.scheduleManager(
+      Math.min(Math.max(MANAGER_MS, PAUSE_FACTOR_IDLE * this.managerTookMs), MANAGER_MS_MAX),
+    );
   }
 
-  /** Serves nobody any more, at once; what is under way has an unknown outcome. The store is closed with it. */
+  /** Stops serving at once and closes the store. Requests in flight have an unknown outcome. */
   close(): void {
     if (this.isClosed) return;
     this.isClosed = true;

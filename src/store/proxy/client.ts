@@ -1,19 +1,20 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock, Log } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
+import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contract/hosts.js';
 import { BACKEND_STATE, beginProxyFrame, writeThreads } from '../../contract/store-proxy.js';
 import { beginStoreFrame, type Marks } from '../../contract/stores.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
-import type { Fenced } from '../../kv/propose/write-barrier.js';
+import type { PendingWrites } from '../../kv/propose/write-barrier.js';
 import { ProxyCredit } from './credit.js';
 
 export interface StoreProxyClientOptions {
-  /** What this node lacks: MODULE.INBOX or MODULE.RETAIN. */
+  /** The module that this node lacks: MODULE.INBOX or MODULE.RETAIN. */
   readonly module: number;
   readonly wire: Pick<Deliverer, 'send' | 'congested' | 'isUp'>;
-  /** To the other threads of this node. */
+  /** Sends a frame to another thread of this node. */
   readonly send: (peer: number, bytes: Uint8Array, start: number, end: number) => void;
   readonly mqttPeers: readonly number[];
   readonly matchPeer: number;
@@ -21,68 +22,70 @@ export interface StoreProxyClientOptions {
   readonly log: Log;
 }
 
-/** A frame that waits for a home, or for its being able to take more; or a fence behind the frames before it. */
+/** A frame that waits for a backend or for credit, or a write barrier that waits behind such frames. */
 interface Waiting {
   readonly peer: number;
   readonly frame: Buffer;
   readonly dueMs: number;
-  readonly fence?: () => void;
+  readonly barrier?: () => void;
 }
 
-interface Round {
+interface BarrierRound {
   readonly run: () => void;
   readonly dueMs: number;
 }
 
-/** What cannot be passed on is refused after so long; and after this while there has been no home yet. */
-const WITHHELD_MS = 10_000;
-const BEGINNING_MS = 30_000;
-/** What comes beyond is refused at once. */
+/** Until the first backend is found, requests wait this long instead of `TIMINGS.refuseAfterMs`. */
+const FIRST_BACKEND_WAIT_MS = 30_000;
+/** New requests are refused at once while the waiting frames exceed this size. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
-/** With so much waiting for a home that goes on, no more is taken from the rings. */
+/** Above this backlog the thread stops reading its rings, provided that the backend is making progress. */
 const BEHIND_BYTES = 1024 * 1024;
 const PROGRESS_MS = 250;
-/** A home whose link is broken for so long is left, if there is another. */
+/** The client abandons a backend whose link has been down for this long, if there is another candidate. */
 const BROKEN_MS = 1_000;
-/** One that was lost is not asked again before: both ends hear of a thread's death, one after the other. */
+/**
+ * A lost backend is avoided for this long, because the two ends of a link learn of a thread's death at different times.
+ */
 const AVOIDED_MS = 1_000;
-/** Rounds of fences are apart from those of this node's own store. */
+/** Barrier rounds are numbered from here, so they cannot collide with the rounds of the local store. */
 const ROUND_BASE = 0x8000_0000;
 
 /**
- * How a node without a module has the store of another node, its home, do what its own would: the frames of its threads go
- * there, and what comes back is handed to them. Its threads notice nothing.
+ * Forwards the requests of a node that lacks a module to the store of another node, the backend, and hands the
+ * responses to the local threads. The threads cannot tell the difference.
  *
- * Homes are spread over those nodes that have the module. When one dies, leaves, or cannot be reached any more, another is
- * taken, and the threads hear BACKEND_LOST, which is to them what the death of their own store thread would be: connections with
- * persistent sessions are closed and come back, what was asked is refused or asked again, and nothing is acknowledged that is
- * not kept. While there is no home, what is asked waits for ten seconds, as without a majority.
+ * The nodes that need a backend spread themselves over the nodes that have the module. If the backend dies, leaves or
+ * becomes unreachable, the client picks another and sends BACKEND_LOST to the local threads. They treat it like the
+ * death of their own store thread: they close the connections of persistent sessions, which then reconnect, they refuse
+ * or retry pending requests, and they acknowledge nothing that was not stored. While there is no backend, requests wait
+ * for ten seconds, as they do without a majority.
  *
- * Pure: `tick` some times a second.
+ * The class is pure. Call `tick` several times a second.
  */
-export class StoreProxyClient implements Fenced {
+export class StoreProxyClient implements PendingWrites {
   readonly module: number;
   private readonly options: StoreProxyClientOptions;
   private candidates: readonly RemoteHost[] = [];
-  /** Which of the nodes that need a home this one is, by name. */
-  private place = 0;
-  /** As a peer; 0 for none. */
+  /** This node's rank by name among the nodes that need a backend. */
+  private rank = 0;
+  /** The peer number of the backend, or 0 if there is none. */
   private backend = 0;
   private epoch = 0;
   private state = 0;
-  /** The home has answered: what it says is of this stay. */
-  private isWelcome = false;
+  /** True once the backend has confirmed the current epoch. Its earlier frames belong to a previous epoch. */
+  private isConfirmed = false;
   private hadBackend = false;
   private flow = new ProxyCredit();
-  private heardMs = Number.NEGATIVE_INFINITY;
+  private lastFrameMs = Number.NEGATIVE_INFINITY;
   private upMs = 0;
   private readonly avoided = new Map<number, number>();
   private readonly waiting = new Fifo<Waiting>();
   private heldBytes = 0;
-  /** Threads that have not answered BACKEND_LOST yet, by its call: what they sent before is thrown away. */
-  private readonly deaf = new Map<number, number>();
+  /** The call id of each unanswered BACKEND_LOST, by thread. A thread's frames are dropped until it has answered. */
+  private readonly muted = new Map<number, number>();
   private lastCall: number;
-  private readonly rounds = new Map<number, Round>();
+  private readonly rounds = new Map<number, BarrierRound>();
   private lastRound = ROUND_BASE;
   private readonly known = new Map<number, number>();
   private readonly writer = new ByteWriter(64 * 1024);
@@ -90,11 +93,11 @@ export class StoreProxyClient implements Fenced {
   constructor(options: StoreProxyClientOptions) {
     this.options = options;
     this.module = options.module;
-    // Apart from those of another lodging, and of what the store here asks its threads.
+    // Call ids start at module << 24, so they cannot collide with those of the other proxy client or the local store.
     this.lastCall = options.module << 24;
   }
 
-  // -- Homes ---------------------------------------------------------------------------------------------------
+  // -- Choosing a backend --------------------------------------------------------------------------------------
 
   hosts({ self, hosts }: HostList): void {
     const { module } = this;
@@ -102,8 +105,10 @@ export class StoreProxyClient implements Fenced {
     this.candidates = hosts
       .filter(({ modules, storePort }) => (modules & wanted) === wanted && storePort > 0)
       .sort(byName);
-    const needy = hosts.filter(({ modules }) => (modules & MODULE.MQTT) !== 0 && (modules & module) === 0);
-    this.place = needy.filter(({ name }) => name < self.name).length;
+    const frontends = hosts.filter(
+      ({ modules }) => (modules & MODULE.MQTT) !== 0 && (modules & module) === 0,
+    );
+    this.rank = frontends.filter(({ name }) => name < self.name).length;
     this.choose();
   }
 
@@ -112,19 +117,19 @@ export class StoreProxyClient implements Fenced {
     const { clock, log } = this.options;
     const nowMs = clock.monotonicMs();
     const open = this.candidates.filter(({ number }) => (this.avoided.get(HOST_PEER + number) ?? 0) <= nowMs);
-    const backend = open[this.place % open.length];
+    const backend = open[this.rank % open.length];
     if (backend === undefined) return;
     this.backend = HOST_PEER + backend.number;
     this.hadBackend = true;
-    this.upMs = this.heardMs = nowMs;
+    this.upMs = this.lastFrameMs = nowMs;
     this.flow = new ProxyCredit();
     const { mqttPeers, matchPeer } = this.options;
     const match = this.module === MODULE.INBOX ? matchPeer : 0;
     writeThreads(this.begin(OP.PROXY_OPEN).u32(++this.epoch), [match, ...mqttPeers]);
     this.post();
     log.info(
-      { backend: backend.name, keeps: WORDS[this.module] },
-      'another node keeps for this one what it keeps not',
+      { backend: backend.name, keeps: MODULE_DATA[this.module] },
+      'this node does not store this data itself, and forwards its requests to another node',
     );
     this.pump();
   }
@@ -137,31 +142,34 @@ export class StoreProxyClient implements Fenced {
     this.options.wire.send(this.backend, this.writer.bytes, 0, this.writer.length);
   }
 
-  /** The host left, or its store thread was replaced. */
+  /** Handles the loss of a host or of its store thread. */
   lost(host: number): void {
-    if (host === this.backend) this.leave();
+    if (host === this.backend) this.dropBackend();
   }
 
-  private leave(): void {
+  private dropBackend(): void {
     const { mqttPeers, matchPeer, send, clock, log } = this.options;
-    log.warn({ keeps: WORDS[this.module] }, 'the node that keeps it for this one is lost; another is asked');
+    log.warn(
+      { keeps: MODULE_DATA[this.module] },
+      'lost the node that stored this data for this node; switching to another one',
+    );
     this.avoided.set(this.backend, clock.monotonicMs() + AVOIDED_MS);
     this.backend = this.state = 0;
-    this.isWelcome = false;
+    this.isConfirmed = false;
     this.waiting.takeAll();
     this.heldBytes = 0;
     const rounds = [...this.rounds.values()];
     this.rounds.clear();
     for (const { run } of rounds) run();
-    const tell = (peer: number, callId: number) => {
+    const notify = (peer: number, callId: number) => {
       const { bytes, length } = this.writer.reset().u8(OP.BACKEND_LOST).u32(callId).u8(this.module);
       send(peer, bytes, 0, length);
     };
     for (const peer of mqttPeers) {
-      this.deaf.set(peer, ++this.lastCall);
-      tell(peer, this.lastCall);
+      this.muted.set(peer, ++this.lastCall);
+      notify(peer, this.lastCall);
     }
-    if (this.module === MODULE.INBOX) tell(matchPeer, 0);
+    if (this.module === MODULE.INBOX) notify(matchPeer, 0);
     this.choose();
   }
 
@@ -173,16 +181,19 @@ export class StoreProxyClient implements Fenced {
     return (this.state & BACKEND_STATE.LED) !== 0;
   }
 
-  // -- What this node's threads ask ----------------------------------------------------------------------------
+  // -- Requests of local threads -------------------------------------------------------------------------------
 
-  /** Frames are to stay in the rings. Not so when nothing is done: others want to be served. */
+  /**
+   * True if the thread should leave frames in its rings because the backlog is large. It is false while the backend is
+   * silent, so that a stalled backend does not block other requests.
+   */
   get isBehind(): boolean {
-    return this.heldBytes > BEHIND_BYTES && this.options.clock.monotonicMs() - this.heardMs < PROGRESS_MS;
+    return this.heldBytes > BEHIND_BYTES && this.options.clock.monotonicMs() - this.lastFrameMs < PROGRESS_MS;
   }
 
-  /** A request of an mqtt thread. */
+  /** Forwards a request from an mqtt thread, or queues it if the backend cannot take it now. */
   take(peer: number, bytes: Uint8Array, start: number, end: number): void {
-    if (this.deaf.has(peer)) return;
+    if (this.muted.has(peer)) return;
     if (this.waiting.length === 0 && this.mayPass) return this.pass(peer, bytes, start, end);
     const frame = Buffer.from(bytes.subarray(start, end));
     if (this.heldBytes > HELD_BYTES_MAX && this.refuse(peer, frame)) return;
@@ -194,7 +205,9 @@ export class StoreProxyClient implements Fenced {
   }
 
   private get dueMs(): number {
-    return this.options.clock.monotonicMs() + (this.hadBackend ? WITHHELD_MS : BEGINNING_MS);
+    return (
+      this.options.clock.monotonicMs() + (this.hadBackend ? TIMINGS.refuseAfterMs : FIRST_BACKEND_WAIT_MS)
+    );
   }
 
   private hold(one: Waiting): void {
@@ -204,23 +217,23 @@ export class StoreProxyClient implements Fenced {
 
   private pass(peer: number, bytes: Uint8Array, start: number, end: number): void {
     this.begin(OP.PROXY_FRAME).u16(peer).raw(bytes, start, end);
-    this.flow.sends(end - start);
+    this.flow.countSent(end - start);
     this.post();
   }
 
-  /** Sends what waits, as far as the home can take it. */
+  /** Forwards the waiting frames for as long as the backend has credit. */
   private pump(): void {
     while (this.waiting.length > 0 && this.mayPass) {
-      const { peer, frame, fence } = this.waiting.shift()!;
+      const { peer, frame, barrier } = this.waiting.shift()!;
       this.heldBytes -= frame.length;
-      if (fence !== undefined) fence();
+      if (barrier !== undefined) barrier();
       else this.pass(peer, frame, 0, frame.length);
     }
   }
 
   /**
-   * Says that it is not done. What was only wanted is left undone then; what is known to have happened has to be noted all the
-   * same, and is passed on when it can be.
+   * Answers a request with NO_QUORUM, and returns true if its frame may be dropped. A frame that records a fact, such
+   * as an acknowledgement, must still be forwarded later.
    */
   private refuse(peer: number, frame: Buffer): boolean {
     const callId = frame.readUInt32LE(1);
@@ -229,19 +242,19 @@ export class StoreProxyClient implements Fenced {
       this.options.send(peer, bytes, 0, length);
       frame.writeUInt32LE(0, 1);
     }
-    return WANTED.has(frame[0]!);
+    return CANCELLABLE.has(frame[0]!);
   }
 
-  /** An answer to BACKEND_LOST. False: it is one to somebody else. */
+  /** Handles a thread's reply to BACKEND_LOST. Returns false if the reply belongs to another call. */
   answered(peer: number, callId: number): boolean {
-    if (this.deaf.get(peer) !== callId) return false;
-    this.deaf.delete(peer);
+    if (this.muted.get(peer) !== callId) return false;
+    this.muted.delete(peer);
     return true;
   }
 
-  /** A thread of this node died, and has a successor. */
+  /** Drops the waiting frames of a local thread that has died and been replaced, and tells the backend. */
   threadLost(peer: number): void {
-    this.deaf.delete(peer);
+    this.muted.delete(peer);
     for (const one of this.waiting.takeAll()) {
       this.heldBytes -= one.frame.length;
       if (one.peer !== peer) this.hold(one);
@@ -251,56 +264,58 @@ export class StoreProxyClient implements Fenced {
     this.post();
   }
 
-  // -- What the home says --------------------------------------------------------------------------------------
+  // -- Frames from the backend ---------------------------------------------------------------------------------
 
-  /** A frame from behind its head. */
+  /** Handles a frame from a backend. `body` is positioned after the frame's header. */
   receive(host: number, op: number, body: ByteReader): void {
     if (host !== this.backend) return;
     if (op === OP.PROXY_STATE && body.u32() === this.epoch) {
-      this.isWelcome = true;
+      this.isConfirmed = true;
       this.state = body.u8();
     } else if (op === OP.PROXY_CLOSE) {
       const epoch = body.u32();
-      if (epoch === this.epoch || (epoch === 0 && this.isWelcome)) this.leave();
+      if (epoch === this.epoch || (epoch === 0 && this.isConfirmed)) this.dropBackend();
     }
-    if (!this.isWelcome) return;
-    this.heardMs = this.options.clock.monotonicMs();
+    if (!this.isConfirmed) return;
+    this.lastFrameMs = this.options.clock.monotonicMs();
     if (op === OP.PROXY_ACK) {
-      this.flow.hears(body.u53());
+      this.flow.acknowledged(body.u53());
       this.pump();
     } else if (op === OP.PROXY_FRAME) {
       const peer = body.u16();
-      this.flow.takes(body.remaining);
+      this.flow.countConsumed(body.remaining);
       this.options.send(peer, body.bytes, body.position, body.end);
     }
   }
 
-  /** This thread has had its turn. `isCongested`: others of its node are behind with what they are told. */
+  /**
+   * Forwards waiting frames after each turn, and grants the backend credit unless a local thread's ring is congested.
+   */
   turned(isCongested: boolean): void {
     this.pump();
-    if (this.backend !== 0 && !isCongested && this.flow.tell(this.writer, this.module)) this.post();
+    if (this.backend !== 0 && !isCongested && this.flow.writeAck(this.writer, this.module)) this.post();
   }
 
-  // -- Fences --------------------------------------------------------------------------------------------------
+  // -- Write barriers ------------------------------------------------------------------------------------------
 
   whenDone(run: () => void, timeoutMs: number): void {
     const dueMs = this.options.clock.monotonicMs() + timeoutMs;
     const ask = () => {
       this.rounds.set(++this.lastRound, { run, dueMs });
-      beginStoreFrame(this.writer, OP.STORE_FENCE).u32(this.lastRound);
+      beginStoreFrame(this.writer, OP.STORE_BARRIER).u32(this.lastRound);
       this.post();
     };
     if (this.backend === 0) run();
     else if (this.waiting.length === 0) ask();
-    else this.hold({ peer: 0, frame: NO_FRAME, dueMs, fence: ask });
+    else this.hold({ peer: 0, frame: NO_FRAME, dueMs, barrier: ask });
   }
 
   marks(): Marks {
     return this.known;
   }
 
-  /** The home's answer. False: it is one to somebody else. */
-  fenced(round: number, marks: Marks): boolean {
+  /** Handles the backend's answer to a write barrier. Returns false if the round is not one of this client's. */
+  barrierAnswered(round: number, marks: Marks): boolean {
     const asked = this.rounds.get(round);
     if (asked === undefined) return false;
     this.rounds.delete(round);
@@ -325,31 +340,33 @@ export class StoreProxyClient implements Fenced {
       else if (nowMs - this.upMs > BROKEN_MS && this.candidates.length > 1) {
         this.begin(OP.PROXY_CLOSE).u32(this.epoch);
         this.post();
-        this.leave();
+        this.dropBackend();
       }
     } else this.choose();
     this.pump();
     if ((this.waiting.at(0)?.dueMs ?? nowMs) < nowMs) this.refuseAll(nowMs);
   }
 
-  /** With the first that has waited for too long go all behind it, or they would overtake it when it is asked again. */
+  /**
+   * Refuses all waiting requests once the oldest has timed out. Otherwise they could overtake it when it is retried.
+   */
   private refuseAll(nowMs: number): void {
     for (const one of this.waiting.takeAll()) {
       this.heldBytes -= one.frame.length;
-      if (one.fence !== undefined) one.fence();
-      else if (!this.refuse(one.peer, one.frame)) this.hold({ ...one, dueMs: nowMs + WITHHELD_MS });
+      if (one.barrier !== undefined) one.barrier();
+      else if (!this.refuse(one.peer, one.frame)) this.hold({ ...one, dueMs: nowMs + TIMINGS.refuseAfterMs });
     }
   }
 }
 
 const NO_FRAME = Buffer.alloc(0);
-const WORDS: Readonly<Record<number, string>> = {
+const MODULE_DATA: Readonly<Record<number, string>> = {
   [MODULE.INBOX]: 'sessions',
   [MODULE.RETAIN]: 'retained messages',
 };
 
-/** Requests that somebody waits for. */
-const WANTED: ReadonlySet<number> = new Set([
+/** Requests that may be dropped after a refusal. All other frames record facts and must reach the backend. */
+const CANCELLABLE: ReadonlySet<number> = new Set([
   OP.INBOX_ATTACH,
   OP.INBOX_SUBSCRIBE,
   OP.INBOX_UNSUBSCRIBE,

@@ -2,44 +2,45 @@ import type { ByteWriter } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
 import { beginProxyFrame } from '../../contract/store-proxy.js';
 
-/** What a guest and its home may have on their way to each other, in bytes. */
+/** The most unacknowledged bytes that a frontend or its backend may send to the other. */
 const WINDOW_BYTES = 4 * 1024 * 1024;
-/** So much is taken before the other is told. */
-const TOLD_BYTES = WINDOW_BYTES / 8;
+/** A receiver sends PROXY_ACK after it has consumed this many bytes. */
+const ACK_BYTES = WINDOW_BYTES / 8;
 
 /**
- * The FRONTEND_FRAMEs between a guest and its home, as one of the two counts them. Links hold back whole nodes, and a store's
- * own frames go by the same: so whoever is behind lets the other send no more of these alone.
+ * Implements credit-based flow control for the PROXY_FRAMEs between a frontend and its backend, at one of the two ends.
+ * Back-pressure on the link would also stall the store's Raft frames, so a slow receiver throttles only the proxied
+ * frames.
  */
 export class ProxyCredit {
   private sent = 0;
-  private takenThere = 0;
-  private taken = 0;
-  private told = 0;
+  private consumedThere = 0;
+  private consumed = 0;
+  private reported = 0;
 
-  /** The other has not taken enough yet for more to be sent. */
+  /** True if the send window is used up until the other end acknowledges more bytes. */
   get isFull(): boolean {
-    return this.sent - this.takenThere > WINDOW_BYTES;
+    return this.sent - this.consumedThere > WINDOW_BYTES;
   }
 
-  sends(bytes: number): void {
+  countSent(bytes: number): void {
     this.sent += bytes;
   }
 
-  takes(bytes: number): void {
-    this.taken += bytes;
+  countConsumed(bytes: number): void {
+    this.consumed += bytes;
   }
 
-  /** PROXY_ACK came. */
-  hears(taken: number): void {
-    this.takenThere = taken;
+  /** Handles a PROXY_ACK, which carries the total number of bytes that the other end has consumed. */
+  acknowledged(consumed: number): void {
+    this.consumedThere = consumed;
   }
 
-  /** Whether the other is to be told: then `writer` has the frame. */
-  tell(writer: ByteWriter, module: number): boolean {
-    if (this.taken - this.told < TOLD_BYTES) return false;
-    this.told = this.taken;
-    beginProxyFrame(writer, OP.PROXY_ACK, module).u53(this.taken);
+  /** Writes a PROXY_ACK frame to `writer` and returns true if an acknowledgement is due. */
+  writeAck(writer: ByteWriter, module: number): boolean {
+    if (this.consumed - this.reported < ACK_BYTES) return false;
+    this.reported = this.consumed;
+    beginProxyFrame(writer, OP.PROXY_ACK, module).u53(this.consumed);
     return true;
   }
 }

@@ -5,7 +5,7 @@ import { FRONTEND_PEER, HOST_PEER, type HostList, MODULE } from '../../contract/
 import { isOf } from '../../contract/store-proxy.js';
 import type { Marks } from '../../contract/stores.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
-import type { Fenced } from '../../kv/propose/write-barrier.js';
+import type { PendingWrites } from '../../kv/propose/write-barrier.js';
 import type { Mesh } from '../../shard/mesh.js';
 import { StoreProxyClient } from './client.js';
 import { StoreProxyServer, type StoreProxyServerOptions } from './server.js';
@@ -14,20 +14,20 @@ export interface StoreProxyOptions extends Omit<StoreProxyServerOptions, 'wire' 
   readonly env: Env;
   readonly deliverer: Deliverer;
   readonly mesh: Mesh;
-  /** Bits of MODULE: what this node has. */
+  /** The modules that this node has, as bits of MODULE. */
   readonly modules: number;
   readonly mqttPeers: readonly number[];
   readonly matchPeer: number;
-  /** Whether a request to the module that keeps retained messages is about what each node has for itself. */
+  /** Returns true if a retained-message request concerns `$SYS/`, which each node stores for itself. */
   isNodeLocal(op: number, body: ByteReader): boolean;
 }
 
 /**
- * What the store thread does for the threads of nodes that lack a module (server.ts), and has other stores do for those of its
- * own node where that lacks one (client.ts).
+ * Combines both roles of a store thread in proxying. It serves the threads of nodes that lack a module (server.ts), and
+ * forwards the requests of its own node for any module that this node lacks (client.ts).
  */
-export class StoreProxy implements Fenced {
-  /** Who publishes wills: the mqtt threads of this node, or stores of others that have such threads. */
+export class StoreProxy implements PendingWrites {
+  /** The peers that publish wills: this node's mqtt threads or, if it has none, the stores of nodes that have some. */
   readonly publishers: number[];
   readonly proxyServer: StoreProxyServer;
   private readonly proxyClients: readonly StoreProxyClient[];
@@ -44,7 +44,12 @@ export class StoreProxy implements Fenced {
     this.proxyClients = (mqttPeers.length === 0 ? [] : lacking).map(
       module =>
         new StoreProxyClient({
-          ...{ module, wire: deliverer, mqttPeers, matchPeer, clock: env.clock, log: env.log },
+          module,
+          wire: deliverer,
+          mqttPeers,
+          matchPeer,
+          clock: env.clock,
+          log: env.log,
           send: (peer, bytes, start, end) => void mesh.send(peer, bytes, start, end),
         }),
     );
@@ -62,7 +67,7 @@ export class StoreProxy implements Fenced {
     for (const proxyClient of proxyClients) proxyClient.hosts(list);
   }
 
-  // -- To threads, wherever they are ---------------------------------------------------------------------------
+  // -- To local and remote threads -----------------------------------------------------------------------------
 
   readonly send = (peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
     const { mesh, deliverer } = this.options;
@@ -79,7 +84,7 @@ export class StoreProxy implements Fenced {
 
   // -- From threads of this node -------------------------------------------------------------------------------
 
-  /** Whether another store is asked, or has to do with it. */
+  /** Offers a local thread's frame to the proxy clients. Returns true if one of them has consumed it. */
   takes(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     const { proxyClients, reader } = this;
     if (proxyClients.length === 0) return false;
@@ -109,16 +114,16 @@ export class StoreProxy implements Fenced {
     return op >= OP.PROXY_OPEN && op <= OP.PROXY_STATE;
   }
 
-  /** A frame from behind its head. */
+  /** Handles a proxy frame from another node's store. `body` is positioned after the call id. */
   receive(host: number, op: number, body: ByteReader): void {
     const module = body.u8();
-    // Nobody has a home for what it is a home for.
+    // A node is never both frontend and backend for one module, so the module decides which role gets the frame.
     if ((this.options.modules & module) !== 0 || op === OP.PROXY_OPEN)
       this.proxyServer.receive(host, op, module, body);
     else this.proxyClients.find(proxyClient => proxyClient.module === module)?.receive(host, op, body);
   }
 
-  /** That thread was replaced, or its host is gone. */
+  /** Handles the loss of a host or of its store thread. */
   lost(host: number): void {
     this.proxyServer.lost(host);
     for (const proxyClient of this.proxyClients) proxyClient.lost(host);
@@ -134,7 +139,7 @@ export class StoreProxy implements Fenced {
     return this.proxyClients.every(({ isLed }) => isLed);
   }
 
-  /** The threads of this node are to be left alone for a while. */
+  /** True if the store thread should stop reading the requests of local threads for a while. */
   get isBehind(): boolean {
     return this.proxyClients.some(({ isBehind }) => isBehind);
   }
@@ -149,7 +154,7 @@ export class StoreProxy implements Fenced {
     for (const proxyClient of this.proxyClients) proxyClient.tick();
   }
 
-  // -- Fences --------------------------------------------------------------------------------------------------
+  // -- Write barriers ------------------------------------------------------------------------------------------
 
   whenDone(run: () => void, timeoutMs: number): void {
     let waits = this.proxyClients.length;
@@ -164,11 +169,11 @@ export class StoreProxy implements Fenced {
     return new Map(this.proxyClients.flatMap(proxyClient => [...proxyClient.marks()]));
   }
 
-  /** False: it is an answer to this node's own store. */
-  fenced(round: number, marks: Marks): boolean {
-    return this.proxyClients.some(proxyClient => proxyClient.fenced(round, marks));
+  /** Handles a backend's answer to a write barrier. Returns false if the round belongs to the local store. */
+  barrierAnswered(round: number, marks: Marks): boolean {
+    return this.proxyClients.some(proxyClient => proxyClient.barrierAnswered(round, marks));
   }
 }
 
-/** Op and call id. */
+/** The size of a frame header, which consists of the op code and the call id. */
 const HEAD_BYTES = 5;

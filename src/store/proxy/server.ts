@@ -7,34 +7,37 @@ import { ProxyCredit } from './credit.js';
 
 export interface StoreProxyServerOptions {
   readonly wire: Pick<Deliverer, 'send' | 'congested'>;
-  /** Whether the store here has what that module keeps. */
+  /** Returns true if the local store holds the data of the module. */
   has(module: number): boolean;
-  /** Bits of BACKEND_STATE. */
+  /** Returns the module's state as bits of BACKEND_STATE. */
   stateOf(module: number): number;
-  /** A match thread is to be told what is stored. */
+  /** Registers a frontend's match thread, which must be told the stored filters. */
   joins(peer: number): void;
   leaves(peer: number): void;
-  /** A frame of a guest's thread, as if that were one of this node. */
+  /** Handles a frame from a frontend's thread as if that thread were local. */
   handle(peer: number, bytes: Uint8Array, start: number, end: number): void;
-  /** A thread of a guest died, or is served elsewhere. */
+  /** Reports that a frontend's thread has died or is now served by another backend. */
   lost(peer: number): void;
-  /** More has come in than the store keeps up with. */
+  /** Returns true if the store cannot keep up with its requests. */
   isBehind(): boolean;
 }
 
-/** One life of a node that lacks a module. */
+/** A node that lacks a module, for one epoch of its connection to this backend. */
 class Frontend {
   readonly host: number;
   readonly module: number;
   readonly epoch: number;
-  /** Of its match thread; 0 for none. */
+  /** The peer number of the frontend's match thread, or 0 if there is none. */
   readonly match: number;
-  /** Peers of its threads. */
+  /** The local peer number of each of the frontend's threads, by mesh index. */
   readonly peers: ReadonlyMap<number, number>;
   readonly flow = new ProxyCredit();
-  toldState = -1;
+  reportedState = -1;
 
-  /** `threads` by their mesh index, with their peers; the first is the match thread's, 0 if that is told nothing. */
+  /**
+   * `threads` pairs each mesh index with a peer number. The first pair is the match thread, with index 0 if it needs no
+   * filters.
+   */
   constructor(host: number, module: number, epoch: number, threads: readonly (readonly [number, number])[]) {
     this.host = host;
     this.module = module;
@@ -45,17 +48,20 @@ class Frontend {
 }
 
 /**
- * Nodes that lack a module and have this one as their home: their threads are served as those of this node are, each under a
- * number of its own. Whoever is not known is told so, and comes again.
+ * Serves the nodes that lack a module and use this node as their backend. Each of their threads gets its own peer
+ * number and is served like a local thread. An unknown frontend gets PROXY_CLOSE, and then opens a new epoch.
  */
 export class StoreProxyServer {
   private readonly options: StoreProxyServerOptions;
   private readonly frontends = new Map<string, Frontend>();
   private readonly byPeer = new Map<number, { readonly frontend: Frontend; readonly thread: number }>();
-  /** Connections of guests that have gone elsewhere, until their threads have said there what becomes of them. */
-  private parting: { readonly peer: number; ticks: number }[] = [];
-  /** No number is given twice. */
-  private newest = FRONTEND_PEER;
+  /**
+   * The threads of frontends that have switched backends. Their sessions stay attached until the threads have had time
+   * to detach them through the new backend.
+   */
+  private departed: { readonly peer: number; ticks: number }[] = [];
+  /** The next peer number for a frontend's thread. Numbers are never reused. */
+  private nextPeer = FRONTEND_PEER;
   private readonly writer = new ByteWriter(64 * 1024);
 
   constructor(options: StoreProxyServerOptions) {
@@ -66,13 +72,13 @@ export class StoreProxyServer {
     return this.frontends.size;
   }
 
-  /** To a guest's thread. False: it is none any more. */
+  /** Sends a frame to a frontend's thread. Returns false if this backend no longer serves the thread. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
-    const seat = this.byPeer.get(peer);
-    if (seat === undefined) return false;
-    const { frontend, thread } = seat;
+    const entry = this.byPeer.get(peer);
+    if (entry === undefined) return false;
+    const { frontend, thread } = entry;
     this.begin(OP.PROXY_FRAME, frontend).u16(thread).raw(bytes, start, end);
-    frontend.flow.sends(end - start);
+    frontend.flow.countSent(end - start);
     this.post(frontend.host);
     return true;
   }
@@ -90,31 +96,33 @@ export class StoreProxyServer {
     this.options.wire.send(host, this.writer.bytes, 0, this.writer.length);
   }
 
-  // -- What guests say -----------------------------------------------------------------------------------------
+  // -- Frames from frontends -----------------------------------------------------------------------------------
 
-  /** A frame of a guest, from behind its head. */
+  /** Handles a frame from a frontend. `body` is positioned after the frame's header. */
   receive(host: number, op: number, module: number, body: ByteReader): void {
-    if (op === OP.PROXY_OPEN) return this.come(host, module, body.u32(), readThreads(body));
+    if (op === OP.PROXY_OPEN) return this.open(host, module, body.u32(), readThreads(body));
     const frontend = this.frontends.get(keyOf(host, module));
     if (frontend === undefined) {
       if (op === OP.PROXY_FRAME) this.refuse(host, module, 0);
     } else if (op === OP.PROXY_FRAME) this.handle(frontend, body);
-    else if (op === OP.PROXY_ACK) frontend.flow.hears(body.u53());
+    else if (op === OP.PROXY_ACK) frontend.flow.acknowledged(body.u53());
     else if (op === OP.PROXY_LOST) this.threadLost(frontend, body.u16());
     else if (op === OP.PROXY_CLOSE && body.u32() === frontend.epoch) this.remove(frontend, true);
   }
 
-  private come(host: number, module: number, epoch: number, threads: readonly number[]): void {
-    const former = this.frontends.get(keyOf(host, module));
-    if (former !== undefined) this.remove(former, false);
+  private open(host: number, module: number, epoch: number, threads: readonly number[]): void {
+    const previous = this.frontends.get(keyOf(host, module));
+    if (previous !== undefined) this.remove(previous, false);
     if (!this.options.has(module)) return this.refuse(host, module, epoch);
     const frontend = new Frontend(
-      ...([host, module, epoch] as const),
-      threads.map(thread => [thread, this.newest++] as const),
+      host,
+      module,
+      epoch,
+      threads.map(thread => [thread, this.nextPeer++] as const),
     );
     this.frontends.set(keyOf(host, module), frontend);
     for (const [thread, peer] of frontend.peers) this.byPeer.set(peer, { frontend, thread });
-    this.tellState(frontend);
+    this.reportState(frontend);
     if (frontend.match !== 0) this.options.joins(frontend.match);
   }
 
@@ -125,7 +133,7 @@ export class StoreProxyServer {
 
   private handle(frontend: Frontend, body: ByteReader): void {
     const peer = frontend.peers.get(body.u16());
-    frontend.flow.takes(body.remaining);
+    frontend.flow.countConsumed(body.remaining);
     if (peer !== undefined) this.options.handle(peer, body.bytes, body.position, body.end);
   }
 
@@ -134,13 +142,13 @@ export class StoreProxyServer {
     if (peer !== undefined) this.options.lost(peer);
   }
 
-  /** Nothing more is heard of that host's store thread. */
+  /** Removes the frontends of a host whose store thread is gone. */
   lost(host: number): void {
     for (const frontend of [...this.frontends.values()])
       if (frontend.host === host) this.remove(frontend, false);
   }
 
-  /** This node is about to go: its guests are to find another home while it can still be heard. */
+  /** Tells all frontends to find another backend, while this stopping node can still reach them. */
   closeAll(): void {
     for (const frontend of [...this.frontends.values()]) {
       this.refuse(frontend.host, frontend.module, frontend.epoch);
@@ -148,46 +156,46 @@ export class StoreProxyServer {
     }
   }
 
-  /** `incarnations`: its threads say themselves, by their next home, what becomes of their connections. */
-  private remove(frontend: Frontend, incarnations: boolean): void {
+  /** Removes a frontend. If `isAlive`, its threads get time to detach their sessions through their next backend. */
+  private remove(frontend: Frontend, isAlive: boolean): void {
     this.frontends.delete(keyOf(frontend.host, frontend.module));
     if (frontend.match !== 0) this.options.leaves(frontend.match);
     for (const peer of frontend.peers.values()) {
       this.byPeer.delete(peer);
       if (peer === frontend.match) continue;
-      if (incarnations) this.parting.push({ peer, ticks: PARTING_TICKS });
+      if (isAlive) this.departed.push({ peer, ticks: DEPARTED_TICKS });
       else this.options.lost(peer);
     }
   }
 
   // -- Time ----------------------------------------------------------------------------------------------------
 
-  /** The store has had its turn. */
+  /** Grants the frontends credit after each turn, unless the store is behind. */
   turned(): void {
     if (this.frontends.size === 0 || this.options.isBehind()) return;
     for (const frontend of this.frontends.values())
-      if (frontend.flow.tell(this.writer, frontend.module)) this.post(frontend.host);
+      if (frontend.flow.writeAck(this.writer, frontend.module)) this.post(frontend.host);
   }
 
-  /** Some times a second. */
+  /** Reports state changes to the frontends and gives up on departed threads. Call it several times a second. */
   tick(): void {
-    for (const frontend of this.frontends.values()) this.tellState(frontend);
-    if (this.parting.length === 0) return;
-    for (const one of this.parting) if (--one.ticks === 0) this.options.lost(one.peer);
-    this.parting = this.parting.filter(({ ticks }) => ticks > 0);
+    for (const frontend of this.frontends.values()) this.reportState(frontend);
+    if (this.departed.length === 0) return;
+    for (const one of this.departed) if (--one.ticks === 0) this.options.lost(one.peer);
+    this.departed = this.departed.filter(({ ticks }) => ticks > 0);
   }
 
-  private tellState(frontend: Frontend): void {
+  private reportState(frontend: Frontend): void {
     const state = this.options.stateOf(frontend.module);
-    if (state === frontend.toldState) return;
-    frontend.toldState = state;
+    if (state === frontend.reportedState) return;
+    frontend.reportedState = state;
     this.begin(OP.PROXY_STATE, frontend).u32(frontend.epoch).u8(state);
     this.post(frontend.host);
   }
 }
 
-/** Ten seconds. */
-const PARTING_TICKS = 100;
+/** The threads of a departed frontend have this many ticks, which is ten seconds, to detach their sessions. */
+const DEPARTED_TICKS = 100;
 
 function keyOf(host: number, module: number): string {
   return `${host} ${module}`;

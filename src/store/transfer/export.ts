@@ -4,7 +4,7 @@ import type { Closable } from '../../base/scope.js';
 import { comparePlacement, PHASE } from '../../contract/placement.js';
 import {
   RECORD,
-  type ReadAsk,
+  type ReadRequest,
   STATE,
   type StatePage,
   type StateRecord,
@@ -18,12 +18,14 @@ import { RangeLog } from '../../kv/replicated/log.js';
 import type { StoreRanges } from '../store.js';
 import { CURRENT_LAYOUT, StoredState } from './reader.js';
 
-/** Of one answer; the last record may go over, and is cut. */
+/** The most bytes in one page of an export. A record that does not fit continues in the next page. */
 const PIECE_BYTES = 128 * 1024;
-/** Work of one answer: others want to be served. */
+/** The most time spent on one page of an export, so that other requests are not starved. */
 const WORK_MS = 5;
 
-/** Retained messages or sessions as records, each of them when it is asked for. The bodies are valid until the next. */
+/**
+ * Yields the retained messages or the sessions as records, lazily. Each body is valid until the next record is read.
+ */
 export function* recordsOf(state: StoredState, service: number): Generator<StateRecord> {
   const writer = new ByteWriter(4096);
   if (service === SERVICE.RETAINED) {
@@ -42,30 +44,30 @@ export function* recordsOf(state: StoredState, service: number): Generator<State
 }
 
 /**
- * One reading of all that the cluster has of a service, as it was at one moment: with everything that was acknowledged, on
- * any node, before it was asked for. It is read from a snapshot of the store's engine in pieces, so the store goes on, and a
- * piece is all that is in memory. The engine keeps what is replaced meanwhile.
+ * Exports a consistent snapshot of one service, including every write that any node acknowledged before the export
+ * began. The export reads a snapshot of the store's engine page by page, so the store keeps working and only one page
+ * is in memory. The engine retains the data that is overwritten in the meantime.
  */
-export class StateReading implements Closable {
+export class StateExport implements Closable {
   readonly id: number;
-  /** When it was last asked. */
-  askedMs = 0;
+  /** The monotonic time of the last request for a page. */
+  lastRequestMs = 0;
   private readonly ranges: StoreRanges;
-  private readonly wanted: ReadAsk;
+  private readonly request: ReadRequest;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   private marks: Marks | undefined;
   private snapshot: EngineSnapshot | undefined;
   private records: Iterator<StateRecord> | undefined;
-  /** Read, and given up to `given`. */
+  /** The records that have been read. The bytes before the offset `given` have been returned already. */
   private readonly bytes = new ByteWriter(2 * PIECE_BYTES);
   private given = 0;
   private isRead = false;
-  /** The move is over for which a tenant was to be read. */
+  /** True if the tenant's move has passed the phase for which this export was requested. */
   private isPast = false;
 
-  constructor(id: number, wanted: ReadAsk, ranges: StoreRanges, clock: Pick<Clock, 'monotonicMs'>) {
+  constructor(id: number, request: ReadRequest, ranges: StoreRanges, clock: Pick<Clock, 'monotonicMs'>) {
     this.id = id;
-    this.wanted = wanted;
+    this.request = request;
     this.ranges = ranges;
     this.clock = clock;
     ranges.writeBarrier.after(() => {
@@ -90,13 +92,15 @@ export class StateReading implements Closable {
     return { state: STATE.OK, reader: this.id, isLast: this.isRead && end === bytes.length, piece };
   }
 
-  /** Undefined while not all is on disk that was done when it was asked for, which takes two ticks of the store. */
+  /**
+   * Opens the snapshot, or returns undefined until all earlier writes are on disk, which takes two ticks of the store.
+   */
   private open(): Iterator<StateRecord> | undefined {
-    const { marks, ranges, wanted } = this;
-    const own = ranges.serviceOf(wanted.service).proposer.ranges.map(({ rangeId }) => rangeId);
-    if (marks === undefined || own.length === 0) return undefined;
+    const { marks, ranges, request } = this;
+    const rangeIds = ranges.serviceOf(request.service).proposer.ranges.map(({ rangeId }) => rangeId);
+    if (marks === undefined || rangeIds.length === 0) return undefined;
     const snapshot = ranges.raft.engine.snapshot();
-    const isBehind = own.some(
+    const isBehind = rangeIds.some(
       range => (RangeLog.open(range, snapshot)?.applied ?? 0) < (marks.get(range) ?? 0),
     );
     const ahead = this.aheadOfMove(snapshot);
@@ -106,19 +110,23 @@ export class StateReading implements Closable {
       return undefined;
     }
     this.snapshot = snapshot;
-    const leaving = wanted.leaving && { tenant: wanted.leaving.tenant, ranges: own };
-    return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, leaving), wanted.service);
+    const leaving = request.leaving && { tenant: request.leaving.tenant, ranges: rangeIds };
+    return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, leaving), request.service);
   }
 
-  /** A tenant is read while it stands still, and only then: each reading for a move has to give the same records. */
+  /**
+   * Returns 0 if all ranges are in the LEAVING phase of the requested move, less if one is before it, and more if one
+   * is past it. A tenant is exported only while it is frozen, because every export for a move must give the same
+   * records.
+   */
   private aheadOfMove(snapshot: EngineSnapshot): number {
-    const { service, leaving } = this.wanted;
+    const { service, leaving } = this.request;
     if (leaving === undefined) return 0;
-    const wanted = { move: leaving.move, phase: PHASE.LEAVING };
+    const step = { move: leaving.move, phase: PHASE.LEAVING };
     const aheads = this.ranges
       .serviceOf(service)
       .proposer.coprocessors.map(({ placements }) =>
-        comparePlacement(placements.storedIn(snapshot, leaving.tenant), wanted),
+        comparePlacement(placements.storedIn(snapshot, leaving.tenant), step),
       );
     return aheads.find(ahead => ahead > 0) ?? Math.min(...aheads);
   }

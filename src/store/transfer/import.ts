@@ -5,11 +5,11 @@ import { Message, readMessage, remainingSeconds, writeMessage } from '../../cont
 import { type ImportStatus, RECORD, RecordReader, STATE, type StateRecord } from '../../contract/state.js';
 import { INBOX_COMMAND } from '../../inbox/state/commands.js';
 import {
-  type FormerSession,
-  type FormerWill,
   type QueuedEntry,
   readEntries,
-  readFormerSession,
+  readSessionExport,
+  type SessionExport,
+  type WillExport,
   writeQueueExport,
   writeSessionExport,
 } from '../../inbox/state/import.js';
@@ -21,15 +21,17 @@ import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_FAULT, topicNameFault } from 
 import type { StoreRanges } from '../store.js';
 
 /**
- * Takes records of a backup, or of the data directory of a node, into the cluster's ranges. Each is a step that is done once
- * (kv/coprocessor/import-progress.ts): whoever was interrupted gives the same records again, from the first.
+ * Imports the records of a backup, or of a node's data directory, into the cluster's ranges. Each record is a step that
+ * is applied once (kv/coprocessor/import-progress.ts), so an interrupted client can send all records again from the
+ * start.
  *
- * Elapsed time counts: what has expired is passed over. Only a client that was connected when the records were made, and a
- * will that nobody could come back for, have their time from now on.
+ * The time since the export counts, and expired data is skipped. Timers start at the import only for a client that was
+ * connected during the export, and for a will whose client had no chance to reconnect.
  *
- * What the cluster has already stays: a retained message of the same topic; of sessions see inbox/state/import.ts.
+ * A retained message that the cluster already has for a topic is kept. inbox/state/import.ts describes how sessions are
+ * merged.
  */
-export class StateIntake {
+export class StateImport {
   readonly service: number;
   readonly source: number;
   private readonly ranges: StoreRanges;
@@ -38,60 +40,62 @@ export class StateIntake {
   private readonly reader = new ByteReader();
   private readonly stored = new ByteReader();
   private readonly message = new Message();
-  /** What was done of it when this began. */
+  /** The number of this source's steps that had been applied before this import began. */
   private readonly done: number;
   private steps = 0;
-  /** Bytes of the stream. */
+  /** The number of bytes of the stream that have been accepted. */
   private taken = 0;
-  /** The session at hand is not wanted any more, nor is the rest of its queue. */
-  private isPassed = false;
-  private isGarbled = false;
+  /** True if the current session has expired, so that the rest of its queue is skipped too. */
+  private isSkipped = false;
+  private isMalformed = false;
 
   constructor(service: number, source: number, ranges: StoreRanges, nowMs: () => number) {
     this.service = service;
     this.source = source;
     this.ranges = ranges;
     this.nowMs = nowMs;
-    this.done = standingOf(ranges, service, source).steps;
+    this.done = importStatusOf(ranges, service, source).steps;
   }
 
-  /** The piece is kept. */
+  /**
+   * Imports the piece of the stream that starts at offset `at`. The piece is retained, so the caller must not reuse it.
+   */
   take(at: number, piece: Uint8Array): ImportStatus {
     const { ranges, service, source } = this;
     let state: number = STATE.OK;
-    if (this.isGarbled) state = STATE.MALFORMED;
+    if (this.isMalformed) state = STATE.MALFORMED;
     else if (at !== this.taken) state = STATE.LOST;
     else if (ranges.hasBacklog) state = STATE.LATER;
     else {
       this.taken += piece.length;
       if (!this.takeAll(piece)) state = STATE.MALFORMED;
     }
-    return { ...standingOf(ranges, service, source), state, taken: this.taken };
+    return { ...importStatusOf(ranges, service, source), state, taken: this.taken };
   }
 
-  /** What is no record changes nothing, here or in any replica. */
+  /** Imports the complete records of a piece. Returns false at a malformed record, which never reaches a replica. */
   private takeAll(piece: Uint8Array): boolean {
     try {
       for (const record of this.records.take(piece)) this.takeRecord(record);
     } catch {
-      this.isGarbled = true;
+      this.isMalformed = true;
     }
-    return !this.isGarbled;
+    return !this.isMalformed;
   }
 
   private takeRecord({ kind, body }: StateRecord): void {
     const input = this.reader.over(body);
     const step = ++this.steps;
     if (this.service === SERVICE.RETAINED) {
-      assert(kind === RECORD.RETAINED, 'retained messages come by themselves');
+      assert(kind === RECORD.RETAINED, 'a stream of retained messages holds no other records');
       this.takeRetained(input, step);
     } else if (kind === RECORD.SESSION) {
-      this.takeSession(readFormerSession(input), step);
+      this.takeSession(readSessionExport(input), step);
     } else {
-      assert(kind === RECORD.QUEUE, 'sessions come with their queues alone');
+      assert(kind === RECORD.QUEUE, 'a stream of sessions holds only sessions and queues');
       const session = { tenant: input.text(), clientId: input.text() };
       const entries = readEntries(input);
-      assert(input.remaining === 0, 'nothing is behind a queue');
+      assert(input.remaining === 0, 'no bytes follow a queue');
       this.takeQueue(session, entries, step);
     }
   }
@@ -101,68 +105,81 @@ export class StateIntake {
     const tenant = input.text();
     const at = input.position;
     readMessage(input, message);
-    assert(input.remaining === 0, 'nothing is behind a message');
-    assert(isTopic(message.topic) && isName(tenant) && message.payload.length > 0, 'it can be retained');
+    assert(input.remaining === 0, 'no bytes follow a message');
+    assert(
+      isTopic(message.topic) && isName(tenant) && message.payload.length > 0,
+      'a retained message has a tenant, a topic and a payload',
+    );
     if (step <= this.done) return;
-    // What a replica still has of a tenant that has left does not count.
+    // A leftover message of a tenant that has moved out does not count as present.
     const isThere = !ranges.retain.placements?.isMovedOut(tenant) && ranges.retain.has(tenant, message.topic);
     const isWanted = remainingSeconds(message, this.nowMs()) !== 0 && !isThere;
-    ranges.retain.importMessage(source, step, tenant, isWanted ? input.bytes.subarray(at, input.position) : NOTHING);
+    ranges.retain.importMessage(
+      source,
+      step,
+      tenant,
+      isWanted ? input.bytes.subarray(at, input.position) : EMPTY_MESSAGE,
+    );
   }
 
-  private takeSession(session: FormerSession, step: number): void {
+  private takeSession(session: SessionExport, step: number): void {
     const { tenant, clientId, subscriptions, queue, will, expirySeconds } = session;
-    assert(isName(tenant) && isName(clientId), 'names are those of a tenant and of a client');
+    assert(isName(tenant) && isName(clientId), 'a session has a valid tenant and client id');
     for (const { filter } of subscriptions)
-      assert(parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid', 'it subscribes to filters');
+      assert(
+        parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid',
+        'a subscription has a valid filter',
+      );
     for (const { value } of queue) this.check(value, skipTarget);
     if (will !== undefined) this.check(will.value, reader => reader.text());
     const nowMs = this.nowMs();
     const detachedAtMs = session.detachedAtMs || nowMs;
-    const isOver = expirySeconds !== NEVER_EXPIRES && detachedAtMs + expirySeconds * 1000 <= nowMs;
-    // A will is published when its session ends, whenever that is noticed.
-    this.isPassed = isOver && will === undefined;
-    if (this.isPassed) return this.pass(step);
+    const isExpired = expirySeconds !== NEVER_EXPIRES && detachedAtMs + expirySeconds * 1000 <= nowMs;
+    // An expired session with a will is still imported, because the will must be published when the session ends.
+    this.isSkipped = isExpired && will === undefined;
+    if (this.isSkipped) return this.skipStep(step);
     const since = { ...session, detachedAtMs, will: will && willFrom(will, expirySeconds, nowMs) };
-    this.order(INBOX_COMMAND.ADD, step, command => writeSessionExport(command, since));
+    this.submit(INBOX_COMMAND.ADD, step, command => writeSessionExport(command, since));
   }
 
   private takeQueue(
-    session: Pick<FormerSession, 'tenant' | 'clientId'>,
+    session: Pick<SessionExport, 'tenant' | 'clientId'>,
     entries: readonly QueuedEntry[],
     step: number,
   ): void {
     for (const { value } of entries) this.check(value, skipTarget);
-    if (this.isPassed) return this.pass(step);
-    this.order(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, session, entries));
+    if (this.isSkipped) return this.skipStep(step);
+    this.submit(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, session, entries));
   }
 
-  /** It is a message behind what `skip` reads. */
+  /** Asserts that `value` holds exactly one valid message after the prefix that `skip` reads. */
   private check(value: Uint8Array, skip: (reader: ByteReader) => void): void {
     const reader = this.stored.over(value);
     skip(reader);
     assert(isTopic(readMessage(reader, this.message).topic), 'a message has a topic');
-    assert(reader.remaining === 0, 'nothing is behind a message');
+    assert(reader.remaining === 0, 'no bytes follow a message');
   }
 
-  /** Steps have no gaps: this one does nothing. */
-  private pass(step: number): void {
-    this.order(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, NOBODY, []));
+  /** Proposes an empty step for a skipped record, because step numbers must have no gaps. */
+  private skipStep(step: number): void {
+    this.submit(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, NO_SESSION, []));
   }
 
-  private order(kind: number, step: number, write: (command: ByteWriter) => void): void {
+  private submit(kind: number, step: number, write: (command: ByteWriter) => void): void {
     if (step > this.done)
       this.ranges.inbox.submit(command => write(writeStep(command.u8(kind), this.source, step)));
   }
 }
 
-/** How much the cluster has of a service, and of what was brought under that number. */
-export function standingOf(ranges: StoreRanges, service: number, source: number) {
+/**
+ * Returns the number of items that the cluster stores for a service, and the number of steps imported from `source`.
+ */
+export function importStatusOf(ranges: StoreRanges, service: number, source: number) {
   const owner = ranges.serviceOf(service);
   return { held: owner.storedCount, steps: owner.importedSteps(source) };
 }
 
-function willFrom(will: FormerWill, expirySeconds: number, nowMs: number): FormerWill {
+function willFrom(will: WillExport, expirySeconds: number, nowMs: number): WillExport {
   if (will.dueMs > 0) return will;
   const delayMs = Math.min(will.delaySeconds, expirySeconds) * 1000;
   return { ...will, dueMs: nowMs + Math.max(delayMs, STOP_GRACE_MS) };
@@ -176,10 +193,10 @@ function isTopic(topic: Uint8Array): boolean {
   return topicNameFault(topic, 0, topic.length, PROTOCOL_TOPIC_LIMITS) === TOPIC_FAULT.none;
 }
 
-/** No session has an empty name. */
-const NOBODY = { tenant: '', clientId: '' };
-/** Takes away what is older than everything. */
-const NOTHING = (() => {
+/** The address in an empty import step. No session has an empty tenant or client id. */
+const NO_SESSION = { tenant: '', clientId: '' };
+/** An empty message with time 0. It is older than every stored message, so importing it changes nothing. */
+const EMPTY_MESSAGE = (() => {
   const writer = new ByteWriter(32);
   writeMessage(writer, new Message());
   return writer.copy();

@@ -3,10 +3,10 @@ import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { Subscription } from '../../contract/subscription.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
-import { type DeliveredSet, join, NOBODY, readDeliveredSet } from '../../inbox/state/delivered-set.js';
-import type { FormerSession, FormerWill, QueuedEntry } from '../../inbox/state/import.js';
+import { type DeliveredSet, join, NO_RECEIVERS, readDeliveredSet } from '../../inbox/state/delivered-set.js';
+import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/state/import.js';
 import { DATA, InboxKeys, KIND, type SessionAddress } from '../../inbox/state/keys.js';
-import { reachesIn } from '../../inbox/state/publisher-dedup.js';
+import { deliveredSetsIn } from '../../inbox/state/publisher-dedup.js';
 import { Session } from '../../inbox/state/session.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {
@@ -22,54 +22,57 @@ import {
 import { wholeService } from '../../kv/kv.js';
 import { readStored } from '../../kv/map/map-codec.js';
 
-/** How a release has laid out what it stores, where that differs from others. */
+/** Describes the parts of the storage layout that differ between releases. */
 export interface StateLayout {
   readonly sessions: number;
   readonly retained: number;
   readSession(record: ByteReader): StoredSession;
 }
 
-/** The record of a session, without what lies beside it. */
+/** The fields of a session's record, without its subscriptions, queue and will message. */
 export interface StoredSession
-  extends Pick<FormerSession, 'expirySeconds' | 'detachedAtMs' | 'nextSeq' | 'sentSeq'> {
+  extends Pick<SessionExport, 'expirySeconds' | 'detachedAtMs' | 'nextSeq' | 'sentSeq'> {
   readonly instance: number;
   readonly isAttached: boolean;
   readonly hasWill: boolean;
   readonly willDelaySeconds: number;
-  /** 0: its time begins when somebody can come back. */
+  /** The time at which the will fires, or 0 if its delay starts only when the client can reconnect. */
   readonly willDueMs: number;
 }
 
-/** Storage version 3. */
+/** The layout of storage version 3, which this release writes. */
 export const CURRENT_LAYOUT: StateLayout = {
   sessions: SERVICE.SESSIONS,
   retained: SERVICE.RETAINED,
   readSession: record => {
     const session = new Session('', '').read(record);
-    if (session.isWillPutOff) session.willDueMs = 0;
+    if (session.isWillDeferred) session.willDueMs = 0;
     return session;
   },
 };
 
-/** Of one command. */
+/** A queue is exported in parts of about this size, each of which becomes one import command. */
 const QUEUE_BYTES_MAX = 256 * 1024;
 const PAGE_BYTES = 256 * 1024;
 const SEQ_BYTES = 7;
 const SYS = Buffer.from('$SYS/');
 
-/** A tenant that stands still on its way to another group, and the ids of the ranges here. */
+/** A tenant that is frozen for its move to another store group, and the ids of the local ranges. */
 interface Leaving {
   readonly tenant: string;
   readonly ranges: readonly number[];
 }
 
-/** QoS 2 messages of a client by packet id, with those who have them unless all have. */
+/**
+ * A client's unreleased QoS 2 messages by packet id, each with its delivered set, or undefined if all receivers have
+ * it.
+ */
 type Marks = Map<number, DeliveredSet | undefined>;
 type Entry = readonly [key: Uint8Array, value: Uint8Array];
 
 /**
- * Sessions and retained messages as a store has them, one after the other and without more of them in memory than a page or
- * a part of a queue. Nothing may be written to the reader meanwhile: it is a snapshot, or a store that nobody uses.
+ * Iterates over the sessions and retained messages in a store, holding at most one page or one part of a queue in
+ * memory. The data must not change meanwhile, so the engine is a snapshot or a store that is not in use.
  */
 export class StoredState {
   private readonly engine: KvReader;
@@ -78,7 +81,7 @@ export class StoredState {
   private readonly keys: InboxKeys;
   private readonly leaving: Leaving | undefined;
 
-  /** `leaving`: nothing of other tenants. */
+  /** If `leaving` is given, only that tenant is read. */
   constructor(engine: KvReader, layout: StateLayout, leaving?: Leaving) {
     this.engine = engine;
     this.layout = layout;
@@ -86,7 +89,7 @@ export class StoredState {
     this.leaving = leaving;
   }
 
-  /** Of which something is stored, in the order of their bytes. */
+  /** Yields the tenants that have stored entries, in byte order, starting after the tenant `after`. */
   *tenants(service: number, after = ''): Generator<string> {
     if (this.leaving !== undefined) return yield this.leaving.tenant;
     const { start, end } = wholeService(service);
@@ -102,14 +105,14 @@ export class StoredState {
     }
   }
 
-  /** Whether a session or a retained message of the tenant is there, and not only what waits to be deleted. */
+  /** Returns true if the tenant has a session or a retained message. Entries that await deletion do not count. */
   has(service: number, tenant: string): boolean {
     const found =
       service === this.layout.sessions ? this.recordsOf(tenant) : this.entriesOf(service, tenant, KIND_TOPIC);
     return found.next().done !== true;
   }
 
-  /** Of sessions. */
+  /** Yields the address and the record of each session of a tenant, in both key layouts. */
   private *recordsOf(tenant: string): Generator<readonly [Omit<SessionAddress, 'instance'>, Uint8Array]> {
     for (const [key, value] of this.entriesOf(this.layout.sessions, tenant, KIND.SESSION))
       yield [{ tenant, clientId: readUtf8(key, kindAt(key) + 1), isByClient: false }, value];
@@ -122,7 +125,9 @@ export class StoredState {
     return this.entries(prefix, prefixEnd(prefix));
   }
 
-  /** In pages, so that nothing is held while they are worked through. */
+  /**
+   * Yields copies of the entries in a span. It reads in pages, so no engine cursor stays open while the caller works.
+   */
   private *entries(start: Uint8Array, end: Uint8Array): Generator<Entry> {
     for (let from = start; ; ) {
       const page: Entry[] = [];
@@ -140,7 +145,7 @@ export class StoredState {
     }
   }
 
-  /** What the node has of the cluster's map. */
+  /** Yields the entries of the cluster's map that this node stores. */
   *entriesOfMap(): Generator<{ readonly key: string; readonly value: Uint8Array }> {
     const { start, end } = wholeService(SERVICE.MAP);
     for (const [key, bytes] of this.entries(start, end)) {
@@ -155,21 +160,21 @@ export class StoredState {
     for (const tenant of this.tenants(retained))
       for (const [, value] of this.entriesOf(retained, tenant, KIND_TOPIC)) {
         const { topic } = readMessage(this.reader.over(value), message);
-        // What a node says of itself it says anew.
+        // Skip `$SYS/` messages, because each node publishes its own again.
         if (Buffer.compare(topic.subarray(0, SYS.length), SYS) !== 0) yield { tenant, message: value };
       }
   }
 
   /**
-   * Each with the first part of its queue, and then the rest of that, which is read before the next. `nowMs`: when those are
-   * taken to have been left that were connected.
+   * Yields each session with the first part of its queue. The caller must read `more`, the rest of the queue, before
+   * the next session. Sessions that were attached get `nowMs` as their detach time.
    */
   *sessions(
     nowMs: number,
-  ): Generator<{ readonly session: FormerSession; readonly more: Iterable<readonly QueuedEntry[]> }> {
+  ): Generator<{ readonly session: SessionExport; readonly more: Iterable<readonly QueuedEntry[]> }> {
     const { sessions } = this.layout;
     for (const tenant of this.tenants(sessions))
-      for (const [whose, value] of this.recordsOf(tenant)) yield this.sessionOf(whose, value, nowMs);
+      for (const [address, value] of this.recordsOf(tenant)) yield this.sessionOf(address, value, nowMs);
   }
 
   private sessionOf(
@@ -179,44 +184,55 @@ export class StoredState {
   ) {
     const stored = this.layout.readSession(this.reader.over(value));
     const { instance, expirySeconds, detachedAtMs, nextSeq, sentSeq, isAttached, hasWill } = stored;
-    const backend = { tenant, clientId, isByClient, instance };
-    const { next, marks, ...data } = this.dataOf(backend);
-    const session: FormerSession = {
-      ...{ tenant, clientId, expirySeconds, nextSeq, ...data },
+    const address = { tenant, clientId, isByClient, instance };
+    const { next, marks, ...data } = this.dataOf(address);
+    const session: SessionExport = {
+      tenant,
+      clientId,
+      expirySeconds,
+      nextSeq,
+      ...data,
       received: [...marks.keys()].filter(packetId => marks.get(packetId) === undefined),
-      ...(this.leaving && { begun: this.begunBy(backend, marks, this.leaving) }),
-      // Of one that was connected when the node went nobody knows what it has got.
+      ...(this.leaving && { partlyDelivered: this.partlyDeliveredOf(address, marks, this.leaving) }),
+      // If the client was connected, any of its queued messages may have been sent already.
       detachedAtMs: isAttached ? nowMs : detachedAtMs,
       sentSeq: isAttached ? nextSeq - 1 : sentSeq,
-      will: hasWill ? this.willOf(backend, stored) : undefined,
+      will: hasWill ? this.willOf(address, stored) : undefined,
     };
     return { session, more: next === undefined ? [] : this.queueFrom(next) };
   }
 
-  private begunBy(backend: SessionAddress, marks: Marks, { ranges }: Leaving): Map<number, DeliveredSet> {
-    const begun = new Map<number, DeliveredSet>();
-    const add = (packetId: number, reach: DeliveredSet) =>
-      begun.set(packetId, join(begun.get(packetId) ?? NOBODY, reach));
+  private partlyDeliveredOf(
+    address: SessionAddress,
+    marks: Marks,
+    { ranges }: Leaving,
+  ): Map<number, DeliveredSet> {
+    const partlyDelivered = new Map<number, DeliveredSet>();
+    const add = (packetId: number, delivered: DeliveredSet) =>
+      partlyDelivered.set(packetId, join(partlyDelivered.get(packetId) ?? NO_RECEIVERS, delivered));
     for (const range of ranges)
-      for (const { packetId, reach } of reachesIn(range, backend, this.engine)) add(packetId, reach);
-    for (const [packetId, reach] of marks)
-      if (reach === undefined) begun.delete(packetId);
-      else add(packetId, reach);
-    return begun;
+      for (const { packetId, delivered } of deliveredSetsIn(range, address, this.engine))
+        add(packetId, delivered);
+    for (const [packetId, delivered] of marks)
+      if (delivered === undefined) partlyDelivered.delete(packetId);
+      else add(packetId, delivered);
+    return partlyDelivered;
   }
 
   private willOf(
-    backend: SessionAddress,
+    address: SessionAddress,
     { willDelaySeconds, willDueMs }: StoredSession,
-  ): FormerWill | undefined {
-    const value = this.engine.get(this.keys.ofInstance(backend, KIND.WILL));
+  ): WillExport | undefined {
+    const value = this.engine.get(this.keys.ofInstance(address, KIND.WILL));
     if (value === undefined) return undefined;
     return { delaySeconds: willDelaySeconds, dueMs: willDueMs, value: copyOf(value) };
   }
 
-  /** What lies under a session, with the first part of its queue; `next`: where that goes on. */
-  private dataOf(backend: SessionAddress) {
-    const { start, end } = this.keys.allData(backend);
+  /**
+   * Reads a session's data entries with the first part of its queue. `next` is the key at which the queue continues.
+   */
+  private dataOf(address: SessionAddress) {
+    const { start, end } = this.keys.allData(address);
     const subscriptions: Subscription[] = [];
     const marks: Marks = new Map();
     const owed: number[] = [];
@@ -244,7 +260,7 @@ export class StoredState {
     return { subscriptions, marks, owed, queue, next };
   }
 
-  /** The rest of a queue in parts, each for one command. */
+  /** Yields the rest of a queue in parts, each of which fits one import command. */
   private *queueFrom(start: Uint8Array): Generator<QueuedEntry[]> {
     let part: QueuedEntry[] = [];
     let bytes = 0;
@@ -260,12 +276,12 @@ export class StoredState {
   }
 }
 
-/** Behind all keys of the tenant. */
+/** Returns the first key after all keys of a tenant. */
 function behind(serviceStart: Uint8Array, tenant: string): Uint8Array {
   return Buffer.concat([serviceStart, Buffer.from(`${tenant}\u0001`)]);
 }
 
-/** Behind all messages of the queue that `key` is of. */
+/** Returns the first key after all messages of the queue to which `key` belongs. */
 function endOfQueue(key: Uint8Array): Uint8Array {
   return prefixEnd(key.subarray(0, key.length - SEQ_BYTES));
 }

@@ -15,9 +15,9 @@ import {
 
 const CLIENTS = 40;
 
-/** With that many sessions, all subscribed to the topic `news`. */
-function storeOf(shareSessions: number, queueMessagesMax = 1000): StoreHarness {
-  const store = new StoreHarness({ shareSessions, inbox: { queueMessagesMax } });
+/** Creates a store whose sessions all subscribe to the topic `news`. */
+function storeOf(chunkSessions: number, queueMessagesMax = 1000): StoreHarness {
+  const store = new StoreHarness({ chunkSessions, inbox: { queueMessagesMax } });
   for (let i = 0; i < CLIENTS; i++) {
     const { attachment } = attach(store, { clientId: `c${i}` });
     subscribe(store, attachment, to('news'));
@@ -31,7 +31,7 @@ function insert(store: StoreHarness, topic: string, payload: string, more = {}):
   return store.ask(1, OP.INBOX_INSERT, insertRequest(message(topic, payload), more));
 }
 
-/** What each client gets. */
+/** Returns the queued messages of each client. */
 function queues(store: StoreHarness): string[][] {
   return Array.from({ length: CLIENTS }, (_, i) => {
     const { attachment } = attach(store, { clientId: `c${i}` });
@@ -44,27 +44,27 @@ function queues(store: StoreHarness): string[][] {
 }
 
 describe('a message for very many sessions', () => {
-  it('comes to each once, in the order of its topic, while others are served between its shares', () => {
+  it('reaches each session once and in topic order, while other requests run between its chunks', () => {
     const [store, whole] = [storeOf(3), storeOf(1000)];
     for (const each of [store, whole]) {
-      const wide = [insert(each, 'news', 'one'), insert(each, 'news', 'two')];
+      const chunked = [insert(each, 'news', 'one'), insert(each, 'news', 'two')];
       each.turn();
-      const narrow = insert(each, 'else', 'other');
+      const small = insert(each, 'else', 'other');
       each.settle();
       const order = each.sent.filter(({ op }) => op === OP.REPLY).map(({ callId }) => callId);
-      const answers = [...wide, narrow].map(callId => readInsertReply(each.reply(callId)!));
+      const answers = [...chunked, small].map(callId => readInsertReply(each.reply(callId)!));
       expect(answers.map(({ receivers }) => receivers)).toEqual([CLIENTS, CLIENTS, CLIENTS / 10]);
-      expect(order).toEqual(each === store ? [narrow, ...wide] : [...wide, narrow]);
+      expect(order).toEqual(each === store ? [small, ...chunked] : [...chunked, small]);
     }
-    const [shared, together] = [queues(store), queues(whole)];
-    expect(shared.map(queue => queue.filter(payload => !payload.endsWith('other')).length)).toEqual(
+    const [inChunks, together] = [queues(store), queues(whole)];
+    expect(inChunks.map(queue => queue.filter(payload => !payload.endsWith('other')).length)).toEqual(
       Array.from({ length: CLIENTS }, () => 2),
     );
     const news = (queue: string[]) => queue.map(text => text.split(':')[1]).filter(text => text !== 'other');
-    expect(shared.map(news)).toEqual(together.map(news));
+    expect(inChunks.map(news)).toEqual(together.map(news));
   });
 
-  it('is not overtaken by one that comes while a range is missing here', () => {
+  it('is not overtaken by a message that arrives while a range has no local replica', () => {
     const store = storeOf(3);
     insert(store, 'news', 'one');
     store.turn();
@@ -75,7 +75,7 @@ describe('a message for very many sessions', () => {
     expect(queues(store)).toEqual(Array.from({ length: CLIENTS }, () => ['1:one', '2:two']));
   });
 
-  it('tells of all whose queues were full', () => {
+  it('reports all sessions whose queues were full', () => {
     const store = storeOf(3, 1);
     insert(store, 'news', 'fills');
     const callId = insert(store, 'news', 'too much');
@@ -86,7 +86,7 @@ describe('a message for very many sessions', () => {
     expect(named[0]!.result).toBe(INSERT_RESULT.DROPPED_NEWEST);
   });
 
-  it('is finished though the thread that asked is gone, and one thread later another is answered', () => {
+  it('is finished although the requesting thread died, and the next request is still answered', () => {
     const store = storeOf(3);
     insert(store, 'news', 'one');
     const callId = store.ask(2, OP.INBOX_INSERT, insertRequest(message('news', 'two')));

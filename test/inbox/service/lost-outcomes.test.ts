@@ -8,20 +8,20 @@ import { message, StoreHarness } from '../../kv/store-harness.js';
 import { setRequest } from '../../retain/retain-calls.js';
 import { attach, detach, insertRequest, subscribe, subscribeRequest, to } from '../inbox-calls.js';
 
-/** As for a store that was given the state behind its commands; `isPartial`: not yet that of all ranges. */
+/** Loses all outputs, as if the store had caught up by snapshot. With `isPartial`, one range is still missing. */
 function loseOutputs({ proposer }, isPartial = false) {
-  const [{ lane }] = proposer.ways;
-  const outcome = lane.outcome.bind(lane);
-  lane.outcome = sequence => {
-    const none = { ranges: [], descriptors: [], coprocessors: [], level: 0 };
-    const missing = isPartial ? vi.spyOn(proposer, 'here', 'get').mockReturnValue(none) : undefined;
+  const [{ queue }] = proposer.rangeQueues;
+  const outcome = queue.outcome.bind(queue);
+  queue.outcome = sequence => {
+    const none = { ranges: [], descriptors: [], coprocessors: [], version: 0 };
+    const missing = isPartial ? vi.spyOn(proposer, 'local', 'get').mockReturnValue(none) : undefined;
     outcome(sequence, OUTCOME.FORGOTTEN, new Uint8Array(), 0, 0);
     missing?.mockRestore();
   };
 }
 
 function begin() {
-  const store = new StoreHarness({ shareSessions: 1 });
+  const store = new StoreHarness({ chunkSessions: 1 });
   for (const clientId of ['a', 'b', 'c'])
     subscribe(store, attach(store, { clientId }).attachment, to('wide'));
   return { store, attachment: attach(store, { clientId: 'bob' }).attachment };
@@ -29,7 +29,7 @@ function begin() {
 
 describe.each([
   ['a message', OP.INBOX_INSERT, source => insertRequest(message('t', 'x'), { source })],
-  ['a message in shares', OP.INBOX_INSERT, source => insertRequest(message('wide', 'x'), { source })],
+  ['a chunked message', OP.INBOX_INSERT, source => insertRequest(message('wide', 'x'), { source })],
   ['SUBSCRIBE', OP.INBOX_SUBSCRIBE, at => subscribeRequest(at, to('t'))],
   ['UNSUBSCRIBE', OP.INBOX_UNSUBSCRIBE, at => writer => writeFilters(writeAttachment(writer, at), ['t'])],
   ['PUBREC', OP.INBOX_RECEIVED, at => writer => writeSeqs(writer, at, [1])],

@@ -18,7 +18,7 @@ describe('a node of a cluster that has no range yet', () => {
     return reply && readAttachReply(reply).status;
   };
 
-  it('lets those in who want nothing kept, and tells the others that it cannot be', () => {
+  it('admits clean sessions, and refuses persistent ones after the time-out', () => {
     const [clean, persistent] = [attach(0), attach(60)];
     store.pass(1_500);
     expect([answer(clean), answer(persistent)]).toEqual([STATUS.OK, undefined]);
@@ -27,7 +27,7 @@ describe('a node of a cluster that has no range yet', () => {
     expect(store.ranges.isStored).toBe(false);
   });
 
-  it('says of retained messages that they are not here yet', () => {
+  it('refuses lookups of retained messages after the time-out', () => {
     const callId = store.ask(1, OP.RETAIN_LOOKUP, lookRequest(['#']));
     store.pass(2_500);
     expect(store.reply(callId)).toBeUndefined();

@@ -1,4 +1,4 @@
-/** What has reached some and is brought again: wills, and QoS 2 that takes several entries. */
+/** Tests messages that are submitted again after reaching some receivers: wills, and QoS 2 in several log entries. */
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { writeRetain } from '../../../src/contract/retain.js';
@@ -26,7 +26,7 @@ import {
 
 const { SESSIONS, RETAINED } = SERVICE;
 const WILL = WILL_NUMBER_MIN + 1;
-/** The last ones are in another order by code units than by bytes. */
+/** The last client ids sort differently by UTF-16 code units than by UTF-8 bytes. */
 const CLIENTS = [...'adgknquz\u{1f41f}\u{1f420}\uff21\uff22'].flatMap(first => [`${first}1`, `${first}2`]);
 
 const once = (text: string, more = {}) => message('a/b', text, { qos: 2, ...more });
@@ -52,15 +52,15 @@ describe.each([
   ['', 'em'],
   ['m', ''],
   ['m', 'eo'],
-])('in ranges divided at "%s", then at "%s"', (before, after) => {
-  it.each(['QoS 2', 'a will'])('%s in shares comes once, whenever its node dies', what => {
+])('in ranges split at "%s", then at "%s"', (before, after) => {
+  it.each(['QoS 2', 'a will'])('%s in chunks arrives once, whenever its node dies', what => {
     const from = store =>
       what === 'a will'
         ? { will: WILL }
         : { source: attach(store, { clientId: 'bob' }).attachment, packetId: 7 };
     const counts = new Set<number>();
     for (let turns = 0; !counts.has(CLIENTS.length); turns++) {
-      const first = new StoreHarness({ shareSessions: 3 });
+      const first = new StoreHarness({ chunkSessions: 3 });
       reshape(first, SESSIONS, before);
       for (const clientId of CLIENTS) subscribe(first, attach(first, { clientId }).attachment, to('a/b', 2));
       first.ask(1, OP.INBOX_INSERT, insertRequest(once('x'), from(first)));
@@ -77,7 +77,7 @@ describe.each([
     expect(counts.size).toBeGreaterThan(4);
   });
 
-  it('a will that comes again does not replace what its client has retained since', () => {
+  it('a repeated will does not replace a message that its client has retained since', () => {
     const store = new StoreHarness();
     const will = () =>
       store
@@ -93,7 +93,7 @@ describe.each([
 });
 
 it.each(['m', '', 'eo'])(
-  'of two shared groups only that is served again which was not; then divided at "%s"',
+  'a retransmission serves only the shared group that lacks the message, after a split at "%s"',
   after => {
     const first = new StoreHarness();
     reshape(first, SESSIONS, 'm');
@@ -101,7 +101,8 @@ it.each(['m', '', 'eo'])(
     const members = ['ann', 'yan', 'zoe'];
     for (const clientId of members) attach(first, { clientId });
     const request = (store, member) => ({
-      ...{ source: attach(store, { clientId: 'bob' }).attachment, packetId: 7 },
+      source: attach(store, { clientId: 'bob' }).attachment,
+      packetId: 7,
       targets: [
         { clientId: member, group: one },
         { clientId: 'zoe', group: other },
@@ -131,7 +132,7 @@ describe('a range', () => {
     expect([atFirst, notes().length]).toEqual([200, 100]);
   });
 
-  it('keeps a will when a former leader says that an earlier one of the session is done', () => {
+  it('keeps a will when a previous leader reports an earlier will of the session as published', () => {
     const store = new StoreHarness();
     const will = { delaySeconds: 0, message: once('gone', { publishedAtMs: WILL }) };
     detach(store, attach(store, { clientId: 'c', will }).attachment);
@@ -142,12 +143,12 @@ describe('a range', () => {
         command.u8(INBOX_COMMAND.WILL_DONE).text(TENANT).text('c').u53(instance).u53(number),
       );
       store.settle();
-      return inbox.memory.leftWills.size;
+      return inbox.memory.firedWills.size;
     };
     expect([leftAfter(WILL - 1), leftAfter(WILL)]).toEqual([1, 0]);
   });
 
-  it('does as replicas of former releases do, until its level is raised', () => {
+  it('behaves like the replicas of older releases until its version is raised', () => {
     const [store] = new StoreCluster(1, ONCE_VERSION - 1).stores;
     subscribe(store, attach(store, { clientId: 'ann' }).attachment, to('a/b', 2));
     for (const _ of [1, 2]) insert(store, once('x'), { will: WILL });

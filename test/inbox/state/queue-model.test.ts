@@ -4,6 +4,7 @@ import { CounterBlock, QUEUED, SESSIONS } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
 import { writeSeqs } from '../../../src/contract/inbox-messages.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
+import { cases } from '../../seed.js';
 import { acked, attach, detach, insertRequest, pull, pushed, readInsertReply } from '../inbox-calls.js';
 
 type Step =
@@ -26,16 +27,16 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 
 const LIMIT = 12;
 
-/** One session against an array. */
+/** Compares one session's queue with an array. */
 class Model {
   private store = new StoreHarness({ inbox: { queueMessagesMax: LIMIT } });
   private attachment = 0;
   private nextSeq = 1;
-  /** Waiting or in flight. */
+  /** The sequence numbers of the queued and in-flight messages. */
   private queue: number[] = [];
   private owed: number[] = [];
   private credit = 0;
-  /** Next that may be pushed. */
+  /** The next sequence number that may be pushed. */
   private cursor = 1;
   private pushed: number[] = [];
 
@@ -50,7 +51,7 @@ class Model {
     this.attachment = attached.attachment;
     this.credit = 0;
     this.pushed = [];
-    // As the owner does: everything again from the oldest on.
+    // Like a real connection, start again from the oldest message.
     this.cursor = 1;
     pull(this.store, this.attachment, 1, 0);
   }
@@ -77,11 +78,11 @@ class Model {
       store.ask(2, OP.INBOX_INSERT, insertRequest(message('t', `${this.nextSeq + i}`), request)),
     );
     // Removals that wait are applied before these, so the model's count is the store's.
-    const room = Math.min(count, LIMIT - this.queue.length);
-    for (let i = 0; i < room; i++) this.queue.push(this.nextSeq++);
+    const space = Math.min(count, LIMIT - this.queue.length);
+    for (let i = 0; i < space; i++) this.queue.push(this.nextSeq++);
     store.settle();
     const receivers = calls.map(callId => readInsertReply(store.reply(callId)!).receivers);
-    expect(receivers).toEqual(calls.map((_, i) => (i < room ? 1 : 0)));
+    expect(receivers).toEqual(calls.map((_, i) => (i < space ? 1 : 0)));
     const counters = new CounterBlock();
     store.ranges.inbox.measure(counters);
     expect([counters.values[SESSIONS + 2], counters.values[QUEUED]]).toEqual([0, this.queue.length]);
@@ -121,7 +122,7 @@ class Model {
     }
   }
 
-  /** With credit and room, everything that waits comes. */
+  /** Checks that every queued message arrives once there is credit and no congestion. */
   drain(): void {
     this.store.congestedPeers.clear();
     this.run({ kind: 'pull', credit: 1000 });
@@ -130,14 +131,14 @@ class Model {
 }
 
 describe('an inbox queue', () => {
-  it('does what an array does, over turns, reconnects and restarts', () => {
+  it('behaves like an array across turns, reconnects and restarts', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), steps => {
         const model = new Model();
         for (const action of steps) model.run(action);
         model.drain();
       }),
-      { numRuns: 300 },
+      { numRuns: cases(100) },
     );
   });
 });

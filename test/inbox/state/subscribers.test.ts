@@ -3,7 +3,7 @@ import { Want } from '../../../src/contract/interest.js';
 import { EVERYBODY } from '../../../src/inbox/state/subscriber-chunks.js';
 import { Subscribers } from '../../../src/inbox/state/subscribers.js';
 import { hashKeys } from '../../../src/topic/hash.js';
-import { SeededRandom } from '../../sim/random.js';
+import { randomFor } from '../../seed.js';
 
 const CLIENTS = 6000;
 const FILTERS = ['a/b', 'a/+', '#', '$a/#', 'other'];
@@ -13,8 +13,8 @@ function insertOf(topic: string) {
   return { bytes, topic, publisher: '', message: { qos: 2, topicStart: 0, topicEnd: bytes.length } };
 }
 
-it('a share has those who subscribe when its turn comes, however that has changed since the first', () => {
-  const random = new SeededRandom(1);
+it('matches the current subscribers in each chunk, although subscriptions change between chunks', () => {
+  const random = randomFor('subscriber chunks');
   const subscribers = new Subscribers('t', hashKeys(1), new Want(), () => undefined);
   const change = (kind: 'add' | 'remove') => {
     const subscription = { filter: random.pick(FILTERS), options: 1 + random.below(2), subscriptionId: 0 };
@@ -22,7 +22,7 @@ it('a share has those who subscribe when its turn comes, however that has change
   };
   const names = wanted => wanted.map(({ clientId, qos }) => `${clientId} ${qos}`).sort();
   for (let left = 3 * CLIENTS; left > 0; left--) change('add');
-  const bounds = ['', ...subscribers.divide('a/b', 700), ''];
+  const bounds = ['', ...subscribers.chunkBounds('a/b', 700), ''];
   expect(bounds.length).toBeGreaterThan(10);
   for (const [at, to] of bounds.slice(1).entries()) {
     const from = bounds[at];

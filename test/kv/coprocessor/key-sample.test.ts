@@ -4,9 +4,9 @@ import { NO_BYTES } from '../../../src/base/bytes.js';
 import {
   BY_KEY,
   BY_TENANT,
+  type EntrySizer,
   type Grouping,
   KeySample,
-  type Reading,
 } from '../../../src/kv/coprocessor/key-sample.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
@@ -18,13 +18,13 @@ function keyOf(text: string): Uint8Array {
   return Buffer.from(`m${text}`);
 }
 
-/** A sample, the engine beneath, and what lies there. */
+/** A key sample together with the engine that holds its entries. */
 class Sampled {
   readonly engine = new MemoryEngine();
   readonly sample: KeySample;
 
-  constructor(groupings: readonly Grouping[] = [BY_KEY], boundary: Boundary = WHOLE, reading?: Reading) {
-    this.sample = new KeySample(groupings, reading);
+  constructor(groupings: readonly Grouping[] = [BY_KEY], boundary: Boundary = WHOLE, sizer?: EntrySizer) {
+    this.sample = new KeySample(groupings, sizer);
     this.sample.reset(boundary);
   }
 
@@ -55,7 +55,7 @@ class Sampled {
     return this.sample.hints(this.engine);
   }
 
-  /** Until nothing is new. */
+  /** Polls the hints until they stop changing. */
   settled(): RangeHints {
     let last = this.hints();
     for (let asked = 0; ; asked++) {
@@ -66,8 +66,8 @@ class Sampled {
     }
   }
 
-  /** The share of all bytes that lies below the key. */
-  shareBelow(key: Uint8Array): number {
+  /** Returns the fraction of all bytes that lies below the key. */
+  fractionBelow(key: Uint8Array): number {
     let below = 0;
     let all = 0;
     this.engine.scan(WHOLE.start, WHOLE.end, (at, value) => {
@@ -96,12 +96,12 @@ function numbered(count: number, prefix = 'device/'): [string, number][] {
 function expectFair(sampled: Sampled, { bytes, splitKey }: RangeHints): void {
   expect(bytes / sampled.bytes).toBeGreaterThan(0.7);
   expect(bytes / sampled.bytes).toBeLessThan(1.4);
-  expect(sampled.shareBelow(splitKey)).toBeGreaterThan(0.33);
-  expect(sampled.shareBelow(splitKey)).toBeLessThan(0.67);
+  expect(sampled.fractionBelow(splitKey)).toBeGreaterThan(0.33);
+  expect(sampled.fractionBelow(splitKey)).toBeLessThan(0.67);
 }
 
 describe('a sample of keys', () => {
-  it('is exact while there are few', () => {
+  it('is exact while there are few keys', () => {
     const key = fc.string({ minLength: 1, maxLength: 4, unit: fc.constantFrom('a', 'b', 'c') });
     const step = fc.tuple(fc.boolean(), key, fc.nat(50));
     fc.assert(
@@ -115,12 +115,12 @@ describe('a sample of keys', () => {
         const { splitKey } = sampled.settled();
         if (splitKey.length === 0) return;
         expect(sampled.engine.get(splitKey)).toBeDefined();
-        expect(Math.abs(sampled.shareBelow(splitKey) - 0.5)).toBeLessThanOrEqual(0.375);
+        expect(Math.abs(sampled.fractionBelow(splitKey) - 0.5)).toBeLessThanOrEqual(0.375);
       }),
     );
   });
 
-  it('tells the middle and the bytes of many, whichever are written again or go', () => {
+  it('estimates the middle and the size of many keys, across overwrites and removals', () => {
     const sampled = new Sampled();
     sampled.put(numbered(30_000));
     expectFair(sampled, sampled.settled());
@@ -132,7 +132,7 @@ describe('a sample of keys', () => {
     expect(Buffer.from(hints.splitKey).toString() > 'mdevice/020000').toBe(true);
   });
 
-  it('walks over what lay there, a share at each call, while others are written', () => {
+  it('scans existing entries gradually while new ones are written', () => {
     const sampled = new Sampled();
     sampled.put(numbered(5000));
     const bytes = sampled.bytes;
@@ -144,7 +144,7 @@ describe('a sample of keys', () => {
     expectFair(sampled, sampled.settled());
   });
 
-  it('names nothing where the lesser side would be too small', () => {
+  it('proposes no split whose smaller side would be too small', () => {
     const one = new Sampled();
     one.put([['a', 1000], ...numbered(3)]);
     expect(one.settled().splitKey.length).toBe(0);
@@ -174,7 +174,7 @@ describe('a sample of keys', () => {
     expect(sampled.settled().bytes).toBe(0);
   });
 
-  it('walks over the entries that are read, and by those between them', () => {
+  it('scans the sampled entries and skips those between them', () => {
     const sampled = new Sampled([BY_KEY], WHOLE, {
       sizeOf: (key, value) => (key[1] === 0x62 ? key.length + value.length : -1),
       next: key => keyOf(key[1]! < 0x62 ? 'b' : 'd'),
@@ -185,7 +185,7 @@ describe('a sample of keys', () => {
     const few = numbered(10, 'b/');
     sampled.put(few);
     sampled.sample.reset(WHOLE);
-    // Once to the first that is read, and from the last to the end.
+    // One call suffices: the scan seeks to the first sampled entry, and from the last one to the end.
     const { bytes, splitKey } = sampled.hints();
     expect([bytes, Buffer.from(splitKey).toString()]).toEqual([10 * 35, 'mb/000005/state']);
   });

@@ -1,61 +1,62 @@
 import { describe, expect, it } from 'vitest';
 import { ProposalQueue } from '../../../src/kv/propose/proposal-queue.js';
+import { cases, SEED } from '../../seed.js';
 import { Cluster, put } from '../replicated/cluster.js';
 
 const RANGE = 5;
-const WITHHELD_MS = 10_000;
+const REFUSE_AFTER_MS = 10_000;
 const ROUNDS = 400;
 
-/** One store's lane, and what its owner was told. */
+/** One store's proposal queue, with a record of the results that it has reported. */
 class Caller {
   constructor(cluster, index, session) {
-    const { store, hear } = cluster.hosts[index];
+    const { store, queues } = cluster.hosts[index];
     this.name = `s${session}`;
     this.given = 0;
     this.applied = [];
     this.outputs = [];
-    this.late = [];
-    this.isOwed = false;
+    this.timedOut = [];
+    this.mustApply = false;
     this.cluster = cluster;
     const owner = {
-      applied: (asker, callId, _command, output) => {
-        this.applied.push(asker < 0 ? -callId : callId);
+      applied: (caller, callId, _command, output) => {
+        this.applied.push(caller < 0 ? -callId : callId);
         if (output !== undefined) this.outputs.push(Buffer.from(output.raw(output.remaining)).toString());
       },
-      late: (_asker, callId) => {
-        this.late.push(callId);
-        return this.isOwed;
+      timedOut: (_caller, callId) => {
+        this.timedOut.push(callId);
+        return this.mustApply;
       },
     };
-    this.lane = new ProposalQueue(session, store, () => store.replica(RANGE), owner, cluster.env.clock);
-    hear.push(this.lane);
+    this.queue = new ProposalQueue(session, store, () => store.replica(RANGE), owner, cluster.env.clock);
+    queues.push(this.queue);
   }
 
-  /** `count` commands, as those of one turn. */
+  /** Submits `count` commands in one turn. */
   add(count = 1, canWait = false) {
     for (let i = 0; i < count; i++) {
-      this.lane.begin(1, ++this.given).raw(put('log', `+${this.name}:${this.given} `));
-      this.lane.end(canWait);
+      this.queue.begin(1, ++this.given).raw(put('log', `+${this.name}:${this.given} `));
+      this.queue.end(canWait);
     }
-    this.lane.flush();
+    this.queue.flush();
   }
 }
 
-function hear(host) {
-  host.hear = [];
+function connectQueues(host) {
+  host.queues = [];
   host.onChanged = () => {
-    for (const lane of host.hear) lane.changed();
+    for (const queue of host.queues) queue.changed();
   };
-  host.onOutcome = told => {
-    const lane = host.hear.find(({ session }) => session === told.session);
-    lane?.outcome(told.sequence, told.outcome, told.bytes, 0, told.bytes.length);
-    return lane !== undefined;
+  host.onOutcome = reported => {
+    const queue = host.queues.find(({ session }) => session === reported.session);
+    queue?.outcome(reported.sequence, reported.outcome, reported.bytes, 0, reported.bytes.length);
+    return queue !== undefined;
   };
 }
 
 function begin(stores = 3) {
   const cluster = new Cluster({ stores });
-  for (const host of cluster.hosts) hear(host);
+  for (const host of cluster.hosts) connectQueues(host);
   cluster.found(RANGE);
   return cluster;
 }
@@ -63,10 +64,10 @@ function begin(stores = 3) {
 function run(cluster, ms) {
   for (let passed = 0; passed < ms; passed += 50) {
     cluster.run(50);
-    for (const { hear: lanes } of cluster.hosts)
-      for (const lane of lanes) {
-        lane.tick();
-        lane.flush();
+    for (const { queues } of cluster.hosts)
+      for (const queue of queues) {
+        queue.tick();
+        queue.flush();
       }
     cluster.settle();
   }
@@ -77,8 +78,8 @@ function logOf(cluster, index = 0) {
   return (held ?? 'log=').slice(4).trim().split(' ').filter(Boolean);
 }
 
-describe('a lane', () => {
-  it('has the commands of a turn done in one entry, also from a store that does not lead', () => {
+describe('a proposal queue', () => {
+  it('applies the commands of a turn in one entry, also from a follower', () => {
     const cluster = begin();
     for (const index of [0, 1, 2]) {
       const caller = new Caller(cluster, index, 10 + index);
@@ -93,7 +94,7 @@ describe('a lane', () => {
     expect(logOf(cluster, 0)).toEqual(logOf(cluster, 2));
   });
 
-  it('lets what can wait be for the next tick, unless it is much', () => {
+  it('defers deferrable commands to the next tick, unless there are many', () => {
     const cluster = begin();
     const caller = new Caller(cluster, 1, 10);
     caller.add(1, true);
@@ -106,7 +107,7 @@ describe('a lane', () => {
     expect(caller.applied).toHaveLength(101);
   });
 
-  it('proposes at once again what came before its predecessor', () => {
+  it('promptly proposes a batch again that arrived before its predecessor', () => {
     const cluster = begin();
     const index = cluster.hosts.findIndex(({ store }) => !store.replica(RANGE).isLeader);
     const caller = new Caller(cluster, index, 10);
@@ -129,17 +130,17 @@ describe('a lane', () => {
     expect(caller.applied).toEqual([1, 2]);
   });
 
-  it('says after ten seconds that nobody takes them, and then does nothing of that any more', () => {
+  it('times commands out after ten seconds, and then stops proposing them', () => {
     const cluster = begin();
     const caller = new Caller(cluster, 0, 10);
     caller.add(1);
     cluster.settle();
     cluster.cut(0);
     caller.add(2);
-    run(cluster, WITHHELD_MS - 2_000);
-    expect(caller.late).toEqual([]);
+    run(cluster, REFUSE_AFTER_MS - 2_000);
+    expect(caller.timedOut).toEqual([]);
     run(cluster, 3_000);
-    expect(caller.late).toEqual([2, 3]);
+    expect(caller.timedOut).toEqual([2, 3]);
     cluster.cuts.clear();
     run(cluster, 8_000);
     expect(caller.applied).toEqual([1]);
@@ -149,24 +150,24 @@ describe('a lane', () => {
     expect(logOf(cluster)).toEqual(['s10:1', 's10:4']);
   });
 
-  it('does what has to be done though it was refused', () => {
+  it('still applies a timed-out command if its owner requires that', () => {
     const cluster = begin();
     const caller = new Caller(cluster, 0, 10);
-    caller.isOwed = true;
+    caller.mustApply = true;
     cluster.cut(0);
     caller.add(2);
-    run(cluster, WITHHELD_MS + 1_000);
-    expect(caller.late).toEqual([1, 2]);
+    run(cluster, REFUSE_AFTER_MS + 1_000);
+    expect(caller.timedOut).toEqual([1, 2]);
     cluster.cuts.clear();
     run(cluster, 8_000);
     expect(caller.applied).toEqual([-1, -2]);
     expect(logOf(cluster)).toEqual(['s10:1', 's10:2']);
   });
 
-  it('keeps order and does each once, whatever is lost, doubled, cut off or killed', () => {
-    for (let seed = 1; seed <= 20; seed++) {
+  it('applies commands once and in order despite loss, duplication, partitions and crashes', () => {
+    for (let seed = SEED; seed < SEED + cases(3); seed++) {
       const cluster = begin();
-      let random = seed * 7919;
+      let random = Math.imul(seed, 7919) >>> 0;
       const draw = max => {
         random = (Math.imul(random, 1664525) + 1013904223) >>> 0;
         return Math.floor((random / 2 ** 32) * max);
@@ -188,7 +189,7 @@ describe('a lane', () => {
         if (draw(80) === 0) {
           const index = draw(3);
           cluster.restart(index);
-          hear(cluster.hosts[index]);
+          connectQueues(cluster.hosts[index]);
           all.push((callers[index] = new Caller(cluster, index, ++session)));
         }
         if (draw(2) === 0) cluster.settle();
@@ -199,17 +200,17 @@ describe('a lane', () => {
       run(cluster, 20_000);
       const log = logOf(cluster);
       expect(logOf(cluster, 1)).toEqual(log);
-      for (const { name, applied, given, late } of all) {
+      for (const { name, applied, given, timedOut } of all) {
         const own = log
           .filter(entry => entry.startsWith(`${name}:`))
           .map(entry => Number(entry.split(':')[1]));
         expect(own, `seed ${seed}, ${name}`).toEqual([...own].sort((a, b) => a - b));
         expect(new Set(own).size).toBe(own.length);
-        const told = applied.map(Math.abs);
-        expect(own).toEqual(expect.arrayContaining(told));
-        // Who lives to the end hears of each.
+        const reported = applied.map(Math.abs);
+        expect(own).toEqual(expect.arrayContaining(reported));
+        // A caller that was never restarted gets a result or a time-out for every command.
         if (callers.some(caller => caller.name === name))
-          expect(new Set([...told, ...late]).size, `seed ${seed}, ${name}`).toBe(given);
+          expect(new Set([...reported, ...timedOut]).size, `seed ${seed}, ${name}`).toBe(given);
       }
     }
   });

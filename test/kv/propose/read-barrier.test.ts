@@ -5,7 +5,7 @@ import { Cluster } from '../replicated/cluster.js';
 const RANGE = 5;
 const TICK_MS = 100;
 
-/** Three stores without a range, and who reads at one of them. */
+/** Three stores with a read barrier each, and at first without a range. */
 class Place {
   readonly cluster = new Cluster();
   private readonly all = this.cluster.hosts.map(
@@ -35,8 +35,8 @@ class Place {
   }
 }
 
-describe('whoever reads a range as its leader has it', () => {
-  it('waits for as long as it has said, though there is no range', () => {
+describe('a read barrier', () => {
+  it('holds each reader until its own time-out while there is no range', () => {
     const place = new Place();
     place.read('soon', 0);
     place.read('later', 0, 5_000);
@@ -54,7 +54,7 @@ describe('whoever reads a range as its leader has it', () => {
     expect(place.served).toEqual(['soon', 'later', 'never']);
   });
 
-  it('is asked for again when nobody leads, until somebody does', () => {
+  it('repeats its request until the range has a leader', () => {
     const place = new Place();
     place.cluster.found(RANGE);
     const { follower } = place;

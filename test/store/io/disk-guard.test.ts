@@ -8,20 +8,20 @@ import { attachRequest, insertRequest, subscribeRequest, to } from '../../inbox/
 import { message } from '../../kv/store-harness.js';
 import { setRequest } from '../../retain/retain-calls.js';
 
-describe('a store with next to no room', () => {
-  it('refuses what brings something, lets in what takes it away, and goes on when there is room', () => {
+describe('a store whose disk is nearly full', () => {
+  it('refuses new messages, admits other requests, and recovers when space is freed', () => {
     const counters = new CounterBlock();
     const answers: number[][] = [];
     const send = (_peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
       answers.push([...bytes.subarray(start, end)]);
       return true;
     };
-    let roomBytes = 100;
-    const keeper = new DiskGuard({ freeBytes: () => roomBytes }, tmpdir(), counters, { send });
+    let free = 100;
+    const guard = new DiskGuard({ freeBytes: () => free }, tmpdir(), counters, { send });
     const refuses = (op: number, write: (writer: ByteWriter) => void): boolean => {
       const frame = new ByteWriter().u8(op).u32(7);
       write(frame);
-      return keeper.refuses(1, frame.bytes, 0, frame.length);
+      return guard.refuses(1, frame.bytes, 0, frame.length);
     };
     const asked = () => [
       refuses(OP.INBOX_INSERT, insertRequest(message('t', 'x'))),
@@ -35,13 +35,13 @@ describe('a store with next to no room', () => {
       Array.from({ length: 2 }, () => [OP.REPLY, 7, 0, 0, 0, STATUS.UNAVAILABLE, DISK_FULL]),
     );
     expect(counters.values[STORE_FULL]).toBe(1);
-    roomBytes = 2 ** 50;
-    // What has come in since the last look is much for the little that was left then.
-    keeper.check(0);
+    free = 2 ** 50;
+    // The guard checks again at once, because the requests were large compared with the last free space.
+    guard.check(0);
     expect(asked()).toEqual([false, false, false, false, false]);
     expect(counters.values[STORE_FULL]).toBe(0);
-    // A transaction that finds no room says more than any figure.
-    keeper.check(1);
+    // A failed transaction outweighs the reported free space.
+    guard.check(1);
     expect(asked()[0]).toBe(true);
   });
 });

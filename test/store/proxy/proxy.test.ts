@@ -1,4 +1,4 @@
-/** A node that keeps nothing, and those that keep it for them: both ends, with a network that the test carries. */
+/** Tests a frontend and its backends together, over a network that the test controls. */
 import { beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
@@ -11,8 +11,8 @@ import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 const MQTT = 1;
 const MATCH = 2;
 const STORED = BACKEND_STATE.STORED | BACKEND_STATE.LED;
-const KEEPS = MODULE.INBOX | MODULE.RETAIN | MODULE.STORE_PROXY;
-const WITHHELD_MS = 10_000;
+const STORE_MODULES = MODULE.INBOX | MODULE.RETAIN | MODULE.STORE_PROXY;
+const REFUSE_AFTER_MS = 10_000;
 
 interface Frame {
   readonly peer: number;
@@ -27,15 +27,15 @@ function read(peer: number, bytes: Uint8Array, start: number, end: number): Fram
 }
 
 function hostOf(number: number, name: string, modules: number): RemoteHost {
-  const ports = { matchPort: 1, mqttPorts: [1], storePort: 1, level: 1 };
+  const ports = { matchPort: 1, mqttPorts: [1], storePort: 1, frameVersion: 1 };
   return { number, id: number, name, address: '', modules, ...ports };
 }
 
-/** The store thread of a node that keeps sessions, as host `number` of the front. */
+/** The store thread of a node that stores sessions. */
 class Backend {
   readonly asked: Frame[] = [];
   readonly lost: number[] = [];
-  readonly told = new Set<number>();
+  readonly matchPeers = new Set<number>();
   readonly out: Buffer[] = [];
   isBehind = false;
   readonly frontends = new StoreProxyServer({
@@ -48,8 +48,8 @@ class Backend {
     },
     has: () => true,
     stateOf: () => STORED,
-    joins: peer => void this.told.add(peer),
-    leaves: peer => void this.told.delete(peer),
+    joins: peer => void this.matchPeers.add(peer),
+    leaves: peer => void this.matchPeers.delete(peer),
     handle: (peer, bytes, start, end) => void this.asked.push(read(peer, bytes, start, end)),
     lost: peer => void this.lost.push(peer),
     isBehind: () => this.isBehind,
@@ -62,7 +62,7 @@ class Backend {
     this.frontends.receive(FRONT, op, reader.u8(), reader);
   }
 
-  /** To the thread that has asked last. */
+  /** Replies to the latest request. */
   answer(status: number): void {
     const { peer, callId } = this.asked.at(-1)!;
     const { bytes, length } = new ByteWriter(16).u8(OP.REPLY).u32(callId).u8(status);
@@ -72,22 +72,22 @@ class Backend {
 
 const FRONT = HOST_PEER + 9;
 let nowMs: number;
-let homes: Map<number, Backend>;
+let backends: Map<number, Backend>;
 let proxyClient: StoreProxyClient;
-/** What threads of the front were told. */
-let heard: Frame[];
+/** The frames that the frontend's threads have received. */
+let received: Frame[];
 let broken: Set<number>;
 
 function list(...numbers: number[]): HostList {
-  const hosts = numbers.map(number => hostOf(number, `s${number}`, KEEPS));
+  const hosts = numbers.map(number => hostOf(number, `s${number}`, STORE_MODULES));
   return { kind: 'hosts', self: { id: 9, name: 'f2' }, newest: 9, hosts };
 }
 
-/** Carries what both sides have said, until nobody says anything more. */
+/** Delivers frames in both directions until none is left. */
 function carry(): void {
   for (let moved = true; moved; ) {
     moved = false;
-    for (const [peer, backend] of homes)
+    for (const [peer, backend] of backends)
       for (const frame of backend.out.splice(0)) {
         moved = true;
         const reader = new ByteReader().over(frame, 0, frame.length);
@@ -108,81 +108,84 @@ function ask(op: number, callId: number, bytes = 0): void {
 function pass(ms: number): void {
   for (let passed = 0; passed < ms; passed += 100) {
     nowMs += 100;
-    for (const backend of homes.values()) backend.frontends.tick();
+    for (const backend of backends.values()) backend.frontends.tick();
     proxyClient.tick();
     carry();
   }
 }
 
-/** Where the front is a guest now. */
+/** Returns the only backend that currently serves the frontend. */
 function backendNow(): Backend {
-  const [backend, ...others] = [...homes.values()].filter(({ frontends }) => frontends.size > 0);
+  const [backend, ...others] = [...backends.values()].filter(({ frontends }) => frontends.size > 0);
   expect(others.length).toBe(0);
   return backend!;
 }
 
 beforeEach(() => {
   nowMs = 1_000;
-  heard = [];
+  received = [];
   broken = new Set();
-  homes = new Map([1, 2, 3].map(number => [HOST_PEER + number, new Backend()]));
+  backends = new Map([1, 2, 3].map(number => [HOST_PEER + number, new Backend()]));
   proxyClient = new StoreProxyClient({
     module: MODULE.INBOX,
     wire: {
       send: (peer, bytes, start, end) => {
-        homes.get(peer)?.receive(Buffer.from(bytes.subarray(start, end)));
+        backends.get(peer)?.receive(Buffer.from(bytes.subarray(start, end)));
         return true;
       },
       congested: () => false,
       isUp: peer => !broken.has(peer),
     },
-    send: (peer, bytes, start, end) => void heard.push(read(peer, bytes, start, end)),
-    ...{ mqttPeers: [MQTT], matchPeer: MATCH, clock: { monotonicMs: () => nowMs }, log: QUIET_LOG },
+    send: (peer, bytes, start, end) => void received.push(read(peer, bytes, start, end)),
+    mqttPeers: [MQTT],
+    matchPeer: MATCH,
+    clock: { monotonicMs: () => nowMs },
+    log: QUIET_LOG,
   });
 });
 
-describe('a guest', () => {
-  it('has a home of its own where there are as many, and is served there as a thread of that node is', () => {
+describe('a frontend', () => {
+  it('gets a backend of its own if there are enough, and is served like a local thread', () => {
     const front = hostOf(8, 'f1', MODULE.MQTT | MODULE.STORE_PROXY);
     const hosts = list(1, 2, 3);
     proxyClient.hosts({ ...hosts, hosts: [front, ...hosts.hosts] });
     carry();
     const backend = backendNow();
-    expect([...homes.values()].indexOf(backend)).toBe(1);
-    expect([proxyClient.isStored, proxyClient.isLed, backend.told.size]).toEqual([true, true, 1]);
+    expect([...backends.values()].indexOf(backend)).toBe(1);
+    expect([proxyClient.isStored, proxyClient.isLed, backend.matchPeers.size]).toEqual([true, true, 1]);
     ask(OP.INBOX_SUBSCRIBE, 7, 3);
     expect(backend.asked).toMatchObject([{ op: OP.INBOX_SUBSCRIBE, callId: 7 }]);
     backend.answer(STATUS.OK);
     carry();
-    expect(heard).toMatchObject([{ peer: MQTT, op: OP.REPLY, callId: 7, body: Buffer.of(STATUS.OK) }]);
+    expect(received).toMatchObject([{ peer: MQTT, op: OP.REPLY, callId: 7, body: Buffer.of(STATUS.OK) }]);
   });
 
-  it('takes another home when its own is lost, and its threads are told before', () => {
+  it('tells its threads when the backend is lost, and then uses another', () => {
     proxyClient.hosts(list(1, 2));
     const first = backendNow();
     ask(OP.INBOX_INSERT, 1);
-    const [lost] = [...homes].find(([, backend]) => backend === first)!;
-    homes.delete(lost);
+    const [lost] = [...backends].find(([, backend]) => backend === first)!;
+    backends.delete(lost);
     proxyClient.lost(lost);
     carry();
-    expect(heard.map(({ peer, op }) => [peer, op])).toEqual([
+    expect(received.map(({ peer, op }) => [peer, op])).toEqual([
       [MQTT, OP.BACKEND_LOST],
       [MATCH, OP.BACKEND_LOST],
     ]);
     const second = backendNow();
-    ask(OP.INBOX_INSERT, 2); // sent before it had heard
+    ask(OP.INBOX_INSERT, 2); // sent before the thread has answered BACKEND_LOST
     expect(second.asked).toEqual([]);
     expect(proxyClient.answered(MQTT, 2)).toBe(false);
-    expect(proxyClient.answered(MQTT, heard[0]!.callId)).toBe(true);
+    expect(proxyClient.answered(MQTT, received[0]!.callId)).toBe(true);
     ask(OP.INBOX_INSERT, 3);
     expect(second.asked).toMatchObject([{ callId: 3 }]);
   });
 
-  it('leaves a home that it cannot reach, which lets go of its connections once they have moved', () => {
+  it('leaves an unreachable backend, which releases its connections after they have had time to move', () => {
     proxyClient.hosts(list(1, 2));
     const first = backendNow();
     ask(OP.INBOX_ATTACH, 1);
-    const [peer] = [...homes].find(([, backend]) => backend === first)!;
+    const [peer] = [...backends].find(([, backend]) => backend === first)!;
     broken.add(peer);
     pass(900);
     expect(backendNow()).toBe(first);
@@ -193,19 +196,19 @@ describe('a guest', () => {
     expect(first.lost).toEqual([first.asked[0]!.peer]);
   });
 
-  it('comes again to a home that has forgotten it', () => {
+  it('opens a new epoch with a backend that has forgotten it', () => {
     proxyClient.hosts(list(1));
     carry();
     backendNow().frontends.lost(FRONT);
     ask(OP.INBOX_INSERT, 1);
-    expect(heard[0]).toMatchObject({ op: OP.BACKEND_LOST });
+    expect(received[0]).toMatchObject({ op: OP.BACKEND_LOST });
     pass(1_200);
-    proxyClient.answered(MQTT, heard[0]!.callId);
+    proxyClient.answered(MQTT, received[0]!.callId);
     ask(OP.INBOX_INSERT, 2);
     expect(backendNow().asked).toMatchObject([{ callId: 2 }]);
   });
 
-  it('is sent away by a home that is about to go', () => {
+  it('switches backends when its backend is about to stop', () => {
     proxyClient.hosts(list(1, 2));
     carry();
     const first = backendNow();
@@ -215,20 +218,20 @@ describe('a guest', () => {
   });
 });
 
-describe('without a home', () => {
-  it('what is wanted is refused after ten seconds, and what has happened is told to the next', () => {
+describe('a frontend without a backend', () => {
+  it('refuses requests after ten seconds, and forwards facts such as DETACH to the next backend', () => {
     proxyClient.hosts(list(1));
-    homes.delete(HOST_PEER + 1);
+    backends.delete(HOST_PEER + 1);
     proxyClient.lost(HOST_PEER + 1);
     proxyClient.hosts(list());
-    proxyClient.answered(MQTT, heard[0]!.callId);
-    heard = [];
+    proxyClient.answered(MQTT, received[0]!.callId);
+    received = [];
     ask(OP.INBOX_INSERT, 5);
     ask(OP.INBOX_DETACH, 6);
-    pass(WITHHELD_MS - 200);
-    expect(heard).toEqual([]);
+    pass(REFUSE_AFTER_MS - 200);
+    expect(received).toEqual([]);
     pass(400);
-    expect(heard.map(({ callId, body }) => [callId, body[0]])).toEqual([
+    expect(received.map(({ callId, body }) => [callId, body[0]])).toEqual([
       [5, STATUS.NO_QUORUM],
       [6, STATUS.NO_QUORUM],
     ]);
@@ -237,8 +240,8 @@ describe('without a home', () => {
   });
 });
 
-describe('a home that is behind', () => {
-  it('is sent no more than it can take, and in the end all in order', () => {
+describe('a backend that is behind', () => {
+  it('is sent no more than its credit allows, and finally gets everything in order', () => {
     proxyClient.hosts(list(1));
     carry();
     const backend = backendNow();

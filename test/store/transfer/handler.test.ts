@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import {
-  type ImportStatus,
   encodeStateRequest,
+  type ImportStatus,
   RECORD,
   RecordReader,
   readImportStatus,
@@ -13,7 +13,7 @@ import {
   type StateRecord,
   writeRecord,
 } from '../../../src/contract/state.js';
-import { readFormerSession } from '../../../src/inbox/state/import.js';
+import { readSessionExport } from '../../../src/inbox/state/import.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import { attach, detach, insert, subscribe, to } from '../../inbox/inbox-calls.js';
@@ -24,11 +24,11 @@ const SOURCE = 77;
 
 class World {
   readonly store = new StoreHarness();
-  readonly desk: TransferHandler;
+  readonly handler: TransferHandler;
 
   constructor() {
-    const look = () => this.store.nowMs;
-    this.desk = new TransferHandler(this.store.ranges, { monotonicMs: look }, look);
+    const now = () => this.store.nowMs;
+    this.handler = new TransferHandler(this.store.ranges, { monotonicMs: now }, now);
   }
 
   /** Lets everything become durable. */
@@ -41,7 +41,7 @@ class World {
 
   ask(service: number, reader = 0): StatePage {
     return readStatePage(
-      new ByteReader(this.desk.ask(encodeStateRequest({ kind: STATE_REQUEST.READ, service, reader }))),
+      new ByteReader(this.handler.ask(encodeStateRequest({ kind: STATE_REQUEST.READ, service, reader }))),
     );
   }
 
@@ -64,7 +64,7 @@ class World {
 
   giveBytes(service: number, piece: Uint8Array, source = SOURCE, at = 0): ImportStatus {
     const ask = encodeStateRequest({ kind: STATE_REQUEST.IMPORT, service, source, at, piece });
-    const answer = readImportStatus(new ByteReader(this.desk.ask(Buffer.from(ask))));
+    const answer = readImportStatus(new ByteReader(this.handler.ask(Buffer.from(ask))));
     this.rest();
     return answer;
   }
@@ -80,8 +80,8 @@ function filled(): World {
   return world;
 }
 
-describe('what the cluster keeps', () => {
-  it('is read as it was, while it changes', () => {
+describe('export and import', () => {
+  it('exports a consistent state while the data changes', () => {
     const world = filled();
     world.rest();
     const first = world.ask(SERVICE.RETAINED);
@@ -91,12 +91,12 @@ describe('what the cluster keeps', () => {
     expect(world.records(SERVICE.RETAINED)).toHaveLength(2);
     const sessions = world.records(SERVICE.SESSIONS);
     expect(sessions.map(({ kind }) => kind)).toEqual([RECORD.SESSION]);
-    const session = readFormerSession(new ByteReader(sessions[0]!.body));
+    const session = readSessionExport(new ByteReader(sessions[0]!.body));
     expect(session).toMatchObject({ clientId: 'reader', detachedAtMs: 0, sentSeq: 3, nextSeq: 4 });
     expect(session.queue.map(({ seq }) => seq)).toEqual([1, 2, 3]);
   });
 
-  it('is taken in once, however often and however far it is given', () => {
+  it('imports each record once, however often the stream is repeated or interrupted', () => {
     const from = filled();
     const world = new World();
     const [sessions, retained] = [from.records(SERVICE.SESSIONS), from.records(SERVICE.RETAINED)];
@@ -109,11 +109,11 @@ describe('what the cluster keeps', () => {
     }
     expect(world.giveBytes(SERVICE.RETAINED, Buffer.alloc(0))).toMatchObject({ held: 2, steps: 3 });
     expect(page(world.store, '#').topics).toEqual(['r/0', 'r/2']);
-    const { queue } = readFormerSession(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body));
+    const { queue } = readSessionExport(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body));
     expect(queue).toHaveLength(3);
   });
 
-  it('is gone when it has expired meanwhile, but for what nobody could come back for', () => {
+  it('skips sessions that have expired since the export, unless their clients were connected', () => {
     const from = new World();
     attach(from.store, { clientId: 'online', expirySeconds: 10 });
     const left = attach(from.store, { clientId: 'left', expirySeconds: 10 });
@@ -125,11 +125,11 @@ describe('what the cluster keeps', () => {
     expect(world.give(SERVICE.SESSIONS, sessions).state).toBe(STATE.OK);
     const names = world
       .records(SERVICE.SESSIONS)
-      .map(({ body }) => readFormerSession(new ByteReader(body)).clientId);
+      .map(({ body }) => readSessionExport(new ByteReader(body)).clientId);
     expect(names).toEqual(['online']);
   });
 
-  it('is not changed by what is no record', () => {
+  it('rejects malformed records without changing anything', () => {
     const world = filled();
     const [session] = world.records(SERVICE.SESSIONS);
     const before = world.records(SERVICE.RETAINED).length;
@@ -149,15 +149,15 @@ describe('what the cluster keeps', () => {
       });
     expect(other.give(SERVICE.SESSIONS, [session!]).state).toBe(STATE.OK);
     expect(world.records(SERVICE.RETAINED)).toHaveLength(before);
-    // Behind what was never given.
+    // A piece that leaves a gap in the stream is refused.
     expect(other.giveBytes(SERVICE.SESSIONS, Buffer.alloc(5), SOURCE, 9999).state).toBe(STATE.LOST);
   });
 
-  it('is kept for a reader that asks, and not for one that has gone', () => {
+  it('closes an export that its client has abandoned', () => {
     const world = filled();
     const { reader } = world.ask(SERVICE.SESSIONS);
     world.store.nowMs += 61_000;
-    world.desk.closeIdle();
+    world.handler.closeIdle();
     expect(world.ask(SERVICE.SESSIONS, reader).state).toBe(STATE.LOST);
   });
 });

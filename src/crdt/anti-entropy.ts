@@ -16,7 +16,7 @@ import type { Applied, OrMap } from './or-map.js';
 import type { Dot } from './origin.js';
 import { Reconciliation } from './reconciliation.js';
 
-/** Most neighbours of one replicator; a mesh has some dozen. */
+/** A replicator has at most this many neighbours. A mesh needs about a dozen. */
 const NEIGHBOURS_MAX = 256;
 const BITS = 31;
 
@@ -26,23 +26,23 @@ export interface Send {
 }
 
 /**
- * Keeps one map equal to those of its neighbours. A machine: after any call collect `takeSends`, `takeChanges` and
- * `nextDeadlineMs`, and call `tick` when that time has come. Times are monotonic milliseconds. StoreProxy are named by
- * the replica id of their map.
+ * Keeps one map equal to those of its neighbours. It is a pure state machine: after any call, the driver collects
+ * `takeSends`, `takeChanges` and `nextDeadlineMs`, and calls `tick` at that deadline. Times are monotonic milliseconds.
+ * Neighbours are identified by the replica id of their map.
  *
- * Fast path: news (a local change, or what was news in a received delta) goes into one log; each eager neighbour is
- * sent what follows its cursor and it is not known to have, in deltas that it acknowledges. A neighbour that falls
- * too far behind, is new, or was silent is not caught up by the log but by reconciliation, and so is everything else
- * that goes wrong: once in `digestMs` neighbours compare one digest.
+ * On the fast path, every update (a local change, or the new part of a received delta) goes into one log. Each eager
+ * neighbour is sent the updates after its cursor that it is not known to have, in deltas that it acknowledges. A
+ * neighbour that is new, was silent or has fallen too far behind catches up by reconciliation instead. Reconciliation
+ * also repairs all other faults, because neighbours compare a digest every `digestMs`.
  *
- * Receiving needs no state about the sender, so messages may be lost, repeated, reordered, come from a host that
- * is no neighbour here, or be nonsense (`malformed`). A single call adds a bounded number of sends.
+ * Receiving needs no state about the sender, so messages may be lost, repeated, reordered, malformed, or come from a
+ * host that is not a neighbour. A single call adds a bounded number of sends.
  */
 export class Replicator {
   readonly map: OrMap;
-  /** Messages that were none. */
+  /** The number of malformed messages received. */
   malformed = 0;
-  /** Deltas sent again. */
+  /** The number of deltas that were resent. */
   resends = 0;
   private readonly options: ReplicatorOptions;
   private readonly neighbours = new Map<number, Neighbour>();
@@ -64,38 +64,38 @@ export class Replicator {
     });
   }
 
-  /** Roots that differed from ours. */
+  /** The number of received root digests that differed from the local one. */
   get repairs(): number {
     return this.reconciliation.repairs;
   }
 
-  /** News held for neighbours, for gauges and tests. */
+  /** The number of updates that are buffered for neighbours, for gauges and tests. */
   get newsHeld(): number {
     return this.log.length;
   }
 
-  /** Writes a value, kept by reference. False: it breaks a limit of the map. */
+  /** Writes a value without copying it. It returns false if the write would exceed a limit of the map. */
   set(key: string, value: Uint8Array): boolean {
     const applied = this.map.set(key, value);
     if (applied !== undefined) this.publish(applied, 0);
     return applied !== undefined;
   }
 
-  /** False: there was nothing under this key. */
+  /** Removes a key, and returns false if it had no value. */
   remove(key: string): boolean {
     const applied = this.map.remove(key);
     this.publish(applied, 0);
     return applied.isNews;
   }
 
-  /** False: that replica has written nothing that stands under this key. What others have written stays. */
+  /** Removes one replica's values of a key and keeps the others. It returns false if that replica had none. */
   removeOf(key: string, replica: number): boolean {
     const applied = this.map.removeOf(key, replica);
     this.publish(applied, 0);
     return applied.isNews;
   }
 
-  /** The hosts to talk to, distinct, at most 256. New ones are shown our root, the first of them at once. */
+  /** Sets the neighbours, at most 256 distinct ids. New ones are sent the root digest, the first of them at once. */
   setNeighbours(ids: readonly number[]): void {
     assert(ids.length <= NEIGHBOURS_MAX, 'a replicator has at most 256 neighbours');
     const wanted = new Set(ids);
@@ -112,7 +112,7 @@ export class Replicator {
     this.trimLog();
   }
 
-  /** Takes a message that `from` sent. Never throws. */
+  /** Handles a message from the replica `from`. It never throws. */
   receive(from: number, message: CrdtMessage, nowMs: number): void {
     this.nowMs = nowMs;
     if (!isCrdtMessage(message)) {
@@ -155,7 +155,7 @@ export class Replicator {
       if (neighbour.rootDueMs > nowMs) continue;
       if (neighbour.isNew) {
         neighbour.isNew = false;
-        // One after the other: after the first repair the others have little to add.
+        // Stagger the new neighbours, because after the first repair the others have little to add.
         neighbour.rootDueMs = nowMs + newcomers++ * (this.options.repairMs / 4);
         if (newcomers > 1) continue;
       }
@@ -173,7 +173,7 @@ export class Replicator {
     this.trimLog();
   }
 
-  /** When `tick` has something to do; Infinity without neighbours; may have passed already. */
+  /** Returns the next time at which `tick` has work. It may be in the past, and is Infinity without neighbours. */
   nextDeadlineMs(): number {
     let deadlineMs = this.flushDueMs;
     for (const { rootDueMs, resendDueMs } of this.neighbours.values()) {
@@ -183,14 +183,14 @@ export class Replicator {
     return deadlineMs;
   }
 
-  /** What to send, in order; each message once. */
+  /** Returns and clears the pending messages, in order. */
   takeSends(): Send[] {
     const { sends } = this;
     if (sends.length > 0) this.sends = [];
     return sends;
   }
 
-  /** Keys whose set of values changed since the last call, by whomever, each once. */
+  /** Returns the distinct keys whose values have changed, locally or remotely, since the last call. */
   takeChanges(): string[] {
     if (this.changes.size === 0) return [];
     const keys = [...this.changes];
@@ -241,8 +241,8 @@ export class Replicator {
   }
 
   /**
-   * What stands under the keys where something was dropped, unless it is among the news. It was sent before, but that
-   * message may be late or lost, and the key would be gone meanwhile.
+   * Returns the other live dots of the keys at which something was dropped. They are sent along with the drop, because
+   * their earlier message may be late or lost, and the key would be missing in the meantime.
    */
   private companions(applied: Applied): Dot[] {
     if (applied.dropped.length === 0) return [];
@@ -266,7 +266,7 @@ export class Replicator {
     if (eager > this.options.eagerMin) neighbour.isEager = false;
   }
 
-  /** Makes up for eager neighbours that have gone. */
+  /** Makes lazy neighbours eager until there are `eagerMin` eager ones again. */
   private keepEager(): void {
     let eager = 0;
     for (const { isEager } of this.neighbours.values()) if (isEager) eager++;
@@ -278,7 +278,7 @@ export class Replicator {
     }
   }
 
-  /** Puts news where the neighbours will find it. */
+  /** Records a change for `takeChanges`, and appends it to the log for the neighbours. */
   private publish(applied: Applied, sourceBit: number): void {
     if (!applied.isNews) return;
     for (const key of applied.keys) this.changes.add(key);
@@ -287,12 +287,12 @@ export class Replicator {
     if (this.log.length > this.options.newsMax) this.overflow();
     if (this.flushDueMs !== Number.POSITIVE_INFINITY) return;
     const { flushMs } = this.options;
-    // A moment's patience lets the same news come in from others, who then need not be told.
-    const patienceMs = this.reconciliation.jitter(flushMs / 4);
-    this.flushDueMs = Math.max(this.nowMs + patienceMs, this.flushedMs + flushMs);
+    // A short delay lets the same update arrive from other neighbours, which then need not be sent it.
+    const delayMs = this.reconciliation.jitter(flushMs / 4);
+    this.flushDueMs = Math.max(this.nowMs + delayMs, this.flushedMs + flushMs);
   }
 
-  /** Gives up on sending the older half of the news; whoever lacks it is repaired. */
+  /** Drops the older half of the log. Neighbours that lack those updates are repaired by reconciliation. */
   private overflow(): void {
     const position = this.log.end - (this.options.newsMax >>> 1);
     for (const neighbour of this.neighbours.values()) {
@@ -304,7 +304,7 @@ export class Replicator {
     this.log.trim(position);
   }
 
-  /** After a large repair: all others are to compare roots, once the pages of this repair are in. */
+  /** Schedules a root comparison with all other neighbours, for when the pages of a large repair have arrived. */
   private showRoot(source: Neighbour | undefined): void {
     const { repairMs } = this.options;
     for (const neighbour of this.neighbours.values()) {
@@ -313,7 +313,10 @@ export class Replicator {
     }
   }
 
-  /** A lazy neighbour hears of news when it has gone round by the others, at the latest with the regular root. */
+  /**
+   * Schedules a lazy neighbour's root digest for when the update has spread by other paths, or the regular one if
+   * sooner.
+   */
   private showRootLater(neighbour: Neighbour): void {
     const { lazyMs } = this.options;
     neighbour.cursor = this.log.end;
@@ -348,7 +351,7 @@ export class Replicator {
     }
   }
 
-  /** Sends what follows the cursor, as far as the window allows. */
+  /** Sends a neighbour the updates after its cursor, as far as its window allows. */
   private pump(neighbour: Neighbour): void {
     const { log } = this;
     const { windowDeltas, resendMs } = this.options;
@@ -364,7 +367,10 @@ export class Replicator {
     neighbour.isBlocked = neighbour.cursor < log.end;
   }
 
-  /** The next delta for a neighbour, its cursor moved on; undefined when it knows all the rest. */
+  /**
+   * Builds a neighbour's next delta and advances its cursor. It returns undefined if the neighbour already has the
+   * rest.
+   */
   private nextDelta(neighbour: Neighbour): DeltaMessage | undefined {
     const { log } = this;
     const { bulkNewsMin, bulkBytesMax, deltaBytesMax } = this.options;
@@ -376,7 +382,7 @@ export class Replicator {
     return { kind: 'delta', seq: this.sequence, entries: builder.entries, dropped: builder.dropped };
   }
 
-  /** Forgets the news that all neighbours were sent. */
+  /** Drops the updates that have been sent to all neighbours. */
   private trimLog(): void {
     if (this.log.length === 0) return;
     let position = this.log.end;
@@ -385,7 +391,7 @@ export class Replicator {
   }
 }
 
-/** Notes what the sender has; its bit. */
+/** Marks the received dots as known to their sender, and returns the sender's bit. */
 function markKnown(applied: Applied, neighbour: Neighbour | undefined): number {
   if (neighbour === undefined) return 0;
   for (const dot of applied.dots) dot.knownBy |= neighbour.bit;

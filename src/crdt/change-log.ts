@@ -1,22 +1,22 @@
 import type { Dot } from './origin.js';
 
-/** What one call changed: sent as a whole or not at all, so that no one sees a key between its old and new value. */
+/** The update made by one call. It is sent as a whole, so that no replica sees a key between its old and new value. */
 export interface News {
-  /** What began to live. */
+  /** The dots that became live. */
   readonly dots: readonly Dot[];
-  /** What was dropped: triples `replica, from, to`. */
+  /** The dropped dots, as triples `replica, from, to`. */
   readonly dropped: readonly number[];
-  /** Bit of the neighbour that it came from; 0 when local or from elsewhere. */
+  /** The bit of the neighbour that sent the update, or 0 if it did not come from a neighbour. */
   readonly sourceBit: number;
 }
 
-/** News in order, numbered from 0 on; each neighbour holds the number of what it has to be sent next. */
+/** The log of updates, numbered from 0. Each neighbour has a cursor to the next update that it must be sent. */
 export class ChangeLog {
-  /** Number of the next news. */
+  /** The number that the next update will get. */
   end = 0;
   private items: News[] = [];
 
-  /** Number of the oldest news that is still held. */
+  /** The number of the oldest update that is still held. */
   get start(): number {
     return this.end - this.items.length;
   }
@@ -34,7 +34,7 @@ export class ChangeLog {
     return this.items[position - this.start]!;
   }
 
-  /** Forgets what is before `position`. */
+  /** Drops the updates before `position`. */
   trim(position: number): void {
     const count = position - this.start;
     if (count <= 0) return;

@@ -6,9 +6,9 @@ import type { Dot } from './origin.js';
 const TRIPLE_BYTES = 24;
 
 /**
- * One delta for one neighbour, filled with news until it is full. A dot that has ended since the news of it is
- * replaced by what stands under its key now: so a key that is written often is sent once, and what was dropped for
- * its sake never travels without what came after it.
+ * Fills one delta for one neighbour with updates. A dot that has been dropped since it was logged is replaced by its
+ * key's current dots. A frequently written key is therefore sent once, and a drop never travels without the write that
+ * caused it.
  */
 export class DeltaBuilder {
   readonly entries: Entry[] = [];
@@ -28,14 +28,14 @@ export class DeltaBuilder {
     return this.bytes === 0;
   }
 
-  /** False: it is full, and took nothing; the first news is always taken. */
+  /** Adds an update, or returns false if it does not fit. The first update always fits. */
   add(news: News): boolean {
     const { entries, dropped } = this;
     const count = entries.length;
     let bytes = 0;
     for (const dot of news.dots) {
       if (dot.isLive) bytes += this.addEntry(dot);
-      else for (const heir of this.map.dots(dot.entry.key)) bytes += this.addEntry(heir);
+      else for (const current of this.map.dots(dot.entry.key)) bytes += this.addEntry(current);
     }
     const isKnown = (news.sourceBit & this.bit) !== 0;
     if (!isKnown) bytes += addedTriples(dropped, news.dropped) * TRIPLE_BYTES;
@@ -48,7 +48,7 @@ export class DeltaBuilder {
     return true;
   }
 
-  /** The bytes that it adds. */
+  /** Adds a dot unless the neighbour or the delta already has it, and returns the number of bytes added. */
   private addEntry({ entry, knownBy }: Dot): number {
     if ((knownBy & this.bit) !== 0 || this.entries.includes(entry)) return 0;
     this.entries.push(entry);
@@ -56,7 +56,7 @@ export class DeltaBuilder {
   }
 }
 
-/** Whether the first of `more` continues the last of `all`: a key that is written often drops one after the other. */
+/** Returns whether the first range of `more` continues the last of `all`, as is common for a frequently written key. */
 function continues(all: readonly number[], more: readonly number[]): boolean {
   const end = all.length;
   return end > 0 && more.length > 0 && all[end - 3] === more[0] && all[end - 1]! + 1 === more[1];

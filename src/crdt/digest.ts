@@ -2,7 +2,7 @@ import { hashNumber } from '../base/hash.js';
 import { BUCKETS_MAX, BUCKETS_MIN } from './message.js';
 import type { Dot } from './origin.js';
 
-/** Dots a bucket before there are twice as many buckets; half as many again at a quarter of it. */
+/** The buckets double above this many dots per bucket, and halve below a quarter of it. */
 const DOTS_PER_BUCKET = 16;
 const HIGH_SEED = 0x3c6ef372;
 
@@ -15,7 +15,7 @@ const HIGH_SEED = 0x3c6ef372;
  * number of buckets, as the digest of a coarser bucket is the exclusive or of its parts.
  */
 export class DigestIndex {
-  /** int32, as all digests in here. */
+  /** The low half of the root digest. All digests in this class are int32. */
   low = 0;
   high = 0;
   count = 0;
@@ -38,7 +38,7 @@ export class DigestIndex {
     }
   }
 
-  /** `dot` is in here. */
+  /** Removes a dot, which must be in the index. */
   remove(dot: Dot): void {
     this.toggle(dot);
     const bucket = dot.hash >>> this.shift;
@@ -55,12 +55,12 @@ export class DigestIndex {
     }
   }
 
-  /** One digest a bucket, unsigned, at this map's own number of buckets. */
+  /** Returns one unsigned digest per bucket, at this map's own number of buckets. */
   buckets(): number[] {
     return Array.from(this.digests, digest => digest >>> 0);
   }
 
-  /** The parts of the hash space, `from, to` in turn, where `theirs` (see `buckets`) differs from what is here. */
+  /** Returns the hash ranges, as `from, to` pairs, in which the bucket digests `theirs` differ from the local ones. */
   differences(theirs: readonly number[]): number[] {
     const count = Math.min(theirs.length, this.bucketCount);
     const width = 0x1_0000_0000 / count;
@@ -123,7 +123,7 @@ export class DigestIndex {
   }
 }
 
-/** Digest of bucket `index` of `count`, from `digests.length` finer ones; 0 where these are coarser. */
+/** Combines finer digests into that of bucket `index` out of `count`. It returns 0 if `digests` has fewer buckets. */
 function folded(digests: ArrayLike<number>, count: number, index: number): number {
   if (count > digests.length) return 0;
   const parts = digests.length / count;

@@ -1,7 +1,7 @@
 import { hashNumber } from '../base/hash.js';
 
 /**
- * Whom to have as neighbours: a skip graph without its search (Aspnes and Shah 2003). All hosts stand on a ring in
+ * The neighbours are chosen as in a skip graph without its search (Aspnes and Shah 2003). All hosts stand on a ring in
  * the order of their ids. Each id's hash is read as digits of base 4; on level L stand those that share the first L
  * digits, again as a ring, so a neighbour there is some 4^L places away. One is linked to the host before and after
  * it on each level, and on level 0 to two of each, so that a single death leaves no gap.
@@ -26,10 +26,10 @@ const FULL_MESH_MAX = 7;
 const SEED = 0x6a09e667;
 
 /**
- * The neighbours of `ownId`, without it, each once, in no meaningful order.
+ * Returns the distinct neighbours of `ownId`, in no particular order.
  *
- * `sortedIds`: replica ids of all live hosts, ascending, distinct; whether `ownId` is among them does not matter.
- * Costs a hash for some hundred ids (O(N^0.8) at most).
+ * `sortedIds` holds the distinct replica ids of all live hosts in ascending order, with or without `ownId`. The call
+ * hashes a few hundred ids, O(N^0.8) at most.
  */
 export function meshNeighbours(sortedIds: readonly number[], ownId: number): number[] {
   const count = sortedIds.length;
@@ -41,7 +41,7 @@ export function meshNeighbours(sortedIds: readonly number[], ownId: number): num
   const ownHash = hashNumber(ownId, SEED);
   const levels = levelCount(others + 1);
   for (const step of [1, -1]) {
-    // From where `ownId` is, or would be, over all others, once around.
+    // Walk once around the ring, starting where `ownId` is or would be.
     let at = step === 1 && !isListed ? own - 1 : own;
     let level = 0;
     let near = 2;
@@ -57,7 +57,9 @@ export function meshNeighbours(sortedIds: readonly number[], ownId: number): num
   return [...neighbours];
 }
 
-/** Levels on which a host can expect company: 4^level stays below the number of hosts. */
+/**
+ * Returns the number of levels on which a host can expect neighbours, so that 4^level stays below the number of hosts.
+ */
 function levelCount(hosts: number): number {
   return Math.ceil(Math.log2(hosts) / DIGIT_BITS);
 }

@@ -1,20 +1,20 @@
 import { COUNTER_MAX } from './crdt.js';
 
 /**
- * What replicas say to each other: plain data, immutable once sent, so a simulator may pass it by reference. A
- * decoder makes fresh objects with fields of these types only, and copies `value` out of the packet: both are kept
- * as long as the entry lives.
+ * The messages between replicas are plain data and immutable once sent, so a simulator may pass them by reference. A
+ * decoder creates fresh objects with only these fields, and copies `value` out of the packet, because both are kept for
+ * as long as the entry is live.
  *
- * Dots travel flat: pairs `replica, counter`, and inclusive ranges as triples `replica, from, to`.
+ * Dots are flattened into pairs `replica, counter`, and inclusive ranges into triples `replica, from, to`.
  *
- * | kind | says | answered by |
+ * | kind | content | answered by |
  * | --- | --- | --- |
- * | delta | these dots live, those are dropped | ack with the same `seq` |
+ * | delta | dots that are live, and dots that are dropped | ack with the same `seq` |
  * | ack | the delta was applied, and whether it was worth sending | |
- * | root | digest of all I hold | silence when equal; otherwise buckets, dots or repair |
- * | buckets | digest of each 2^n-th of the key hashes | dots, for the parts that differ |
- * | dots | all my live dots in these parts | repair |
- * | repair | what you lack, what I know to be dropped, and what I want | repair, if anything is wanted or stale |
+ * | root | the digest of the whole map | silence when equal; otherwise buckets, dots or repair |
+ * | buckets | one digest for each 2^n-th of the key hashes | dots, for the parts that differ |
+ * | dots | the sender's live dots in these parts | repair |
+ * | repair | entries that the receiver lacks, drops, and wanted dots | repair, if anything is wanted or stale |
  */
 
 /** One live dot: `replica`'s write number `counter`. */
@@ -25,22 +25,22 @@ export interface Entry {
   readonly value: Uint8Array;
 }
 
-/** A part of a state, joined by `OrMap.apply`. A dot that is among both is dropped. */
+/** A partial state that `OrMap.apply` joins into a map. A dot that is in both lists counts as dropped. */
 export interface Delta {
   readonly entries: readonly Entry[];
-  /** Triples `replica, from, to`: none of these dots lives any more. */
+  /** The dropped dots, as triples `replica, from, to`. */
   readonly dropped: readonly number[];
 }
 
 export interface DeltaMessage extends Delta {
   readonly kind: 'delta';
-  /** Even, and not used again by this sender. */
+  /** The delta's sequence number, which is even and never reused by this sender. */
   readonly seq: number;
 }
 
 export interface AckMessage {
   readonly kind: 'ack';
-  /** That of the delta; one more when most of the delta was known already. */
+  /** The delta's sequence number, plus one if most of the delta was already known. */
   readonly seq: number;
 }
 
@@ -49,23 +49,26 @@ export interface RootMessage {
   /** The two 32-bit halves of the digest, unsigned. */
   readonly low: number;
   readonly high: number;
-  /** Live dots. */
+  /** The number of live dots. */
   readonly count: number;
 }
 
 export interface BucketsMessage {
   readonly kind: 'buckets';
-  /** 16 to 1,024 of them, a power of two; bucket i holds the keys whose hash begins with the bits of i. Unsigned. */
+  /**
+   * The unsigned digests of 16 to 1,024 buckets, a power of two. Bucket i holds the keys whose hash starts with the
+   * bits of i.
+   */
   readonly digests: readonly number[];
-  /** The sender's `RootMessage.high`: tells equal buckets from a collision. */
+  /** The sender's `RootMessage.high`, which shows whether equal buckets hide a collision. */
   readonly check: number;
 }
 
 export interface DotsMessage {
   readonly kind: 'dots';
-  /** Inclusive ranges of unsigned key hashes, `from, to` in turn: in these the sender has the dots below and no more. */
+  /** Inclusive `from, to` ranges of unsigned key hashes. Within them, `dots` lists all of the sender's live dots. */
   readonly ranges: readonly number[];
-  /** Pairs `replica, counter`. */
+  /** The dots, as pairs `replica, counter`. */
   readonly dots: readonly number[];
 }
 
@@ -83,13 +86,13 @@ export type CrdtMessage =
   | DotsMessage
   | RepairMessage;
 
-/** Most numbers in one array of a message, and most entries in one. */
+/** An array in a message holds at most this many numbers, or `MESSAGE_ENTRIES_MAX` entries. */
 const MESSAGE_NUMBERS_MAX = 65_536;
 const MESSAGE_ENTRIES_MAX = 4_096;
 export const BUCKETS_MIN = 16;
 export const BUCKETS_MAX = 1_024;
 
-/** What an entry takes beside key and value, encoded as a table with two vectors. */
+/** The encoded size of an entry apart from its key and value, as a table with two vectors. */
 const ENTRY_OVERHEAD_BYTES = 56;
 const MESSAGE_OVERHEAD_BYTES = 32;
 const NUMBER_BYTES = 8;
@@ -99,7 +102,7 @@ export function entryBytes(entry: Entry): number {
   return ENTRY_OVERHEAD_BYTES + entry.key.length + entry.value.length;
 }
 
-/** A close estimate of the encoded size, in bytes; exact for no encoding. */
+/** Estimates a message's encoded size in bytes. The estimate is close but not exact. */
 export function crdtMessageBytes(message: CrdtMessage): number {
   switch (message.kind) {
     case 'delta':
@@ -145,12 +148,12 @@ export function isCrdtMessage(value: unknown): value is CrdtMessage {
   }
 }
 
-/** Replica ids, and what acknowledges: 1 to 2^53 - 1. */
+/** Checks for an integer from 1 to 2^53 - 1, as replica ids and acknowledgements need. */
 export function isReplica(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 1;
 }
 
-/** Counters of dots, and sequence numbers of deltas. */
+/** Checks for a valid counter of a dot or sequence number of a delta. */
 export function isCounter(value: unknown): value is number {
   return isReplica(value) && value <= COUNTER_MAX;
 }
@@ -197,7 +200,7 @@ function isBuckets(value: unknown): boolean {
   return length >= BUCKETS_MIN && length <= BUCKETS_MAX && (length & (length - 1)) === 0;
 }
 
-/** Ascending and disjoint, so that nobody is made to look at the same part twice. */
+/** Checks that hash ranges ascend and are disjoint, so that the receiver never scans the same part twice. */
 function isHashRanges(value: unknown): boolean {
   if (!isNumbers(value, 2) || !value.every(isHash)) return false;
   let last = -1;

@@ -8,31 +8,31 @@ export interface Outgoing {
 }
 
 /**
- * One neighbour as its replicator sees it. `bit` stands for it in `Dot.knownBy`; neighbours beyond the 31st have
- * none and just get some news twice. A bit may pass to another neighbour: that one starts at the end of the log, so
- * bits that are left over on older dots, which are there already, withhold no news from it.
+ * A replicator's state for one neighbour. `bit` represents the neighbour in `Dot.knownBy`. Neighbours beyond the 31st
+ * have no bit, and only get some updates twice. A bit can be reused safely: the new neighbour starts at the end of the
+ * log, so stale bits on older dots withhold no update from it.
  */
 export class Neighbour {
   readonly id: number;
   readonly bit: number;
-  /** Number of the news to send next. */
+  /** The number of the next update to send. */
   cursor: number;
-  /** When it gets the root digest; `quietRootDueMs` is the latest time that news may put this off to. */
+  /** The time at which the root digest is sent next. Updates can postpone it until `quietRootDueMs` at the latest. */
   rootDueMs: number;
   quietRootDueMs = Number.POSITIVE_INFINITY;
-  /** In the order of sending; at most `windowDeltas`. */
+  /** The unacknowledged deltas, oldest first. There are at most `windowDeltas`. */
   unacked: Outgoing[] = [];
-  /** Not later than the first resend that is due; Infinity without any. */
+  /** A lower bound for the time of the next resend, or Infinity if there is none. */
   resendDueMs = Number.POSITIVE_INFINITY;
-  /** There was news that did not fit in the window. */
+  /** True if updates are waiting because the window is full. */
   isBlocked = false;
-  /** It was not shown the root since it became a neighbour. */
+  /** True until the neighbour's first root digest has been scheduled. */
   isNew = true;
-  /** It is pushed news; otherwise it is shown the root some time after. */
+  /** True if updates are pushed to the neighbour. Otherwise it is sent the root digest a little later. */
   isEager = true;
-  /** It did not acknowledge for long; it gets no deltas until it is heard. */
+  /** True if the neighbour has stopped acknowledging. It gets no deltas until it sends a message again. */
   isSilent = false;
-  /** Repairs in a row, and when the last of them began. */
+  /** The number of consecutive repairs, and the start time of the last one. */
   repairs = 0;
   repairedMs = Number.NEGATIVE_INFINITY;
 

@@ -8,22 +8,24 @@ import { rangesCover } from './ranges.js';
 
 const KEY_SEED = 0x1f83d9ab;
 
-/** What one call changed in a map: the news in it, which is itself a delta to send on, and what was no news. */
+/**
+ * The result of one call on a map: the new information, which is itself a delta to forward, and the redundant parts.
+ */
 export class Applied {
   /** Keys whose set of values changed; one that was overwritten may be named more than once. */
   readonly keys: string[] = [];
-  /** Dots that began to live. */
+  /** The dots that became live. */
   readonly dots: Dot[] = [];
-  /** Dots that lived and do not any more. */
+  /** The live dots that were dropped. */
   readonly ended: Dot[] = [];
   /** Ranges that were not wholly dropped before: triples `replica, from, to`. */
   readonly dropped: number[] = [];
-  /** Entries offered that were dropped here before. The sender should hear of it. */
+  /** The offered entries that had already been dropped here. Their sender should be told. */
   readonly stale: Entry[] = [];
-  /** Dots offered that live here already. */
+  /** The offered dots that were already live here. */
   readonly repeated: Dot[] = [];
 
-  /** Something was dropped that was not seen here before: nobody can say under which key. */
+  /** True if a dot was dropped that had never been seen here, so that its key is unknown. */
   isBlind = false;
 
   get isNews(): boolean {
@@ -36,23 +38,23 @@ export class Applied {
 }
 
 /**
- * An observed-remove map with multi-value registers, delta-state based (Almeida, Shoker, Baquero 2018): see the
- * room's door for the lattice. Each method costs O(log n) in the dots of an origin, beside hashing the key.
+ * A delta-state observed-remove map with multi-value registers (Almeida, Shoker, Baquero 2018). crdt.ts describes the
+ * lattice. Each method costs O(log n) in the dots of an origin, plus hashing the key.
  */
 export class OrMap {
   readonly replica: number;
   readonly limits: OrMapLimits;
   readonly digest = new DigestIndex();
-  /** Entries and ranges of deltas that broke a limit. */
+  /** The number of received entries and ranges that were malformed or exceeded a limit. */
   refused = 0;
   private counter = 0;
-  /** First dot of each key, the greatest replica id and counter first. */
+  /** Maps each key to the head of its list of dots, which is sorted by descending replica id and counter. */
   private readonly keyDots = new Map<string, Dot>();
   private readonly origins = new Map<number, Origin>();
   /** Origins without a live dot, longest dormant first; never our own. */
   private readonly dormant = new Set<number>();
 
-  /** `replica`: a random integer of [1, 2^53), of this process run alone. */
+  /** `replica` is a random integer in [1, 2^53) that only this process run uses. */
   constructor(replica: number, limits: Partial<OrMapLimits> = {}) {
     assert(isReplica(replica), 'a replica id is an integer of [1, 2^53)');
     this.replica = replica;
@@ -77,12 +79,15 @@ export class OrMap {
     return this.dots(key).map(dot => dot.entry.value);
   }
 
-  /** The same with who wrote them. */
+  /** Returns the concurrent values of a key together with their writers. */
   entries(key: string): Entry[] {
     return this.dots(key).map(dot => dot.entry);
   }
 
-  /** Writes `value`, kept by reference, over all that is seen under `key`. Undefined: a limit forbids it. */
+  /**
+   * Replaces all observed values of `key` with `value`, which is not copied. It returns undefined if a limit is
+   * exceeded.
+   */
   set(key: string, value: Uint8Array): Applied | undefined {
     if (!this.fits(key, value) || this.counter >= COUNTER_MAX) return undefined;
     const applied = new Applied();
@@ -92,14 +97,14 @@ export class OrMap {
     return applied;
   }
 
-  /** Removes all that is seen under `key`. */
+  /** Removes all observed values of `key`. */
   remove(key: string): Applied {
     const applied = new Applied();
     this.dropKey(key, applied);
     return applied;
   }
 
-  /** Removes what one replica has written under `key`, and leaves what others have. */
+  /** Removes one replica's values of `key`, and keeps those of other replicas. */
   removeOf(key: string, replica: number): Applied {
     const applied = new Applied();
     for (const { entry } of this.dots(key)) {
@@ -150,7 +155,7 @@ export class OrMap {
     return dots;
   }
 
-  /** The live dot, for repair. */
+  /** Returns the dot with this replica and counter if it is live. */
   live(replica: number, counter: number): Dot | undefined {
     return this.origins.get(replica)?.live(counter);
   }
@@ -160,7 +165,7 @@ export class OrMap {
     return this.origins.get(replica)?.hasSeen(counter) ?? false;
   }
 
-  /** Origins that have no live dot, the longest dormant first: ask for each whether its process may still write. */
+  /** Returns the origins without a live dot, longest dormant first. The caller decides whether each may still write. */
   dormantReplicas(): Iterable<number> {
     return this.dormant;
   }
@@ -170,7 +175,7 @@ export class OrMap {
     return this.origins.size;
   }
 
-  /** Forgets what is known of a dormant origin, see the door; false when it is not dormant. */
+  /** Forgets a dormant origin (see "Forgetting" in crdt.ts). It returns false if the origin is not dormant. */
   forget(replica: number): boolean {
     return this.dormant.delete(replica) && this.origins.delete(replica);
   }
@@ -196,14 +201,14 @@ export class OrMap {
     else if (origin !== undefined && rangesCover(origin.seen, counter, counter)) {
       applied.stale.push(entry);
     } else if (replica === this.replica) {
-      // A write of ours that we never made: nobody shall keep it, nor take our next one for it.
+      // The entry has this replica's id, but was never written here. Drop it everywhere, and never reuse its counter.
       this.drop(replica, counter, counter, applied);
       applied.stale.push(entry);
     } else if (this.fits(entry.key, entry.value)) this.begin(entry, applied);
     else this.refused++;
   }
 
-  /** Brings an unseen dot to life. */
+  /** Makes an unseen dot live. */
   private begin(entry: Entry, applied: Applied): void {
     const { key, replica } = entry;
     const dot = new Dot(entry, hashText(key, KEY_SEED));
@@ -221,7 +226,7 @@ export class OrMap {
     this.linkToKey(dot, applied);
   }
 
-  /** Keeps the order that all replicas agree on, and the bound on concurrent values. */
+  /** Inserts a dot into its key's list in the order that all replicas share, and enforces `dotsPerKeyMax`. */
   private linkToKey(dot: Dot, applied: Applied): void {
     const { key } = dot.entry;
     let after = this.keyDots.get(key);

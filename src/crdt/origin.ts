@@ -1,10 +1,10 @@
 import type { Entry } from './message.js';
 import { rangesAdd, rangesCover } from './ranges.js';
 
-/** A live write, or one that was live: an object, so that those who hold it see it die. */
+/** A write that is or was live. It is a shared object, so that every holder sees when it is dropped. */
 export class Dot {
   readonly entry: Entry;
-  /** Of the key, int32. */
+  /** The hash of the key, as an int32. */
   readonly hash: number;
   isLive = true;
   /** Bits of the neighbours that are known to have seen it; see neighbour.ts. */
@@ -20,9 +20,9 @@ export class Dot {
   }
 }
 
-/** What one map knows of one replica's writes. */
+/** One map's knowledge of one replica's writes. */
 export class Origin {
-  /** Ascending by counter. */
+  /** The live dots, sorted by counter. */
   readonly dots: Dot[];
   /** Counters of the dots that live or were dropped, as ranges. */
   readonly seen: number[];
@@ -37,7 +37,7 @@ export class Origin {
     return dot !== undefined && dot.entry.counter === counter ? dot : undefined;
   }
 
-  /** Also when live and beyond what the ranges still remember. */
+  /** Returns whether a counter was seen. A live dot counts even if `seen` has been trimmed past it. */
   hasSeen(counter: number): boolean {
     return rangesCover(this.seen, counter, counter) || this.live(counter) !== undefined;
   }
@@ -48,7 +48,10 @@ export class Origin {
     rangesAdd(this.seen, counter, counter);
   }
 
-  /** Takes the live dots in `[from, to]` out and marks the range as seen. Undefined: all of it was dropped before. */
+  /**
+   * Removes and returns the live dots in `[from, to]`, and marks the range as seen. It returns undefined if nothing
+   * changes.
+   */
   drop(from: number, to: number): Dot[] | undefined {
     const start = this.position(from);
     const end = this.position(to + 1);

@@ -15,27 +15,30 @@ import type { Dot } from './origin.js';
 /** All key hashes. */
 const EVERYTHING = [0, 0xffff_ffff];
 const NOTHING: readonly never[] = [];
-/** Numbers a dot takes in a list, and the estimate of its bytes. */
+/** The estimated size of one dot in a list. */
 const DOT_BYTES = 16;
-/** So few dots in two maps are listed at once: that is as short as digests of their buckets. */
+/**
+ * If both maps together have at most this many dots, they are listed at once, which is no longer than bucket digests.
+ */
 const LISTED_MAX = 64;
 const TRIPLE_BYTES = 24;
 
 /**
- * Finds out where two maps differ and mends both. The chain of messages, each answering the one before:
+ * Finds out where two maps differ, and repairs both. Each message in this chain answers the previous one:
  *
  *     root → (equal: silence) buckets → dots → repair → repair
  *
- * Small and empty maps skip the buckets and list all dots at once. Who is listed dots answers with the entries that
- * are missing there, with what of the list it knows to be dropped, and with what it wants; what it sent needlessly
- * comes back as dropped. So both sides end up with the join, and neither needs the other's ranges of seen counters.
+ * Small and empty maps skip the buckets and list all dots at once. The receiver of a list answers with the entries that
+ * the sender lacks, the listed dots that it knows to be dropped, and the dots that it wants. Entries that it sent
+ * needlessly come back as dropped. Both sides end up with the join, and neither needs the other's ranges of seen
+ * counters.
  *
- * Nothing is remembered between messages except whom this map is busy with: a second partner waits, because after
- * the first repair it mostly has nothing left to say. Every step makes the maps more equal, so lost messages, rounds
- * cut off by a limit and stale answers cost another round and no more.
+ * The only state between messages is the current partner. A second partner has to wait, because after the first repair
+ * it usually has nothing to add. Every step brings the maps closer, so a lost message, a truncated round or a stale
+ * answer costs only another round.
  */
 export class Reconciliation {
-  /** Roots that differed. */
+  /** The number of received root digests that differed from the local one. */
   repairs = 0;
   private readonly map: OrMap;
   private readonly random: Random;
@@ -44,7 +47,10 @@ export class Reconciliation {
   private partner = 0;
   private busyUntilMs = Number.NEGATIVE_INFINITY;
   private hasSentBuckets = false;
-  /** Key hash where the last listing was cut off: the next one begins there, so that all are listed in time. */
+  /**
+   * The key hash at which the last listing was cut off. The next listing resumes there, so that all dots get their
+   * turn.
+   */
   private cutAt = 0;
 
   constructor(
@@ -69,13 +75,16 @@ export class Reconciliation {
     return (this.random.u32() / 0x1_0000_0000) * ms;
   }
 
-  /** When the next root is due in quiet times. */
+  /** Returns the time at which the next regular root digest is due. */
   nextRootMs(nowMs: number): number {
     const { digestMs } = this.options;
     return nowMs + digestMs * 0.75 + this.jitter(digestMs * 0.5);
   }
 
-  /** `neighbour`: undefined for a host that is none (yet, or any more): it is answered as well, and not retried. */
+  /**
+   * Answers a root digest. `neighbour` is undefined if the sender is not a neighbour, which is answered but never
+   * retried.
+   */
   answerRoot(from: number, theirs: RootMessage, neighbour: Neighbour | undefined, nowMs: number): void {
     const { digest } = this.map;
     if (theirs.low === digest.low >>> 0 && theirs.high === digest.high >>> 0) {
@@ -136,9 +145,9 @@ export class Reconciliation {
   }
 
   /**
-   * `stale`: entries among what they sent that are dropped here: they hear so, and what stands under the key now, so
-   * that it is not gone for them meanwhile. `wanted`: pairs that they ask for; what does not live any more is left
-   * out, as they lack it anyway.
+   * Answers a repair or a delta. The `stale` entries were already dropped here, so the sender is told that, along with
+   * their keys' current values, which keeps the keys from vanishing there. `wanted` lists the dots that the sender
+   * asked for. Those that are no longer live are left out, because the sender lacks them anyway.
    */
   answerRepair(from: number, stale: readonly Entry[], wanted: readonly number[]): void {
     const dots = new Set<Dot>();
@@ -160,7 +169,7 @@ export class Reconciliation {
     this.busyUntilMs = nowMs + this.options.repairMs;
   }
 
-  /** Goes on with a partner, or takes one on; false while busy with another. */
+  /** Continues or starts a reconciliation with `from`. It returns false while one with another partner is running. */
   private join(from: number, neighbour: Neighbour | undefined, nowMs: number): boolean {
     if (nowMs < this.busyUntilMs && this.partner !== from) {
       this.postpone(neighbour);
@@ -175,7 +184,7 @@ export class Reconciliation {
     if (neighbour !== undefined) neighbour.rootDueMs = this.busyUntilMs + this.jitter(this.options.repairMs);
   }
 
-  /** Looks again after a repair, later and later while that does not help. */
+  /** Schedules another comparison after a repair, with a growing delay while repairs do not help. */
   private expectProgress(neighbour: Neighbour | undefined, nowMs: number): void {
     if (neighbour === undefined) return;
     const { digestMs, repairMs } = this.options;
@@ -187,7 +196,7 @@ export class Reconciliation {
     neighbour.isEager = true;
   }
 
-  /** A limit cut the answer off: the rest is not a failure, so it follows soon. */
+  /** Schedules the next round soon after a limit has truncated an answer, which does not count as a failed repair. */
   private hasten(neighbour: Neighbour | undefined, nowMs: number): void {
     if (neighbour === undefined) return;
     neighbour.repairs = 0;
@@ -226,7 +235,10 @@ export class Reconciliation {
     this.send(to, page);
   }
 
-  /** Entries first, so that a value that replaces another is there before the other goes. False: cut off by the limit. */
+  /**
+   * Sends a repair in pages, entries first, so that a new value arrives before the old one is dropped. It returns false
+   * if `repairPagesMax` truncated the repair.
+   */
   private sendRepair(
     to: number,
     dots: readonly Dot[],
@@ -245,9 +257,9 @@ export class Reconciliation {
         entries.push(entry);
         bytes += size;
       }
-      const room = dotAt < dots.length ? 0 : bulkBytesMax - bytes;
-      const droppedEnd = Math.min(dropped.length, droppedAt + 3 * Math.floor(room / TRIPLE_BYTES));
-      const left = room - (droppedEnd - droppedAt) * 8;
+      const spaceBytes = dotAt < dots.length ? 0 : bulkBytesMax - bytes;
+      const droppedEnd = Math.min(dropped.length, droppedAt + 3 * Math.floor(spaceBytes / TRIPLE_BYTES));
+      const left = spaceBytes - (droppedEnd - droppedAt) * 8;
       const wantedEnd = Math.min(wanted.length, wantedAt + 2 * Math.floor(Math.max(0, left) / DOT_BYTES));
       if (entries.length === 0 && droppedEnd === droppedAt && wantedEnd === wantedAt) break;
       this.send(to, {

@@ -4,69 +4,77 @@ import type { KvReader, KvWriter } from './engine/engine.js';
 import { compareKeys, copyOf } from './keys.js';
 
 /**
- * Room `kv`: how state lasts.
+ * The `kv` component is the replicated key-value store that holds all durable state.
  *
- *   engine/engine.ts     `Engine`: ordered byte keys and values, one write transaction at a time. `MemoryEngine` here,
- *                 `LmdbEngine` in io/; one contract suite on both (test/contract/engine.ts).
- *   keys.ts       how keys are made: service, tenant, kind, rest.
- *   kv.ts         a key interval, and the `Coprocessor` that gives it meaning.
- *   raft/         how replicas of a range agree; a pure machine.
- *   replicated/   `RaftStore`: one engine, many ranges, each with its replicas; its head has the parts. propose/range-proposer.ts is how a node
- *                 has commands done in order and once, reads.ts and propose/write-barrier.ts how it reads what was done.
- *   balance/      who makes, places, divides and joins ranges.   route/, remote/   commands from any node to any range.
- *   map/          an operator's small values.                    io/               LMDB, the data directory and its lock.
+ *   kv.ts          key intervals, and the `Coprocessor` interface through which a service interprets a range
+ *   keys.ts        the key layout: service, tenant, kind, rest
+ *   engine/        `Engine`, an ordered byte map with one write transaction at a time, and `MemoryEngine`
+ *   io/            `LmdbEngine`, and the data directory with its lock
+ *   raft/          Raft as a pure state machine
+ *   replicated/    `RaftStore`, which runs the replicas of many ranges on one engine (start at replicated/raft-store.ts)
+ *   propose/       ordered, exactly-once proposals and read barriers for a node that holds a replica itself
+ *   coprocessor/   building blocks that the coprocessors of several services share
+ *   balance/       balancers that create, place, split and merge ranges
+ *   client/        the client and server that carry commands from any node to any range
+ *   map/           a small key-value map for operators
+ *
+ * Both engines pass one contract suite (test/contract/engine.ts).
  *
  * Invariants
- * - A reply leaves only when what it reports is on the disks of a majority, as durable as `storage.durability` says.
- * - All commands of a turn share one transaction and one flush; each sees what those before it did.
- * - What a coprocessor stores depends on no clock, no randomness, no connection and no setting of a node: commands carry
- *   all that. Numbers that must be unique come from a counter that is stored. So replicas are equal, byte for byte.
- * - Every record is stored with a checksum that is verified at each read, and the whole file is walked before it is opened
- *   (io/lmdb-check.ts). What fails is reported as SHOAL_STORAGE_CORRUPT and never served.
+ * - A reply is sent only after the change it reports is on the disks of a majority, as durable as `storage.durability`
+ *   asks.
+ * - All commands of a turn share one transaction and one flush. Each command sees the effects of the earlier ones.
+ * - A coprocessor's stored state depends only on its commands, never on a clock, randomness, a connection or a node's
+ *   settings. Unique numbers come from a stored counter. Replicas are therefore equal byte for byte.
+ * - Every record has a checksum that is verified on each read, and the whole file is checked before it is opened
+ *   (io/lmdb-check.ts). Damaged data is reported as SHOAL_STORAGE_CORRUPT and never served.
  *
- * Difference from BifroMQ: it keeps log and state in two RocksDB instances with a flush each; here one LMDB transaction holds
- * both.
+ * Difference from BifroMQ: it keeps the log and the state in two RocksDB instances and flushes each. Here one LMDB
+ * transaction holds both.
  */
 
-/** Keys from `start` on and below `end`. */
+/** A key interval that includes `start` and excludes `end`. */
 export interface Boundary {
   readonly start: Uint8Array;
   readonly end: Uint8Array;
 }
 
 export interface Coprocessor {
-  /** Answers from what is committed or in this turn's transaction; changes nothing. */
+  /** Answers a query from committed data and the current turn's transaction. A query changes nothing. */
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void;
   /** Applies one command and appends its outcome to `output`. */
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void;
-  /** Called behind the last command of a transaction: writes what was held back to be written once. */
+  /** Runs after the last command of a transaction, and writes the changes that the coprocessor has buffered. */
   finish(writer: KvWriter): void;
   /**
-   * Forgets everything in memory and builds it again from `reader`: at start, and when a transaction failed. `isReshaped`:
-   * a division or a merge has given it this boundary, and no entry in that has changed.
+   * Rebuilds all in-memory state from `reader`, at start and after a failed transaction. `isReshaped` is true if only
+   * the boundary has changed, through a split or a merge, and the entries inside it are untouched.
    */
   reset(boundary: Boundary, reader: KvReader, isReshaped?: boolean): void;
-  /** The range is at this level (replicated/records.ts) for the commands that follow. */
+  /** Sets the range's feature level (replicated/records.ts), which applies to the commands that follow. */
   setLevel?(level: number): void;
-  /** Why the range cannot be divided at `key`, for people; the same in all replicas. */
+  /** Returns a human-readable reason if the range cannot be split at `key`. All replicas return the same. */
   checkSplit?(key: Uint8Array, reader: KvReader): string | undefined;
-  /** A u32 for what all ranges of the service are told alike: two merge only while it is the same. */
+  /**
+   * Returns a u32 digest of the state that is broadcast to all ranges of the service. Two ranges merge only while their
+   * digests are equal.
+   */
   mergeFingerprint?(reader: KvReader): number;
   /**
-   * The range is divided: settles what is stored about it as a whole (`localKey`) for its lower part, and what is stored
-   * under the id of the new range for the upper one, which begins with a copy. All keys are still there. The
-   * coprocessors of both are reset behind it; asked of the parent's alone, by which all replicas do alike.
+   * Distributes the range's own records (`localKey`) in a split: the lower half keeps the parent's id, and the upper
+   * half starts with a copy of the records under the new id. All keys are still present during the call. Every replica
+   * calls this on the parent's coprocessor only, and then resets the coprocessors of both halves.
    */
   split?(split: RangeSplit, writer: KvWriter): void;
   /**
-   * The range has taken over its neighbour, `absorbed`, and covers `boundary` now: settles what is stored about it as a
-   * whole. What the neighbour had there is still stored, and goes after this; `reset` follows.
+   * Combines the range's own records with those of `absorbed`, the neighbour that was merged into it. The range now
+   * covers `boundary`. The neighbour's records are removed after this call, and `reset` follows.
    */
   absorb?(boundary: Boundary, absorbed: number, writer: KvWriter): void;
   /**
-   * What it is like now, for those who place and divide ranges. Asked about once a second for each range: a call works for
-   * about 2 ms at the most and for next to nothing when nothing has changed (then it gives the same object again). Figures
-   * are of this replica and may differ from another's.
+   * Returns the size and load figures that balancers use to place and split ranges. It is called about once a second
+   * per range and takes at most about 2 ms. If nothing has changed, it returns the same object at almost no cost. The
+   * figures are local and may differ between replicas.
    */
   hints?(reader: KvReader): RangeHints;
 }
@@ -74,22 +82,22 @@ export interface Coprocessor {
 export interface RangeSplit {
   readonly lower: Boundary;
   readonly upper: Boundary;
-  /** The id of the range that begins with `upper`. */
+  /** The id of the new range, which covers `upper`. */
   readonly child: number;
 }
 
 export interface RangeHints {
-  /** Keys and values. */
+  /** The total size of the keys and values. */
   readonly bytes: number;
-  /** Receivers of the busiest topic; 0 where there are no topics. */
+  /** The number of receivers of the busiest topic, or 0 if the service has no topics. */
   readonly fanOut: number;
-  /** At which it would best be divided, with what belongs together on one side; empty if it cannot be. */
+  /** The best key to split at, which keeps related keys together. It is empty if the range cannot be split. */
   readonly splitKey: Uint8Array;
 }
 
 export const NO_HINTS: RangeHints = { bytes: 0, fanOut: 0, splitKey: NO_BYTES };
 
-/** All keys of a service. */
+/** Returns the interval that holds all keys of a service. */
 export function wholeService(service: number): Boundary {
   return { start: Uint8Array.of(service), end: Uint8Array.of(service + 1) };
 }
@@ -106,7 +114,7 @@ export function contains({ start, end }: Boundary, key: Uint8Array): boolean {
   return compareKeys(start, key) <= 0 && compareKeys(key, end) < 0;
 }
 
-/** Of two that overlap. */
+/** Returns the common part of two overlapping intervals. */
 export function intersection(one: Boundary, other: Boundary): Boundary {
   return {
     start: compareKeys(one.start, other.start) > 0 ? one.start : other.start,
@@ -114,13 +122,13 @@ export function intersection(one: Boundary, other: Boundary): Boundary {
   };
 }
 
-/** This key and no other; a copy. */
+/** Returns the interval that holds only `key`. The bytes are copied. */
 export function onlyKey(key: Uint8Array): Boundary {
   const end = Buffer.concat([key, Uint8Array.of(0)]);
   return { start: end.subarray(0, key.length), end };
 }
 
-/** The boundary of two that touch; undefined if they do not. */
+/** Returns the union of two adjacent intervals, or undefined if they are not adjacent. */
 export function union(one: Boundary, other: Boundary): Boundary | undefined {
   if (compareKeys(one.end, other.start) === 0) return { start: one.start, end: other.end };
   if (compareKeys(other.end, one.start) === 0) return { start: other.start, end: one.end };
@@ -133,7 +141,7 @@ export function isEmpty(reader: KvReader, { start, end }: Boundary): boolean {
   return hasNone;
 }
 
-/** Copies, so that they can be written to. */
+/** Returns copies of the entries in an interval, so that the caller may write while it iterates. */
 export function entriesIn(reader: KvReader, { start, end }: Boundary, countMax = Number.POSITIVE_INFINITY) {
   const entries: (readonly [key: Uint8Array, value: Uint8Array])[] = [];
   reader.scan(start, end, (key, value) => entries.push([copyOf(key), copyOf(value)]) < countMax);

@@ -2,16 +2,16 @@ import type { Env } from '../base/env.js';
 import { jittered } from '../underlay/chance.js';
 import type { HostId } from '../underlay/message.js';
 
-/** So long a host may be missing before its entries are removed: it may be new, or come back soon. Milliseconds. */
+/** A host's entries are removed after it has been missing for this long, because it may be new or come back soon. */
 export const FORGET_MS = 15_000;
 
-/** A host that writes its entries again each time: others see it. Not removed more often than this in the end. */
+/** The delay grows to this limit for a host whose entries keep coming back, because other hosts can still see it. */
 const FORGET_MAX_MS = 600_000;
 
-/** It was somebody else's turn: looked at again after this. */
+/** If another host is responsible for the removal, the entries are checked again after this delay. */
 const AGAIN_MS = 5_000;
 
-/** Hosts whose entries are removed in one go. */
+/** One sweep removes the entries of at most this many hosts. */
 const DUE_MAX = 64;
 
 interface Absentee {
@@ -19,9 +19,9 @@ interface Absentee {
   delayMs: number;
 }
 
-/** Hosts that own entries and are not in the landscape, and when to do something about it. */
+/** Tracks the hosts that own entries but are not in the landscape, and when their entries are due for removal. */
 export class Absentees {
-  /** Not later than the first that is due. */
+  /** A lower bound for the time at which the next host is due. */
   nextMs = Number.POSITIVE_INFINITY;
   private readonly env: Env;
   private readonly hosts = new Map<HostId, Absentee>();
@@ -50,7 +50,10 @@ export class Absentees {
     this.nextMs = Number.POSITIVE_INFINITY;
   }
 
-  /** Those that are due; the ones that own nothing any more are forgotten. For each `again` or `done` is to be called. */
+  /**
+   * Returns the due hosts, and forgets hosts that own nothing any more. The caller must call `again` or `done` for
+   * each.
+   */
   takeDue(nowMs: number, ownsEntries: (host: HostId) => boolean): HostId[] {
     const due: HostId[] = [];
     if (nowMs < this.nextMs) return due;
@@ -72,7 +75,7 @@ export class Absentees {
     this.plan(this.hosts.get(host)!, nowMs + jittered(this.env.random, AGAIN_MS));
   }
 
-  /** Its entries were removed; if they come back, more time is given. */
+  /** Records that a host's entries were removed, and doubles its delay in case they come back. */
   done(host: HostId, nowMs: number): void {
     const absentee = this.hosts.get(host)!;
     absentee.delayMs = Math.min(FORGET_MAX_MS, 2 * absentee.delayMs);

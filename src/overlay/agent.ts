@@ -1,6 +1,9 @@
 import type { HostId } from '../underlay/message.js';
 
-/** Who registered under an agent. The same name on several hosts is a multicast group. */
+/**
+ * A member that a host has registered under an agent. Members with the same name on several hosts form a multicast
+ * group.
+ */
 export interface AgentMember {
   readonly host: HostId;
   readonly name: string;
@@ -10,24 +13,24 @@ export interface AgentMember {
   readonly hlc: number;
 }
 
-/** What an agent tells: exactly one for each change. Replaying them gives `members()`, `hosts()` and the maps. */
+/** An agent emits exactly one event for each change. Replaying the events gives `members()`, `hosts()` and the maps. */
 export type AgentOutput =
   | {
       readonly kind: 'member-joined' | 'member-updated' | 'member-left';
       readonly agent: string;
       readonly member: AgentMember;
     }
-  /** The landscape: which hosts carry the agent. */
+  /** A host has joined or left the landscape, which is the set of hosts that carry the agent. */
   | { readonly kind: 'host-joined' | 'host-left'; readonly agent: string; readonly host: HostId }
   | {
       readonly kind: 'message';
       readonly agent: string;
       readonly from: { readonly host: HostId; readonly member: string };
-      /** The member here that it is for. */
+      /** The local member that the message is addressed to. */
       readonly to: string;
       readonly bytes: Uint8Array;
     }
-  /** Reliable messages to this host that were not acknowledged when it went: each may have arrived or not. */
+  /** Counts the reliable messages that were unacknowledged when their host left. Each may or may not have arrived. */
   | { readonly kind: 'undelivered'; readonly agent: string; readonly host: HostId; readonly messages: number }
   | {
       readonly kind: 'map-changed';
@@ -36,7 +39,9 @@ export type AgentOutput =
       readonly keys: readonly string[];
     };
 
-/** `full`: the reliable link to that host holds its limit of unacknowledged bytes; nothing was taken. */
+/**
+ * The result of a send. `full` means that the link has too many unacknowledged bytes and the message was not accepted.
+ */
 export type AgentSent = 'sent' | 'full' | 'no-such-member';
 
 /**
@@ -46,27 +51,29 @@ export type AgentSent = 'sent' | 'full' | 'no-such-member';
 export type Reliability = 'reliable' | 'best-effort';
 
 /**
- * A named group that this host has joined. `overlay.host(name)` gives it. What breaks a limit of limits.ts asserts;
- * bytes that are given are kept by reference and must not change, those that come are views of a packet.
+ * A named group that this host has joined with `overlay.host(name)`. Exceeding a limit of limits.ts fails an assertion.
+ * Bytes that are passed in are kept by reference and must not change. Received bytes are views into a packet.
  */
 export interface Agent {
   readonly name: string;
   /**
-   * Registers a member of this host, or changes its metadata. It comes back by itself after a healed cut. At most
-   * `MEMBERS_PER_HOST_MAX`.
+   * Registers a member of this host, or changes its metadata. The registration is restored automatically after a
+   * partition heals. A host has at most `MEMBERS_PER_HOST_MAX` members.
    */
   register(member: string, metadata: Uint8Array): void;
   deregister(member: string): void;
   /** Members of hosts that are in the underlay's view, sorted by name and host. */
   members(): readonly AgentMember[];
   hosts(): readonly HostId[];
-  /** From own member `from` to one member, `MESSAGE_BYTES_MAX` at most. To itself works too. */
+  /** Sends up to `MESSAGE_BYTES_MAX` bytes from the local member `from` to one member, which may be local too. */
   unicast(from: string, host: HostId, member: string, bytes: Uint8Array, reliability: Reliability): AgentSent;
-  /** To the members of that name on every host, this one included; returns those that were not reached ('full'). */
+  /**
+   * Sends to the members with this name on every host, including this one. It returns the hosts whose links were full.
+   */
   multicast(from: string, member: string, bytes: Uint8Array, reliability: Reliability): readonly HostId[];
-  /** To all members, the sender included. */
+  /** Sends to all members, including the sender. It returns the hosts whose links were full. */
   broadcast(from: string, bytes: Uint8Array, reliability: Reliability): readonly HostId[];
-  /** Shared by all hosts that carry the agent; made when first asked for. */
+  /** Returns a map that all hosts of the agent share, and creates it on first use. */
   map(name: string): SharedMap;
 }
 
@@ -78,13 +85,13 @@ export interface SharedMap {
   readonly name: string;
   get(key: string): Uint8Array | undefined;
   /**
-   * `owned`: the entry is this host's and goes with it; it comes back by itself after a healed cut. False: the agent
-   * has `ENTRIES_MAX` entries, nothing was written.
+   * Writes an entry. An `owned` entry belongs to this host: it disappears with the host, and is restored after a
+   * partition heals. It returns false, without writing, if the agent already has `ENTRIES_MAX` entries.
    */
   set(key: string, value: Uint8Array, owned: boolean): boolean;
-  /** What is owned by another host stays: it would write it again. */
+  /** Deletes an entry, unless another host owns it and would only write it again. */
   delete(key: string): void;
   keys(): IterableIterator<string>;
-  /** The host whose entry it is; undefined when it belongs to nobody. */
+  /** Returns the host that owns an entry, or undefined if the entry has no owner. */
   ownerOf(key: string): HostId | undefined;
 }

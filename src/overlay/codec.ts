@@ -7,19 +7,19 @@ import { CheckedBuffer, MALFORMED, MessageBuilder } from '../schema/schema.js';
 import type { HostId } from '../underlay/message.js';
 import { isName, MEMBER_NAME_MAX, MESSAGE_BYTES_MAX } from './limits.js';
 
-/** What hosts say to each other for their members; see links.ts. Numbers are integers of [1, 2^53), or 0 in an ack. */
+/** A message that hosts exchange on behalf of their members (links.ts). Numbers are in [1, 2^53), or 0 in an ack. */
 export type LinkMessage = DataMessage | AckMessage;
 
 export interface DataMessage {
   readonly kind: 'data';
   readonly agent: string;
-  /** The host that it is for: another one may live at its address by now. */
+  /** The destination host. The receiver checks it, because another host may have taken over the address. */
   readonly target: HostId;
   readonly epoch: number;
   readonly sequence: number;
   readonly isReliable: boolean;
   readonly from: string;
-  /** '': all members of the host. */
+  /** The destination member, or '' for all members of the host. */
   readonly to: string;
   readonly bytes: Uint8Array;
 }
@@ -38,12 +38,14 @@ export interface EntryValue {
   readonly bytes: Uint8Array;
 }
 
-/** Above this no later stamp could be drawn; a clock gets here in 2094 (`base/hlc.ts`). */
+/**
+ * Higher stamps are rejected, because no later one could follow them. Clocks reach this value in 2094 (`base/hlc.ts`).
+ */
 const STAMP_MAX = 2 ** 53 - 2 ** 32;
 
 const NO_BYTES = new Uint8Array(0);
 
-/** A larger one is not kept after a large message. */
+/** The builder is replaced after a message above this size, so that its large buffer is not retained. */
 const BUILDER_BYTES_KEPT = 65_536;
 
 let builder = new MessageBuilder(1_024);
@@ -53,7 +55,7 @@ const dataTable = new AgentData();
 const ackTable = new AgentAck();
 const entryTable = new AgentEntry();
 
-/** Fresh bytes. */
+/** Encodes a link message into a new buffer. */
 export function encodeLinkMessage(message: LinkMessage): Uint8Array {
   builder.clear();
   const isData = message.kind === 'data';
@@ -89,7 +91,9 @@ function addAck(message: AckMessage): number {
   return AgentAck.createAgentAck(builder, agent, message.epoch, message.sequence);
 }
 
-/** Undefined for what is none, or one that only a later release knows. Never throws. Its bytes are a view of `bytes`. */
+/**
+ * Decodes a link message, whose payload is a view of `bytes`. It returns undefined for malformed or unknown messages.
+ */
 export function decodeLinkMessage(bytes: Uint8Array): LinkMessage | undefined {
   try {
     const table = AgentMessage.getRootAsAgentMessage(buffer.over(bytes), messageTable);
@@ -143,7 +147,7 @@ function isCount(value: number, min: number): boolean {
   return Number.isSafeInteger(value) && value >= min;
 }
 
-/** Fresh bytes. */
+/** Encodes an entry into a new buffer. */
 export function encodeEntry(stamp: number, isOwned: boolean, bytes: Uint8Array): Uint8Array {
   builder.clear();
   const vector = bytes.length === 0 ? 0 : builder.createByteVector(bytes);
@@ -151,7 +155,7 @@ export function encodeEntry(stamp: number, isOwned: boolean, bytes: Uint8Array):
   return builder.asUint8Array().slice();
 }
 
-/** Undefined for what is no entry. Never throws. Its bytes are a view of `bytes`. */
+/** Decodes an entry, whose value is a view of `bytes`. It returns undefined for malformed input, and never throws. */
 export function decodeEntry(bytes: Uint8Array): EntryValue | undefined {
   try {
     const table = AgentEntry.getRootAsAgentEntry(buffer.over(bytes), entryTable);

@@ -3,17 +3,17 @@ import type { HybridClock } from '../base/hlc.js';
 import type { HostId, Message, Path } from '../underlay/message.js';
 import type { AgentOutput } from './agent.js';
 
-/** What the parts of the overlay of one host share. */
+/** The state that all parts of one host's overlay share. */
 export interface Context {
   readonly own: HostId;
   readonly env: Env;
   readonly clock: HybridClock;
-  /** What all links hold unacknowledged. */
+  /** The total size of the unacknowledged messages on all links. */
   readonly budget: { bytes: number };
-  /** One more each time: numbers the sending ends of links. */
+  /** Returns a new, higher epoch for the sending end of a link. */
   nextEpoch(): number;
-  /** Through the underlay; nothing happens when the host has left the view meanwhile. */
+  /** Sends a message through the underlay. It does nothing if the host has left the view. */
   send(to: HostId, path: Path, message: Extract<Message, { kind: 'payload' | 'crdt' }>): void;
-  /** The order of calls is the order in which they are told. */
-  tell(output: AgentOutput): void;
+  /** Emits an agent's event. Events are delivered in the order of the calls. */
+  emit(output: AgentOutput): void;
 }

@@ -6,19 +6,19 @@ import { isName, KEY_LENGTH_MAX, MEMBER_NAME_MAX } from './limits.js';
 /** The map of members: its keys are `host/member`. No shared map has this name, nor that of the withdrawals. */
 export const MEMBERS = '';
 
-/** The map of what hosts have withdrawn lately, an entry each: see withdrawals.ts. Its keys are hosts. */
+/** The map in which each host lists its recent withdrawals (withdrawals.ts). Its keys are host ids. */
 export const WITHDRAWN = '!';
 
 /** One live write under a name of the replicated map. */
 export interface Found {
   readonly stamp: number;
   readonly writer: HostId;
-  /** The writer whose registration it is; 0: it belongs to nobody. */
+  /** The host that owns the entry, or 0 if it has no owner. */
   readonly owner: HostId;
   readonly bytes: Uint8Array;
 }
 
-/** What is seen under a name. */
+/** The entry that is currently visible under a name. */
 export interface Visible extends Found {
   readonly map: string;
   readonly key: string;
@@ -42,12 +42,12 @@ export function memberOfKey(key: string): string {
   return key.slice(key.indexOf('/') + 1);
 }
 
-/** Of concurrent writes the later one is seen; ids decide between equals, so that all agree. */
+/** Returns whether one write wins over another: the later stamp wins, and the writer's id breaks ties. */
 export function isLater(one: Found, other: Found): boolean {
   return one.stamp > other.stamp || (one.stamp === other.stamp && one.writer > other.writer);
 }
 
-/** The writes that are well-formed, and by somebody who may write under this name. */
+/** Returns the writes that are well-formed and whose writers may use this name. */
 export function readDots(name: string, dots: readonly Entry[]): Found[] {
   const found: Found[] = [];
   for (const { replica, value } of dots) {

@@ -22,7 +22,7 @@ import { RegistryMap } from './registry-map.js';
 /** The mesh follows the landscape at most this often: joins and failures come in bursts. */
 const MESH_DELAY_MS = 250;
 
-/** One digest in so many goes by stream, so that maps are compared where no datagram gets through. */
+/** One root digest in this many is sent by stream, so that maps are compared even where datagrams are blocked. */
 const STREAM_ROOTS = 6;
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -37,14 +37,14 @@ export class HostedAgent implements Agent {
   private readonly links: Links;
   /** Hosts that carry the agent, without this one. */
   private readonly landscape = new Set<HostId>();
-  /** The same with this one. */
+  /** The hosts that carry the agent, including this one. */
   private readonly ids = new SortedIds();
   private readonly maps = new Map<string, RegistryMap>();
   private readonly ownMembers = new Set<string>();
   private readonly byName = new Map<string, Map<HostId, AgentMember>>();
   private sorted: readonly AgentMember[] | undefined;
   private readonly changedKeys = new Map<string, Set<string>>();
-  /** That were sent, so that a repeated one is known as such. */
+  /** The deltas that were already sent, so that a resend can be recognised. */
   private readonly deltas = new WeakSet<CrdtMessage>();
   private meshMs = NEVER;
   private replicatorMs = NEVER;
@@ -81,12 +81,12 @@ export class HostedAgent implements Agent {
     return this.links.retries;
   }
 
-  // -- Carried or not ----------------------------------------------------------------------------------------
+  // -- Joining and leaving -----------------------------------------------------------------------------------
 
   open(carriers: Iterable<HostId>): void {
     this.isOpen = true;
     this.ids.add(this.context.own);
-    this.context.tell({ kind: 'host-joined', agent: this.name, host: this.context.own });
+    this.context.emit({ kind: 'host-joined', agent: this.name, host: this.context.own });
     for (const host of carriers) this.onJoined(host);
     this.registry.open();
     this.planMesh();
@@ -164,7 +164,7 @@ export class HostedAgent implements Agent {
   }
 
   map(name: string): SharedMap {
-    assert(isName(name), `"${name}" is no name of a map: 1 to 64 of a-z 0-9 . _ -`);
+    assert(isName(name), `"${name}" is not a valid map name: 1 to 64 of a-z 0-9 . _ -`);
     let map = this.maps.get(name);
     if (map === undefined) {
       map = new RegistryMap(name, this.registry, this);
@@ -189,12 +189,12 @@ export class HostedAgent implements Agent {
     const members = to === '' ? [...this.ownMembers] : this.ownMembers.has(to) ? [to] : [];
     const sender = { host, member: from };
     for (const member of members)
-      this.context.tell({ kind: 'message', agent: this.name, from: sender, to: member, bytes });
+      this.context.emit({ kind: 'message', agent: this.name, from: sender, to: member, bytes });
   }
 
   // -- Writes ------------------------------------------------------------------------------------------------
 
-  /** False: the agent has too many entries. */
+  /** Writes an entry, and returns false if the agent has too many entries. */
   write(map: string, key: string, bytes: Uint8Array, isOwned: boolean): boolean {
     assert(this.isOpen, 'an entry is written under an agent that is carried');
     this.isTouched = true;
@@ -220,7 +220,7 @@ export class HostedAgent implements Agent {
     this.landscape.add(host);
     this.ids.add(host);
     this.links.onJoined(host);
-    this.context.tell({ kind: 'host-joined', agent: this.name, host });
+    this.context.emit({ kind: 'host-joined', agent: this.name, host });
     this.registry.onHost(host);
     this.planMesh();
   }
@@ -230,18 +230,18 @@ export class HostedAgent implements Agent {
     this.ids.delete(host);
     this.endLink(host);
     this.registry.onHost(host);
-    this.context.tell({ kind: 'host-left', agent: this.name, host });
+    this.context.emit({ kind: 'host-left', agent: this.name, host });
     this.planMesh();
   }
 
-  /** This host was put out by an operator: nothing is sent any more. */
+  /** Ends all links after an operator has evicted this host. */
   endLinks(): void {
     for (const host of this.landscape) this.endLink(host);
   }
 
   private endLink(host: HostId): void {
     const messages = this.links.onLeft(host);
-    if (messages > 0) this.context.tell({ kind: 'undelivered', agent: this.name, host, messages });
+    if (messages > 0) this.context.emit({ kind: 'undelivered', agent: this.name, host, messages });
   }
 
   private planMesh(): void {
@@ -283,7 +283,7 @@ export class HostedAgent implements Agent {
     this.links.tick(nowMs);
   }
 
-  /** What the turn leaves to be sent and told. */
+  /** Sends the messages and emits the events that the turn has accumulated. */
   settle(): void {
     if (!this.isOpen) return;
     this.links.settle();
@@ -291,11 +291,11 @@ export class HostedAgent implements Agent {
       this.context.send(to, this.pathOf(message), { kind: 'crdt', map: this.crdtName, message });
     if (this.changedKeys.size === 0) return;
     for (const [map, keys] of this.changedKeys)
-      this.context.tell({ kind: 'map-changed', agent: this.name, map, keys: [...keys] });
+      this.context.emit({ kind: 'map-changed', agent: this.name, map, keys: [...keys] });
     this.changedKeys.clear();
   }
 
-  /** A delta that is sent again was lost as a datagram. */
+  /** Chooses a message's path. A resent delta goes by stream, because its datagram was lost. */
   private pathOf(message: CrdtMessage): Path {
     const { deltas } = this;
     switch (message.kind) {
@@ -333,11 +333,11 @@ export class HostedAgent implements Agent {
       hosts.set(owner, member);
     } else if (hosts?.delete(owner) && hosts.size === 0) this.byName.delete(member.name);
     const kind = !wasThere ? 'member-joined' : isThere ? 'member-updated' : 'member-left';
-    this.context.tell({ kind, agent: this.name, member });
+    this.context.emit({ kind, agent: this.name, member });
   }
 }
 
-/** Before an agent's name in the names of replicated maps: what begins so is the overlay's. */
+/** This prefix before an agent's name marks the replicated maps that belong to the overlay. */
 export const CRDT_PREFIX = '@';
 
 function byNameAndHost(one: AgentMember, other: AgentMember): number {

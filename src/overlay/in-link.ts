@@ -1,20 +1,25 @@
-/** Unordered messages that may overtake each other by; older ones are taken for copies. A multiple of 32. */
+/** Unordered messages may be reordered by this many places, a multiple of 32. Older ones are dropped as duplicates. */
 const WINDOW = 256;
 
-/** The receiving end of a link. It outlives the sender's leaving the view: who comes back must not be heard twice. */
+/**
+ * The receiving end of a link. It is kept after the sender leaves the view, so that a returning sender causes no
+ * duplicates.
+ */
 export class InLink {
-  /** Of the sender; 0 before its first message. */
+  /** The sender's epoch, or 0 before its first message. */
   epoch = 0;
   /** The next sequence number in order. */
   next = 1;
-  /** Something is to be acknowledged. */
+  /** True if an acknowledgement is pending. */
   isAckDue = false;
   /** Acknowledgements by datagram seem to be lost: until then they go by stream. */
   streamUntilMs = Number.NEGATIVE_INFINITY;
   private highest = 0;
   private seen: Uint32Array | undefined;
 
-  /** False: it belongs to a link that the sender has given up. */
+  /**
+   * Switches to a message's epoch if it is newer. It returns false for an older epoch, which the sender has abandoned.
+   */
   enter(epoch: number): boolean {
     if (epoch < this.epoch) return false;
     if (epoch === this.epoch) return true;

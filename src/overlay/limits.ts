@@ -1,10 +1,10 @@
-/** Agents that one process may ever carry: what is known of their links and maps is kept until it ends. */
+/** A process carries at most this many agents in its lifetime, because their links and maps are kept until it exits. */
 export const AGENTS_MAX = 64;
 
 /** Names of agents and maps: they are parts of keys and travel in every message. */
 const NAME = /^[a-z0-9._-]{1,64}$/;
 
-/** UTF-16 units of a member's name. */
+/** The maximum length of a member's name, in UTF-16 units. */
 export const MEMBER_NAME_MAX = 128;
 
 export const METADATA_BYTES_MAX = 4_096;
@@ -12,7 +12,7 @@ export const METADATA_BYTES_MAX = 4_096;
 /** Members that one host may register under one agent. */
 export const MEMBERS_PER_HOST_MAX = 256;
 
-/** UTF-16 units of a key of a shared map. */
+/** The maximum length of a shared map's key, in UTF-16 units. */
 export const KEY_LENGTH_MAX = 256;
 
 export const VALUE_BYTES_MAX = 16_384;
@@ -20,10 +20,10 @@ export const VALUE_BYTES_MAX = 16_384;
 /** Members and entries of all maps of one agent, above which this host writes no new entries. */
 export const ENTRIES_MAX = 32_768;
 
-/** A stream packet of the underlay (1 MiB) less what stands around the bytes, the longest names included. */
+/** The maximum message size: an underlay stream packet (1 MiB) less the envelope with the longest names. */
 export const MESSAGE_BYTES_MAX = 1_046_528;
 
-/** What one link may hold unacknowledged, and all links of a host together; `full` above. */
+/** These limit the unacknowledged bytes of one link and of all links of a host. Beyond them, a send returns `full`. */
 export const LINK_BYTES_MAX = 4_194_304;
 export const LINKS_BYTES_MAX = 67_108_864;
 

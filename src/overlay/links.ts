@@ -7,17 +7,17 @@ import { InLink } from './in-link.js';
 import { LINKS_BYTES_MAX } from './limits.js';
 import { type Outgoing, OutLink, outgoingBytes } from './out-link.js';
 
-/** Hosts that do not carry the agent (any more) whose receiving ends are kept; the one gone longest is forgotten first. */
+/** Receiving ends are kept for at most this many hosts outside the landscape. The longest absent is forgotten first. */
 export const GONE_LINKS_MAX = 1_024;
 
-/** What is not acknowledged within is sent again; doubled each time up to the maximum, jittered. */
+/** An unacknowledged message is resent after this delay, which is jittered and doubles up to `RETRY_MAX_MS`. */
 const RETRY_MS = 1_000;
 const RETRY_MAX_MS = 8_000;
 
-/** The stream has broken, and perhaps what was under way with it: the first retry need not wait for longer. */
+/** After a stream has broken, the first retry waits only this long, because the messages in flight may be lost. */
 const BROKEN_MS = 100;
 
-/** A repeated message tells that its acknowledgement was lost: for so long they take the stream. */
+/** A duplicate shows that an acknowledgement was lost, so acknowledgements go by stream for this long. */
 const STREAM_ACKS_MS = 60_000;
 
 /**
@@ -68,7 +68,7 @@ export class Links {
     this.gone.delete(host);
   }
 
-  /** Ends the link to the host; how many reliable messages were not acknowledged. */
+  /** Ends the link to a host, and returns the number of reliable messages that were not acknowledged. */
   onLeft(host: HostId): number {
     if (this.ins.has(host)) this.addGone(host);
     const link = this.outs.get(host);
@@ -128,7 +128,7 @@ export class Links {
     if (link.retryDueMs < this.dueMs) this.dueMs = link.retryDueMs;
   }
 
-  /** Something that was sent to the host by stream did not arrive. */
+  /** Schedules an early retry after the stream to a host has broken. */
   onBroken(host: HostId): void {
     const link = this.outs.get(host);
     if (link === undefined || link.retries > 0 || !this.busy.has(link)) return;
@@ -136,7 +136,9 @@ export class Links {
     if (link.retryDueMs > nowMs + BROKEN_MS) this.retryAfter(link, nowMs, BROKEN_MS);
   }
 
-  /** The first that is unacknowledged goes again; the answer tells where to go on. */
+  /**
+   * Resends the first unacknowledged message of each overdue link. The acknowledgement then shows where to continue.
+   */
   tick(nowMs: number): void {
     if (nowMs < this.dueMs) return;
     this.dueMs = Number.POSITIVE_INFINITY;

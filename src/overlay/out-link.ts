@@ -8,10 +8,10 @@ export interface Outgoing {
   readonly bytes: Uint8Array;
 }
 
-/** What a message counts beside its bytes, so that empty ones are bounded as well. */
+/** Each message counts for this many bytes besides its payload, so that empty messages are bounded too. */
 const OVERHEAD_BYTES = 128;
 
-/** Sent and not acknowledged at once; a larger message travels alone. */
+/** At most this many bytes are in flight. A larger message is sent alone. */
 const WINDOW_BYTES = 262_144;
 
 /** Acknowledged messages are cut off the list when they are at least so many and the greater half. */
@@ -22,14 +22,14 @@ export function outgoingBytes({ from, to, bytes }: Outgoing): number {
 }
 
 /**
- * The sending end of a link: one for each host and agent, from the first message on until the host goes. What is not
- * acknowledged in time is sent again from there on (go-back-N): the stream path keeps order and loses nothing but all
- * that is under way when it breaks.
+ * The sending end of a link, one per host and agent, which lasts from the first message until the host leaves. After a
+ * time-out it resends from the first unacknowledged message (go-back-N). That suits a stream, which keeps order and
+ * loses messages only when it breaks.
  */
 export class OutLink {
   readonly host: HostId;
   readonly epoch: number;
-  /** Unacknowledged, `OVERHEAD_BYTES` each included. */
+  /** The size of the unacknowledged messages, including `OVERHEAD_BYTES` for each. */
   bytes = 0;
   retryDueMs = Number.POSITIVE_INFINITY;
   /** Retries since the last progress. */
@@ -64,13 +64,13 @@ export class OutLink {
     this.bytes += outgoingBytes(message);
   }
 
-  /** The number of a message that is not in the order. */
+  /** Returns the sequence number for the next unordered message. */
   takeNumber(): number {
     this.unordered++;
     return this.unordered;
   }
 
-  /** The next that may be sent now, and its sequence number. */
+  /** Returns the next message that the window allows, with its sequence number. */
   takeNext(): { readonly message: Outgoing; readonly sequence: number } | undefined {
     const message = this.queue[this.head + this.next - this.first];
     if (message === undefined) return undefined;
@@ -83,7 +83,10 @@ export class OutLink {
     return { message, sequence };
   }
 
-  /** Bytes that it frees; 0 when it is no news. What was never sent cannot be acknowledged. */
+  /**
+   * Applies an acknowledgement and returns the bytes freed. It returns 0 for an old one, or one for a message never
+   * sent.
+   */
   acknowledge(sequence: number): number {
     if (sequence < this.first || sequence > this.sent) return 0;
     let freed = 0;
@@ -102,7 +105,7 @@ export class OutLink {
     return freed;
   }
 
-  /** All that is not acknowledged is to be sent again. */
+  /** Marks all unacknowledged messages for resending. */
   rewind(): void {
     this.next = this.first;
     this.windowBytes = 0;

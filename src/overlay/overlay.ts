@@ -20,95 +20,99 @@ import { AGENTS_MAX, isName } from './limits.js';
 import { CHANNEL } from './links.js';
 
 /**
- * Room `overlay`: named groups of hosts. Whoever carries an agent finds the members that others have registered under
- * it, shares maps with them, and sends them messages. No registry, no leader.
+ * The `overlay` component provides named groups of hosts, called agents. A host that carries an agent sees the members
+ * that other hosts have registered under it, shares maps with them, and sends them messages. There is no central
+ * registry and no leader.
  *
  * | file | abstraction |
  * | --- | --- |
- * | agent.ts | what users of the room see: `Agent`, `SharedMap`, and what they are told |
- * | hosted-agent.ts | `HostedAgent`: one agent as this host carries it |
- * | registry.ts, registry-map.ts, entry.ts, withdrawals.ts, absentees.ts | members and maps: what is seen, and who writes it again or removes it |
- * | links.ts, out-link.ts, in-link.ts | reliable messages, and the table of what links say to each other |
- * | codec.ts | `src/schema/overlay.fbs` to objects and back |
- * | limits.ts, context.ts | all bounds; what the parts of one host share |
+ * | agent.ts | the public interface: `Agent`, `SharedMap`, and their events |
+ * | hosted-agent.ts | `HostedAgent`: one agent on this host |
+ * | registry.ts, registry-map.ts, entry.ts, withdrawals.ts, absentees.ts | the visibility and repair of entries |
+ * | links.ts, out-link.ts, in-link.ts | reliable messages and their protocol |
+ * | codec.ts | the conversion between `src/schema/overlay.fbs` and objects |
+ * | limits.ts, context.ts | all bounds, and the state that one host's agents share |
  *
- * ## One replicated map an agent
+ * ## One replicated map per agent
  *
- * An agent's landscape, the hosts that carry it, stands in the host records (`HostRecord.agents`), so the underlay
- * spreads it. Among the landscape, one replicated map holds the agent's members and all of its shared maps, under names
- * `map/key`: one map costs one digest now and then for each neighbour, however many maps there are. Its neighbours
- * are the mesh over the landscape.
+ * An agent's landscape is the set of hosts that carry it. It is part of the host records (`HostRecord.agents`), so the
+ * underlay spreads it. Within the landscape, one replicated map holds the agent's members and all its shared maps under
+ * names `map/key`, so any number of maps cost one periodic digest per neighbour. The neighbours are the mesh over the
+ * landscape.
  *
- * ## What is seen
+ * ## Visibility
  *
- * Each write has a stamp of the hybrid logical clock; of several under one name the latest is seen, ids decide
- * between equals. An owned entry (all members are) is seen only while its writer is in the landscape: so it goes and
- * comes with the host, in the turn of the underlay's own event, whatever the replicated map says.
+ * Each write has a stamp from the hybrid logical clock. Of several writes under one name the latest is visible, and
+ * host ids break ties. An owned entry, such as a member, is visible only while its writer is in the landscape. It
+ * therefore disappears and returns in the same turn as the underlay's event, whatever the replicated map holds.
  *
- * - An owner writes its entry again, under its old stamp, when it finds it missing. If a later write has taken its
- *   place the owner gives it up.
- * - An entry that goes missing while its owner is here is still seen for 10 s, for that is what a healed cut looks
- *   like: the other half had removed the entries of this one. What an owner withdraws, it names in an entry of its
- *   own, and that goes out of sight at once. So nobody flickers while halves are joined.
- * - Entries of hosts that have been out of the landscape for 15 s are removed by one of it (rendezvous). Later each
- *   time, where they come back: somebody sees that host.
- * - An entry that another has overwritten and deleted, both before its owner heard of it, comes back.
+ * - An owner that finds its entry missing writes it again with the old stamp, unless a later write has replaced it.
+ * - An entry that goes missing while its owner is present stays visible for 10 s. This happens when a partition heals,
+ *   because the other half had removed this half's entries. An owner lists its deliberate withdrawals in an entry of
+ *   its own, and those disappear at once. So no member flickers while the halves rejoin.
+ * - The entries of a host that has been absent for 15 s are removed by one host, chosen by rendezvous hashing. If they
+ *   come back, some host still sees their owner, and the delay doubles.
+ * - An entry comes back if another host overwrote and deleted it before its owner learned of either change.
  *
  * ## Invariants
  *
- * - Exactly one event for each change; replaying them from nothing gives `hosts()`, `members()` and the maps.
- * - All hosts that hold the same replicated map and see the same landscape see the same members and entries, once
- *   every owner has heard of its own.
- * - A reliable message is delivered at most once, after all earlier ones of its link; at least once if its link does
- *   not end. A link ends with the host's leaving the landscape, and `undelivered` says how many were open.
- * - Nothing that arrives throws. It is kept only within the bounds of limits.ts.
+ * - Each change emits exactly one event. Replaying all events gives `hosts()`, `members()` and the maps.
+ * - Hosts with the same replicated map and the same landscape see the same members and entries, once every owner has
+ *   learned the state of its own entries.
+ * - A reliable message is delivered at most once, after all earlier ones of its link, and at least once unless the link
+ *   ends. A link ends when the host leaves the landscape, and `undelivered` counts the unacknowledged messages.
+ * - No received data causes an exception, and it is kept only within the bounds of limits.ts.
  *
- * ## Where it differs from BifroMQ, and why
+ * ## Differences from BifroMQ
  *
- * There messages have no order, acknowledgement or retry: stateful services stand on ours. There a map a CRDT is an
- * agent cluster of its own, here an agent's maps share one. There a removed registration is gone until its owner
- * notices: ours stays in sight. A host that leaves an agent says so in its record, and the others clean up.
+ * Its messages have no order, acknowledgement or retry, which the stateful services here rely on. It runs a separate
+ * agent cluster for each CRDT, while here an agent's maps share one. There a removed registration is gone until its
+ * owner notices, while here it stays visible. A host that leaves an agent says so in its record, and the others clean
+ * up.
  */
 
-/** What a turn of the overlay has brought: the underlay's, and what the agents tell. */
+/** The output of one turn of the overlay: the underlay's output, plus the agents' events. */
 export interface OverlayReady extends Ready {
   readonly agents: readonly AgentOutput[];
 }
 
 /**
- * The overlay stands on an underlay and is driven in its place: whoever can drive an `UnderlayMachine` (the sockets'
- * driver, the simulator) drives an overlay, which hands everything through and takes the payloads, the maps and the
- * host events on its way.
+ * The overlay wraps an underlay and is driven in its place. Any driver of an `UnderlayMachine`, such as the sockets or
+ * the simulator, can drive it. It passes everything through, and consumes its own payloads, maps and host events on the
+ * way.
  */
 export interface OverlayMachine extends UnderlayMachine {
-  /** Joins the agent, or gives the one joined already. Throws on a name that is not 1 to 64 of `a-z 0-9 . _ -`. */
+  /**
+   * Joins an agent, or returns it if already joined. It throws unless the name is 1 to 64 characters of `a-z 0-9 . _
+   * -`.
+   */
   host(name: string): Agent;
-  /** Leaves it: its members and owned entries go. Nothing more is told of it. */
+  /** Leaves an agent. This host's members and owned entries disappear, and the agent emits no more events. */
   unhost(name: string): void;
   ready(): OverlayReady;
 }
 
 /** Settings of the overlay of one host. */
 export interface OverlayOptions {
-  /** What it stands on; driven by nobody else from now on. */
+  /** The underlay to wrap. Nothing else may drive it from now on. */
   readonly underlay: UnderlayMachine;
   readonly env: Env;
   /** Shared with the driver, so that stamps follow all that was heard. */
   readonly clock?: HybridClock;
   /**
-   * Told what agents tell, in the turn that brings it, and may call agents; `ready().agents` is empty then. For a
-   * driver that knows of underlays only.
+   * Receives the agents' events within the turn that produces them, and may call agents. `ready().agents` is then
+   * empty. It serves drivers that know only the underlay's interface.
    */
   readonly listener?: (output: AgentOutput) => void;
 }
 
-/** Rounds of a listener's answers in one turn; the rest waits for the next. */
+/** One turn processes at most this many rounds of a listener's reactions. The rest waits for the next turn. */
 const ROUNDS_MAX = 16;
 
 const NO_AGENTS: readonly string[] = [];
 
 export class Overlay implements OverlayMachine {
-  /** Payloads on the overlay's channel that were none of its messages. */
+  /** The number of malformed payloads received on the overlay's channel. */
   malformed = 0;
   private readonly underlay: UnderlayMachine;
   private readonly env: Env;
@@ -136,7 +140,7 @@ export class Overlay implements OverlayMachine {
       send: (to, path, message) => {
         if (underlay.send(to, path, message)) this.hasSent = true;
       },
-      tell: output => this.outputs.push(output),
+      emit: output => this.outputs.push(output),
     };
     for (const { record } of underlay.hosts())
       if (record.id !== underlay.self.id) this.hostRecords.set(record.id, record);
@@ -145,7 +149,7 @@ export class Overlay implements OverlayMachine {
   // -- Agents ------------------------------------------------------------------------------------------------
 
   host(name: string): Agent {
-    assert(isName(name), `"${name}" is no name of an agent: 1 to 64 of a-z 0-9 . _ -`);
+    assert(isName(name), `"${name}" is not a valid agent name: 1 to 64 of a-z 0-9 . _ -`);
     let agent = this.agents.get(name);
     if (agent === undefined) {
       assert(this.agents.size < AGENTS_MAX, `a process carries at most ${AGENTS_MAX} agents`);
@@ -167,14 +171,14 @@ export class Overlay implements OverlayMachine {
     this.isRecordDirty = true;
   }
 
-  /** Names beside those of the agents that are carried here. */
+  /** Sets further agent names to advertise, in addition to the agents that this overlay carries. */
   setAgents(agents: readonly string[]): void {
     assert(agents.length + this.agents.size <= AGENTS_MAX, `a host carries at most ${AGENTS_MAX} agents`);
     this.foreignAgents = agents;
     this.isRecordDirty = true;
   }
 
-  /** Entries of every list that is kept, over all agents: none may grow without bound. */
+  /** Returns the size of every internal collection, summed over all agents, to check that none grows without bound. */
   entries(): Readonly<Record<string, number>> {
     const sums: Record<string, number> = { agents: this.agents.size, hostRecords: this.hostRecords.size };
     for (const agent of this.agents.values()) {
@@ -217,7 +221,7 @@ export class Overlay implements OverlayMachine {
     for (let round = 0; round < ROUNDS_MAX; round++) {
       this.hasSent = false;
       this.takeIn(this.underlay.ready(), turn);
-      if (this.isRecordDirty) this.tellRecord();
+      if (this.isRecordDirty) this.publishRecord();
       for (const agent of this.agents.values()) agent.settle();
       const outputs = this.outputs;
       if (outputs.length > 0) this.outputs = [];
@@ -228,7 +232,7 @@ export class Overlay implements OverlayMachine {
     return turn;
   }
 
-  private tellRecord(): void {
+  private publishRecord(): void {
     this.isRecordDirty = false;
     const open = [...this.agents.values()].filter(({ isOpen }) => isOpen).map(({ name }) => name);
     this.underlay.setAgents([...new Set([...open, ...this.foreignAgents])]);
@@ -274,7 +278,7 @@ export class Overlay implements OverlayMachine {
     else if (message.target === this.context.own) agent?.onData(from, message);
   }
 
-  // -- The underlay's, as it is ------------------------------------------------------------------------------
+  // -- Passed through to the underlay ------------------------------------------------------------------------
 
   get self(): HostRecord {
     return this.underlay.self;
@@ -333,7 +337,7 @@ export class Overlay implements OverlayMachine {
   }
 }
 
-/** What `ready` gathers over its rounds. */
+/** The output that `ready` accumulates over its rounds. */
 interface Turn {
   readonly sends: Send[];
   readonly events: HostEvent[];

@@ -1,4 +1,5 @@
 import { rendezvousPick } from '../base/rendezvous.js';
+import { TIMINGS } from '../base/timings.js';
 import { Replicator } from '../crdt/anti-entropy.js';
 import { OrMap } from '../crdt/or-map.js';
 import type { HostId } from '../underlay/message.js';
@@ -18,23 +19,23 @@ import {
 import { ENTRIES_MAX } from './limits.js';
 import { decodeWithdrawn, isWithdrawn, Withdrawals, type Withdrawn } from './withdrawals.js';
 
-/** More than entries of maps, which several hosts may write at once: members always find room. */
+/** This limit is well above `ENTRIES_MAX`, which concurrent writers can overshoot, so that members always fit. */
 const KEYS_MAX = 4 * ENTRIES_MAX;
 
 /** Origins without a live entry that the map remembers. */
 const DORMANT_MAX = 4_096;
 
-/** Rounds in which our own writes are looked at in one go. They answer to what others did, so the second is empty. */
+/**
+ * `settle` runs at most this many rounds. This host's writes only react to other hosts', so the second is usually
+ * empty.
+ */
 const ROUNDS_MAX = 8;
 
-/** What is missing is seen for so long, milliseconds: its owner is here and has had time to write it again. */
-const HOLD_MS = 10_000;
-
-/** A hold that ends so late did so while this host did not run, and heard nothing: it begins again. */
+/** A hold that is overdue by this much expired while this host was stalled and heard nothing, so it starts again. */
 const LATE_MS = 1_000;
 
 export interface RegistryObserver {
-  /** Exactly one of them may be undefined: not there before, not there any more. */
+  /** Reports a changed entry. `before` is undefined for a new entry, and `after` for a removed one. */
   onEntry(before: Visible | undefined, after: Visible | undefined): void;
 }
 
@@ -46,15 +47,14 @@ interface Registration {
 /** One name: what is seen under it, and whose owned entries stand there. */
 interface Slot {
   visible: Visible | undefined;
-  /** What was seen last, perhaps not any more: older writes of its owner are not news, but left over. */
+  /** The entry that was last visible. Older writes by its owner are stale and are ignored. */
   latest: Visible | undefined;
   owners: readonly HostId[];
 }
 
 /**
- * The replicated entries of one agent: members, and all its maps. One replicator for all of them, so that they cost
- * one digest exchange. What is seen is not what the replicated map holds, but follows from it and from the landscape,
- * by the rules at the room's door.
+ * Holds one agent's replicated entries: its members and all its maps. They share one replicator, and so one digest
+ * exchange. The visible entries are derived from the replicated map and the landscape, by the rules in overlay.ts.
  */
 export class Registry {
   readonly replicator: Replicator;
@@ -64,13 +64,13 @@ export class Registry {
   private readonly landscape: ReadonlySet<HostId>;
   private readonly slots = new Map<string, Slot>();
   private readonly maps = new Map<string, Map<string, Visible>>();
-  /** What this host has registered and not withdrawn. */
+  /** The owned entries that this host has written and not withdrawn. */
   private readonly registrations = new Map<string, Registration>();
   private readonly ownedNames = new Map<HostId, Set<string>>();
-  /** What other hosts have withdrawn, and the stamp of that account. */
+  /** Each other host's list of withdrawals, with the stamp of that list. */
   private readonly withdrawn = new Map<HostId, Withdrawn & { readonly stamp: number }>();
   private readonly withdrawals = new Withdrawals();
-  /** Names under which something is seen that is missing, and until when; the one that ends first first. */
+  /** The names whose entries are missing but still visible, with the time at which each hold ends, earliest first. */
   private readonly holds = new Map<string, number>();
   private readonly absentees: Absentees;
   private wasClosed = false;
@@ -104,7 +104,7 @@ export class Registry {
     };
   }
 
-  // -- What is seen ------------------------------------------------------------------------------------------
+  // -- Visible entries ---------------------------------------------------------------------------------------
 
   get(map: string, key: string): Visible | undefined {
     return this.maps.get(map)?.get(key);
@@ -114,9 +114,9 @@ export class Registry {
     return this.maps.get(map) ?? NOTHING;
   }
 
-  // -- What this host writes ---------------------------------------------------------------------------------
+  // -- Local writes ------------------------------------------------------------------------------------------
 
-  /** False: the agent has too many entries. */
+  /** Writes an entry, and returns false if the agent has too many entries. */
   set(map: string, key: string, bytes: Uint8Array, isOwned: boolean): boolean {
     const name = `${map}/${key}`;
     const before = this.slots.get(name);
@@ -130,7 +130,7 @@ export class Registry {
     return true;
   }
 
-  /** Another host's entry stays. */
+  /** Deletes an entry, unless another host owns it. */
   delete(map: string, key: string): void {
     const name = `${map}/${key}`;
     const owner = this.slots.get(name)?.visible?.owner ?? 0;
@@ -139,7 +139,7 @@ export class Registry {
     this.settle();
   }
 
-  /** Later than all this host has drawn or seen, and than what is overwritten. */
+  /** Returns a stamp that is later than every stamp this host has issued or seen, and later than `overwritten`. */
   private nextStamp(overwritten: number): number {
     const { clock, env } = this.context;
     this.drawn = Math.max(clock.next(env.clock.wallMs()), overwritten + 1, this.drawn + 1);
@@ -151,11 +151,11 @@ export class Registry {
     if (registration === undefined) return;
     this.registrations.delete(name);
     this.withdrawals.add(registration.stamp, this.context.env.clock.monotonicMs());
-    this.tellWithdrawals();
+    this.publishWithdrawals();
   }
 
-  /** So that others know what is missing by this host's own will. */
-  private tellWithdrawals(): void {
+  /** Publishes this host's withdrawals, so that other hosts can tell deliberate removals from losses. */
+  private publishWithdrawals(): void {
     const name = `${WITHDRAWN}/${keyOfHost(this.context.own)}`;
     const stamp = this.nextStamp(this.registrations.get(name)?.stamp ?? 0);
     const encoded = encodeEntry(stamp, true, this.withdrawals.encode());
@@ -163,9 +163,9 @@ export class Registry {
     this.replicator.set(name, encoded);
   }
 
-  // -- The agent is carried, or not any more -----------------------------------------------------------------
+  // -- Joining and leaving -----------------------------------------------------------------------------------
 
-  /** Nothing is seen any more, and nothing of this host remains registered. */
+  /** Leaves the agent: it hides all entries and drops this host's registrations. */
   close(): void {
     this.wasClosed = true;
     this.replicator.setNeighbours([]);
@@ -179,12 +179,12 @@ export class Registry {
     this.absentees.clear();
   }
 
-  /** When carried again, others may not have noticed that it was not, so all that is missing is withdrawn. */
+  /** Rejoins the agent. Others may have missed the absence, so all earlier registrations are published as withdrawn. */
   open(): void {
     if (!this.wasClosed) return;
     this.withdrawals.addAll(this.nextStamp(0));
-    this.tellWithdrawals();
-    for (const name of [...this.replicator.map.keys()]) this.look(name);
+    this.publishWithdrawals();
+    for (const name of [...this.replicator.map.keys()]) this.refresh(name);
     this.settle();
   }
 
@@ -194,7 +194,7 @@ export class Registry {
   onHost(host: HostId): void {
     const isHere = this.isHere(host);
     if (isHere) this.absentees.delete(host);
-    for (const name of [...(this.ownedNames.get(host) ?? NO_NAMES)]) this.look(name);
+    for (const name of [...(this.ownedNames.get(host) ?? NO_NAMES)]) this.refresh(name);
     if (!isHere) this.withdrawn.delete(host);
     this.settle();
   }
@@ -203,18 +203,18 @@ export class Registry {
     this.replicator.tick(nowMs);
   }
 
-  /** Looks at all that has changed. After each call into the replicator. */
+  /** Refreshes all changed names. It must be called after each call into the replicator. */
   settle(): void {
     for (let round = 0; round < ROUNDS_MAX; round++) {
       const names = this.replicator.takeChanges();
       if (names.length === 0) return;
-      for (const name of names) this.look(name);
+      for (const name of names) this.refresh(name);
     }
   }
 
   /**
-   * Removes entries of hosts that are not in the landscape, where that is this host's turn; and gives up what is seen
-   * and was not written again.
+   * Removes the entries of absent hosts for which this host is responsible, and ends the holds on entries that were not
+   * rewritten in time.
    */
   sweep(nowMs: number, ids: readonly HostId[]): void {
     for (const host of this.absentees.takeDue(nowMs, id => this.ownedNames.has(id))) {
@@ -231,7 +231,7 @@ export class Registry {
     for (const [name, untilMs] of this.holds) {
       if (untilMs > nowMs) break;
       if (nowMs - untilMs > LATE_MS) this.holds.delete(name);
-      this.look(name);
+      this.refresh(name);
     }
     this.settle();
   }
@@ -240,26 +240,26 @@ export class Registry {
     return host === this.context.own || this.landscape.has(host);
   }
 
-  // -- One name ----------------------------------------------------------------------------------------------
+  // The state of one name: its visible entry, and the hosts that own entries under it.
 
-  /** Brings what is seen under a name up to date, and sees to our own registration. */
-  private look(name: string): void {
+  /** Recomputes the visible entry of a name, and repairs this host's own registration under it. */
+  private refresh(name: string): void {
     const found = readDots(name, this.replicator.map.entries(name));
     const { map, key } = splitName(name);
-    if (map === WITHDRAWN) this.lookAtWithdrawn(name, key, found);
+    if (map === WITHDRAWN) this.refreshWithdrawn(name, key, found);
     const slot = this.slots.get(name);
     const before = slot?.visible;
     const best = this.bestOf(name, found, slot?.latest);
     const after =
       map === WITHDRAWN ? undefined : (this.held(name, before, best) ?? seen(map, key, before, best));
     this.keep(name, slot, found, after);
-    this.attend(name, found, best);
+    this.repairOwn(name, found, best);
     if (after === before) return;
     this.index(map, key, after);
     this.observer.onEntry(before, after);
   }
 
-  /** The latest write by somebody who is here. Own ones count as long as they are registered. */
+  /** Returns the latest write that is unowned or whose owner is present. Own writes count while they are registered. */
   private bestOf(name: string, found: readonly Found[], latest: Visible | undefined): Found | undefined {
     const { clock, env, own } = this.context;
     let best: Found | undefined;
@@ -276,7 +276,10 @@ export class Registry {
     return best;
   }
 
-  /** What is missing in the replicated map and was not withdrawn by its owner, who is here: seen for a while. */
+  /**
+   * Returns the previous entry if it must stay visible: it is missing, but its owner is present and has not withdrawn
+   * it.
+   */
   private held(name: string, before: Visible | undefined, best: Found | undefined): Visible | undefined {
     const isHeld =
       before !== undefined &&
@@ -294,12 +297,14 @@ export class Registry {
     const nowMs = this.context.env.clock.monotonicMs();
     const untilMs = this.holds.get(name);
     if (untilMs !== undefined) return nowMs < untilMs;
-    this.holds.set(name, nowMs + HOLD_MS);
+    this.holds.set(name, nowMs + TIMINGS.registryHoldMs);
     return true;
   }
 
-  /** What is registered and missing is written again, unless somebody has taken its place; what is not, is removed. */
-  private attend(name: string, found: readonly Found[], best: Found | undefined): void {
+  /**
+   * Rewrites a missing registration unless a later write replaced it, and removes an own entry that is not registered.
+   */
+  private repairOwn(name: string, found: readonly Found[], best: Found | undefined): void {
     const { own } = this.context;
     const registration = this.registrations.get(name);
     const isThere = found.some(({ owner }) => owner === own);
@@ -314,22 +319,22 @@ export class Registry {
     }
   }
 
-  private lookAtWithdrawn(name: string, key: string, found: readonly Found[]): void {
+  private refreshWithdrawn(name: string, key: string, found: readonly Found[]): void {
     const host = Number.parseInt(key, 36);
     if (host === this.context.own) return;
-    const [account] = found;
-    if (account === undefined) {
+    const [list] = found;
+    if (list === undefined) {
       if (!this.isHere(host)) this.withdrawn.delete(host);
       return;
     }
-    const { stamp, bytes } = account;
+    const { stamp, bytes } = list;
     if (stamp <= (this.withdrawn.get(host)?.stamp ?? 0)) return;
     this.withdrawn.set(host, { ...decodeWithdrawn(bytes), stamp });
     for (const held of this.holds.keys())
-      if (this.slots.get(held)?.visible?.owner === host && held !== name) this.look(held);
+      if (this.slots.get(held)?.visible?.owner === host && held !== name) this.refresh(held);
   }
 
-  /** Keeps track of whose entries stand, or are held, under a name. */
+  /** Updates a name's slot, and the index of the hosts that own entries under it. */
   private keep(
     name: string,
     slot: Slot | undefined,

@@ -1,14 +1,14 @@
-/** So long after it a withdrawal is told, milliseconds: by then it is known to all who could have missed it. */
-const TOLD_MS = 120_000;
+/** A withdrawal is published for this long, which is enough for every host to learn of it. */
+const PUBLISHED_MS = 120_000;
 
-/** Withdrawals told at once; of those beyond, others learn late. */
-const TOLD_MAX = 1_024;
+/** At most this many withdrawals are published at a time. Other hosts notice the older ones only after a hold. */
+const PUBLISHED_MAX = 1_024;
 
 const NUMBER_BYTES = 8;
 
-/** What a host says it has withdrawn, so that what is missing for another reason can be told from it. */
+/** A host's published withdrawals, which distinguish deliberately removed entries from lost ones. */
 export interface Withdrawn {
-  /** Everything up to this stamp. */
+  /** All entries with a stamp up to this one are withdrawn. */
   readonly floor: number;
   readonly stamps: ReadonlySet<number>;
 }
@@ -17,18 +17,18 @@ export function isWithdrawn(withdrawn: Withdrawn | undefined, stamp: number): bo
   return withdrawn !== undefined && (stamp <= withdrawn.floor || withdrawn.stamps.has(stamp));
 }
 
-/** What this host has withdrawn lately. */
+/** Records this host's recent withdrawals. */
 export class Withdrawals {
   private floor = 0;
   private recent: { readonly stamp: number; readonly atMs: number }[] = [];
 
   add(stamp: number, nowMs: number): void {
-    this.recent = this.recent.filter(({ atMs }) => nowMs - atMs < TOLD_MS);
-    if (this.recent.length >= TOLD_MAX) this.recent.shift();
+    this.recent = this.recent.filter(({ atMs }) => nowMs - atMs < PUBLISHED_MS);
+    if (this.recent.length >= PUBLISHED_MAX) this.recent.shift();
     this.recent.push({ stamp, atMs: nowMs });
   }
 
-  /** All there was: nothing is registered with a stamp up to this one. */
+  /** Withdraws all entries with a stamp up to `floor`. */
   addAll(floor: number): void {
     this.floor = floor;
     this.recent = [];
@@ -44,11 +44,11 @@ export class Withdrawals {
   }
 }
 
-/** Never throws; what is no number of ours is never looked for. */
+/** Decodes a list of withdrawals and never throws. Invalid numbers are harmless, because they match no stamp. */
 export function decodeWithdrawn(bytes: Uint8Array): Withdrawn {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const stamps = new Set<number>();
-  const count = Math.min(Math.floor(bytes.length / NUMBER_BYTES), TOLD_MAX + 1);
+  const count = Math.min(Math.floor(bytes.length / NUMBER_BYTES), PUBLISHED_MAX + 1);
   for (let at = 1; at < count; at++) stamps.add(view.getFloat64(at * NUMBER_BYTES, true));
   return { floor: count > 0 ? view.getFloat64(0, true) : 0, stamps };
 }

@@ -34,7 +34,7 @@ class End {
       send: (_to, _path, message) => {
         if (message.kind === 'payload') this.sent.push({ message: decodeLinkMessage(message.bytes)! });
       },
-      tell: quiet,
+      emit: quiet,
     };
     this.links = new Links('kv', context);
   }

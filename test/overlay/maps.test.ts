@@ -128,7 +128,7 @@ describe('shared maps', () => {
 
   it('are bounded', () => {
     const { cluster, hosts, agents, maps } = start(2);
-    expect(() => agents[0]!.map('No')).toThrow('no name of a map');
+    expect(() => agents[0]!.map('No')).toThrow('not a valid map name');
     expect(() => maps[0]!.set('', text(''), false)).toThrow('1 to 256');
     expect(() => maps[0]!.set('k'.repeat(257), text(''), false)).toThrow('1 to 256');
     expect(() => maps[0]!.set('k', new Uint8Array(16_385), false)).toThrow('16384 bytes');

@@ -151,7 +151,7 @@ describe('membership', () => {
 
   it('refuses what breaks a limit of its own', () => {
     const { cluster, hosts, agents } = start(2);
-    expect(() => hosts[0]!.overlay.host('Not a name')).toThrow('no name of an agent');
+    expect(() => hosts[0]!.overlay.host('Not a name')).toThrow('not a valid agent name');
     expect(() => agents[0]!.register('', NONE)).toThrow('1 to 128');
     expect(() => agents[0]!.register('store', new Uint8Array(4_097))).toThrow('4096 bytes');
     for (let at = 0; at < 256; at++) agents[0]!.register(`m${at}`, NONE);

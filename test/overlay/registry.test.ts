@@ -34,7 +34,7 @@ beforeEach(() => {
     budget: { bytes: 0 },
     nextEpoch: () => 1,
     send: quiet,
-    tell: quiet,
+    emit: quiet,
   };
   const words = (one: Visible | undefined) => (one === undefined ? '-' : Buffer.from(one.bytes).toString());
   registry = new Registry(context, landscape, {

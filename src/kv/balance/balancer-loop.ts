@@ -1,4 +1,5 @@
-import type { Balancer, Command, Sight } from './balancer.js';
+import { TIMINGS } from '../../base/timings.js';
+import type { Balancer, BalancerInput, Command } from './balancer.js';
 import { bootstrap } from './bootstrap.js';
 import { deadReplica } from './dead-replica.js';
 import { leaderSpread } from './leader-spread.js';
@@ -9,7 +10,7 @@ import { replicaCount } from './replica-count.js';
 import { split } from './split.js';
 import { upgrade } from './upgrade.js';
 
-/** In the order in which they are asked: what is missing before what is superfluous, safety before comfort. */
+/** The balancers in order of priority: missing replicas come before surplus ones, and safety before optimisation. */
 export const BALANCERS: readonly Balancer[] = [
   bootstrap,
   redundant,
@@ -22,38 +23,37 @@ export const BALANCERS: readonly Balancer[] = [
   placement,
 ];
 
-/** What `shoalmq kv balancers` shows. */
+/** The state of one balancer, as `shoalmq kv balancers` shows it. */
 export interface BalancerState {
   readonly name: string;
   readonly running: boolean;
-  /** Commands given since the start, and those that were refused or failed. */
+  /** `commands` counts the commands issued since the start, and `failures` those that were refused or failed. */
   readonly commands: number;
   readonly failures: number;
-  /** The last command; undefined if there was none. */
+  /** The last command, or undefined if there was none. */
   readonly last: Command | undefined;
-  /** When it was given; 0 if there was none. */
+  /** The time of the last command, or 0 if there was none. */
   readonly lastMs: number;
-  /** Not asked before this; 0 if it may be. */
+  /** The balancer is skipped until this time. It is 0 if the balancer is not backing off. */
   readonly restsUntilMs: number;
 }
 
 /**
- * Asks the balancers in turn and has one command under way at a time. They never see the ranges that stores have for
- * themselves. After a command it lets the news of it come round (`PAUSE_MS`) before it looks again; a balancer whose
- * command failed rests, twice as long each time. While picture and rules are the same objects, they are not asked
- * again before the earliest time that one of them named.
+ * Polls the balancers in order, and keeps at most one command in flight. After a command it waits `PAUSE_MS`, so that
+ * other stores can learn of the change. A balancer whose command failed backs off exponentially. While the view and the
+ * rules are the same objects, the balancers are not polled before the earliest time that one of them asked for.
  */
 export class BalancerLoop {
-  private readonly tallies: Tally[];
-  /** Whose command is under way. */
-  private under: Tally | undefined;
+  private readonly slots: Slot[];
+  /** The balancer whose command is in flight. */
+  private active: Slot | undefined;
   private nextMs = 0;
   private restingUntilMs = 0;
-  /** What was looked at last, and said nothing that is due before `nextMs`. */
-  private seen: Pick<Sight, 'picture' | 'rules'> | undefined;
+  /** The input of the last poll, which produced nothing to do before `nextMs`. */
+  private seen: Pick<BalancerInput, 'view' | 'rules'> | undefined;
 
   constructor(balancers: readonly Balancer[] = BALANCERS) {
-    this.tallies = balancers.map(balancer => ({
+    this.slots = balancers.map(balancer => ({
       balancer,
       running: true,
       commands: 0,
@@ -65,77 +65,77 @@ export class BalancerLoop {
     }));
   }
 
-  /** When {@link decide} has something to do next, changes of picture and rules aside. */
+  /** The next time at which {@link decide} has work, unless the view or the rules change first. */
   get nextDeadlineMs(): number {
-    return this.under === undefined ? this.nextMs : Number.POSITIVE_INFINITY;
+    return this.active === undefined ? this.nextMs : Number.POSITIVE_INFINITY;
   }
 
-  /** The command to carry out now, if there is one. {@link finished} must follow before there is another. */
-  decide(seen: Sight): Command | undefined {
+  /** Returns the command to execute now, if any. No further command is returned until {@link finished} is called. */
+  decide(seen: BalancerInput): Command | undefined {
     const { nowMs } = seen;
-    if (this.under !== undefined || nowMs < this.restingUntilMs) return undefined;
-    const isSeen = seen.picture === this.seen?.picture && seen.rules === this.seen.rules;
+    if (this.active !== undefined || nowMs < this.restingUntilMs) return undefined;
+    const isSeen = seen.view === this.seen?.view && seen.rules === this.seen.rules;
     if (isSeen && nowMs < this.nextMs) return undefined;
-    this.seen = { picture: seen.picture, rules: seen.rules };
-    const sight = { ...seen, picture: seen.picture };
-    this.nextMs = nowMs + LOOK_MS;
-    for (const tally of this.tallies) {
-      if (!tally.running) continue;
-      if (nowMs < tally.restsUntilMs) {
-        this.nextMs = Math.min(this.nextMs, tally.restsUntilMs);
+    this.seen = { view: seen.view, rules: seen.rules };
+    const input = { ...seen, view: seen.view };
+    this.nextMs = nowMs + RECHECK_MS;
+    for (const slot of this.slots) {
+      if (!slot.running) continue;
+      if (nowMs < slot.restsUntilMs) {
+        this.nextMs = Math.min(this.nextMs, slot.restsUntilMs);
         continue;
       }
-      const decision = tally.balancer.decide(sight);
+      const decision = slot.balancer.decide(input);
       if (decision.kind === 'content') continue;
       if (decision.kind === 'later') {
         this.nextMs = Math.min(this.nextMs, Math.max(decision.atMs, nowMs + 1));
         continue;
       }
-      tally.commands++;
-      tally.last = decision;
-      tally.lastMs = nowMs;
-      this.under = tally;
+      slot.commands++;
+      slot.last = decision;
+      slot.lastMs = nowMs;
+      this.active = slot;
       return decision;
     }
     return undefined;
   }
 
-  /** The command given last has been carried out, or could not be. */
-  finished(isDone: boolean, nowMs: number, spread: number): void {
-    const tally = this.under;
-    if (tally === undefined) return;
-    this.under = undefined;
+  /** Reports that the last command has succeeded or failed. */
+  finished(isDone: boolean, nowMs: number, jitter: number): void {
+    const slot = this.active;
+    if (slot === undefined) return;
+    this.active = undefined;
     this.seen = undefined;
-    this.restingUntilMs = nowMs + PAUSE_MS * (1 + spread);
+    this.restingUntilMs = nowMs + TIMINGS.balancerPauseMs * (1 + jitter);
     this.nextMs = this.restingUntilMs;
     if (isDone) {
-      tally.inARow = 0;
+      slot.inARow = 0;
       return;
     }
-    tally.failures++;
-    tally.restsUntilMs = nowMs + Math.min(REST_MS * 2 ** tally.inARow++, REST_MAX_MS) * (1 + spread);
+    slot.failures++;
+    slot.restsUntilMs = nowMs + Math.min(REST_MS * 2 ** slot.inARow++, REST_MAX_MS) * (1 + jitter);
   }
 
-  /** False if there is no balancer of that name. What is under way is finished. */
+  /** Starts or stops a balancer, without cancelling its command in flight. It returns false for an unknown name. */
   setRunning(name: string, running: boolean): boolean {
-    const tally = this.tallies.find(({ balancer }) => balancer.name === name);
-    if (tally === undefined) return false;
-    tally.running = running;
-    tally.restsUntilMs = 0;
-    tally.inARow = 0;
+    const slot = this.slots.find(({ balancer }) => balancer.name === name);
+    if (slot === undefined) return false;
+    slot.running = running;
+    slot.restsUntilMs = 0;
+    slot.inARow = 0;
     this.seen = undefined;
     this.nextMs = Math.min(this.nextMs, this.restingUntilMs);
     return true;
   }
 
-  /** What only evens things out stands still until then: what an operator does is not to be undone at once. */
-  standBack(untilMs: number): void {
-    for (const tally of this.tallies)
-      if (COMFORT.has(tally.balancer.name)) tally.restsUntilMs = Math.max(tally.restsUntilMs, untilMs);
+  /** Pauses the balancers that only optimise, so that they do not immediately undo an operator's change. */
+  pauseOptional(untilMs: number): void {
+    for (const slot of this.slots)
+      if (OPTIONAL.has(slot.balancer.name)) slot.restsUntilMs = Math.max(slot.restsUntilMs, untilMs);
   }
 
   states(): readonly BalancerState[] {
-    return this.tallies.map(
+    return this.slots.map(
       ({ balancer: { name }, running, commands, failures, last, lastMs, restsUntilMs }) => ({
         name,
         running,
@@ -149,23 +149,23 @@ export class BalancerLoop {
   }
 }
 
-const COMFORT: ReadonlySet<string> = new Set([split, merge, leaderSpread, placement].map(({ name }) => name));
+const OPTIONAL: ReadonlySet<string> = new Set(
+  [split, merge, leaderSpread, placement].map(({ name }) => name),
+);
 
-interface Tally {
+interface Slot {
   readonly balancer: Balancer;
   running: boolean;
   commands: number;
   failures: number;
-  /** Failures since the last success. */
+  /** The number of failures since the last success. */
   inARow: number;
   last: Command | undefined;
   lastMs: number;
   restsUntilMs: number;
 }
 
-/** Until others have heard of what was done. */
-const PAUSE_MS = 400;
-/** Without any change the picture is looked at again after this. */
-const LOOK_MS = 30_000;
+/** The balancers are polled again after this long even if nothing has changed. */
+const RECHECK_MS = 30_000;
 const REST_MS = 5000;
 const REST_MAX_MS = 300_000;

@@ -4,62 +4,64 @@ import type { ClusterView } from './cluster-view.js';
 import type { Rules } from './rules.js';
 
 /**
- * Folder `balance`: what keeps ranges where they should be. Each balancer is a pure function from what a store knows to
- * at most one command for that store; `BalancerLoop` asks them in turn and has one command under way at a time.
+ * The balancers keep ranges where they should be. Each one is a pure function from a store's view of the cluster to at
+ * most one command for that store. `BalancerLoop` polls them in order and keeps one command in flight at a time.
  *
- * | balancer | does |
+ * | balancer | task |
  * | --- | --- |
- * | bootstrap.ts | makes the first range of a service that has none anywhere |
- * | dead-replica.ts | takes a member out whose store lives but does not hold it, or was lost for long |
- * | replica-count.ts | keeps voters and learners at the number that the rules want |
- * | leader-spread.ts | evens the number of ranges that stores lead; empties stores that drain |
+ * | bootstrap.ts | creates the first range of a service that has none anywhere |
+ * | dead-replica.ts | removes a member whose store is up but does not hold the replica |
+ * | replica-count.ts | keeps voters and learners at the configured numbers, and replaces those on lost stores |
+ * | leader-spread.ts | evens out the number of ranges that stores lead, and moves leaders off draining stores |
  * | placement.ts | moves a replica from the store with the highest cost to the one with the lowest |
- * | split.ts | divides what is too large, too busy, too slow, or fans out too far |
- * | merge.ts | joins cold neighbours; brings them to the same stores and under one leader first |
- * | upgrade.ts | has ranges use what all stores can do by now |
- * | redundant.ts | retires replicas that nobody counts on any more, and empty twins of a key space |
+ * | split.ts | splits a range that is too large, too busy or too slow, or has too large a fan-out |
+ * | merge.ts | merges cold neighbours, after moving them to the same stores and the same leader |
+ * | upgrade.ts | raises a range's feature level once all stores support the next one |
+ * | redundant.ts | retires obsolete replicas, and discards empty ranges of a duplicate bootstrap |
  *
- * store-statuses.ts hears what stores say of themselves (status-codec.ts) and what operators changed (rules-entry.ts), store-manager.ts acts
- * for one store, order-codec.ts and orders.ts are what an operator tells it to do, departure.ts is what he should know before.
+ * store-statuses.ts builds the view from the statuses that stores publish (own-status.ts, status-codec.ts) and the
+ * operators' overrides (rules-entry.ts). store-manager.ts executes commands for one store. order-codec.ts and orders.ts
+ * handle an operator's orders, and departure.ts predicts the effect of draining a node.
  *
- * ## Who decides
+ * ## Which store decides
  *
- * A store gives commands only for ranges that it leads itself, or about replicas that it holds itself. So two stores
- * never steer the same range at once but around a change of leaders, and then the range's own log decides: every
- * command names the epoch (or the members' index) that it was decided on, and is refused if that has passed.
+ * A store issues commands only for ranges that it leads, or about replicas that it holds. Two stores can therefore act
+ * on the same range only around a change of leader, and then the range's log decides: every command names the epoch or
+ * the `membersAt` that it was based on, and is refused if that has changed.
  *
- * ## Nothing newer is ever deleted
+ * ## Newer data is never deleted
  *
- * BifroMQ keeps the range of the oldest epoch and removes younger ones that overlap it, so a node that comes back
- * with old data can win over what was written since. Here age decides nothing. A replica's data goes only
- *   - when the range's own log says so: its id is not in a configuration that the range's leader confirms as committed
- *     (ids are never given again, so it can never be asked for again), or its range was merged into another, which that
- *     one's log holds; or
- *   - when there is nothing in it: a whole range that is pristine while another range of another genesis covers keys of
- *     it; of two such that are both pristine, the one of the lower genesis stays.
- * Two key spaces that both hold data are both kept, and the doctor and the metrics say so; only an operator ends that.
+ * BifroMQ keeps the range with the oldest epoch and removes younger ones that overlap it, so a node that returns with
+ * old data can win over later writes. Here age decides nothing. A replica's data is deleted only in these cases:
+ * - A log says so. Either the range's leader confirms a committed configuration without the replica, whose id is never
+ *   reused, or the log of another range records that it absorbed this one.
+ * - The range is empty. It is pristine, and a range of another genesis overlaps it. If both are pristine, the one with
+ *   the lower genesis stays.
+ *
+ * Two overlapping key spaces that both hold data are both kept. The doctor and the metrics report this, and only an
+ * operator can resolve it.
  */
 export interface Balancer {
   readonly name: string;
   decide(input: BalancerInput): Decision;
 }
 
-/** What a balancer may look at. Two calls with equal sights give equal decisions. */
+/** Everything that a balancer may base its decision on. Equal inputs give equal decisions. */
 export interface BalancerInput {
-  /** The store that asks. */
+  /** The id of the store that runs the balancer. */
   readonly self: number;
-  readonly picture: ClusterView;
+  readonly view: ClusterView;
   readonly rules: Rules;
   readonly nowMs: number;
-  /** The key space to be covered: the boundaries of all services. */
+  /** The boundaries of all services, which ranges must cover. */
   readonly services: readonly Boundary[];
-  /** A number in [0, 1) that stays the same for this store and process: for delays that should differ. */
+  /** A random number in [0, 1), fixed for this store and process, that staggers the delays of different stores. */
   readonly jitter: number;
 }
 
 export type Decision = Command | Later | NoAction;
 
-/** Nothing to do before `atMs`, unless the picture changes. */
+/** The balancer has nothing to do before `atMs`, unless the view changes. */
 export interface Later {
   readonly kind: 'later';
   readonly atMs: number;
@@ -73,17 +75,17 @@ export const NO_ACTION: NoAction = { kind: 'content' };
 
 export type Command = Bootstrap | Change | Transfer | Split | Merge | Retire | Discard | Raise;
 
-/** Make the first range over each of these, with this store as its only voter. */
+/** Creates the first range for each boundary, with this store as its only voter. */
 export interface Bootstrap {
   readonly kind: 'bootstrap';
   readonly boundaries: readonly Boundary[];
 }
 
-/** Make these stores its voters and learners, and nobody else. */
+/** Sets the range's voters and learners to exactly these stores. */
 export interface Change {
   readonly kind: 'change';
   readonly range: number;
-  /** Refused if the members were changed since. */
+  /** The command is refused if the members have changed since this index. */
   readonly membersAt: number;
   readonly voters: readonly number[];
   readonly learners: readonly number[];
@@ -93,7 +95,7 @@ export interface Transfer {
   readonly kind: 'transfer';
   readonly range: number;
   readonly term: number;
-  /** A store that holds a voter. */
+  /** The store of the new leader, which must hold a voter. */
   readonly to: number;
 }
 
@@ -105,7 +107,9 @@ export interface Split {
   readonly key: Uint8Array;
 }
 
-/** Both are led by this store and held by the same stores; `upper` begins where `range` ends, and goes into it. */
+/**
+ * Merges `upper` into `range`, which ends where `upper` starts. This store leads both, and they have the same stores.
+ */
 export interface Merge {
   readonly kind: 'merge';
   readonly range: number;
@@ -114,28 +118,28 @@ export interface Merge {
   readonly upperEpoch: number;
 }
 
-/** Remove this store's replica, once the range's leader has confirmed that it counts no more. */
+/** Removes this store's replica, once another store has confirmed that it is no longer a member. */
 export interface Retire {
   readonly kind: 'retire';
   readonly range: number;
   readonly replica: ReplicaId;
 }
 
-/** Remove a range in which nothing was ever written; refused by a replica that is not pristine when it comes to it. */
+/** Deletes a range that was never written to. The command is refused if a write is applied first. */
 export interface Discard {
   readonly kind: 'discard';
   readonly range: number;
   readonly genesis: number;
 }
 
-/** All its stores, and those that may get it, can hold it at that level. */
+/** Raises a range's feature level to one that all its current and possible stores support. */
 export interface Raise {
   readonly kind: 'raise';
   readonly range: number;
   readonly level: number;
 }
 
-/** The earlier of two times to look again. */
+/** Returns whichever of two decisions asks for the earlier recheck. */
 export function sooner(one: Decision, other: Later): Later {
   return one.kind === 'later' && one.atMs < other.atMs ? one : other;
 }

@@ -2,55 +2,58 @@ import { latin1 } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 
-/** What every store knows of all of them: the stores' own accounts, as the overlay's shared map brings them. */
+/** One store's view of all stores, built from the statuses that they publish in the overlay's shared map. */
 export interface ClusterView {
-  /** In the order of their ids. */
+  /** The stores, sorted by id. */
   readonly stores: readonly StoreStatus[];
 }
 
-/** What one store says of itself, and the underlay of it. */
+/** The status that a store publishes, combined with the underlay's opinion of whether its host is up. */
 export interface StoreStatus {
-  /** Random, kept with its data. */
+  /** The store's random id, which is kept with its data. */
   readonly store: number;
-  /** It runs, and its node is in the underlay's view. The account of one that does not is the last that came. */
+  /** True if the store runs and its node is in the underlay's view. Otherwise this status is the last one received. */
   readonly alive: boolean;
-  /** Since when it is, or is not, short returns aside (own-status.ts). Milliseconds of the reader's monotonic clock. */
+  /**
+   * The time at which `alive` last changed, on the local monotonic clock. Brief returns are ignored
+   * (store-statuses.ts).
+   */
   readonly sinceMs: number;
-  /** Takes no new replicas and leads nothing if it can help it: it is about to leave. */
+  /** True if the store is about to leave. It then takes no new replicas and avoids leadership. */
   readonly draining: boolean;
   readonly cores: number;
-  /** How people call it; empty while its own entry is not known. */
+  /** The store's human-readable name, which is empty until the store's own entry has arrived. */
   readonly name: string;
-  /** Of which it takes ranges (SERVICE in keys.ts). */
+  /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
-  /** Up to which it can hold a range (RANGE_VERSION in replicated/records.ts). */
+  /** The highest feature level that the store supports (RANGE_VERSION in replicated/records.ts). */
   readonly level: number;
-  /** In the order of the range ids. */
+  /** The store's replicas, sorted by range id. */
   readonly replicas: readonly ReplicaStatus[];
 }
 
 export interface ReplicaStatus {
   readonly range: number;
-  /** Raised by each change of the boundary: split, merge. */
+  /** The range's epoch, which every split and merge raises. */
   readonly epoch: number;
   readonly boundary: Boundary;
   readonly replica: ReplicaId;
   readonly leads: boolean;
   readonly term: number;
-  /** Who takes part, as far as this replica has applied. */
+  /** The range's members, as of this replica's last applied entry. */
   readonly members: readonly Member[];
-  /** Index of the entry that made `members` what they are: the higher one is the newer. */
+  /** The index of the entry that last changed `members`. A higher index means newer members. */
   readonly membersAt: number;
-  /** What all its replicas can read and apply. */
+  /** The range's feature level, which all its replicas support. */
   readonly level: number;
-  /** Which bootstrap the range descends from; all ranges of a key space should have one. */
+  /** Identifies the bootstrap that the range descends from. All ranges of a key space should have the same genesis. */
   readonly genesis: number;
-  /** Nothing but its own beginning was ever proposed to it. */
+  /** True if the range was never written to. */
   readonly pristine: boolean;
-  /** A configuration change, split, merge or transfer is under way. */
+  /** True while a membership change or a merge is in progress. */
   readonly changing: boolean;
   readonly load: RangeLoad;
-  /** Known by the leader only: followers that do not answer it, and since when. */
+  /** The followers that do not respond, and since when. Only the leader's own store knows them. */
   readonly silent: readonly Silence[];
 }
 
@@ -68,59 +71,59 @@ export interface Silence {
   readonly sinceMs: number;
 }
 
-/** Means over the last {@link LOAD_WINDOW_MS}; all zero at a replica that does not lead, but for `bytes`. */
+/** A range's load, averaged over {@link LOAD_WINDOW_MS}. On a follower, all figures except `bytes` are zero. */
 export interface RangeLoad {
   readonly bytes: number;
   readonly writesPerSecond: number;
   readonly queriesPerSecond: number;
   readonly queryMicros: number;
-  /** Receivers of the busiest topic, for ranges of routes. */
+  /** The number of receivers of the busiest topic, for ranges that hold subscriptions. */
   readonly fanOut: number;
-  /** Where the coprocessor would divide it; empty if it cannot be divided. */
+  /** The key at which the coprocessor would split the range. It is empty if the range cannot be split. */
   readonly splitKey: Uint8Array;
-  /** Since when the range has its present boundary. Milliseconds of the reader's monotonic clock. */
+  /** The time at which the range got its current boundary, on the local monotonic clock. */
   readonly epochSinceMs: number;
 }
 
 export const LOAD_WINDOW_MS = 30_000;
 
-/** A number for what a replica costs its store; 1 is an idle one, so that a hundred of them count as well. */
+/** Estimates what a replica costs its store. An idle replica costs 1, so that many idle replicas still add up. */
 export function cost({ writesPerSecond, queriesPerSecond }: RangeLoad): number {
   return 1 + (writesPerSecond * 4 + queriesPerSecond) / 1000;
 }
 
-export function statusOf(picture: ClusterView, store: number): StoreStatus | undefined {
-  return picture.stores.find(account => account.store === store);
+export function statusOf(view: ClusterView, store: number): StoreStatus | undefined {
+  return view.stores.find(status => status.store === store);
 }
 
-export function replicaAt(account: StoreStatus | undefined, range: number): ReplicaStatus | undefined {
-  return account?.replicas.find(replica => replica.range === range);
+export function replicaAt(status: StoreStatus | undefined, range: number): ReplicaStatus | undefined {
+  return status?.replicas.find(replica => replica.range === range);
 }
 
-/** The ranges that `store` leads and that nothing is being done to. */
-export function ledBy(picture: ClusterView, store: number): readonly ReplicaStatus[] {
-  const account = statusOf(picture, store);
-  return account === undefined ? [] : account.replicas.filter(replica => replica.leads && !replica.changing);
+/** Returns the ranges that `store` leads and that have no change in progress. */
+export function ledBy(view: ClusterView, store: number): readonly ReplicaStatus[] {
+  const status = statusOf(view, store);
+  return status === undefined ? [] : status.replicas.filter(replica => replica.leads && !replica.changing);
 }
 
-/** Who leads what: found once for a picture, since every balancer asks it of every range. */
+/** Indexes the leaders of all ranges. It is built once per view, because every balancer looks up every range. */
 export class Leaders {
   private readonly byRange = new Map<number, Leadership>();
   private readonly byStart = new Map<string, Leadership[]>();
   private readonly byEnd = new Map<string, Leadership[]>();
-  /** Of how many bootstraps there are ranges. */
+  /** The number of distinct bootstraps among the ranges that have a leader. */
   readonly geneses: number;
 
   constructor({ stores }: ClusterView) {
     const geneses = new Set<number>();
-    for (const account of stores) {
-      if (!account.alive) continue;
-      for (const replica of account.replicas) {
+    for (const status of stores) {
+      if (!status.alive) continue;
+      for (const replica of status.replicas) {
         if (!replica.leads) continue;
         geneses.add(replica.genesis);
         const known = this.byRange.get(replica.range);
         if (known === undefined || replica.term > known.replica.term)
-          this.byRange.set(replica.range, { account, replica });
+          this.byRange.set(replica.range, { status, replica });
       }
     }
     this.geneses = geneses.size;
@@ -131,12 +134,12 @@ export class Leaders {
     }
   }
 
-  /** Of all accounts of a range, the one of its leader; of two that say so, the one of the later term. */
+  /** Returns the leader of a range. If two replicas claim to lead, the one with the later term wins. */
   of(range: number): Leadership | undefined {
     return this.byRange.get(range);
   }
 
-  /** Those of the ranges that begin at a key. */
+  /** Returns the leaders of the ranges that start at `key`. */
   beginningAt(key: Uint8Array): readonly Leadership[] {
     return this.byStart.get(latin1(key)) ?? [];
   }
@@ -155,34 +158,34 @@ function addTo(map: Map<string, Leadership[]>, key: Uint8Array, leadership: Lead
 
 const LEADERS = new WeakMap<ClusterView, Leaders>();
 
-export function leadersOf(picture: ClusterView): Leaders {
-  let leaders = LEADERS.get(picture);
-  if (leaders === undefined) LEADERS.set(picture, (leaders = new Leaders(picture)));
+export function leadersOf(view: ClusterView): Leaders {
+  let leaders = LEADERS.get(view);
+  if (leaders === undefined) LEADERS.set(view, (leaders = new Leaders(view)));
   return leaders;
 }
 
 export interface Leadership {
-  readonly account: StoreStatus;
+  readonly status: StoreStatus;
   readonly replica: ReplicaStatus;
 }
 
-/** Stores that may be given a replica of a range of `service`. */
-export function eligible(picture: ClusterView, service: number): readonly StoreStatus[] {
-  return picture.stores.filter(
+/** Returns the stores that may be given a replica of a range of `service`. */
+export function eligible(view: ClusterView, service: number): readonly StoreStatus[] {
+  return view.stores.filter(
     ({ alive, draining, services }) => alive && !draining && services.includes(service),
   );
 }
 
-/** It drains and will not come back: such a store takes ranges of no service any more. */
-export function leavesForGood(account: StoreStatus | undefined): boolean {
-  return account?.draining === true && account.services.length === 0;
+/** Returns whether a store is leaving permanently: it is draining and accepts no service any more. */
+export function leavesForGood(status: StoreStatus | undefined): boolean {
+  return status?.draining === true && status.services.length === 0;
 }
 
 export function serviceOf({ boundary }: Pick<ReplicaStatus, 'boundary'>): number {
   return boundary.start[0]!;
 }
 
-/** The stores of the members in one role, in order. */
+/** Returns the sorted stores of the members that have the given role. */
 export function storesOf(members: readonly Member[], role: number): readonly number[] {
   return members
     .filter(member => member.role === role)
@@ -190,10 +193,12 @@ export function storesOf(members: readonly Member[], role: number): readonly num
     .sort((a, b) => a - b);
 }
 
-/** What each store's replicas cost it. What a leader says of a range's load counts at all its members. */
-export function costs(picture: ClusterView): ReadonlyMap<number, number> {
-  const sums = new Map(picture.stores.map(({ store }) => [store, 0]));
-  for (const { alive, replicas } of picture.stores)
+/**
+ * Returns the total cost of each store's replicas. The load that a leader reports counts for all members of its range.
+ */
+export function costs(view: ClusterView): ReadonlyMap<number, number> {
+  const sums = new Map(view.stores.map(({ store }) => [store, 0]));
+  for (const { alive, replicas } of view.stores)
     for (const { leads, members, load } of replicas)
       if (alive && leads)
         for (const { store } of members) sums.set(store, (sums.get(store) ?? 0) + cost(load));

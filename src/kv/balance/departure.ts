@@ -1,38 +1,41 @@
 import {
-  statusOf,
   type ClusterView,
   eligible,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
   serviceOf,
+  statusOf,
   storesOf,
 } from './cluster-view.js';
 import { replicaCount } from './replica-count.js';
 
-/** What becomes of ranges when some stores are emptied and stop: of one node, as a rule. */
+/** The effect on ranges of draining and stopping some stores, usually those of one node. */
 export interface Departure {
-  /** Ranges that they lead, and others could. */
+  /** The number of ranges that the leaving stores lead and that another store could lead. */
   readonly leads: number;
-  /** Votes that others take over. */
+  /** The number of voters that will move to other stores. */
   readonly votes: number;
-  /** Votes that others could take over, but an operator has stopped the balancer {@link MOVES_VOTES}. */
+  /**
+   * The number of voters that could move, but stay because an operator has stopped the balancer {@link MOVES_VOTES}.
+   */
   readonly held: number;
-  /** Votes that nobody else can take: they wait there for the stores to come back. */
+  /** The number of voters that no other store can take. They stay until their stores return. */
   readonly kept: number;
-  /** Services of ranges that can be neither read nor written while the stores are away. */
+  /** The services with ranges that can be neither read nor written while the stores are down. */
   readonly stranded: ReadonlySet<number>;
 }
 
-/** Without it votes stay where they are. Leadership needs no balancer: a store that drains hands it over itself. */
+/** The name of the balancer that moves voters. Leadership needs none, because a draining store transfers it itself. */
 export const MOVES_VOTES = replicaCount.name;
 
 /**
- * Stores of other nodes that drain count as gone, since they may go at any moment. `isForGood`: the others vote without
- * these stores from then on (replica-count.ts). `stopped`: balancers that do not run.
+ * Predicts the effect of stopping the `leaving` stores. Draining stores of other nodes count as gone, because they may
+ * stop at any moment. With `isForGood`, the leaving stores give up their votes permanently (replica-count.ts).
+ * `stopped` names the balancers that do not run.
  */
 export function departure(
-  picture: ClusterView,
+  view: ClusterView,
   stopped: readonly string[],
   leaving: readonly number[],
   isForGood: boolean,
@@ -40,21 +43,21 @@ export function departure(
   const sum = { leads: 0, votes: 0, held: 0, kept: 0 };
   const areMoved = !stopped.includes(MOVES_VOTES);
   const stranded = new Set<number>();
-  for (const replica of rangesOf(picture, leaving)) {
+  for (const replica of rangesOf(view, leaving)) {
     const service = serviceOf(replica);
     const voters = storesOf(replica.members, MEMBER.VOTER);
     const staying = voters.filter(store => !leaving.includes(store));
     const votes = voters.length - staying.length;
-    const candidates = eligible(picture, service).filter(({ store }) => !leaving.includes(store));
+    const candidates = eligible(view, service).filter(({ store }) => !leaving.includes(store));
     const free = candidates.filter(({ store }) => !voters.includes(store)).length;
     const movable = isForGood && candidates.length > 0 ? votes : Math.min(votes, free);
     const moving = areMoved ? movable : 0;
     const living = staying.filter(store => {
-      const account = statusOf(picture, store);
-      return account?.alive === true && !account.draining;
+      const status = statusOf(view, store);
+      return status?.alive === true && !status.draining;
     }).length;
     const isServed = isForGood && areMoved ? candidates.length > 0 : (living + moving) * 2 > voters.length;
-    const leader = leadersOf(picture).of(replica.range)?.account.store;
+    const leader = leadersOf(view).of(replica.range)?.status.store;
     if (votes > 0 && (leader === undefined || !isServed)) stranded.add(service);
     if (leader === undefined) continue;
     if (leaving.includes(leader) && living + moving > 0) sum.leads++;
@@ -65,7 +68,7 @@ export function departure(
   return { ...sum, stranded };
 }
 
-/** What becomes of all together. */
+/** Adds up several departures. */
 export function sumDepartures(all: readonly Departure[]): Departure {
   const sum = (figure: (one: Departure) => number) => all.reduce((total, one) => total + figure(one), 0);
   return {
@@ -77,11 +80,11 @@ export function sumDepartures(all: readonly Departure[]): Departure {
   };
 }
 
-/** Of each range that one of `stores` has, the leader's account, or its own where there is no leader. */
-function rangesOf(picture: ClusterView, stores: readonly number[]): Iterable<ReplicaStatus> {
+/** Returns one status for each range on `stores`: the leader's, or the store's own if the range has no leader. */
+function rangesOf(view: ClusterView, stores: readonly number[]): Iterable<ReplicaStatus> {
   const found = new Map<number, ReplicaStatus>();
   for (const store of stores)
-    for (const replica of statusOf(picture, store)?.replicas ?? [])
-      found.set(replica.range, leadersOf(picture).of(replica.range)?.replica ?? replica);
+    for (const replica of statusOf(view, store)?.replicas ?? [])
+      found.set(replica.range, leadersOf(view).of(replica.range)?.replica ?? replica);
   return found.values();
 }

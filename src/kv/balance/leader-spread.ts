@@ -1,29 +1,29 @@
-import { type Balancer, NO_ACTION, type Decision, type BalancerInput } from './balancer.js';
+import { type Balancer, type BalancerInput, type Decision, NO_ACTION } from './balancer.js';
 import {
-  statusOf,
   eligible,
   ledBy,
   MEMBER,
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
+  statusOf,
 } from './cluster-view.js';
 
 /**
- * Evens how many ranges of a service each store leads, and then how many of all services, by giving leadership to the voter
- * whose store leads the fewest. Only a store above the mean gives, and only to one that is not, at a difference of two or
- * more, and nothing of a service of which that leads as many already: so it comes to rest. A store that drains gives all that
- * it can.
+ * Evens out how many ranges each store leads, first per service and then in total, by transferring leadership to the
+ * voter whose store leads the fewest. The process converges: only a store above the mean gives up a range, and only to
+ * a store that is not above the mean, leads at least two fewer, and leads fewer of that service. A draining store gives
+ * up all the ranges that it can.
  */
 export const leaderSpread: Balancer = {
   name: 'leader-spread',
-  decide(sight): Decision {
-    const own = ledBy(sight.picture, sight.self);
+  decide(input): Decision {
+    const own = ledBy(input.view, input.self);
     const services = new Set(own.map(serviceOf));
     for (const counted of [isLedOf, isLed])
       for (const service of services) {
         const decision = spreadLeaders(
-          sight,
+          input,
           service,
           own.filter(replica => serviceOf(replica) === service),
           replica => counted(replica, service),
@@ -42,19 +42,22 @@ function isLedOf(replica: ReplicaStatus, service: number): boolean {
   return replica.leads && serviceOf(replica) === service;
 }
 
-/** `own`: what this store leads of the service. `isCounted`: what is to be evened. */
+/**
+ * Picks one leadership transfer. `own` holds the service's ranges that this store leads, and `isCounted` selects the
+ * replicas to even out.
+ */
 function spreadLeaders(
-  { self, picture }: BalancerInput,
+  { self, view }: BalancerInput,
   service: number,
   own: readonly ReplicaStatus[],
   isCounted: (replica: ReplicaStatus) => boolean,
 ): Decision {
-  const led = new Map(picture.stores.map(one => [one.store, one.replicas.filter(isCounted).length]));
+  const led = new Map(view.stores.map(one => [one.store, one.replicas.filter(isCounted).length]));
   const leadsFewer = (store: number) =>
-    statusOf(picture, store)!.replicas.filter(one => isLedOf(one, service)).length < own.length;
-  const open = eligible(picture, service);
+    statusOf(view, store)!.replicas.filter(one => isLedOf(one, service)).length < own.length;
+  const open = eligible(view, service);
   const mine = led.get(self) ?? 0;
-  const isDraining = statusOf(picture, self)?.draining === true;
+  const isDraining = statusOf(view, self)?.draining === true;
   const mean = open.reduce((sum, { store }) => sum + led.get(store)!, 0) / open.length;
   if (!isDraining && mine <= Math.ceil(mean)) return NO_ACTION;
   let best: { readonly replica: ReplicaStatus; readonly to: number } | undefined;
@@ -69,7 +72,7 @@ function spreadLeaders(
   return { kind: 'transfer', range, term, to: best.to };
 }
 
-/** Stores of other voters that answer. */
+/** Returns the eligible stores of the other voters that are responding. */
 function transferTargets(
   self: number,
   open: readonly StoreStatus[],
@@ -80,7 +83,7 @@ function transferTargets(
       ({ replica, store, role }) =>
         role === MEMBER.VOTER &&
         store !== self &&
-        open.some(account => account.store === store) &&
+        open.some(status => status.store === store) &&
         !silent.some(one => one.replica === replica),
     )
     .map(({ store }) => store)

@@ -1,27 +1,20 @@
-import { type Balancer, NO_ACTION, type Decision, type BalancerInput, sooner } from './balancer.js';
-import {
-  type Leadership,
-  leadersOf,
-  ledBy,
-  MEMBER,
-  type ReplicaStatus,
-  storesOf,
-} from './cluster-view.js';
+import { type Balancer, type BalancerInput, type Decision, NO_ACTION, sooner } from './balancer.js';
+import { type Leadership, leadersOf, ledBy, MEMBER, type ReplicaStatus, storesOf } from './cluster-view.js';
 
 /**
- * Joins two neighbours that are cold together: the upper one goes into the lower. Its leader first brings it to the lower
- * one's stores, then gives leadership to the lower one's leader, who then merges. This comes before leader-spread.ts
- * and placement.ts among the balancers, so that these do not undo a step before the next is taken.
+ * Merges two adjacent ranges whose combined load is low. The upper range's leader first moves it to the lower range's
+ * stores and transfers leadership to the lower range's leader, which then merges the two. This balancer runs before
+ * leader-spread.ts and placement.ts, so that they cannot undo one step before the next is taken.
  */
 export const merge: Balancer = {
   name: 'merge',
-  decide(sight): Decision {
+  decide(input): Decision {
     let decision: Decision = NO_ACTION;
-    for (const replica of ledBy(sight.picture, sight.self)) {
-      const upper = neighbour(sight, replica, 'upper');
-      const lower = neighbour(sight, replica, 'lower');
+    for (const replica of ledBy(input.view, input.self)) {
+      const upper = neighbour(input, replica, 'upper');
+      const lower = neighbour(input, replica, 'lower');
       const step =
-        (upper && intoLower(sight, replica, upper)) || (lower && towards(sight, lower, replica)) || NO_ACTION;
+        (upper && intoLower(input, replica, upper)) || (lower && towards(input, lower, replica)) || NO_ACTION;
       if (step.kind === 'later') decision = sooner(decision, step);
       else if (step.kind !== 'content') return step;
     }
@@ -29,13 +22,13 @@ export const merge: Balancer = {
   },
 };
 
-/** The range on the other side of a boundary, with its leader: of the same service and key space, and left alone. */
+/** Returns the leader of the adjacent range, if that range has the same service and genesis and is not changing. */
 function neighbour(
-  { picture }: BalancerInput,
+  { view }: BalancerInput,
   { boundary, genesis }: ReplicaStatus,
   side: 'upper' | 'lower',
 ): Leadership | undefined {
-  const leaders = leadersOf(picture);
+  const leaders = leadersOf(view);
   const beside = side === 'upper' ? leaders.beginningAt(boundary.end) : leaders.endingAt(boundary.start);
   return beside.find(
     ({ replica }) =>
@@ -44,35 +37,35 @@ function neighbour(
 }
 
 function intoLower(
-  sight: BalancerInput,
+  input: BalancerInput,
   lower: ReplicaStatus,
-  { account, replica }: Leadership,
+  { status, replica }: Leadership,
 ): Decision | undefined {
-  if (account.store !== sight.self || !sameStores(lower, replica)) return undefined;
-  // It needs every replica, and the upper range would wait in vain.
+  if (status.store !== input.self || !sameStores(lower, replica)) return undefined;
+  // A merge needs every replica, so the upper range would be frozen in vain.
   if (lower.silent.length + replica.silent.length > 0) return undefined;
-  const wait = coldFrom(sight, lower, replica);
+  const wait = coldFrom(input, lower, replica);
   if (wait === undefined) return undefined;
-  if (wait > sight.nowMs) return { kind: 'later', atMs: wait };
+  if (wait > input.nowMs) return { kind: 'later', atMs: wait };
   const { range, epoch } = lower;
   return { kind: 'merge', range, epoch, upper: replica.range, upperEpoch: replica.epoch };
 }
 
-function towards(sight: BalancerInput, lower: Leadership, upper: ReplicaStatus): Decision | undefined {
-  const { account, replica } = lower;
-  const wait = coldFrom(sight, replica, upper);
+function towards(input: BalancerInput, lower: Leadership, upper: ReplicaStatus): Decision | undefined {
+  const { status, replica } = lower;
+  const wait = coldFrom(input, replica, upper);
   if (wait === undefined) return undefined;
-  if (wait > sight.nowMs) return { kind: 'later', atMs: wait };
+  if (wait > input.nowMs) return { kind: 'later', atMs: wait };
   const { range, membersAt, term, silent } = upper;
   if (!sameStores(replica, upper)) {
     const voters = storesOf(replica.members, MEMBER.VOTER);
     return { kind: 'change', range, membersAt, voters, learners: storesOf(replica.members, MEMBER.LEARNER) };
   }
-  if (account.store === sight.self || silent.length > 0) return undefined;
-  return { kind: 'transfer', range, term, to: account.store };
+  if (status.store === input.self || silent.length > 0) return undefined;
+  return { kind: 'transfer', range, term, to: status.store };
 }
 
-/** When the two may be merged; undefined if they are not cold. */
+/** Returns the earliest time at which two ranges may merge, or undefined if they are too large or too busy. */
 function coldFrom({ rules }: BalancerInput, one: ReplicaStatus, other: ReplicaStatus): number | undefined {
   const writes = one.load.writesPerSecond + other.load.writesPerSecond;
   if (one.load.bytes + other.load.bytes >= rules.mergeBytes || writes >= rules.mergeWritesPerSecond)

@@ -1,74 +1,81 @@
 import { BOUNDARY_BYTES_MAX } from './status-codec.js';
 
 /**
- * What an operator, or a node that stops, tells one store to do; the store that leads the range, but for `recover`, which
- * goes to the one that is to be the survivor. Between releases both ends pass over what they do not know.
+ * An order from an operator or a stopping node to one store. An order for a range goes to the range's leader, except
+ * that `recover` goes to the surviving store. Both ends ignore unknown fields, so that releases can be mixed.
  */
 export type Order =
   | { readonly kind: 'transfer'; readonly range: number; readonly to: number }
-  /** At the first key of the upper half; without one where the coprocessor would divide it. */
+  /** Splits the range so that `key` starts the upper half. Without a key, the coprocessor chooses one. */
   | { readonly kind: 'split'; readonly range: number; readonly key: Uint8Array | undefined }
-  /** With the range that begins where it ends. */
+  /** Merges the range with its upper neighbour. */
   | { readonly kind: 'merge'; readonly range: number }
   | { readonly kind: 'move'; readonly range: number; readonly from: number; readonly to: number }
-  /** This replica alone goes on, and what only others have is lost. `forced`: although it may have a leader. */
+  /**
+   * Makes this replica the only member, and loses writes that only others have. `forced` overrides the safety checks.
+   */
   | { readonly kind: 'recover'; readonly range: number; readonly forced: boolean }
-  /** The process is about to stop: lead nothing and take nothing until then. To be said again until DONE. */
+  /**
+   * Makes a stopping store give up leadership and accept no ranges. The sender repeats it until the answer is `done`.
+   */
   | { readonly kind: 'drain' }
   /**
-   * An operator wants the node empty, or has changed his mind. `for-good`: it will not come back, so others vote without it.
-   * Leadership is handed over at once, and that is to be said again until DONE; replicas move as balancers have it.
+   * Starts or cancels an operator's drain. With `for-good` the node will not return, so it gives up its votes.
+   * Leadership is transferred at once, and the sender repeats the order until the answer is `done`. The balancers move
+   * the replicas.
    */
   | { readonly kind: 'empty'; readonly wanted: DrainMode }
-  /** An operator is at work: balancers that only even things out stand still for {@link STAND_BACK_MS}. */
+  /** Pauses the optimising balancers for {@link STAND_BACK_MS} while an operator moves ranges by hand. */
   | { readonly kind: 'stand-back' }
-  /** What balancers have done here. */
+  /** Asks for the state of this store's balancers. */
   | { readonly kind: 'balancers' };
 
-export const EMPTINESS = ['no', 'yes', 'for-good'] as const;
-export type Emptiness = (typeof EMPTINESS)[number];
+export const DRAIN_MODES = ['no', 'yes', 'for-good'] as const;
+export type DrainMode = (typeof DRAIN_MODES)[number];
 
 /** An order for one range. */
 export type RangeOrder = Exclude<Order, { readonly kind: 'drain' | 'empty' | 'stand-back' | 'balancers' }>;
 
-/** Long enough to give the next order by hand. */
+/** The optimising balancers pause for this long, which gives an operator time to type the next order. */
 export const STAND_BACK_MS = 60_000;
 
 export type OrderAnswer =
   | { readonly kind: 'done' }
-  /** It is under way; the picture will show what became of it. */
+  /** The order has been started, and the cluster view will show its result. */
   | { readonly kind: 'begun' }
-  /** In words for the operator. `leader`: the store to be asked instead, 0 if that is not it. */
+  /** `why` explains the refusal to the operator. `leader` is the store to ask instead, or 0. */
   | { readonly kind: 'refused'; readonly why: string; readonly leader: number }
   | { readonly kind: 'balancers'; readonly balancers: readonly BalancerReport[] };
 
 export interface BalancerReport {
   readonly name: string;
   readonly running: boolean;
-  /** Commands given since the store's start, and those that were refused or failed. */
+  /**
+   * `commands` counts the commands issued since the store started, and `failures` those that were refused or failed.
+   */
   readonly commands: number;
   readonly failures: number;
-  /** The last one, in words; empty if there was none. */
+  /** A description of the last command, or an empty string if there was none. */
   readonly last: string;
-  /** How long ago it was given, milliseconds; 0 if there was none. */
+  /** The milliseconds since the last command, or 0 if there was none. */
   readonly lastAgoMs: number;
-  /** Milliseconds for which it is not asked, after failures. */
+  /** The milliseconds for which the balancer still backs off after failures. */
   readonly restsMs: number;
 }
 
-/** Of an order or an answer, encoded. */
+/** The maximum size of an encoded order or answer. */
 export const ORDER_BYTES_MAX = 16_384;
 const WHY_LENGTH_MAX = 1_000;
 const BALANCERS_MAX = 64;
 
-/** Fresh bytes. */
+/** Encodes an order into a new buffer. */
 export function encodeOrder(order: Order): Uint8Array {
   const key =
     order.kind === 'split' && order.key !== undefined ? Buffer.from(order.key).toString('hex') : null;
   return bytesOf({ ...order, key });
 }
 
-/** Undefined for what is none, or of another release. Never throws. */
+/** Decodes an order. It returns undefined for malformed or unknown orders, and never throws. */
 export function decodeOrder(bytes: Uint8Array): Order | undefined {
   const found = objectOf(bytes);
   const { kind, range, to, from, key, forced, wanted } = found ?? {};
@@ -78,8 +85,8 @@ export function decodeOrder(bytes: Uint8Array): Order | undefined {
     case 'balancers':
       return { kind };
     case 'empty': {
-      const emptiness = EMPTINESS.find(word => word === wanted);
-      return emptiness === undefined ? undefined : { kind, wanted: emptiness };
+      const mode = DRAIN_MODES.find(word => word === wanted);
+      return mode === undefined ? undefined : { kind, wanted: mode };
     }
     case 'merge':
       return isId(range) ? { kind, range } : undefined;
@@ -98,12 +105,12 @@ export function decodeOrder(bytes: Uint8Array): Order | undefined {
   }
 }
 
-/** Fresh bytes. */
+/** Encodes an answer into a new buffer. */
 export function encodeAnswer(answer: OrderAnswer): Uint8Array {
   return bytesOf(answer);
 }
 
-/** Undefined for what is none. Never throws. */
+/** Decodes an answer. It returns undefined for malformed input, and never throws. */
 export function decodeAnswer(bytes: Uint8Array): OrderAnswer | undefined {
   const found = objectOf(bytes);
   const { kind, why, leader, balancers } = found ?? {};

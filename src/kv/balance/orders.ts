@@ -3,28 +3,28 @@ import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import {
-  statusOf,
   type ClusterView,
   leadersOf,
   MEMBER,
   type Member,
   type StoreStatus,
+  statusOf,
   storesOf,
 } from './cluster-view.js';
 import type { OrderAnswer, RangeOrder } from './order-codec.js';
 
-/** What an order is carried out with: the store, and what its manager knows and does. */
+/** The store and the manager's functions that executing an order needs. */
 export interface OrderContext {
   readonly store: RaftStore;
-  readonly picture: ClusterView;
+  readonly view: ClusterView;
   membersOf(descriptor: Descriptor): readonly Member[];
-  /** Where the coprocessor would divide a range; empty if nowhere. */
+  /** Returns the key at which the coprocessor would split a range, or an empty key if there is none. */
   splitKeyOf(range: number): Uint8Array;
-  /** Carries out a command as it would a balancer's. False: the range is not any more what it was. */
+  /** Executes a command like a balancer's. It returns false if the range has changed in the meantime. */
   execute(command: Command): boolean;
 }
 
-/** A range of this store as an order meets it. */
+/** The local replica that an order refers to. */
 interface LocalRange {
   readonly replica: Replica;
   readonly descriptor: Descriptor;
@@ -32,15 +32,15 @@ interface LocalRange {
 }
 
 /**
- * Carries out an operator's order, or says in words why not. Nothing that balancers would be refused is done for an
- * operator either: `recover` apart, the range's own log has the last word.
+ * Executes an operator's order, or explains why it is refused. Operators are bound by the same rules as balancers:
+ * except for `recover`, the range's log makes the final decision.
  */
 export function executeOrder(order: RangeOrder, context: OrderContext): OrderAnswer {
   const { store } = context;
   const name = formatRange(order.range);
   const replica = store.replica(order.range);
   const descriptor = replica?.descriptor;
-  const leader = leadersOf(context.picture).of(order.range)?.account;
+  const leader = leadersOf(context.view).of(order.range)?.status;
   if (replica === undefined || descriptor === undefined)
     return order.kind === 'recover'
       ? refused(`${own(context)} has no data of range ${name}: name a store that has`)
@@ -62,15 +62,11 @@ export function executeOrder(order: RangeOrder, context: OrderContext): OrderAns
   }
 }
 
-function notHere(
-  { store, picture }: OrderContext,
-  name: string,
-  leader: StoreStatus | undefined,
-): OrderAnswer {
-  const here = formatStore(picture, store.id);
+function notHere({ store, view }: OrderContext, name: string, leader: StoreStatus | undefined): OrderAnswer {
+  const here = formatStore(view, store.id);
   if (leader === undefined || leader.store === store.id)
-    return refused(`range ${name} has no leader now; "kv ranges" shows which of its stores live`);
-  const why = `${here} does not lead range ${name}, ${formatStore(picture, leader.store)} does`;
+    return refused(`range ${name} has no leader now; "kv ranges" shows which of its stores are up`);
+  const why = `${here} does not lead range ${name}, ${formatStore(view, leader.store)} does`;
   return { kind: 'refused', why, leader: leader.store };
 }
 
@@ -79,15 +75,15 @@ function transfer(
   { replica, members }: LocalRange,
   context: OrderContext,
 ): OrderAnswer {
-  const { picture, store } = context;
-  const target = formatStore(picture, to);
+  const { view, store } = context;
+  const target = formatStore(view, to);
   if (to === store.id) return refused(`${target} leads range ${formatRange(range)} already`);
   const member = members.find(other => other.store === to);
   if (member?.role !== MEMBER.VOTER)
     return refused(
-      `${target} holds no voter of range ${formatRange(range)}; ${formatMembers(picture, members)} do`,
+      `${target} holds no voter of range ${formatRange(range)}; ${formatMembers(view, members)} do`,
     );
-  const why = cannotServe(picture, to);
+  const why = cannotServe(view, to);
   if (why !== undefined) return refused(why);
   return startedOrStale(context.execute({ kind: 'transfer', range, term: replica.raft.term, to }), range);
 }
@@ -102,51 +98,54 @@ function split(
   const name = formatRange(range);
   if (key.length === 0)
     return refused(
-      `range ${name} holds too little to be divided, or one tenant's sessions; name a key to divide it at`,
+      `range ${name} has no suitable split key, because it holds too little or only one tenant's sessions: name a key to split it at`,
     );
   if (Buffer.compare(start, key) >= 0 || Buffer.compare(key, end) >= 0)
     return refused(`that key is not inside range ${name}; it would be the first one of the upper half`);
   const objection = replica.state?.coprocessor.checkSplit?.(key, context.store.engine);
-  if (objection !== undefined) return refused(`range ${name} cannot be divided there: ${objection}`);
+  if (objection !== undefined) return refused(`range ${name} cannot be split there: ${objection}`);
   return startedOrStale(context.execute({ kind: 'split', range, epoch: descriptor.epoch, key }), range);
 }
 
-/** Both have to be led here and held by the same stores; what is missing for that is said. */
+/** Merges a range with its upper neighbour. This store must lead both, and both must have the same stores. */
 function merge({ descriptor, members }: LocalRange, context: OrderContext): OrderAnswer {
-  const { picture, store } = context;
+  const { view, store } = context;
   const { id: range, epoch, boundary, genesis } = descriptor;
   const name = formatRange(range);
-  const beside = leadersOf(picture)
+  const beside = leadersOf(view)
     .beginningAt(boundary.end)
     .find(({ replica }) => replica.genesis === genesis);
   if (beside === undefined || boundary.end[0] !== boundary.start[0])
     return refused(`no range with a leader begins where range ${name} ends`);
-  const { account, replica } = beside;
+  const { status, replica } = beside;
   const upper = formatRange(replica.range);
   if (replica.changing) return refused(`its neighbour ${upper} is changing: wait until that is done`);
   const stores = (of: readonly Member[]) =>
     [MEMBER.VOTER, MEMBER.LEARNER].map(role => storesOf(of, role).join());
   if (stores(members).join(';') !== stores(replica.members).join(';')) {
-    const [mine, its] = [members, replica.members].map(of => formatMembers(picture, of));
+    const [mine, its] = [members, replica.members].map(of => formatMembers(view, of));
     return refused(
       `its neighbour ${upper} has other stores (${its}) than range ${name} (${mine}): "kv move" it there first`,
     );
   }
-  if (account.store !== store.id)
+  if (status.store !== store.id)
     return refused(
-      `its neighbour ${upper} is led by ${formatStore(picture, account.store)}: "kv transfer ${upper} ${formatStore(picture, store.id)}" first`,
+      `its neighbour ${upper} is led by ${formatStore(view, status.store)}: "kv transfer ${upper} ${formatStore(view, store.id)}" first`,
     );
   const silent = replica.members.find(one => replica.silent.some(({ replica }) => replica === one.replica));
   if (silent !== undefined)
     return refused(
-      `${formatStore(picture, silent.store)} does not answer, and a merge needs all replicas: try again when it is back`,
+      `${formatStore(view, silent.store)} does not answer, and a merge needs all replicas: try again when it is back`,
     );
   if (store.replica(range)?.mergeFingerprint !== store.replica(replica.range)?.mergeFingerprint)
     return refused(
-      'an import or the move of a tenant has come further in one of the two: let it end, or repeat it',
+      'an import or the move of a tenant has progressed further in one of the two ranges: let it finish, or repeat it',
     );
   const upperEpoch = store.replica(replica.range)?.descriptor?.epoch ?? 0;
-  return startedOrStale(context.execute({ kind: 'merge', range, epoch, upper: replica.range, upperEpoch }), range);
+  return startedOrStale(
+    context.execute({ kind: 'merge', range, epoch, upper: replica.range, upperEpoch }),
+    range,
+  );
 }
 
 function move(
@@ -154,82 +153,85 @@ function move(
   { descriptor, members }: LocalRange,
   context: OrderContext,
 ): OrderAnswer {
-  const { picture } = context;
+  const { view } = context;
   const name = formatRange(range);
   if (!members.some(({ store }) => store === from))
     return refused(
-      `${formatStore(picture, from)} holds no replica of range ${name}; ${formatMembers(picture, members)} do`,
+      `${formatStore(view, from)} holds no replica of range ${name}; ${formatMembers(view, members)} do`,
     );
   if (members.some(({ store }) => store === to))
-    return refused(`${formatStore(picture, to)} holds a replica of range ${name} already`);
-  const why = cannotServe(picture, to);
+    return refused(`${formatStore(view, to)} holds a replica of range ${name} already`);
+  const why = cannotServe(view, to);
   if (why !== undefined) return refused(why);
-  if (statusOf(picture, to)?.services.includes(descriptor.service) !== true)
-    return refused(`${formatStore(picture, to)} does not take ranges of this service`);
+  if (statusOf(view, to)?.services.includes(descriptor.service) !== true)
+    return refused(`${formatStore(view, to)} does not take ranges of this service`);
   const moved = members.map(member => (member.store === from ? { ...member, store: to } : member));
   const voters = storesOf(moved, MEMBER.VOTER);
-  const living = voters.filter(store => statusOf(picture, store)?.alive === true);
+  const living = voters.filter(store => statusOf(view, store)?.alive === true);
   if (living.length * 2 <= voters.length)
-    return refused(`of its ${voters.length} voters only ${living.length} would live: that is no majority`);
+    return refused(
+      `only ${living.length} of its ${voters.length} voters would be up, which is not a majority`,
+    );
   const { membersAt } = descriptor;
   const learners = storesOf(moved, MEMBER.LEARNER);
   return startedOrStale(context.execute({ kind: 'change', range, membersAt, voters, learners }), range);
 }
 
 /**
- * Refused, unless forced, while the range has a leader or could elect one: then nothing has to be lost. What the survivor
- * lacks of what was acknowledged, the others' replicas keep no longer: they are told that they are out.
+ * Makes this store's replica the only member of its range. Unless forced, this is refused while the range has a leader
+ * or could elect one, because no data needs to be lost then. Acknowledged writes that the survivor lacks are lost for
+ * good, because the other replicas are told that they were removed.
  */
 function recover(
   { range, forced }: RangeOrder & { readonly kind: 'recover' },
   { members }: LocalRange,
   leader: StoreStatus | undefined,
-  { picture, store }: OrderContext,
+  { view, store }: OrderContext,
 ): OrderAnswer {
   const name = formatRange(range);
   const voters = storesOf(members, MEMBER.VOTER);
-  const living = voters.filter(id => statusOf(picture, id)?.alive === true);
+  const living = voters.filter(id => statusOf(view, id)?.alive === true);
   if (!forced && leader !== undefined)
     return refused(
-      `range ${name} has a leader that lives, ${formatStore(picture, leader.store)}: nothing is to be recovered`,
+      `range ${name} has a live leader, ${formatStore(view, leader.store)}: nothing is to be recovered`,
     );
   if (!forced && living.length * 2 > voters.length)
     return refused(
-      `of the ${voters.length} voters of range ${name}, ${living.length} live: that is a majority, which elects a leader by itself; wait, or see why it does not with "cluster doctor"`,
+      `${living.length} of the ${voters.length} voters of range ${name} are up: that is a majority, which elects a leader by itself; wait, or see why it does not with "cluster doctor"`,
     );
   return store.recoverAsSoleVoterAndLoseWhatOnlyOthersHave(range)
     ? { kind: 'begun' }
     : refused(
-        `${formatStore(picture, store.id)} has heard a leader of range ${name} within the last seconds: try again`,
+        `${formatStore(view, store.id)} has heard a leader of range ${name} within the last seconds: try again`,
       );
 }
 
-// -- Words ---------------------------------------------------------------------------------------------------
+// -- Formatting ----------------------------------------------------------------------------------------------
 
-/** As commands name it and take it. */
+/** Formats a range id as the command line prints and accepts it. */
 export function formatRange(range: number): string {
   return range.toString(36);
 }
 
-/** The name that people give it, or its id where that is not known. */
-export function formatStore(picture: ClusterView, store: number): string {
-  return statusOf(picture, store)?.name || store.toString(36);
+/** Returns a store's name, or its id if the name is unknown. */
+export function formatStore(view: ClusterView, store: number): string {
+  return statusOf(view, store)?.name || store.toString(36);
 }
 
-function formatMembers(picture: ClusterView, members: readonly Member[]): string {
-  return members.map(({ store }) => formatStore(picture, store)).join(', ');
+function formatMembers(view: ClusterView, members: readonly Member[]): string {
+  return members.map(({ store }) => formatStore(view, store)).join(', ');
 }
 
-function own({ picture, store }: OrderContext): string {
-  return formatStore(picture, store.id);
+function own({ view, store }: OrderContext): string {
+  return formatStore(view, store.id);
 }
 
-function cannotServe(picture: ClusterView, store: number): string | undefined {
-  const account = statusOf(picture, store);
-  if (account === undefined) return `no store is known as ${formatStore(picture, store)}`;
-  if (!account.alive)
-    return `${formatStore(picture, store)} is lost: it does not run, or its node is not in the cluster now`;
-  return account.draining ? `${formatStore(picture, store)} is about to leave` : undefined;
+function cannotServe(view: ClusterView, store: number): string | undefined {
+  const status = statusOf(view, store);
+  if (status === undefined) return `no store is known as ${formatStore(view, store)}`;
+  if (!status.alive)
+    return `${formatStore(view, store)} is lost: it does not run, or its node is not in the cluster now`;
+  return status.draining ? `${formatStore(view, store)} is about to leave` : undefined;
 }
 
 function startedOrStale(isTaken: boolean, range: number): OrderAnswer {
@@ -242,9 +244,9 @@ function refused(why: string): OrderAnswer {
   return { kind: 'refused', why, leader: 0 };
 }
 
-/** A balancer's command, for people. */
-export function formatCommand(command: Command, picture: ClusterView): string {
-  const store = (id: number) => formatStore(picture, id);
+/** Describes a balancer's command for operators. */
+export function formatCommand(command: Command, view: ClusterView): string {
+  const store = (id: number) => formatStore(view, id);
   if (command.kind === 'bootstrap') return 'bootstrap';
   const range = formatRange(command.range);
   switch (command.kind) {

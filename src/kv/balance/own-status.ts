@@ -4,24 +4,24 @@ import type { Replica } from '../replicated/replica.js';
 import { MEMBER, type Member, type RangeLoad, type ReplicaStatus, type Silence } from './cluster-view.js';
 
 export interface StatusSources {
-  /** What is known of a range's load here; `epochSinceMs` is filled in. */
+  /** Returns the local load of a range. The caller adds `epochSinceMs`. */
   loadOf(range: number): Omit<RangeLoad, 'epochSinceMs'>;
 }
 
-/** What an account was made of. */
+/** A replica's cached status, and the inputs that it was built from. */
 interface Known {
   readonly descriptor: Descriptor;
   readonly epochSinceMs: number;
-  account: ReplicaStatus;
-  /** Followers of a range that is led here which lack entries: what they have confirmed, and since when it is the same. */
+  status: ReplicaStatus;
+  /** For a range led here, maps each lagging follower to its match index and the time since which that is unchanged. */
   lagging: Map<ReplicaId, { readonly match: number; readonly sinceMs: number }> | undefined;
   scan: number;
 }
 
 /**
- * What a store says of its own replicas. An account is the same object while it says the same, and so is the list, so
- * that whoever keeps what it made of them need not look again: a thousand quiet replicas cost a look about as many
- * comparisons of each of their figures, and nothing behind it.
+ * Builds the statuses of a store's own replicas. An unchanged status stays the same object, and so does an unchanged
+ * list, so consumers can cache by identity. Scanning a thousand idle replicas costs only the comparison of their
+ * fields.
  */
 export class OwnStatus {
   private readonly sources: StatusSources;
@@ -33,7 +33,7 @@ export class OwnStatus {
     this.sources = sources;
   }
 
-  /** In the order of the ranges; those without a state are left out. */
+  /** Returns the replicas' statuses, sorted by range. Replicas without a state are left out. */
   of(replicas: Iterable<Replica>, nowMs: number): readonly ReplicaStatus[] {
     const scan = ++this.scans;
     let count = 0;
@@ -43,15 +43,15 @@ export class OwnStatus {
       if (descriptor === undefined) continue;
       count++;
       let known = this.byRange.get(replica.rangeId);
-      const before = known?.account;
+      const before = known?.status;
       if (known?.descriptor === descriptor) this.renew(known, replica, nowMs);
       else this.byRange.set(replica.rangeId, (known = this.begin(replica, descriptor, known, nowMs)));
       known.scan = scan;
-      if (known.account !== before) isSame = false;
+      if (known.status !== before) isSame = false;
     }
     if (isSame && count === this.list.length) return this.list;
     for (const [range, known] of this.byRange) if (known.scan !== scan) this.byRange.delete(range);
-    this.list = [...this.byRange.values()].map(({ account }) => account).sort(byRange);
+    this.list = [...this.byRange.values()].map(({ status }) => status).sort(byRange);
     return this.list;
   }
 
@@ -61,9 +61,19 @@ export class OwnStatus {
     const epochSinceMs = isSameEpoch ? previous.epochSinceMs : nowMs;
     const leads = replica.isLeader;
     const known: Known = {
-      ...{ descriptor, epochSinceMs, lagging: previous?.lagging, scan: 0 },
-      account: {
-        ...{ range, epoch, boundary, genesis, level, pristine, membersAt, leads },
+      descriptor,
+      epochSinceMs,
+      lagging: previous?.lagging,
+      scan: 0,
+      status: {
+        range,
+        epoch,
+        boundary,
+        genesis,
+        level,
+        pristine,
+        membersAt,
+        leads,
         replica: replica.id,
         term: replica.raft.term,
         members: membersOf(descriptor),
@@ -73,27 +83,27 @@ export class OwnStatus {
       },
     };
     const silent = silentOf(known, replica, nowMs);
-    if (silent.length > 0) known.account = { ...known.account, silent };
+    if (silent.length > 0) known.status = { ...known.status, silent };
     return known;
   }
 
-  /** The descriptor is the same: what else may have changed. */
+  /** Updates the status of a replica whose descriptor has not changed. */
   private renew(known: Known, replica: Replica, nowMs: number): void {
-    const { account } = known;
+    const { status } = known;
     const leads = replica.isLeader;
     const { term } = replica.raft;
-    const load = this.sources.loadOf(account.range);
+    const load = this.sources.loadOf(status.range);
     const silent = silentOf(known, replica, nowMs);
     if (
-      account.leads === leads &&
-      account.term === term &&
-      account.replica === replica.id &&
-      sameLoad(account.load, load) &&
-      sameSilence(account.silent, silent)
+      status.leads === leads &&
+      status.term === term &&
+      status.replica === replica.id &&
+      sameLoad(status.load, load) &&
+      sameSilence(status.silent, silent)
     )
       return;
     const { epochSinceMs } = known;
-    known.account = { ...account, replica: replica.id, leads, term, silent, load: { ...load, epochSinceMs } };
+    known.status = { ...status, replica: replica.id, leads, term, silent, load: { ...load, epochSinceMs } };
   }
 }
 
@@ -113,7 +123,7 @@ export function membersOf({ members }: Descriptor): Member[] {
     }));
 }
 
-/** Followers that confirm nothing although there is something to confirm, from the second look on that finds it so. */
+/** Returns the followers that lag and have acknowledged nothing since the previous scan. */
 function silentOf(known: Known, replica: Replica, nowMs: number): readonly Silence[] {
   let silent: Silence[] | undefined;
   let { lagging } = known;

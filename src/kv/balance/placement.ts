@@ -1,4 +1,4 @@
-import { type Balancer, type Change, NO_ACTION, type Decision, type BalancerInput } from './balancer.js';
+import { type Balancer, type BalancerInput, type Change, type Decision, NO_ACTION } from './balancer.js';
 import {
   cost,
   costs,
@@ -11,17 +11,16 @@ import {
 } from './cluster-view.js';
 
 /**
- * Moves one replica at a time from the store with the highest cost to the one with the lowest, of those that take ranges
- * of its service, if that brings the two closer together and the difference is worth it (`placementSlack`). Of several
- * that would, the dearest goes.
+ * Moves one replica at a time from the eligible store with the highest cost to the one with the lowest, if the gap
+ * exceeds `placementSlack` and the move narrows it. It picks the most costly replica that qualifies.
  */
 export const placement: Balancer = {
   name: 'placement',
-  decide(sight): Decision {
-    const own = ledBy(sight.picture, sight.self);
+  decide(input): Decision {
+    const own = ledBy(input.view, input.self);
     for (const service of new Set(own.map(serviceOf))) {
       const change = moved(
-        sight,
+        input,
         service,
         own.filter(replica => serviceOf(replica) === service),
       );
@@ -32,12 +31,12 @@ export const placement: Balancer = {
 };
 
 function moved(
-  { picture, rules }: BalancerInput,
+  { view, rules }: BalancerInput,
   service: number,
   own: readonly ReplicaStatus[],
 ): Change | undefined {
-  const burden = costs(picture);
-  const open = eligible(picture, service)
+  const burden = costs(view);
+  const open = eligible(view, service)
     .map(({ store }) => store)
     .sort((a, b) => burden.get(a)! - burden.get(b)! || a - b);
   const [coldest, hottest] = [open[0], open.at(-1)];
@@ -48,7 +47,7 @@ function moved(
   let bestCost = 0;
   for (const { range, members, membersAt, load } of own) {
     const price = cost(load);
-    // Half of the gap at most, or the two would only change places.
+    // Moving more than half of the gap would only make the two stores swap places.
     if (price > gap / 2 || price <= bestCost) continue;
     if (!members.some(({ store }) => store === hottest) || members.some(({ store }) => store === coldest))
       continue;

@@ -1,36 +1,38 @@
 import { overlap } from '../kv.js';
-import { type Balancer, NO_ACTION, type Decision, sooner } from './balancer.js';
-import { statusOf, type ClusterView, leadersOf, type ReplicaStatus } from './cluster-view.js';
+import { type Balancer, type Decision, NO_ACTION, sooner } from './balancer.js';
+import { type ClusterView, leadersOf, type ReplicaStatus, statusOf } from './cluster-view.js';
 
 /**
- * Retires this store's replicas that their ranges count no more, and those of ranges that are no more; discards an empty
- * range that lies across another key space. Why this cannot delete anything newer stands in balancer.ts.
+ * Retires this store's replicas that are no longer members or whose ranges no longer exist, and discards an empty range
+ * that overlaps another key space. balancer.ts explains why this never deletes newer data.
  */
 export const redundant: Balancer = {
   name: 'redundant',
-  decide({ self, picture, nowMs }): Decision {
-    const account = statusOf(picture, self);
+  decide({ self, view, nowMs }): Decision {
+    const status = statusOf(view, self);
     let decision: Decision = NO_ACTION;
-    for (const replica of account?.replicas ?? []) {
+    for (const replica of status?.replicas ?? []) {
       const { range, genesis, load } = replica;
-      const isLost = isLeaderless(picture, replica);
+      const isLost = isLeaderless(view, replica);
       const atMs = load.epochSinceMs + LEADERLESS_MS;
-      if (isLeftOut(picture, replica) || (isLost && nowMs >= atMs))
+      if (isLeftOut(view, replica) || (isLost && nowMs >= atMs))
         return { kind: 'retire', range, replica: replica.replica };
       if (isLost) decision = sooner(decision, { kind: 'later', atMs });
-      if (isEmptyTwin(picture, replica)) return { kind: 'discard', range, genesis };
+      if (isEmptyTwin(view, replica)) return { kind: 'discard', range, genesis };
     }
     return decision;
   },
 };
 
-/** One that was just made by a split, or opened, may have no leader yet. */
+/**
+ * A leaderless replica is left alone for this long, because a range that was just split or opened has no leader yet.
+ */
 const LEADERLESS_MS = 10_000;
 
-/** The range's leader has members that came later than ours, and we are not among them. */
-function isLeftOut(picture: ClusterView, replica: ReplicaStatus): boolean {
-  const leader = leadersOf(picture).of(replica.range)?.replica;
-  // As long as the leader is changing them, it tells those who leave itself.
+/** Returns whether the range's leader has members that are at least as new as this replica's and exclude it. */
+function isLeftOut(view: ClusterView, replica: ReplicaStatus): boolean {
+  const leader = leadersOf(view).of(replica.range)?.replica;
+  // While the leader is changing the members, it notifies the leaving ones itself.
   if (leader === undefined || leader.changing || leader.replica === replica.replica) return false;
   return (
     leader.membersAt >= replica.membersAt &&
@@ -39,17 +41,17 @@ function isLeftOut(picture: ClusterView, replica: ReplicaStatus): boolean {
 }
 
 /**
- * Nobody leads it, as far as is known: it may have been merged away or discarded while this store was away. If it has only
- * lost its quorum, nobody confirms that it is to go.
+ * Returns whether a range has no known leader, as when it was merged or discarded while this store was down. Retiring
+ * it is safe, because no store confirms the removal of a range that has merely lost its quorum.
  */
-function isLeaderless(picture: ClusterView, { range, leads }: ReplicaStatus): boolean {
-  return !leads && leadersOf(picture).of(range) === undefined;
+function isLeaderless(view: ClusterView, { range, leads }: ReplicaStatus): boolean {
+  return !leads && leadersOf(view).of(range) === undefined;
 }
 
-function isEmptyTwin(picture: ClusterView, replica: ReplicaStatus): boolean {
-  // Also while it changes: what it waits for may be a store that the other key space holds.
-  if (!replica.pristine || !replica.leads || leadersOf(picture).geneses < 2) return false;
-  return picture.stores.some(
+function isEmptyTwin(view: ClusterView, replica: ReplicaStatus): boolean {
+  // This also applies during a membership change, which may be waiting for a store that the other key space occupies.
+  if (!replica.pristine || !replica.leads || leadersOf(view).geneses < 2) return false;
+  return view.stores.some(
     ({ alive, replicas }) =>
       alive &&
       replicas.some(

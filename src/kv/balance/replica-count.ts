@@ -1,7 +1,6 @@
 import { FULLY_REPLICATED } from '../keys.js';
-import { type Balancer, NO_ACTION, type Decision, type BalancerInput, sooner } from './balancer.js';
+import { type Balancer, type BalancerInput, type Decision, NO_ACTION, sooner } from './balancer.js';
 import {
-  statusOf,
   costs,
   eligible,
   leavesForGood,
@@ -9,33 +8,34 @@ import {
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
+  statusOf,
   storesOf,
 } from './cluster-view.js';
 
 /**
- * Keeps the voters of a range at the number that the rules want, and learners likewise. Members on stores that drain,
- * or that were lost for `replaceAfterMs`, are replaced. A voter is never taken out for want of a store that could take
- * its place, however long its own is gone: that would only bring the majority closer to the minority. The exception is a
- * store that leaves for good, as an operator has said: the others go on with as many voters as they can have by themselves.
+ * Keeps a range's voters and learners at the numbers that the rules set. It replaces members on stores that are
+ * draining or have been lost for `replaceAfterMs`. A voter is never removed without a replacement, however long its
+ * store is gone, because that would not make the majority safer. The exception is a store that an operator has marked
+ * as leaving for good: the remaining stores then keep as many voters as they can.
  *
- * Of services that every store has, one that drains keeps a replica that learns: it may be back in a moment.
+ * For fully replicated services, a draining store keeps a learner, because it may be back shortly.
  *
- * A range that is changing is left to that, unless a store is lost on the way: a newcomer that never comes would be waited
- * for without end.
+ * A membership change in progress is left alone unless one of its stores is lost. Otherwise the range would wait
+ * forever for a new member that never arrives.
  */
 export const replicaCount: Balancer = {
   name: 'replica-count',
-  decide(sight): Decision {
-    const { self, picture, rules, nowMs } = sight;
+  decide(input): Decision {
+    const { self, view, rules, nowMs } = input;
     const byService = new Map<number, readonly number[]>();
     let decision: Decision = NO_ACTION;
-    for (const replica of statusOf(picture, self)?.replicas ?? []) {
-      if (!replica.leads || (replica.changing && !isStranded(sight, replica))) continue;
+    for (const replica of statusOf(view, self)?.replicas ?? []) {
+      if (!replica.leads || (replica.changing && !isStranded(input, replica))) continue;
       const service = serviceOf(replica);
-      const candidates = byService.get(service) ?? byCost(sight, service);
+      const candidates = byService.get(service) ?? byCost(input, service);
       byService.set(service, candidates);
-      const voters = votersWanted(sight, replica, candidates);
-      const learners = learnersWanted(sight, replica, voters, candidates);
+      const voters = votersWanted(input, replica, candidates);
+      const learners = learnersWanted(input, replica, voters, candidates);
       const { range, members, membersAt } = replica;
       if (
         differ(voters, storesOf(members, MEMBER.VOTER)) ||
@@ -43,9 +43,9 @@ export const replicaCount: Balancer = {
       )
         return { kind: 'change', range, membersAt, voters, learners };
       for (const { store } of members) {
-        const account = statusOf(picture, store);
-        if (account === undefined || account.alive) continue;
-        const atMs = account.sinceMs + rules.replaceAfterMs;
+        const status = statusOf(view, store);
+        if (status === undefined || status.alive) continue;
+        const atMs = status.sinceMs + rules.replaceAfterMs;
         if (atMs > nowMs) decision = sooner(decision, { kind: 'later', atMs });
       }
     }
@@ -53,42 +53,42 @@ export const replicaCount: Balancer = {
   },
 };
 
-/** A member's store is lost for so long that it is to be replaced, or forgotten. */
-function isStranded({ picture, rules, nowMs }: BalancerInput, { members }: ReplicaStatus): boolean {
+/** Returns whether a member's store is unknown, or has been lost for long enough to be replaced. */
+function isStranded({ view, rules, nowMs }: BalancerInput, { members }: ReplicaStatus): boolean {
   return members.some(({ store }) => {
-    const account = statusOf(picture, store);
-    return account === undefined || (!account.alive && nowMs - account.sinceMs >= rules.replaceAfterMs);
+    const status = statusOf(view, store);
+    return status === undefined || (!status.alive && nowMs - status.sinceMs >= rules.replaceAfterMs);
   });
 }
 
-/** Stores that may take a replica, the least burdened first. */
-function byCost({ picture }: BalancerInput, service: number): readonly number[] {
-  const burden = costs(picture);
-  return eligible(picture, service)
+/** Returns the stores that may take a replica, with the least loaded first. */
+function byCost({ view }: BalancerInput, service: number): readonly number[] {
+  const burden = costs(view);
+  return eligible(view, service)
     .map(({ store }) => store)
     .sort((a, b) => (burden.get(a) ?? 0) - (burden.get(b) ?? 0) || a - b);
 }
 
 function votersWanted(
-  sight: BalancerInput,
+  input: BalancerInput,
   replica: ReplicaStatus,
   candidates: readonly number[],
 ): readonly number[] {
-  const { self, rules } = sight;
+  const { self, rules } = input;
   const now = storesOf(replica.members, MEMBER.VOTER);
   const possible = oddUpTo(candidates.length);
-  const staying = now.filter(store => !leavesForGood(statusOf(sight.picture, store))).length;
+  const staying = now.filter(store => !leavesForGood(statusOf(input.view, store))).length;
   const kept = staying === now.length ? staying : oddUpTo(staying);
   const wanted = Math.max(Math.min(rules.voters, possible), Math.min(kept, rules.voters), 1);
-  // Learners hold the data already.
+  // Learners are preferred as new voters, because they already have the data.
   const learners = storesOf(replica.members, MEMBER.LEARNER);
   const fresh = candidates
     .filter(store => !now.includes(store))
     .sort((a, b) => Number(learners.includes(b)) - Number(learners.includes(a)));
   const service = serviceOf(replica);
   const worth = (store: number) =>
-    store === self && !isDraining(sight, self) ? 3 : fitness(sight, store, service);
-  // The best first; of equals the least burdened stays.
+    store === self && !isDraining(input, self) ? 3 : fitness(input, store, service);
+  // Sort the fittest voters first. Among equals, the least loaded one stays.
   const ranked = [...now].sort(
     (a, b) => worth(b) - worth(a) || rank(candidates, a) - rank(candidates, b) || a - b,
   );
@@ -104,20 +104,20 @@ function votersWanted(
 }
 
 function learnersWanted(
-  sight: BalancerInput,
+  input: BalancerInput,
   { members, boundary }: ReplicaStatus,
   voters: readonly number[],
   candidates: readonly number[],
 ): readonly number[] {
-  const { rules } = sight;
+  const { rules } = input;
   const service = serviceOf({ boundary });
   const isEverywhere = FULLY_REPLICATED.has(service);
   const kept = members
     .filter(({ store }) => !voters.includes(store))
     .filter(({ store, role }) =>
       isEverywhere
-        ? presence(sight, store, service) > 0
-        : role === MEMBER.LEARNER && fitness(sight, store, service) > 0,
+        ? presence(input, store, service) > 0
+        : role === MEMBER.LEARNER && fitness(input, store, service) > 0,
     )
     .map(({ store }) => store);
   const fresh = candidates.filter(store => !voters.includes(store) && !kept.includes(store));
@@ -125,23 +125,23 @@ function learnersWanted(
   return [...kept, ...fresh].slice(0, wanted).sort((a, b) => a - b);
 }
 
-/** 2: fine; 1: lost, but not for long; 0: to be replaced. */
-function fitness(sight: BalancerInput, store: number, service: number): number {
-  return isDraining(sight, store) ? 0 : presence(sight, store, service);
+/** Rates a member's store: 2 if it is healthy, 1 if it was lost recently, and 0 if it must be replaced. */
+function fitness(input: BalancerInput, store: number, service: number): number {
+  return isDraining(input, store) ? 0 : presence(input, store, service);
 }
 
-/** The same, whether it drains or not. */
-function presence({ picture, rules, nowMs }: BalancerInput, store: number, service: number): number {
-  const account: StoreStatus | undefined = statusOf(picture, store);
-  if (account === undefined) return 0;
-  // Its node keeps other things only. One that takes nothing at all is about to go, and may come back.
-  if (account.services.length > 0 && !account.services.includes(service)) return 0;
-  if (account.alive) return 2;
-  return nowMs - account.sinceMs < rules.replaceAfterMs ? 1 : 0;
+/** Rates a store like {@link fitness}, but ignores whether it is draining. */
+function presence({ view, rules, nowMs }: BalancerInput, store: number, service: number): number {
+  const status: StoreStatus | undefined = statusOf(view, store);
+  if (status === undefined) return 0;
+  // The store accepts only other services. A store that accepts none is stopping, and may come back.
+  if (status.services.length > 0 && !status.services.includes(service)) return 0;
+  if (status.alive) return 2;
+  return nowMs - status.sinceMs < rules.replaceAfterMs ? 1 : 0;
 }
 
-function isDraining({ picture }: BalancerInput, store: number): boolean {
-  return statusOf(picture, store)?.draining === true;
+function isDraining({ view }: BalancerInput, store: number): boolean {
+  return statusOf(view, store)?.draining === true;
 }
 
 function oddUpTo(count: number): number {

@@ -1,35 +1,41 @@
 import { changedRules, DEFAULT_RULES, type Rules } from './rules.js';
 
 /**
- * What operators have changed, as one entry of the shared map that all stores hear. Of two the later one counts, whole,
- * whichever the map has: it forgets when all nodes stop, so each keeps what it heard last, and whoever finds the map
- * behind that tells it again. A release that knows more rules writes a higher version; older ones keep to what they heard
- * last, so rules are changed when the upgrade is through.
+ * The operators' changes to the rules, stored as one entry of the shared map. The entry with the later time wins as a
+ * whole. The map is lost when all nodes stop, so each node saves the latest entry and republishes it if the map has an
+ * older one. A release with more rules writes a higher version, which older releases ignore, so rules should be changed
+ * only after an upgrade is complete.
  */
 export interface RuleOverrides {
-  /** What differs from the defaults. */
+  /** The rules that differ from the defaults. */
   readonly changes: Readonly<Partial<Rules>>;
-  /** Names of balancers that are not to run anywhere, in order. */
+  /** The sorted names of the balancers that are stopped on all stores. */
   readonly stopped: readonly string[];
-  /** When, by the clock of whoever did; later than what it changed. Milliseconds since 1970; 0: never. */
+  /**
+   * The time of the change in milliseconds since 1970, or 0 if there was none. It is always later than the previous
+   * one.
+   */
   readonly atMs: number;
 }
 
 export const NO_OVERRIDES: RuleOverrides = { changes: {}, stopped: [], atMs: 0 };
 
-/** The key of the entry. */
+/** The key of the overrides in the shared map. */
 export const RULES_KEY = 'rules';
 
 const VERSION = 1;
 const ENTRY_BYTES_MAX = 4096;
 const STOPPED_MAX = 32;
 
-/** Fresh bytes. */
+/** Encodes the overrides into a new buffer. */
 export function encodeOverrides({ changes, stopped, atMs }: RuleOverrides): Uint8Array {
   return new Uint8Array(Buffer.from(JSON.stringify({ version: VERSION, rules: changes, stopped, atMs })));
 }
 
-/** Undefined for what is none, contradicts itself, or is of a newer release. Never throws. */
+/**
+ * Decodes overrides. It returns undefined if they are malformed, inconsistent or from a newer release, and never
+ * throws.
+ */
 export function decodeOverrides(bytes: Uint8Array): RuleOverrides | undefined {
   if (bytes.length > ENTRY_BYTES_MAX) return undefined;
   let found: unknown;
@@ -47,7 +53,7 @@ export function decodeOverrides(bytes: Uint8Array): RuleOverrides | undefined {
   return { changes, stopped, atMs: atMs as number };
 }
 
-/** The rules in effect; `base` alone where the two contradict each other. */
+/** Applies the overrides to `base`. It returns `base` unchanged if the result would be inconsistent. */
 export function rulesOf({ changes }: RuleOverrides, base: Rules = DEFAULT_RULES): Rules {
   const rules = changedRules(base, changes);
   return typeof rules === 'string' ? base : rules;

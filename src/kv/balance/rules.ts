@@ -1,27 +1,31 @@
-/** What operators may change while the store runs. Times in milliseconds. */
+/** The balancing rules, which operators may change at run time. Times are in milliseconds. */
 export interface Rules {
-  /** Odd. Where fewer stores live, the highest odd number that they allow. */
+  /**
+   * The number of voters per range, which must be odd. With fewer live stores, the highest possible odd number is used.
+   */
   readonly voters: number;
-  /** Learners for each range; -1: one on every store that has no voter. */
+  /** The number of learners per range. With -1, every store without a voter gets a learner. */
   readonly learners: number;
-  /** A store that is gone for so long is replaced where another can take its place. */
+  /** The replicas of a store that has been lost for this long are replaced, if another store can take them. */
   readonly replaceAfterMs: number;
-  /** A member that does not answer while its store lives and does not hold it is taken out after this. */
+  /** An unresponsive member is removed after this long if its store is up but does not hold the replica. */
   readonly deadAfterMs: number;
-  /** A service without a range is left so for this long, twice it at most: others may just be starting. */
+  /**
+   * A service without a range is bootstrapped after one to two times this delay, as other stores may still be starting.
+   */
   readonly bootstrapAfterMs: number;
-  /** A difference of less than this between the costs of two stores is left alone; a share of the higher one. */
+  /** No replica moves while two stores' costs differ by less than this fraction of the higher cost. */
   readonly placementSlack: number;
   readonly splitBytes: number;
   readonly splitWritesPerSecond: number;
   readonly splitQueryMicros: number;
   readonly splitFanOut: number;
-  /** A store leads no more ranges than this for each core, if splitting is what would bring more. */
+  /** A store stops splitting ranges once it leads this many per core. */
   readonly rangesPerCoreMax: number;
-  /** Two neighbours that together are below both are cold. */
+  /** Two adjacent ranges may merge if together they are below this size and below `mergeWritesPerSecond`. */
   readonly mergeBytes: number;
   readonly mergeWritesPerSecond: number;
-  /** A range that was split or merged is left alone for so long. */
+  /** A range is not merged for this long after its last split or merge. */
   readonly settleMs: number;
 }
 
@@ -66,7 +70,7 @@ const BOUNDS: Readonly<Record<keyof Rules, Bounds>> = {
   settleMs: { min: 1000, max: DAY_MS, whole: true },
 };
 
-/** `rules` with `changes` made to them, or what is wrong with these: a text for the operator. */
+/** Returns `rules` with `changes` applied, or a message for the operator if the changes are invalid. */
 export function changedRules(rules: Rules, changes: Readonly<Record<string, unknown>>): Rules | string {
   const changed: Record<string, number> = { ...rules };
   for (const [key, value] of Object.entries(changes)) {
@@ -74,17 +78,17 @@ export function changedRules(rules: Rules, changes: Readonly<Record<string, unkn
     if (bounds === undefined) return `no rule is called ${key}; there are ${Object.keys(BOUNDS).join(', ')}`;
     const { min, max, whole } = bounds;
     if (typeof value !== 'number' || !(value >= min && value <= max) || (whole && !Number.isInteger(value)))
-      return `${key} wants a ${whole ? 'whole ' : ''}number from ${min} to ${max}, not ${String(value)}`;
+      return `${key} must be a ${whole ? 'whole ' : ''}number from ${min} to ${max}, not ${String(value)}`;
     changed[key] = value;
   }
   return contradiction(changed as unknown as Rules) ?? (changed as unknown as Rules);
 }
 
-/** Halves of what was just split must not be cold enough to be merged again. */
+/** Checks the rules against each other. The halves of a range that was just split must not qualify for a merge. */
 function contradiction(rules: Rules): string | undefined {
-  if (rules.voters % 2 === 0) return `voters wants an odd number, not ${rules.voters}`;
-  if (rules.mergeBytes * 2 > rules.splitBytes) return 'mergeBytes wants to be at most half of splitBytes';
+  if (rules.voters % 2 === 0) return `voters must be an odd number, not ${rules.voters}`;
+  if (rules.mergeBytes * 2 > rules.splitBytes) return 'mergeBytes must be at most half of splitBytes';
   if (rules.mergeWritesPerSecond * 2 > rules.splitWritesPerSecond)
-    return 'mergeWritesPerSecond wants to be at most half of splitWritesPerSecond';
+    return 'mergeWritesPerSecond must be at most half of splitWritesPerSecond';
   return undefined;
 }

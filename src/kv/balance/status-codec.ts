@@ -7,46 +7,46 @@ import type { MessageBuilder } from '../../schema/schema.js';
 import { MEMBER, type Member, type ReplicaStatus } from './cluster-view.js';
 
 /**
- * How accounts stand in the shared map of the stores' agent: one entry for a store and one for each of its replicas, so
- * that a change costs as much as what changed. Who is silent stays with the leader: nobody else decides on it. Times
- * are whole milliseconds of the store's wall clock; store-statuses.ts turns them into those of the reader's own.
+ * The statuses are published in the shared map of the stores' agent, with one entry per store and one per replica, so
+ * that a change costs only one entry. Silent followers are not published, because only the leader acts on them. Times
+ * are whole milliseconds of the publisher's wall clock, which store-statuses.ts converts to the local clock.
  */
 export type PublishedReplica = Omit<ReplicaStatus, 'range' | 'silent'>;
 
-/** A store's own entry. */
+/** The entry that describes a store itself. */
 export interface PublishedStore {
-  /** The underlay's id of the host that it runs on now, or {@link NO_HOST}. */
+  /** The underlay's id of the host that runs the store, or {@link NO_HOST}. */
   readonly host: number;
   readonly name: string;
   readonly cores: number;
   readonly draining: boolean;
-  /** Services of which it takes ranges (SERVICE in keys.ts). */
+  /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
-  /** Up to which it can hold a range. */
+  /** The highest feature level that the store supports. */
   readonly level: number;
 }
 
-/** Of a store whose thread has died in a node that lives: the node says so, until the successor says otherwise. */
+/** A node publishes this as the host of a store whose thread has died, until the restarted thread overwrites it. */
 export const NO_HOST = 0;
 
-/** Of a boundary or a split key. */
+/** The maximum size of a boundary key or a split key. */
 export const BOUNDARY_BYTES_MAX = 4096;
 export const MEMBERS_MAX = 64;
 const NAME_LENGTH_MAX = 128;
 const SERVICES_MAX = 32;
-/** Below what an entry of a shared map takes. */
+/** The maximum size of an encoded status, which is below the limit of a shared map's entry. */
 export const STATUS_BYTES_MAX = 16_384;
 
 const replicas = table<PublishedReplica>({
-  write(builder, account) {
-    const { boundary, load } = account;
-    const parts = account.members.map(({ replica, store, role }) =>
+  write(builder, status) {
+    const { boundary, load } = status;
+    const parts = status.members.map(({ replica, store, role }) =>
       RangeMember.createRangeMember(builder, replica, store, role),
     );
     const start = ReplicaRecord.createStartVector(builder, boundary.start as Uint8Array);
     const end = ReplicaRecord.createEndVector(builder, boundary.end as Uint8Array);
     const splitKey = ReplicaRecord.createSplitKeyVector(builder, load.splitKey as Uint8Array);
-    return writeReplica(builder, account, {
+    return writeReplica(builder, status, {
       members: ReplicaRecord.createMembersVector(builder, parts),
       start,
       end,
@@ -58,7 +58,7 @@ const replicas = table<PublishedReplica>({
     const found = ReplicaRecord.getRootAsReplicaRecord(buffer);
     const count = found.membersLength();
     if (count > MEMBERS_MAX || found.sole()) return undefined;
-    const account: PublishedReplica = {
+    const status: PublishedReplica = {
       epoch: found.epoch(),
       boundary: { start: bytesOf(found.startArray()), end: bytesOf(found.endArray()) },
       replica: found.replica(),
@@ -80,7 +80,7 @@ const replicas = table<PublishedReplica>({
         epochSinceMs: found.epochSinceMs(),
       },
     };
-    return isReplica(account) ? account : undefined;
+    return isReplica(status) ? status : undefined;
   },
 });
 
@@ -91,20 +91,20 @@ interface Parts {
   readonly splitKey: number;
 }
 
-function writeReplica(builder: MessageBuilder, account: PublishedReplica, parts: Parts): number {
-  const { load } = account;
+function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: Parts): number {
+  const { load } = status;
   ReplicaRecord.startReplicaRecord(builder);
-  ReplicaRecord.addEpoch(builder, account.epoch);
+  ReplicaRecord.addEpoch(builder, status.epoch);
   ReplicaRecord.addStart(builder, parts.start);
   ReplicaRecord.addEnd(builder, parts.end);
-  ReplicaRecord.addReplica(builder, account.replica);
-  ReplicaRecord.addLeads(builder, account.leads);
-  ReplicaRecord.addTerm(builder, account.term);
+  ReplicaRecord.addReplica(builder, status.replica);
+  ReplicaRecord.addLeads(builder, status.leads);
+  ReplicaRecord.addTerm(builder, status.term);
   ReplicaRecord.addMembers(builder, parts.members);
-  ReplicaRecord.addMembersAt(builder, account.membersAt);
-  ReplicaRecord.addGenesis(builder, account.genesis);
-  ReplicaRecord.addPristine(builder, account.pristine);
-  ReplicaRecord.addChanging(builder, account.changing);
+  ReplicaRecord.addMembersAt(builder, status.membersAt);
+  ReplicaRecord.addGenesis(builder, status.genesis);
+  ReplicaRecord.addPristine(builder, status.pristine);
+  ReplicaRecord.addChanging(builder, status.changing);
   ReplicaRecord.addBytes(builder, load.bytes);
   ReplicaRecord.addWritesPerSecond(builder, load.writesPerSecond);
   ReplicaRecord.addQueriesPerSecond(builder, load.queriesPerSecond);
@@ -112,7 +112,7 @@ function writeReplica(builder: MessageBuilder, account: PublishedReplica, parts:
   ReplicaRecord.addFanOut(builder, load.fanOut);
   ReplicaRecord.addSplitKey(builder, parts.splitKey);
   ReplicaRecord.addEpochSinceMs(builder, load.epochSinceMs);
-  ReplicaRecord.addLevel(builder, account.level);
+  ReplicaRecord.addLevel(builder, status.level);
   return ReplicaRecord.endReplicaRecord(builder);
 }
 
@@ -136,39 +136,41 @@ const stores = table<PublishedStore>({
   },
 });
 
-/** Fresh bytes. What breaks a limit asserts. */
-export function encodeReplica(account: PublishedReplica): Uint8Array {
-  assert(isReplica(account), 'an account of our own is well-formed');
-  return replicas.encode(account);
+/** Encodes a replica's status into a new buffer, and asserts that it is within the limits. */
+export function encodeReplica(status: PublishedReplica): Uint8Array {
+  assert(isReplica(status), 'a local status is well-formed');
+  return replicas.encode(status);
 }
 
-/** Undefined for what is none. Never throws. */
+/** Decodes a replica's status. It returns undefined for malformed input, and never throws. */
 export function decodeReplica(bytes: Uint8Array): PublishedReplica | undefined {
   return bytes.length > STATUS_BYTES_MAX ? undefined : replicas.decode(bytes);
 }
 
-/** Fresh bytes. What breaks a limit asserts. */
+/** Encodes a store's status into a new buffer, and asserts that it is within the limits. */
 export function encodeStore(store: PublishedStore): Uint8Array {
-  assert(isStore(store), 'an account of our own is well-formed');
+  assert(isStore(store), 'a local status is well-formed');
   return stores.encode(store);
 }
 
-/** Undefined for what is none. Never throws. */
+/** Decodes a store's status. It returns undefined for malformed input, and never throws. */
 export function decodeStore(bytes: Uint8Array): PublishedStore | undefined {
   return bytes.length > STATUS_BYTES_MAX ? undefined : stores.decode(bytes);
 }
 
-/** The key of a store's own entry. */
+/** Returns the shared map's key for a store's status. */
 export function storeKey(store: number): string {
   return `s/${store.toString(36)}`;
 }
 
-/** The key of a replica's entry. */
+/** Returns the shared map's key for a replica's status. */
 export function replicaKey(store: number, range: number): string {
   return `r/${store.toString(36)}/${range.toString(36)}`;
 }
 
-/** The store and range of an entry, range 0 for the store's own; undefined for a key of another form. */
+/**
+ * Parses a status key. The range is 0 for a store's own entry, and the result is undefined for any other kind of key.
+ */
 export function statusKey(key: string): { readonly store: number; readonly range: number } | undefined {
   const parts = /^(?:s\/([0-9a-z]{1,11})|r\/([0-9a-z]{1,11})\/([0-9a-z]{1,11}))$/.exec(key);
   if (parts === null) return undefined;
@@ -181,7 +183,7 @@ export function statusKey(key: string): { readonly store: number; readonly range
 }
 
 function bytesOf(array: Uint8Array | null): Uint8Array {
-  // A view of the packet would keep it alive, or change with it.
+  // Copy the bytes, because a view would keep the packet alive or change when it is reused.
   return array === null ? new Uint8Array() : new Uint8Array(array);
 }
 
@@ -200,12 +202,12 @@ function isStore({ host, name, cores, services }: PublishedStore): boolean {
   );
 }
 
-function isReplica(account: PublishedReplica): boolean {
-  const { boundary, members, load } = account;
+function isReplica(status: PublishedReplica): boolean {
+  const { boundary, members, load } = status;
   const figures = [load.bytes, load.writesPerSecond, load.queriesPerSecond, load.queryMicros, load.fanOut];
   return (
-    [account.epoch, account.replica, account.genesis].every(isId) &&
-    [account.term, account.membersAt, load.epochSinceMs].every(isCount) &&
+    [status.epoch, status.replica, status.genesis].every(isId) &&
+    [status.term, status.membersAt, load.epochSinceMs].every(isCount) &&
     [boundary.start, boundary.end, load.splitKey].every(({ length }) => length <= BOUNDARY_BYTES_MAX) &&
     Buffer.compare(boundary.start, boundary.end) < 0 &&
     figures.every(figure => Number.isFinite(figure) && figure >= 0) &&

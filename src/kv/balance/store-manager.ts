@@ -1,24 +1,24 @@
 import type { Env } from '../../base/env.js';
 import { type Boundary, overlap } from '../kv.js';
-import { OUTCOME, type MemberSpec, raiseCommand } from '../replicated/commands.js';
+import { type MemberSpec, OUTCOME, raiseCommand } from '../replicated/commands.js';
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
-import { statusOf, eligible, leadersOf, MEMBER, type RangeLoad } from './cluster-view.js';
+import { eligible, leadersOf, MEMBER, type RangeLoad, statusOf } from './cluster-view.js';
 import {
   type BalancerReport,
-  decodeOrder,
   type DrainMode,
+  decodeOrder,
   encodeAnswer,
   type OrderAnswer,
   STAND_BACK_MS,
 } from './order-codec.js';
-import { formatCommand, executeOrder } from './orders.js';
+import { executeOrder, formatCommand } from './orders.js';
 import { membersOf, OwnStatus } from './own-status.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
-import { NO_OVERRIDES, rulesOf, type RuleOverrides } from './rules-entry.js';
+import { NO_OVERRIDES, type RuleOverrides, rulesOf } from './rules-entry.js';
 import type { PublishedStore } from './status-codec.js';
 import { type Publication, StoreStatuses } from './store-statuses.js';
 
@@ -26,17 +26,17 @@ export interface StoreManagerOptions {
   readonly store: RaftStore;
   readonly env: Env;
   readonly status: PublishedStore;
-  /** The key space to be covered. */
+  /** The boundaries of all services, which ranges must cover. */
   readonly services: readonly Boundary[];
-  /** What is known of a range's load here; `epochSinceMs` is filled in. */
+  /** Returns the local load of a range. The caller adds `epochSinceMs`. */
   loadOf(range: number): Omit<RangeLoad, 'epochSinceMs'>;
-  /** The shared map is to be changed so. */
+  /** Applies changes to the shared map. */
   publish(changes: readonly Publication[]): void;
 }
 
-/** A command that has no effect after this long has failed. */
+/** A command that has had no effect after this long counts as failed. */
 const COMMAND_MS_MAX = 30_000;
-/** Whether a replica still counts is answered at once, or by nobody. */
+/** A retire command times out sooner, because its inquiry is answered either at once or never. */
 const RETIRE_MS_MAX = 3000;
 
 interface RangeRequest {
@@ -46,17 +46,17 @@ interface RangeRequest {
 }
 
 /**
- * Runs one store: publishes its account, sees the others', asks the balancers, and carries out what they say.
- * A command is done when the picture shows it, not when it was accepted, so that the next one is decided on what is.
+ * Manages one store: it publishes the store's status, collects the other stores' statuses, polls the balancers, and
+ * executes their commands. A command counts as done when its effect is visible, not when it is accepted, so the next
+ * decision is based on the actual state.
  *
- * Pure: `tick` drives it, about every second and whenever something has changed. A look that finds no news costs what
- * comparing the own accounts does: nothing is published, the picture is the same object, and the balancer loop waits
- * for the time that it named.
+ * The class is pure, and is driven by `tick` about once a second and after every change. A tick without changes only
+ * compares the local statuses: nothing is published, the view stays the same object, and the balancers are not polled.
  */
 export class StoreManager {
   readonly statuses: StoreStatuses;
   readonly balancerLoop = new BalancerLoop();
-  /** Where operators have said nothing else. */
+  /** The base rules, which apply unless an operator has overridden them. */
   rules: Rules = DEFAULT_RULES;
   private overrides = NO_OVERRIDES;
   private readonly options: StoreManagerOptions;
@@ -66,9 +66,11 @@ export class StoreManager {
   private lastSequence = 0;
   private rangeRequest: RangeRequest | undefined;
   private readonly ownStatus: OwnStatus;
-  /** The rules in effect, and what they were made of. */
-  private inEffect: { readonly overrides: RuleOverrides; readonly base: Rules; readonly rules: Rules } | undefined;
-  /** The cluster was found, or there is none to be found: only then may key spaces begin. */
+  /** Caches the effective rules together with the overrides and base rules that they were built from. */
+  private inEffect:
+    | { readonly overrides: RuleOverrides; readonly base: Rules; readonly rules: Rules }
+    | undefined;
+  /** True once the node has joined its cluster, or has none to join. Key spaces must not be bootstrapped earlier. */
   isSettled = false;
 
   constructor(options: StoreManagerOptions) {
@@ -82,7 +84,7 @@ export class StoreManager {
     this.statuses = new StoreStatuses(env.clock, { id: store.id, status });
   }
 
-  /** The host is another one now, or its name. */
+  /** Updates the host id, name and core count that the store publishes. */
   setHost({ host, name, cores }: Pick<PublishedStore, 'host' | 'name' | 'cores'>): void {
     const { status } = this;
     if (host === status.host && name === status.name && cores === status.cores) return;
@@ -95,14 +97,14 @@ export class StoreManager {
     this.statuses.setOwn(this.status, this.ownStatus.of(store.replicas, nowMs));
     const changes = this.statuses.publications();
     if (changes.length > 0) publish(changes);
-    const picture = this.statuses.view();
+    const view = this.statuses.view();
     this.settleRangeRequest(nowMs);
     this.applyOverrides();
     if (!this.isSettled) return;
     const { jitter } = this;
     const rules = this.rulesInEffect();
     const { services } = this.options;
-    const command = this.balancerLoop.decide({ self: store.id, picture, rules, nowMs, services, jitter });
+    const command = this.balancerLoop.decide({ self: store.id, view, rules, nowMs, services, jitter });
     if (command !== undefined) this.begin(command, nowMs);
   }
 
@@ -113,7 +115,7 @@ export class StoreManager {
     return this.inEffect.rules;
   }
 
-  /** Does what operators have said since. */
+  /** Starts and stops balancers according to the latest overrides. */
   private applyOverrides(): void {
     const { overrides } = this.statuses;
     if (overrides === this.overrides) return;
@@ -126,7 +128,9 @@ export class StoreManager {
 
   // -- Commands ------------------------------------------------------------------------------------------------
 
-  /** Carries out an order (orders.ts), or refuses it in words. Never throws. Look again soon: it may have changed much. */
+  /**
+   * Executes an encoded order (orders.ts) and returns the encoded answer. It never throws. The caller should tick soon.
+   */
   order(bytes: Uint8Array): Uint8Array {
     const order = decodeOrder(bytes);
     if (order === undefined) {
@@ -146,7 +150,9 @@ export class StoreManager {
       return encodeAnswer({ kind: 'done' });
     }
     const answer = executeOrder(order, {
-      ...{ store, membersOf, picture: this.statuses.view() },
+      store,
+      membersOf,
+      view: this.statuses.view(),
       splitKeyOf: range => loadOf(range).splitKey,
       execute: command => this.execute(command, ++this.lastSequence),
     });
@@ -160,16 +166,19 @@ export class StoreManager {
     return draining ? this.handOver() : { kind: 'done' };
   }
 
-  /** All at once to who has the most of the log. Nothing comes back: it is eligible for nothing any more. */
+  /**
+   * Transfers the leadership of each range to its most up-to-date voter. This store is no longer eligible to get it
+   * back.
+   */
   private handOver(): OrderAnswer {
-    const picture = this.statuses.view();
+    const view = this.statuses.view();
     let left = 0;
     for (const replica of this.options.store.replicas) {
       const { descriptor, rangeId } = replica;
       if (!replica.isLeader || descriptor === undefined) continue;
       const matched = (id: number) => replica.raft.progress.get(id)?.match ?? 0;
-      // One that is about to go itself would only hand it on.
-      const staying = eligible(picture, descriptor.service).map(({ store }) => store);
+      // Skip stores that are draining too, because they would only pass the leadership on.
+      const staying = eligible(view, descriptor.service).map(({ store }) => store);
       const [target] = membersOf(descriptor)
         .filter(({ role, store }) => role === MEMBER.VOTER && store !== this.options.store.id)
         .filter(({ store }) => staying.includes(store))
@@ -181,7 +190,7 @@ export class StoreManager {
     return { kind: left === 0 ? 'done' : 'begun' };
   }
 
-  /** It was ordered to be empty, or to hand over what it leads. */
+  /** True if the store was ordered to drain or to hand over its leaderships. */
   get isLeaving(): boolean {
     const { services, draining } = this.status;
     const { status: atFirst } = this.options;
@@ -190,10 +199,10 @@ export class StoreManager {
 
   private balancerReports(): readonly BalancerReport[] {
     const nowMs = this.options.env.clock.monotonicMs();
-    const picture = this.statuses.view();
+    const view = this.statuses.view();
     return this.balancerLoop.states().map(({ last, lastMs, restsUntilMs, ...state }) => ({
       ...state,
-      last: last === undefined ? '' : formatCommand(last, picture).slice(0, LAST_LENGTH_MAX),
+      last: last === undefined ? '' : formatCommand(last, view).slice(0, LAST_LENGTH_MAX),
       lastAgoMs: last === undefined ? 0 : nowMs - lastMs,
       restsMs: Math.max(0, restsUntilMs - nowMs),
     }));
@@ -244,14 +253,14 @@ export class StoreManager {
         return true;
       }
       case 'retire':
-        store.inquire(command.range, leadersOf(this.statuses.view()).of(command.range)?.account.store);
+        store.inquire(command.range, leadersOf(this.statuses.view()).of(command.range)?.status.store);
         return true;
       case 'discard':
         return store.discard(command.range);
     }
   }
 
-  /** The store refused what it was given under this number: no need to wait. */
+  /** Handles a proposal's outcome. A refused command fails at once, without waiting for its time-out. */
   outcome(session: number, sequence: number, outcome: number): void {
     if (session !== this.session || this.rangeRequest?.sequence !== sequence) return;
     if (outcome === OUTCOME.DONE || outcome === OUTCOME.DONE_BEFORE || outcome === OUTCOME.UNKNOWN) return;
@@ -261,18 +270,22 @@ export class StoreManager {
   private settleRangeRequest(nowMs: number): void {
     if (this.rangeRequest === undefined) return;
     const { command } = this.rangeRequest;
-    if (hasTakenEffect(command, this.options.store) || this.overlapsOtherGenesis(command)) this.end(true, nowMs);
+    if (hasTakenEffect(command, this.options.store) || this.overlapsOtherGenesis(command))
+      this.end(true, nowMs);
     else if (nowMs >= this.rangeRequest.untilMs) this.end(false, nowMs);
   }
 
-  /** A newcomer has these keys of another key space, and takes no state before that is gone: other ranges must not wait. */
+  /**
+   * Returns whether a new member's store holds the same keys from another bootstrap. It cannot install the snapshot
+   * until that range is gone, and commands for other ranges must not wait for this.
+   */
   private overlapsOtherGenesis(command: Command): boolean {
     if (command.kind !== 'change') return false;
     const own = this.options.store.replica(command.range)?.descriptor;
     if (own?.changing !== true) return false;
-    const picture = this.statuses.view();
+    const view = this.statuses.view();
     return own.members.some(({ store }) =>
-      statusOf(picture, store)?.replicas.some(
+      statusOf(view, store)?.replicas.some(
         other => other.genesis !== own.genesis && overlap(other.boundary, own.boundary),
       ),
     );
@@ -286,7 +299,7 @@ export class StoreManager {
 
 const LAST_LENGTH_MAX = 200;
 
-/** Whether what was ordered has come about. */
+/** Returns whether a command's effect is visible on this store. */
 function hasTakenEffect(command: Command, store: RaftStore): boolean {
   if (command.kind === 'bootstrap') {
     const started = new Set([...store.replicas].map(({ descriptor }) => descriptor?.service));

@@ -14,7 +14,7 @@ import {
   storeKey,
 } from './status-codec.js';
 
-/** A change to make in the shared map; without bytes the key is to be deleted. */
+/** A change to the shared map. Without bytes, it deletes the key. */
 export interface Publication {
   readonly key: string;
   readonly bytes: Uint8Array | undefined;
@@ -24,55 +24,57 @@ interface Known {
   store: PublishedStore | undefined;
   alive: boolean;
   sinceMs: number;
-  /** Since when it was lost last. */
+  /** The time at which the store was last lost. */
   lostMs: number;
-  /** By range. */
+  /** The statuses of the store's replicas, keyed by range id. */
   readonly replicas: Map<number, ReplicaStatus>;
-  /** Made of the above; undefined when that has changed. */
+  /** The cached status, or undefined if one of the other fields has changed since it was built. */
   status: StoreStatus | undefined;
 }
 
-/** What was published last of an own replica, and when. */
+/** Records what was last published about a local replica, and when. */
 interface Published {
-  /** The one that was looked at last, whose form is `form`. */
+  /** The status that the last scan saw, from which `form` was computed. */
   status: ReplicaStatus;
   form: string;
   load: RangeLoad;
   atMs: number;
-  /** The look that found the replica last. */
+  /** The number of the last scan that found the replica. */
   scan: number;
 }
 
 /**
- * The picture as one store sees it: what the others wrote into the shared map, and what it knows of itself. A store is
- * alive while the underlay has the host that its entry names. One that comes back and is lost again within
- * {@link RETURN_MS} counts as lost all the time, so that a store that dies whenever it is opened is replaced. Says what is to be published of its own: a change of
- * form at once, a change of figures when it is large enough and the last one some time ago.
+ * Builds one store's view of the cluster from the shared map and its own status. A store is alive while the underlay
+ * lists the host that its entry names. A store that returns and is lost again within {@link RETURN_MS} counts as lost
+ * throughout, so that a store that crashes at every start is still replaced.
+ *
+ * The class also decides what to publish about the local store. Structural changes are published at once. Changes of
+ * load are published only if they are large enough, and at a limited rate.
  */
 export class StoreStatuses {
-  /** 0 if there is no store here. */
+  /** The local store's id, or 0 if this thread has no store. */
   private readonly self: number;
   private readonly clock: Clock;
   private readonly known = new Map<number, Known>();
   private hosts: ReadonlySet<number> = new Set();
   private own: readonly ReplicaStatus[] = [];
   private ownStore: PublishedStore | undefined;
-  /** By range. */
+  /** The last publication of each local replica, keyed by range id. */
   private readonly published = new Map<number, Published>();
   private publishedStore = '';
-  /** Ranges of own entries in the map that these accounts did not write. */
+  /** The ranges with an entry under this store's id that is obsolete and must be deleted. */
   private readonly leftBehind = new Set<number>();
-  /** Something was said of the own entries, or the own account is another, since they were gone through. */
+  /** True if the local status or this store's entries in the map have changed since the last scan. */
   private isStale = true;
-  /** Until then figures that differ are not due. */
+  /** The earliest time at which a deferred change of load is due to be published. */
   private loadDueMs = Number.POSITIVE_INFINITY;
   private scans = 0;
   private seen: ClusterView | undefined;
   private latest = NO_OVERRIDES;
-  /** Of the entry that the map has. */
+  /** The time stamp of the overrides that the shared map currently holds. */
   private publishedOverridesAtMs = 0;
 
-  /** `own`: the store that it belongs to, if any. */
+  /** `own` is the local store, if there is one. */
   constructor(clock: Clock, own?: { readonly id: number; readonly status: PublishedStore }) {
     this.clock = clock;
     this.self = own?.id ?? 0;
@@ -80,14 +82,17 @@ export class StoreStatuses {
     if (own !== undefined) this.known.set(own.id, newKnown(clock.monotonicMs(), true));
   }
 
-  /** An entry of the shared map is now this; undefined when it was deleted. False if it is none of ours, or malformed. */
+  /**
+   * Applies a changed entry of the shared map, or a deleted one if `bytes` is undefined. It returns false if the entry
+   * is ignored because its key is unknown or it is malformed.
+   */
   applyEntry(key: string, bytes: Uint8Array | undefined): boolean {
     if (key === RULES_KEY) return this.applyOverrides(bytes);
     const names = statusKey(key);
     if (names === undefined) return false;
     const { store, range } = names;
     if (store === this.self) {
-      // Of an earlier life: what is not held any more has to go. Who took a living store for lost has deleted too much.
+      // Delete entries that a previous run left behind. Republish entries that another node deleted by mistake.
       if (bytes === undefined && range === 0) this.publishedStore = '';
       else if (bytes === undefined) this.published.delete(range);
       else if (range !== 0 && !this.published.has(range)) this.leftBehind.add(range);
@@ -121,30 +126,30 @@ export class StoreStatuses {
     return this.restoreOverrides(overrides);
   }
 
-  /** This was heard once. False if something later was. */
+  /** Adopts the given overrides. It returns false, and ignores them, if newer ones are known. */
   restoreOverrides(overrides: RuleOverrides): boolean {
     if (overrides.atMs < this.latest.atMs) return false;
     this.latest = overrides;
     return true;
   }
 
-  /** What operators have changed; the same object until they change it again. */
+  /** The operators' latest overrides. The object stays the same until they change. */
   get overrides(): RuleOverrides {
     return this.latest;
   }
 
-  /** The map is behind that: it wants to be told. */
+  /** True if the shared map holds older overrides than this node knows, so that they should be republished. */
   get areOverridesUnpublished(): boolean {
     return this.latest.atMs > this.publishedOverridesAtMs;
   }
 
-  /** Whether the store is known, and its host is not in the cluster any more. */
+  /** Returns whether the store is known but its host is no longer in the cluster. */
   isGone(store: number): boolean {
     const known = this.known.get(store);
     return known?.store !== undefined && !known.alive;
   }
 
-  /** The host on which the store was last; 0 if that is not known. */
+  /** Returns the host that last ran the store, or 0 if it is unknown. */
   hostOf(store: number): number {
     return this.known.get(store)?.store?.host ?? 0;
   }
@@ -155,7 +160,7 @@ export class StoreStatuses {
     return known;
   }
 
-  /** The hosts of the underlay's view are now these. */
+  /** Sets the hosts that are in the underlay's view, and updates which stores are alive. */
   setHosts(hosts: ReadonlySet<number>): void {
     this.hosts = hosts;
     const nowMs = this.clock.monotonicMs();
@@ -178,13 +183,15 @@ export class StoreStatuses {
   }
 
   private replicaOf(range: number, entry: PublishedReplica, nowMs: number): ReplicaStatus {
-    // A store that cannot follow the others would wait for ever for what they have.
+    // Fail if the range's feature level is too high for this release, or the store would wait for its data forever.
     if (this.self !== 0) assertLevelSupported(entry.level);
     const ageMs = Math.max(0, this.clock.wallMs() - entry.load.epochSinceMs);
     return { ...entry, range, load: { ...entry.load, epochSinceMs: nowMs - ageMs }, silent: [] };
   }
 
-  /** This store's own account is now this, in the order of the ranges. The same objects as before are no news. */
+  /**
+   * Sets the local store's status and its replicas, sorted by range. Passing the same objects again changes nothing.
+   */
   setOwn(store: PublishedStore, replicas: readonly ReplicaStatus[]): void {
     if (store === this.ownStore && replicas === this.own) return;
     this.ownStore = store;
@@ -194,7 +201,7 @@ export class StoreStatuses {
     if (known !== undefined) this.changed(known);
   }
 
-  /** The same object as before if nothing has changed. */
+  /** Returns the cluster view, which stays the same object until something changes. */
   view(): ClusterView {
     this.seen ??= {
       stores: [...this.known].map(([id, known]) => (known.status ??= this.buildStatus(id, known))).sort(byId),
@@ -218,14 +225,14 @@ export class StoreStatuses {
     };
   }
 
-  /** What has to be deleted for a store that is gone for good to be forgotten. */
+  /** Returns the deletions that remove a permanently lost store from the shared map. */
   deletionsFor(store: number): readonly Publication[] {
     const replicas = [...(this.known.get(store)?.replicas.keys() ?? [])];
     const keys = [storeKey(store), ...replicas.map(range => replicaKey(store, range))];
     return keys.map(key => ({ key, bytes: undefined }));
   }
 
-  /** What of the own account is to be published now. Without news it is not gone through. */
+  /** Returns the parts of the local status that are due to be published. It does no work if nothing has changed. */
   publications(): readonly Publication[] {
     const nowMs = this.clock.monotonicMs();
     if (this.ownStore === undefined || (!this.isStale && nowMs < this.loadDueMs)) return NO_PUBLICATIONS;
@@ -255,7 +262,7 @@ export class StoreStatuses {
     return changes;
   }
 
-  /** Whether an own replica is to be published; then it counts as published. */
+  /** Returns whether a local replica's status is due, and if so records it as published. */
   private isDue(status: ReplicaStatus, nowMs: number, scan: number): boolean {
     const { range, load } = status;
     const before = this.published.get(range);
@@ -289,9 +296,9 @@ export class StoreStatuses {
   }
 }
 
-/** Figures of a range are published no more often than this. */
+/** A range's load is published at most once in this interval. */
 export const LOAD_PUBLISH_MS = 5000;
-/** Nor when none of them has changed by more than this share, or is small. */
+/** The load is republished only if a figure has changed by more than this fraction and by more than `LOAD_FLOOR`. */
 const LOAD_CHANGE_MIN = 0.1;
 const LOAD_FLOOR = 100;
 
@@ -308,7 +315,7 @@ function byId(one: StoreStatus, other: StoreStatus): number {
   return one.store - other.store;
 }
 
-/** All of an account that is not a figure. */
+/** Serialises the structural part of a status, which is everything except the load figures. */
 function formOf(replica: ReplicaStatus): string {
   const { range: _range, silent: _silent, load, boundary, ...rest } = replica;
   const keys = [boundary.start, boundary.end, load.splitKey].map(key => Buffer.from(key).toString('latin1'));

@@ -1,20 +1,19 @@
-import { type Balancer, NO_ACTION, type Decision } from './balancer.js';
-import { statusOf, ledBy, type ReplicaStatus, type StoreStatus, serviceOf } from './cluster-view.js';
+import { type Balancer, type Decision, NO_ACTION } from './balancer.js';
+import { ledBy, type ReplicaStatus, type StoreStatus, serviceOf, statusOf } from './cluster-view.js';
 
 /**
- * Raises the level of a range (RANGE_VERSION in replicated/records.ts) to what all can follow: its members, and whoever takes ranges of
- * its service. Those that are lost count until they are forgotten: they may be back in a moment, as they were. A level never
- * falls, so nobody can go back to the former release from then on; who stops this balancer before keeps the way open.
+ * Raises a range's feature level (RANGE_VERSION in replicated/records.ts) to the highest one that its members and all
+ * stores that accept its service support. Lost stores count until they are forgotten, because they may return with
+ * their old release. A level never falls, so raising it rules out a downgrade. An operator can keep that option by
+ * stopping this balancer before the upgrade.
  */
 export const upgrade: Balancer = {
   name: 'upgrade',
-  decide({ self, picture }): Decision {
-    for (const replica of ledBy(picture, self)) {
-      const isKnown = replica.members.every(({ store }) => statusOf(picture, store) !== undefined);
+  decide({ self, view }): Decision {
+    for (const replica of ledBy(view, self)) {
+      const isKnown = replica.members.every(({ store }) => statusOf(view, store) !== undefined);
       if (!isKnown) continue;
-      const level = Math.min(
-        ...picture.stores.filter(one => isConcerned(one, replica)).map(one => one.level),
-      );
+      const level = Math.min(...view.stores.filter(one => isConcerned(one, replica)).map(one => one.level));
       if (level > replica.level) return { kind: 'raise', range: replica.range, level };
     }
     return NO_ACTION;

@@ -1,28 +1,28 @@
 import type { VarintReader, VarintWriter } from '../../base/varint.js';
 import { OUTCOME } from '../replicated/commands.js';
 import { ASK, type Attempt } from './client.js';
-import type { Place } from './range-cache.js';
+import type { RangeLocation } from './range-cache.js';
 
-/** What became of an attempt. */
+/** A store's answer to one attempt. */
 export interface AttemptAnswer {
-  /** Of the attempt. */
+  /** The sequence number of the attempt. */
   readonly sequence: number;
   /** One of OUTCOME. */
   readonly outcome: number;
   readonly output: Uint8Array;
-  /** What the store knows better than the route that led there. */
-  readonly places: readonly Place[];
+  /** Range locations with which the client can correct its cache. */
+  readonly places: readonly RangeLocation[];
 }
 
-/** An attempt may be answered with both halves of a split, or with what absorbed a range. */
+/** An answer lists at most this many locations, such as both halves of a split or the target of a merge. */
 const PLACES_MAX = 16;
 const STORES_MAX = 128;
-/** The least that an attempt, an answer and a place take. */
+/** The minimum encoded sizes of an attempt, an answer and a location. */
 const ATTEMPT_BYTES_MIN = 7;
 const ANSWER_BYTES_MIN = 4;
 const PLACE_BYTES_MIN = 9;
 
-/** Appends an attempt to a batch: a batch is attempts one after the other. All of one batch are of one session. */
+/** Appends an attempt to a batch. A batch is a plain sequence of attempts that all belong to one session. */
 export function writeAttempt(
   writer: VarintWriter,
   { range, epoch, ask, sequence, lowest, body }: Attempt,
@@ -36,7 +36,7 @@ export function writeAttempt(
     .blob(body);
 }
 
-/** Undefined, and the reader `broken`, if there is none. `body` is a view. */
+/** Reads an attempt, whose `body` is a view. For malformed input it marks the reader `broken` and returns undefined. */
 export function readAttempt(reader: VarintReader, session: number): Attempt | undefined {
   if (reader.remaining < ATTEMPT_BYTES_MIN - 1) reader.broken = true;
   const range = reader.number();
@@ -66,7 +66,10 @@ export function writeAnswer(
   }
 }
 
-/** Undefined, and the reader `broken`, if there is none. `output` is a view; places keep none of the bytes. */
+/**
+ * Reads an answer, whose `output` is a view and whose locations are copies. For malformed input it marks the reader
+ * `broken` and returns undefined.
+ */
 export function readAnswer(reader: VarintReader): AttemptAnswer | undefined {
   if (reader.remaining < ANSWER_BYTES_MIN) reader.broken = true;
   const sequence = reader.number();
@@ -74,12 +77,12 @@ export function readAnswer(reader: VarintReader): AttemptAnswer | undefined {
   const output = reader.blob();
   const count = reader.count(PLACE_BYTES_MIN);
   if (outcome > OUTCOME.FORGOTTEN || count > PLACES_MAX) reader.broken = true;
-  const places: Place[] = [];
+  const places: RangeLocation[] = [];
   for (let at = 0; at < count && !reader.broken; at++) places.push(readPlace(reader));
   return reader.broken ? undefined : { sequence, outcome, output, places };
 }
 
-function readPlace(reader: VarintReader): Place {
+function readPlace(reader: VarintReader): RangeLocation {
   const place = {
     range: reader.number(),
     epoch: reader.number(),

@@ -7,60 +7,63 @@ import type { RaftStore } from '../replicated/raft-store.js';
 import type { RangeSink } from '../replicated/replica.js';
 import { ASK, type Attempt } from './client.js';
 import { LoadMeter } from './load-meter.js';
-import type { Place } from './range-cache.js';
+import type { RangeLocation } from './range-cache.js';
 import type { AttemptCaller } from './store-server.js';
 
-/** Attempts under way at one store; beyond, OVERLOADED at once. */
+/** A store has at most this many attempts in flight, and answers further ones with OVERLOADED. */
 export const ATTEMPTS_MAX = 65_536;
-/** Ranges beside the asked one that an answer names. */
+/** An answer names at most this many ranges besides the requested one. */
 const NEIGHBOURS_MAX = 3;
 
-/** Who hears what becomes of a store's ranges, beside those who asked. */
+/** Observes all outcomes and range changes of a store, in addition to the callers that wait for them. */
 export interface StoreHost {
   outcome(session: number, sequence: number, outcome: number): void;
   changed(): void;
 }
 
-interface Question {
+interface Query {
   readonly attempt: Attempt;
   readonly caller: AttemptCaller;
 }
 
 /**
- * Answers the attempts of clients at one store: commands by proposing them, questions by a linearizable read, and what
- * belongs elsewhere with the places that this store knows better.
+ * Serves clients' attempts at one store. It proposes commands, runs queries as linearizable reads, and answers a
+ * misrouted attempt with the range locations that this store knows.
  *
- * It is its store's sink, and counts what ranges are asked. An attempt that is made again while the former is under way takes its place: the former caller has given it up.
+ * It is also the store's sink, and measures the load of each range. A repeated attempt replaces the one still in
+ * flight, because the earlier caller has given up.
  */
 export class Attempts implements RangeSink {
-  /** What ranges are asked. */
+  /** The request rates of the store's ranges. */
   readonly load: LoadMeter;
   private readonly clock: Clock;
   private store: RaftStore | undefined;
   private host: StoreHost | undefined;
   private readonly mode: 'index' | 'lease';
-  /** By session, then number. */
+  /** The callers of the commands in flight, keyed by session and then by sequence number. */
   private readonly commands = new Map<number, Map<number, AttemptCaller>>();
-  private readonly questions = new Map<number, Question>();
+  private readonly queries = new Map<number, Query>();
   private lastContext = 0;
   private underWay = 0;
   private readonly input = new ByteReader();
   private readonly output = new ByteWriter(4096);
 
-  /** `mode`: how questions are made sure of; leases count on clocks, see `RaftTiming.clockDriftMax`. */
+  /** `mode` selects how reads are made linearizable. Leases rely on clocks (see `RaftTiming.clockDriftMax`). */
   constructor(clock: Clock, mode: 'index' | 'lease') {
     this.clock = clock;
     this.load = new LoadMeter(() => clock.monotonicMs());
     this.mode = mode;
   }
 
-  /** The store's sink is made before the store. What happens before this, as while it is opened, nobody is told. */
+  /**
+   * Attaches the store, which is created after its sink. Events before this call, such as during opening, are dropped.
+   */
   serve(store: RaftStore, host: StoreHost): void {
     this.store = store;
     this.host = host;
   }
 
-  /** Attempts without answer. */
+  /** The number of unanswered attempts. */
   get size(): number {
     return this.underWay;
   }
@@ -82,7 +85,7 @@ export class Attempts implements RangeSink {
       store.propose(range, epoch, session, sequence, body, lowest);
     } else {
       const context = ++this.lastContext;
-      this.questions.set(context, { attempt, caller });
+      this.queries.set(context, { attempt, caller });
       store.read(range, context, this.mode);
     }
   }
@@ -117,15 +120,15 @@ export class Attempts implements RangeSink {
   }
 
   readable(range: number, context: number): void {
-    const question = this.take(context);
-    if (question === undefined) return;
+    const query = this.take(context);
+    if (query === undefined) return;
     const startedMs = this.clock.monotonicMs();
-    this.answerQuestion(range, question);
+    this.answerQuery(range, query);
     this.load.ran(range, this.clock.monotonicMs() - startedMs);
   }
 
-  private answerQuestion(range: number, question: Question): void {
-    const { attempt, caller } = question;
+  private answerQuery(range: number, query: Query): void {
+    const { attempt, caller } = query;
     const { sequence, epoch, body } = attempt;
     const input = this.input.over(body, 0, body.length);
     const isRead = this.store!.query(range, epoch, input, this.output.reset());
@@ -134,40 +137,43 @@ export class Attempts implements RangeSink {
   }
 
   readRefused(range: number, context: number, reason: RefusalReason | 'wrong-range'): void {
-    const question = this.take(context);
-    if (question === undefined) return;
+    const query = this.take(context);
+    if (query === undefined) return;
     const outcome = outcomeOf(reason);
-    answer(question.caller, question.attempt.sequence, outcome, NO_BYTES, this.placesFor(outcome, range));
+    answer(query.caller, query.attempt.sequence, outcome, NO_BYTES, this.placesFor(outcome, range));
   }
 
   changed(): void {
     this.host?.changed();
   }
 
-  private take(context: number): Question | undefined {
-    const question = this.questions.get(context);
-    if (question === undefined) return undefined;
-    this.questions.delete(context);
+  private take(context: number): Query | undefined {
+    const query = this.queries.get(context);
+    if (query === undefined) return undefined;
+    this.queries.delete(context);
     this.underWay--;
-    return question;
+    return query;
   }
 
-  // -- Places --------------------------------------------------------------------------------------------------
+  // -- Locations -----------------------------------------------------------------------------------------------
 
-  private placesFor(outcome: number, range: number): readonly Place[] {
+  private placesFor(outcome: number, range: number): readonly RangeLocation[] {
     if (outcome === OUTCOME.WRONG_RANGE || outcome === OUTCOME.MERGING) return this.placesAround(range);
     return outcome === OUTCOME.NOT_LEADER ? this.placeOf(range) : [];
   }
 
-  private placeOf(range: number): Place[] {
+  private placeOf(range: number): RangeLocation[] {
     const replica = this.store!.replica(range);
     const descriptor = replica?.descriptor;
     if (replica === undefined || descriptor === undefined) return [];
     return [placeOf(descriptor, replica.raft.term, replica.leaderStore)];
   }
 
-  /** The range as it is here, or what absorbed it, and the neighbours that it may have been divided into. */
-  private placesAround(range: number): readonly Place[] {
+  /**
+   * Returns the local location of a range and of the neighbours that may have split off, or of the range that absorbed
+   * it.
+   */
+  private placesAround(range: number): readonly RangeLocation[] {
     const places = this.placeOf(range);
     const own = places[0];
     for (const { rangeId, descriptor } of this.store!.replicas) {
@@ -188,18 +194,18 @@ function answer(
   sequence: number,
   outcome: number,
   output: Uint8Array = NO_BYTES,
-  places: readonly Place[] = [],
+  places: readonly RangeLocation[] = [],
 ): void {
   caller.answer({ sequence, outcome, output, places });
 }
 
-/** A read changes nothing, so whoever did not get it may simply ask again. */
+/** Maps a refused read to an outcome. A read has no effect, so the client can always retry it. */
 function outcomeOf(reason: RefusalReason | 'wrong-range'): number {
   if (reason === 'wrong-range') return OUTCOME.WRONG_RANGE;
   return reason === 'overloaded' ? OUTCOME.OVERLOADED : OUTCOME.NOT_LEADER;
 }
 
-export function placeOf(descriptor: Descriptor, term: number, leader: number): Place {
+export function placeOf(descriptor: Descriptor, term: number, leader: number): RangeLocation {
   const { id: range, epoch, boundary, genesis, pristine, members } = descriptor;
   const stores = members.filter(({ role }) => role !== ROLE.LEAVING).map(({ store }) => store);
   return { range, epoch, boundary, genesis, pristine, term, leader, stores };

@@ -1,49 +1,52 @@
 import type { Clock, Random } from '../../base/env.js';
 import { OUTCOME } from '../replicated/commands.js';
-import type { Place, Route } from './range-cache.js';
+import type { RangeCache, RangeLocation } from './range-cache.js';
 
 export const ASK = {
-  /** A command: applied once, however often it is sent. */
+  /** A command, which is applied at most once however often it is sent. */
   MUTATE: 0,
-  /** A question about everything that was done before it was asked. */
+  /** A linearizable query, which sees every write that completed before it was made. */
   QUERY: 1,
 } as const;
 
-/** One attempt, as it goes to a store. */
+/** One attempt of a call, as it is sent to a store. */
 export interface Attempt {
   readonly range: number;
   readonly epoch: number;
   /** One of {@link ASK}. */
   readonly ask: number;
   readonly session: number;
-  /** The same in all attempts of a call as long as one of them may have been applied. */
+  /** The sequence number, which a call keeps for as long as one of its attempts may have been applied. */
   readonly sequence: number;
-  /** The lowest number of the session whose call has not ended: `sequence` or below. */
+  /** The session's lowest sequence number whose call has not ended. It is at most `sequence`. */
   readonly lowest: number;
   readonly body: Uint8Array;
 }
 
-/** How attempts travel. What is told of one is told later, never from within `send`. */
+/** Carries attempts to stores. Answers and losses are reported later, never from within `send`. */
 export interface ClientWire {
-  /** False if the store cannot be reached or takes no more now; then nothing was sent. */
+  /** Sends an attempt. It returns false, and sends nothing, if the store is unreachable or has too many attempts. */
   send(store: number, attempt: Attempt): boolean;
 }
 
-/** What becomes of a call: exactly one of these, once, and never from within the call that made it. */
+/** Receives a call's result. Exactly one method is called, once, and never from within `KvClient.call`. */
 export interface CallSink {
-  /** It is done; `output` is what the coprocessor said, undefined if that was lost (an earlier attempt did it). */
+  /**
+   * The call succeeded. `output` is the coprocessor's, or undefined if an earlier attempt was applied and its output
+   * lost.
+   */
   done(output: Uint8Array | undefined): void;
-  /** It was not done, and will not be. */
+  /** The call had no effect and never will. */
   notDone(reason: NotDone): void;
-  /** It may be done, or may be done yet. Never of a question. */
+  /** The command may have been applied, or may still be applied. A query never ends this way. */
   unknown(): void;
 }
 
-/** `refused`: the range cannot do it; `deadline`: no store that could be asked took it in time. */
+/** `refused` means that the range rejected the call, and `deadline` that no store accepted it in time. */
 export type NotDone = 'refused' | 'deadline';
 
 export interface ClientLimits {
-  /** Calls under way; beyond that there is no call. */
+  /** The maximum number of calls in flight. Further calls are rejected. */
   readonly callsMax: number;
   readonly retryMinMs: number;
   readonly retryMaxMs: number;
@@ -58,74 +61,75 @@ interface Call {
   readonly body: Uint8Array;
   readonly deadlineMs: number;
   readonly sink: CallSink;
-  /** Store that was asked and has not answered; 0 while none is. */
+  /** The store whose answer is awaited, or 0 if no attempt is in flight. */
   asked: number;
-  /** The last one that was asked, or would have been; 0 while there was no route. */
+  /** The store that was tried last, or 0 if no location was known so far. */
   tried: number;
-  /** Not sent before this. */
+  /** The earliest time for the next attempt. */
   dueMs: number;
   tries: number;
-  /** Some attempt went out and nobody has said that it was not applied. */
+  /** True if an attempt was sent and may have been applied. */
   isUncertain: boolean;
 }
 
 /**
- * Calls by key, of one caller: finds the range, sends, follows corrections, tries again until the deadline, and ends
- * with a definite answer: done, not done, or unknown.
+ * Sends one caller's commands and queries to the range that holds their key. It follows redirections and retries until
+ * the deadline, and ends each call as done, not done or unknown.
  *
- * A command whose attempt may have been applied keeps its number, and ranges remember the numbers that they applied, also
- * across split and merge, so it may be sent again; they are told with each which numbers have ended, and forget those.
- * What was certainly not applied goes out under a new number: an old one would fall ever further behind those of newer
- * calls, until the range has forgotten whether it applied it. A call ends as `notDone` only if every attempt that went
- * out was answered by somebody who had not applied it and could not any more.
+ * Ranges remember the sequence numbers that they applied, also across splits and merges, so a command that may have
+ * been applied is resent under the same number. Each attempt also tells the range which numbers it can forget. A
+ * command that was certainly not applied gets a new number, because an old one would fall ever further behind until the
+ * range had forgotten it. A call ends as `notDone` only if every attempt was definitely rejected.
  *
- * Pure: `tick` and the answers move it. Attempts that share a store are batched by the wire beneath.
+ * The class is pure, and is driven by `tick` and by the answers. The wire batches the attempts for each store.
  */
 export class KvClient {
   private readonly session: number;
-  private readonly route: Route;
+  private readonly ranges: RangeCache;
   private readonly wire: ClientWire;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   private readonly random: Random;
   private readonly limits: ClientLimits;
   private readonly calls = new Map<number, Call>();
   private lastSequence = 0;
-  /** No call under way has a lower number. */
+  /** No call in flight has a lower sequence number than this. */
   private lowest = 1;
   private wakeMs = Number.POSITIVE_INFINITY;
 
-  /** `session`: names this caller, and no other one ever; from 1 to 2^53 - 1. */
+  /** `session` is a number from 1 to 2^53 - 1 that identifies this caller and is never used by another. */
   constructor(
     session: number,
-    route: Route,
+    ranges: RangeCache,
     wire: ClientWire,
     env: { readonly clock: Pick<Clock, 'monotonicMs'>; readonly random: Random },
     limits: ClientLimits = CLIENT_LIMITS,
   ) {
     this.session = session;
-    this.route = route;
+    this.ranges = ranges;
     this.wire = wire;
     this.clock = env.clock;
     this.random = env.random;
     this.limits = limits;
   }
 
-  /** Calls under way. */
+  /** The number of calls in flight. */
   get size(): number {
     return this.calls.size;
   }
 
-  /** When {@link tick} has something to do. */
+  /** The next time at which {@link tick} has work. */
   get nextDeadlineMs(): number {
     return this.wakeMs;
   }
 
-  /** False when too many are under way: then the sink hears nothing. `key` and `body` are taken, not copied. */
+  /**
+   * Starts a call, without copying `key` or `body`. If too many are in flight, it returns false and never calls `sink`.
+   */
   call(ask: number, key: Uint8Array, body: Uint8Array, deadlineMs: number, sink: CallSink): boolean {
     if (this.calls.size >= this.limits.callsMax) return false;
     const sequence = ++this.lastSequence;
     const dueMs = this.clock.monotonicMs();
-    // One literal: two that were spread into it, as short as that reads, cost 10 µs a call.
+    // Keep this a single object literal: building it with spreads costs 10 µs per call.
     const call: Call = {
       sequence,
       key,
@@ -145,17 +149,17 @@ export class KvClient {
     return true;
   }
 
-  /** A store answered. `outcome` is one of OUTCOME; `places` are what it knows better. */
+  /** Handles a store's answer. `outcome` is one of OUTCOME, and `places` are corrections for the range cache. */
   answered(
     store: number,
     sequence: number,
     outcome: number,
     output: Uint8Array,
-    places: readonly Place[] = [],
+    places: readonly RangeLocation[] = [],
   ): void {
-    for (const place of places) this.route.correct(place);
+    for (const place of places) this.ranges.correct(place);
     const call = this.calls.get(sequence);
-    // Answers to attempts that were given up say nothing about later ones, but what is done is done.
+    // A rejection of an abandoned attempt says nothing about later attempts, but a success always counts.
     const isCurrent = call?.asked === store;
     if (call === undefined || (!isCurrent && outcome !== OUTCOME.DONE && outcome !== OUTCOME.DONE_BEFORE))
       return;
@@ -177,7 +181,7 @@ export class KvClient {
         this.retry(call);
         return;
       case OUTCOME.FORGOTTEN:
-        // However often it is sent, nobody will know.
+        // The range has forgotten the sequence number, so no retry can reveal the outcome.
         call.isUncertain = true;
         this.giveUp(call, 'deadline');
         return;
@@ -187,22 +191,22 @@ export class KvClient {
     }
   }
 
-  /** The connection to a store is gone, or one attempt was lost on it: nothing more will be heard of what it was asked. */
-  lost(store: number, hasBegun: (sequence: number) => boolean): void {
+  /** Retries the calls that await an answer from `store`, after the stream to it has broken. */
+  lost(store: number, mayHaveArrived: (sequence: number) => boolean): void {
     for (const call of this.calls.values()) {
       if (call.asked !== store) continue;
       call.asked = 0;
-      if (hasBegun(call.sequence)) call.isUncertain = true;
+      if (mayHaveArrived(call.sequence)) call.isUncertain = true;
       this.retry(call);
     }
   }
 
-  /** The route has changed: whoever waited for that goes on, and who waits to try again goes to another leader at once. */
+  /** Retries at once the calls that were waiting for a location, or whose range now has a different leader. */
   rangesChanged(): void {
     const nowMs = this.clock.monotonicMs();
     for (const call of this.calls.values()) {
       if (call.asked !== 0) continue;
-      const leader = this.route.find(call.key)?.leader ?? 0;
+      const leader = this.ranges.find(call.key)?.leader ?? 0;
       if (call.tried !== 0 && (leader === 0 || leader === call.tried)) continue;
       call.dueMs = nowMs;
       this.wakeMs = nowMs;
@@ -225,7 +229,7 @@ export class KvClient {
     this.wakeMs = wakeMs;
   }
 
-  /** Nobody is asked any more: whatever is under way ends now. */
+  /** Ends all calls in flight and sends no further attempts. */
   close(): void {
     for (const call of this.calls.values()) {
       if (call.asked !== 0) call.isUncertain = true;
@@ -235,8 +239,8 @@ export class KvClient {
   }
 
   private attempt(call: Call): void {
-    const place = this.route.find(call.key);
-    // A store that was its leader may know better than nobody.
+    const place = this.ranges.find(call.key);
+    // If no leader is known, try the members in turn, because one of them may know it.
     const store = place === undefined ? 0 : place.leader || place.stores[call.tries % place.stores.length]!;
     if (place !== undefined && store !== 0) {
       if (call.tries > 0 && !call.isUncertain) this.renumber(call);
@@ -258,7 +262,7 @@ export class KvClient {
     this.calls.set(call.sequence, call);
   }
 
-  /** The first time almost at once, then after twice as long each time, with a spread. */
+  /** Schedules a retry with exponential back-off and jitter. The first retry follows almost at once. */
   private retry(call: Call): void {
     const { retryMinMs, retryMaxMs } = this.limits;
     const waitMs = Math.min(retryMinMs * 2 ** Math.min(call.tries, 20), retryMaxMs);

@@ -1,19 +1,19 @@
 import { LOAD_WINDOW_MS, type RangeLoad } from '../balance/cluster-view.js';
 
-/** What ranges are asked. */
+/** The request rates of a range. */
 export type Load = Pick<RangeLoad, 'writesPerSecond' | 'queriesPerSecond' | 'queryMicros'>;
 
 interface Counts {
   sinceMs: number;
   writes: number;
   queries: number;
-  /** Queries that were run, which may be fewer, and how long they took together. */
+  /** `runs` counts the queries that were actually executed, and `ranMs` is their total duration. */
   runs: number;
   ranMs: number;
   load: Load;
 }
 
-/** Means over a window that has just ended; of the ranges that were asked in it. */
+/** Measures the load of each active range, averaged over the last completed window. */
 export class LoadMeter {
   private readonly nowMs: () => number;
   private readonly byRange = new Map<number, Counts>();
@@ -28,7 +28,7 @@ export class LoadMeter {
     else counts.queries++;
   }
 
-  /** A query was run, and took so long. */
+  /** Records the duration of an executed query. */
   ran(range: number, tookMs: number): void {
     const counts = this.byRange.get(range);
     if (counts === undefined) return;
@@ -65,6 +65,6 @@ export class LoadMeter {
   }
 }
 
-/** Ranges that are counted. Those that went are forgotten with all others, which only begin anew. */
+/** At this many ranges all counters are reset, which drops the ranges that no longer exist. */
 const METERED_MAX = 16_384;
 const IDLE: Load = { writesPerSecond: 0, queriesPerSecond: 0, queryMicros: 0 };

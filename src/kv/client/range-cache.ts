@@ -1,53 +1,53 @@
 import { type ClusterView, MEMBER, storesOf } from '../balance/cluster-view.js';
 import type { Boundary } from '../kv.js';
 
-/** Where a range is, as far as is known here. */
+/** The last known location of a range. */
 export interface RangeLocation {
   readonly range: number;
   readonly epoch: number;
   readonly boundary: Boundary;
   readonly genesis: number;
   readonly pristine: boolean;
-  /** Of the leader named; the later one is believed. */
+  /** The leader's term. Of two locations, the one with the later term is trusted. */
   readonly term: number;
-  /** Store that leads it; 0 while none is known. */
+  /** The leader's store, or 0 if it is unknown. */
   readonly leader: number;
-  /** Stores of its voters and learners, which may answer questions that need not be the newest truth. */
+  /** The stores of the range's voters and learners, which are tried while no leader is known. */
   readonly stores: readonly number[];
 }
 
-/** Places in the order of their keys, and whether they leave no gap. */
+/** The locations that overlap an interval, in key order, and whether they cover it without gaps. */
 export interface Cover {
   readonly places: readonly RangeLocation[];
   readonly isWhole: boolean;
 }
 
 /**
- * Which range a key belongs to and who leads it: made from the picture, corrected at once by what stores answer
- * (`wrong-range` and `not-leader` carry the newer place), and again by the picture when that has caught up.
+ * Caches which range holds a key and which store leads it. The cache is built from the cluster view. Answers such as
+ * WRONG_RANGE and NOT_LEADER correct it at once, until the view has caught up.
  *
- * Accounts contradict each other for a while after a split or merge. Of two that overlap, the higher epoch counts:
- * every change of a boundary raises the epoch of all ranges in it above those they come from. Of two key spaces that
- * overlap the one that holds data counts, and of two such the one of the lower genesis, for everybody alike.
+ * After a split or merge, statuses contradict each other for a while. Of two overlapping ranges the higher epoch wins,
+ * because every change of a boundary raises the epoch above those of the earlier ranges. Of two overlapping key spaces
+ * the one that holds data wins, and otherwise the one with the lower genesis, so that all clients choose alike.
  */
 export class RangeCache {
   private published = new Map<number, RangeLocation>();
-  /** By range, the oldest correction first; at most {@link CORRECTIONS_MAX}. */
+  /** The corrections by range id, oldest first. There are at most {@link CORRECTIONS_MAX}. */
   private readonly corrections = new Map<number, RangeLocation>();
-  /** Effective places, sorted, free of overlap. */
+  /** The effective locations, sorted and without overlaps. */
   private places: readonly RangeLocation[] = [];
   private isStale = false;
   private changes = 0;
 
-  /** Raised whenever the effective places change. */
+  /** A counter that rises whenever the effective locations change. */
   get version(): number {
     this.settle();
     return this.changes;
   }
 
-  /** The picture is now this. */
-  update(picture: ClusterView): void {
-    this.published = placesOf(picture);
+  /** Loads a new cluster view, and drops the corrections that it has caught up with. */
+  update(view: ClusterView): void {
+    this.published = placesOf(view);
     for (const [range, place] of this.corrections) {
       const published = this.published.get(range);
       if (published !== undefined && !isNewer(place, published)) this.corrections.delete(range);
@@ -55,7 +55,7 @@ export class RangeCache {
     this.isStale = true;
   }
 
-  /** A store says that this is the place. False if something newer is known. */
+  /** Applies a location that a store has reported. It returns false if the known location is at least as new. */
   correct(place: RangeLocation): boolean {
     const known = this.corrections.get(place.range) ?? this.published.get(place.range);
     if (known !== undefined && !isNewer(place, known)) return false;
@@ -67,7 +67,7 @@ export class RangeCache {
     return true;
   }
 
-  /** The place of a key; undefined while none is known: to be asked again after the next change. */
+  /** Returns the location of the range that holds `key`, or undefined if none is known yet. */
   find(key: Uint8Array): RangeLocation | undefined {
     this.settle();
     const at = this.at(key);
@@ -75,7 +75,7 @@ export class RangeCache {
     return place !== undefined && Buffer.compare(key, place.boundary.end) < 0 ? place : undefined;
   }
 
-  /** The places of an interval, in order. */
+  /** Returns the locations that overlap an interval, in key order. */
   within({ start, end }: Boundary): Cover {
     this.settle();
     const places: RangeLocation[] = [];
@@ -92,7 +92,7 @@ export class RangeCache {
     return { places, isWhole: isWhole && Buffer.compare(covered, end) >= 0 };
   }
 
-  /** Index of the last place that begins at `key` or before it; -1 if there is none. */
+  /** Returns the index of the last location that starts at or before `key`, or -1 if there is none. */
   private at(key: Uint8Array): number {
     let low = 0;
     let high = this.places.length;
@@ -104,7 +104,7 @@ export class RangeCache {
     return low - 1;
   }
 
-  /** Works out what is effective, once for all that was heard since the last question. */
+  /** Recomputes the effective locations if anything has changed since the last lookup. */
   private settle(): void {
     if (!this.isStale) return;
     this.isStale = false;
@@ -125,10 +125,10 @@ export class RangeCache {
   }
 }
 
-/** Corrections that the picture has not confirmed yet; the oldest goes. */
+/** At most this many unconfirmed corrections are kept. The oldest one is evicted first. */
 export const CORRECTIONS_MAX = 4096;
 
-/** The newest account of each range that living stores give. */
+/** Returns the newest location of each range that a live store reports. */
 function placesOf({ stores }: ClusterView): Map<number, RangeLocation> {
   const places = new Map<number, RangeLocation>();
   for (const { store, alive, replicas } of stores) {
@@ -151,10 +151,10 @@ function placesOf({ stores }: ClusterView): Map<number, RangeLocation> {
   return places;
 }
 
-/** A later epoch, then a later term; at the same ones, who knows the leader knows more. */
+/** Compares locations by epoch and then by term. If both are equal, a location that names a leader is newer. */
 function isNewer(one: RangeLocation, other: RangeLocation): boolean {
   if (one.epoch !== other.epoch) return one.epoch > other.epoch;
-  // A replica that fell behind may have heard of the latest term without knowing who leads in it.
+  // A lagging replica may know the latest term without knowing its leader.
   if (one.term !== other.term)
     return one.leader !== 0 ? one.term > other.term : other.leader === 0 && one.term > other.term;
   return one.leader !== 0 && other.leader === 0;

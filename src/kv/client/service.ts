@@ -1,18 +1,21 @@
 import { bidiStream, type Codec, defineService, opaque, unary } from '../../rpc/service.js';
 import { ORDER_BYTES_MAX } from '../balance/order-codec.js';
 
-/** What somebody else wants of a store, in the words of kv/balance. */
-export interface Steering {
+/** An opaque request to one store: an order (kv/balance/order-codec.ts) or a piece of a state transfer. */
+export interface StoreRequest {
   readonly store: number;
-  /** At most {@link ORDER_BYTES_MAX}. */
+  /** The encoded request. An order has at most {@link ORDER_BYTES_MAX} bytes. */
   readonly order: Uint8Array;
 }
 
-/** An order is begun or refused within a turn of its store; what it leads to is seen elsewhere. */
+/**
+ * The deadline of a request to a store. A store starts or refuses an order within one turn, and does not await its
+ * effect.
+ */
 export const STEER_MS = 5_000;
 const STORE_BYTES = 8;
 
-const steering: Codec<Steering> = {
+const storeRequest: Codec<StoreRequest> = {
   encode({ store, order }) {
     const bytes = Buffer.allocUnsafe(STORE_BYTES + order.length);
     bytes.writeDoubleLE(store);
@@ -28,22 +31,22 @@ const steering: Codec<Steering> = {
   },
 };
 
-/** Of a piece of a state (contract/state.ts), and what is around it. */
+/** The maximum size of one piece of a state transfer (contract/state.ts), including its envelope. */
 const STATE_BYTES_MAX = 1024 * 1024;
 
 /**
- * What stores are asked from other processes. A server is a store; its id is {@link serverIdOf} the store.
+ * The RPC service through which other processes reach a store. Each store is a server whose id is {@link serverIdOf}.
  *
- * - `frames`: frames of one store to another (replicated/frames.ts), of which any may be lost.
- * - `calls`: attempts of one caller, answered in any order (attempt-codec.ts).
- * - `steer`: an order; never given twice by itself.
- * - `state`: a part of what the cluster keeps, on its way to a backup or from there (contract/state.ts).
+ * - `frames` carries frames from one store to another (replicated/frames.ts). Any frame may be lost.
+ * - `calls` carries the attempts of one caller, which are answered in any order (attempt-codec.ts).
+ * - `steer` carries an order. It is never retried automatically.
+ * - `state` carries a piece of the cluster's data to or from a backup (contract/state.ts).
  */
 export const kvService = defineService('kv', {
   frames: bidiStream({ request: opaque, response: opaque, balance: 'direct' }),
   calls: bidiStream({ request: opaque, response: opaque, balance: 'direct' }),
   steer: unary({
-    request: steering,
+    request: storeRequest,
     response: opaque,
     balance: 'direct',
     key: ({ store }) => serverIdOf(store),
@@ -51,7 +54,7 @@ export const kvService = defineService('kv', {
     deadlineMs: STEER_MS,
   }),
   state: unary({
-    request: steering,
+    request: storeRequest,
     response: opaque,
     balance: 'direct',
     key: ({ store }) => serverIdOf(store),

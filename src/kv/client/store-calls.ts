@@ -9,7 +9,7 @@ import { type kvService, serverIdOf } from './service.js';
 
 type KvRpc = Client<typeof kvService.methods>;
 
-/** Who is told what became of attempts: a KvClient. */
+/** Receives the answers to attempts, and learns of their loss. `KvClient` implements it. */
 export interface AnswerSink {
   answered(
     store: number,
@@ -18,38 +18,39 @@ export interface AnswerSink {
     output: Uint8Array,
     places: AttemptAnswer['places'],
   ): void;
-  lost(store: number, hasBegun: (sequence: number) => boolean): void;
+  lost(store: number, mayHaveArrived: (sequence: number) => boolean): void;
 }
 
 interface Batch {
   readonly bytes: Uint8Array;
-  /** The attempts in it. */
+  /** The sequence numbers of the attempts in the batch. */
   readonly numbers: ReadonlySet<number>;
 }
 
 interface Link {
   readonly store: number;
   readonly stream: BidiStream<Uint8Array, Uint8Array>;
-  /** Attempts of this turn. */
+  /** The encoded attempts of the current turn. */
   readonly batch: VarintWriter;
   numbers: Set<number>;
-  /** For which the stream has had no room yet, oldest first. */
+  /** The batches that wait for space in the stream, oldest first. */
   waiting: Batch[];
-  /** Attempts that are not answered. */
+  /** The number of unanswered attempts. */
   open: number;
   isFull: boolean;
 }
 
-/** Attempts to one store without answer; beyond that it takes no more for now. */
+/** At most this many attempts to one store may be unanswered. `send` rejects further ones. */
 export const OPEN_MAX = 8192;
-/** One that is larger takes no more attempts. */
+/** A batch that exceeds this size takes no more attempts. */
 const BATCH_BYTES_MAX = 256 * 1024;
-/** With so many waiting for room the store takes no more for now. */
+/** `send` rejects attempts while this many batches wait for space in the stream. */
 const WAITING_MAX = 16;
 
 /**
- * The wire of one KvClient: a stream to each store that it asks, opened at the first attempt and again after it broke.
- * Attempts of a turn leave in one message, and answers come in any order, so a range without quorum holds up no other.
+ * Carries the attempts of one `KvClient` over one stream per store, which is opened on demand and reopened after a
+ * failure. A turn's attempts are sent in one message. Answers may arrive in any order, so a range without a quorum
+ * delays no other range.
  */
 export class StoreCalls implements ClientWire {
   private readonly rpc: KvRpc;
@@ -59,7 +60,7 @@ export class StoreCalls implements ClientWire {
   private isScheduled = false;
   sink: AnswerSink | undefined;
 
-  /** `soon` runs something once, when the present turn is over. */
+  /** `soon` runs a callback once, after the current turn of the event loop. */
   constructor(rpc: KvRpc, session: number, soon: (run: () => void) => void) {
     this.rpc = rpc;
     this.session = session;
@@ -91,12 +92,17 @@ export class StoreCalls implements ClientWire {
           sendWaiting(link);
         },
         ended: () => this.over(link, true),
-        failed: failure => this.over(link, mayHaveBegun(failure)),
+        failed: failure => this.over(link, mayHaveReachedServer(failure)),
       },
     );
     const link: Link = {
-      ...{ store, stream, batch: new VarintWriter(1024), numbers: new Set<number>() },
-      ...{ waiting: [], open: 0, isFull: false },
+      store,
+      stream,
+      batch: new VarintWriter(1024),
+      numbers: new Set<number>(),
+      waiting: [],
+      open: 0,
+      isFull: false,
     };
     this.links.set(store, link);
     return link;
@@ -115,7 +121,7 @@ export class StoreCalls implements ClientWire {
     while (reader.remaining > 0) {
       const answer = readAnswer(reader);
       if (answer === undefined) {
-        // What else it says cannot be told apart.
+        // After a malformed answer, the rest of the stream cannot be parsed.
         link.stream.cancel();
         this.over(link, true);
         return;
@@ -126,15 +132,15 @@ export class StoreCalls implements ClientWire {
     }
   }
 
-  private over(link: Link, hasBegun: boolean): void {
+  private over(link: Link, mayHaveArrived: boolean): void {
     if (this.links.get(link.store) !== link) return;
     this.links.delete(link.store);
     const isHere = (sequence: number) =>
       link.numbers.has(sequence) || link.waiting.some(({ numbers }) => numbers.has(sequence));
-    this.sink?.lost(link.store, sequence => hasBegun && !isHere(sequence));
+    this.sink?.lost(link.store, sequence => mayHaveArrived && !isHere(sequence));
   }
 
-  /** Ends all streams; what is under way is lost. */
+  /** Closes all streams, and reports the attempts in flight as lost. */
   close(): void {
     for (const link of [...this.links.values()]) {
       link.stream.cancel();
@@ -154,6 +160,6 @@ function sendWaiting(link: Link): void {
     link.isFull = !link.stream.send(link.waiting.shift()!.bytes);
 }
 
-function mayHaveBegun({ kind }: RpcFailure): boolean {
+function mayHaveReachedServer({ kind }: RpcFailure): boolean {
   return kind !== 'unavailable' && kind !== 'server-not-found' && kind !== 'throttled';
 }

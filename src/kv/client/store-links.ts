@@ -7,25 +7,25 @@ type KvRpc = Client<typeof kvService.methods>;
 interface Link {
   readonly stream: BidiStream<Uint8Array, Uint8Array>;
   isFull: boolean;
-  /** Frames for which the stream has had no room yet, oldest first. */
+  /** The frames that wait for space in the stream, oldest first. */
   waiting: Uint8Array[];
   waitingBytes: number;
 }
 
-/** Of one link: the windows of what stores send ahead fit, chunks of states as well as appends. */
+/** A link queues at most this many bytes, which is enough for the send windows of snapshots and appends. */
 const WAITING_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
- * Takes frames to other stores: a stream to each, opened by the first frame and again by the first one after it broke.
- * A frame that finds the stream full waits, as one part of a state fills it already; what is more than
- * `WAITING_BYTES_MAX` is dropped and counted: the machines send again what matters, and what waits is older. Whoever cannot
- * be reached is told once for each stream that breaks.
+ * Sends frames to other stores over one stream each, which is opened on demand and reopened after a failure. Frames
+ * queue while the stream is full, because a single snapshot chunk can fill it. Frames beyond `WAITING_BYTES_MAX` are
+ * dropped and counted, which is safe because the senders resend what matters. `onUnreachable` is called once for each
+ * stream that breaks.
  */
 export class StoreLinks {
   private readonly rpc: KvRpc;
   private readonly onUnreachable: (store: number) => void;
   private readonly links = new Map<number, Link>();
-  /** Frames dropped since the start. */
+  /** The number of frames dropped since the start. */
   dropped = 0;
 
   /** `onUnreachable` is never called from within `send`. */
@@ -34,7 +34,7 @@ export class StoreLinks {
     this.onUnreachable = onUnreachable;
   }
 
-  /** The frame is taken, not copied. */
+  /** Sends or queues a frame without copying it. */
   send(store: number, frame: Uint8Array): void {
     const link = this.links.get(store) ?? this.open(store);
     if (!link.isFull) link.isFull = !link.stream.send(frame);

@@ -5,22 +5,22 @@ import { type AttemptAnswer, readAttempt, writeAnswer } from './attempt-codec.js
 import type { Attempt } from './client.js';
 import type { kvService } from './service.js';
 
-/** Where an attempt's answer goes: once, now or later. */
+/** Receives the answer to an attempt exactly once, immediately or later. */
 export interface AttemptCaller {
   answer(answer: AttemptAnswer): void;
 }
 
-/** What serves a store. */
+/** Handles the requests that reach one store. */
 export interface StoreHandler {
-  /** A frame of another store; may be anything. The bytes are the handler's. */
+  /** Handles an unvalidated frame from another store. The handler may keep the bytes. */
   frame(bytes: Uint8Array): void;
-  /** `attempt.body` is the handler's. */
+  /** Handles a client's attempt. The handler may keep `attempt.body`. */
   attempt(attempt: Attempt, caller: AttemptCaller): void;
-  /** An order; may be anything. `answered` is called once, now or later, with `ORDER_BYTES_MAX` at the most. */
+  /** Handles an unvalidated order, and calls `answered` once, now or later, with at most `ORDER_BYTES_MAX` bytes. */
   steer(order: Uint8Array, answered: (answer: Uint8Array) => void): void;
 }
 
-/** Handlers of `kv` for one store. `soon` runs something once, when the present turn is over. */
+/** Returns one store's handlers for the `kv` service. `soon` runs a callback once, after the current turn. */
 export function storeHandlers(
   store: StoreHandler,
   soon: (run: () => void) => void,
@@ -29,15 +29,16 @@ export function storeHandlers(
     frames: () => ({ message: bytes => store.frame(bytes) }),
     calls: writer => new CallsHandler(store, writer, soon),
     steer: ({ order }, reply) => store.steer(order, answer => reply.done(answer)),
-    // Who has the store knows what is in it (store/transfer/handler.ts).
-    state: (_, reply) => reply.failed(rpcFailure('unavailable', 'nobody here reads the store')),
+    // The owner of the store replaces this handler, because only it knows the data (store/transfer/handler.ts).
+    state: (_, reply) =>
+      reply.failed(rpcFailure('unavailable', 'this server does not serve state transfers')),
   };
 }
 
-/** Attempts of one caller that wait for their answer; above this its stream is not read. */
+/** A caller's stream is paused while this many of its attempts are unanswered. */
 export const SERVED_OPEN_MAX = 8192;
 
-/** Serves one caller. */
+/** Serves the stream of one caller. */
 export class CallsHandler implements AttemptCaller {
   private readonly store: StoreHandler;
   private readonly writer: BidiWriter<Uint8Array>;
@@ -62,7 +63,7 @@ export class CallsHandler implements AttemptCaller {
     while (reader.remaining > 0 || session === 0) {
       const attempt = session === 0 ? undefined : readAttempt(reader, session);
       if (attempt === undefined) {
-        // Who speaks so is no caller of ours.
+        // The message is malformed, so close the stream.
         this.closed();
         this.writer.end();
         return;
@@ -96,7 +97,7 @@ export class CallsHandler implements AttemptCaller {
     this.setPaused();
   }
 
-  /** Reads on while answers leave and not too many are owed. */
+  /** Pauses the stream while answers cannot be sent or too many are outstanding, and resumes it afterwards. */
   private setPaused(): void {
     const mustPause = this.isFull || this.open >= SERVED_OPEN_MAX;
     if (this.isOver || mustPause === this.isPaused) return;

@@ -1,12 +1,12 @@
 import type { Closable } from '../../base/scope.js';
 
 /**
- * An ordered map from byte keys to byte values: what a store thread keeps its ranges in. Keys are ordered as
- * `Buffer.compare` orders them, are 1 to {@link KEY_BYTES_MAX} bytes long, and begin with a byte of at least
- * {@link KEY_FIRST_BYTE_MIN} (the engine keeps its own records below it).
+ * Reads an engine, the ordered map from byte keys to byte values in which a store keeps its ranges. Keys sort as in
+ * `Buffer.compare`, are 1 to {@link KEY_BYTES_MAX} bytes long, and start with a byte of at least
+ * {@link KEY_FIRST_BYTE_MIN}. Lower first bytes are reserved for the engine's own records.
  */
 export interface KvReader {
-  /** The value at `key`. The bytes are a view, valid until the next call on the engine. */
+  /** Returns the value at `key` as a view, which is valid until the next call on the engine. */
   get(key: Uint8Array): Uint8Array | undefined;
   /**
    * Visits the entries of [start, end) in order, or in reverse order, until `visit` returns false. Key and value
@@ -17,7 +17,7 @@ export interface KvReader {
 
 export type EntryVisitor = (key: Uint8Array, value: Uint8Array) => boolean;
 
-/** Reads see what was written before through the same writer. */
+/** Writes within a transaction. Reads through the writer see its earlier writes. */
 export interface KvWriter extends KvReader {
   put(key: Uint8Array, value: Uint8Array): void;
   remove(key: Uint8Array): void;
@@ -25,33 +25,32 @@ export interface KvWriter extends KvReader {
 
 export interface Engine extends KvReader, Closable {
   /**
-   * Runs `work` in one write transaction and commits it. `durable` is called once the commit is as lasting as
-   * `storage.durability` asks for: within this call or later, in the order of the commits.
+   * Runs `work` in one write transaction and commits it. `durable` is called once the commit is as durable as
+   * `storage.durability` asks, within this call or later, and in commit order.
    *
-   * When this throws, nothing of `work` is in force and `durable` is never called: SHOAL_STORAGE_FULL when there is
-   * no room, SHOAL_STORAGE_CORRUPT when a record fails its checksum, or whatever `work` threw.
+   * If this method throws, all changes of `work` are undone and `durable` is never called. It throws SHOAL_STORAGE_FULL
+   * when out of space, SHOAL_STORAGE_CORRUPT when a record fails its checksum, or the error that `work` threw.
    */
   write(work: (writer: KvWriter) => void, durable: () => void): void;
   /**
-   * Runs `work` in a write transaction that stays open: what it writes is seen by all reads from now on, while snapshots
-   * may be without it, and is on disk with the next `write`, whose transaction it becomes a part of. `ended` is called,
-   * once, when that is durable, before its own `durable`; or, with false, when that came to nothing, and this with it,
-   * before it throws. For what can be made anew.
+   * Runs `work` in a write transaction that stays open, for changes that can be recreated after a crash. All reads see
+   * the changes at once, but snapshots may not. The next `write` joins the same transaction and commits it. `ended` is
+   * called once: with true just before that write's `durable`, or with false just before that write throws.
    *
-   * Throws as `write` does, and then also what was held before is undone; `ended` of this is not called.
+   * This method throws like `write`. Earlier held changes are then undone too, and this call's `ended` is not called.
    */
   hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void;
 }
 
-/** What an engine held at one moment, whatever is written meanwhile. To be closed, as it keeps what was replaced. */
+/** A point-in-time view of an engine. It must be closed, because it retains data that has since been overwritten. */
 export interface EngineSnapshot extends KvReader, Closable {
   close(): void;
 }
 
 export interface SnapshotEngine extends Engine {
-  /** What is committed now. Not within a transaction; nor is a snapshot read within one. */
+  /** Takes a snapshot of the committed data. A snapshot must be neither taken nor read inside a transaction. */
   snapshot(): EngineSnapshot;
-  /** How much more can be stored; absent where only memory is the limit. */
+  /** Returns how many more bytes can be stored. An engine that is limited only by memory omits this method. */
   freeBytes?(): number;
 }
 

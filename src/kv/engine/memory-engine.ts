@@ -54,7 +54,7 @@ class Chunks {
     }
   }
 
-  /** The last chunk whose first key is not above `key`. */
+  /** Returns the index of the last chunk whose first key is not above `key`. */
   chunkOf(key: string): number {
     let low = 0;
     let high = this.list.length - 1;
@@ -73,17 +73,17 @@ interface Change {
 }
 
 /**
- * The engine without a disk, for tests, simulation and nodes that keep nothing. Keys are held as Latin-1 strings, which
- * compare as their bytes do. A snapshot shares the chunks; one that is shared is copied before it is changed.
+ * An in-memory engine for tests, simulations and nodes without storage. Keys are held as Latin-1 strings, which compare
+ * like their bytes. Snapshots share chunks with the engine, which copies a shared chunk before changing it.
  */
 export class MemoryEngine implements SnapshotEngine, KvWriter {
   private readonly chunks = new Chunks([emptyChunk()]);
-  /** What the transaction has changed, and what is held. */
+  /** The undo log of the running transaction, including the held writes. */
   private undo: Change[] | undefined;
   private held: Change[] = [];
   private ended: ((isDurable: boolean) => void)[] = [];
   private scanning = 0;
-  /** Chunks of an earlier age may be in a snapshot. */
+  /** The current generation. Chunks of an earlier generation may be shared with a snapshot. */
   private age = 0;
 
   get(key: Uint8Array): Uint8Array | undefined {
@@ -162,21 +162,21 @@ export class MemoryEngine implements SnapshotEngine, KvWriter {
     this.undo.push({ key, value: this.set(key, value) });
   }
 
-  /** Returns the former value. */
+  /** Sets or deletes a key, and returns its previous value. */
   private set(key: string, value: Uint8Array | undefined): Uint8Array | undefined {
     const { list } = this.chunks;
     const index = this.chunks.chunkOf(key);
     const { keys, values } = this.own(index);
     const at = lowerBound(keys, key);
     if (keys[at] === key) {
-      const former = values[at];
+      const previous = values[at];
       if (value !== undefined) values[at] = value;
       else {
         keys.splice(at, 1);
         values.splice(at, 1);
         if (keys.length === 0 && list.length > 1) list.splice(index, 1);
       }
-      return former;
+      return previous;
     }
     if (value === undefined) return undefined;
     keys.splice(at, 0, key);
@@ -189,7 +189,7 @@ export class MemoryEngine implements SnapshotEngine, KvWriter {
     return undefined;
   }
 
-  /** The chunk as one that may be changed. */
+  /** Returns a chunk that may be modified, and copies it first if a snapshot may share it. */
   private own(index: number): Chunk {
     const { list } = this.chunks;
     const chunk = list[index]!;

@@ -19,23 +19,24 @@ import type { Closable } from '../../base/scope.js';
 import { diskOf, isOnNetwork, keepReserve, nameOfDisk, releaseReserve } from './disk.js';
 
 /**
- * Raised when what is stored changes its place or shape; an older one is taken over at the next start, and refused by the
- * older program from then on. 3: sessions and retained messages are those of the cluster (node/migrate/v2-store.ts).
+ * The version of the data directory's layout. An older directory is migrated at the next start, and older releases
+ * refuse it from then on. Since version 3, sessions and retained messages belong to the cluster
+ * (node/migrate/v2-store.ts).
  */
 export const STORAGE_VERSION = 3;
 
 /**
- * The data directory of a node: made, locked for one process, and marked with the version of what is in it.
+ * Creates a node's data directory, locks it for one process, and marks it with the version of its contents.
  *
- * The lock is a file that names its holder. Node has no flock, so whether a holder still lives is told by its
- * process: same machine start, same process namespace, and a process of that number that began at that time.
- * Where that cannot be seen (another container, a network file system), by a heartbeat: the holder touches the
- * file every `HEARTBEAT_MS`, and is taken for dead after `SILENCE_MS`. The file appears whole (a hard link), and
- * a stale one is moved aside by a rename whose result is looked at, so two that start at once do not both win.
+ * The lock is a file that names its owner. Node.js has no flock, so the owner counts as alive if a process with the
+ * same boot id, PID namespace, PID and start time exists. Where that cannot be checked, as from another container, a
+ * heartbeat decides: the owner touches the file every `HEARTBEAT_MS`, and counts as dead after `SILENCE_MS`. The file
+ * is created atomically as a hard link. A stale file is renamed and then verified, so two processes that start together
+ * cannot both win.
  *
- * On a full disk nothing could even be locked, so the directory keeps some room in reserve (disk.ts).
+ * A full disk would prevent even the lock, so the directory keeps some space in reserve (disk.ts).
  *
- * Throws SHOAL_DATA_DIR_UNUSABLE, SHOAL_DATA_DIR_LOCKED, SHOAL_STORAGE_FULL, SHOAL_STORAGE_VERSION.
+ * The constructor throws SHOAL_DATA_DIR_UNUSABLE, SHOAL_DATA_DIR_LOCKED, SHOAL_STORAGE_FULL or SHOAL_STORAGE_VERSION.
  */
 export class DataDir implements Closable {
   readonly path: string;
@@ -71,15 +72,18 @@ export class DataDir implements Closable {
   private lock(): void {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       if (this.tryLink()) return;
-      const holder = readOrNothing(this.lockPath);
-      if (holder === undefined) continue;
-      if (isAlive(holder, this.lockPath)) throw lockedBy(this.path, holder);
-      this.moveAside(holder);
+      const owner = readOrNothing(this.lockPath);
+      if (owner === undefined) continue;
+      if (isAlive(owner, this.lockPath)) throw lockedBy(this.path, owner);
+      this.moveAside(owner);
     }
-    throw new ShoalError('SHOAL_DATA_DIR_LOCKED', `${this.path} is being locked by others all the time`);
+    throw new ShoalError(
+      'SHOAL_DATA_DIR_LOCKED',
+      `${this.path} could not be locked, because other processes keep taking the lock`,
+    );
   }
 
-  /** Makes the lock file appear with its content, or not at all. */
+  /** Creates the lock file atomically with its content, and returns false if it already exists. */
   private tryLink(): boolean {
     const own = `${this.lockPath}.${process.pid}`;
     writeFileSync(own, this.mark);
@@ -103,7 +107,7 @@ export class DataDir implements Closable {
     }
     const moved = readOrNothing(aside);
     if (moved !== stale && moved !== undefined) {
-      // It was the lock of somebody who was quicker: back with it.
+      // Another process took the lock in the meantime, so put its file back.
       linkSync(aside, this.lockPath);
       unlinkSync(aside);
       throw lockedBy(this.path, moved);
@@ -116,7 +120,7 @@ export class DataDir implements Closable {
       const now = new Date();
       utimesSync(this.lockPath, now, now);
     } catch {
-      // The directory is gone or read-only; the databases will say so.
+      // The directory is gone or read-only, which the databases will report.
     }
   }
 
@@ -132,15 +136,15 @@ export class DataDir implements Closable {
   }
 }
 
-/** Throws SHOAL_DATA_DIR_LOCKED where a node runs on the directory, and changes nothing in it. */
+/** Throws SHOAL_DATA_DIR_LOCKED if a running node uses the directory. It changes nothing in the directory. */
 export function assertUnlocked(path: string): void {
   const lockPath = join(path, 'lock');
-  const holder = readOrNothing(lockPath);
-  if (holder !== undefined && isAlive(holder, lockPath)) throw lockedBy(path, holder);
+  const owner = readOrNothing(lockPath);
+  if (owner !== undefined && isAlive(owner, lockPath)) throw lockedBy(path, owner);
 }
 
-function lockedBy(path: string, holder: string): ShoalError {
-  const pid = parseMark(holder)?.pid ?? 'unknown';
+function lockedBy(path: string, owner: string): ShoalError {
+  const pid = parseMark(owner)?.pid ?? 'unknown';
   return new ShoalError('SHOAL_DATA_DIR_LOCKED', `${path} is in use by process ${pid}`);
 }
 
@@ -160,7 +164,10 @@ function unusable(path: string, cause: NodeJS.ErrnoException): ShoalError {
   return new ShoalError('SHOAL_STORAGE_FULL', message, { cause });
 }
 
-/** With its parents. Node's own `recursive` never ends where a directory says ENOENT to a new entry, as /proc does. */
+/**
+ * Creates a directory and its parents. Node's `recursive` option loops forever where mkdir fails with ENOENT, as in
+ * /proc.
+ */
 function makeDirectory(path: string): void {
   try {
     mkdirSync(path);
@@ -179,7 +186,7 @@ const ATTEMPTS_MAX = 10;
 
 interface Mark {
   readonly pid: number;
-  /** Clock ticks from the machine's start to the process's; '' where it cannot be read. */
+  /** The process's start time in clock ticks since boot, or '' if it cannot be read. */
   readonly startedAt: string;
   readonly bootId: string;
   readonly pidNamespace: string;
@@ -202,7 +209,9 @@ function pidNamespace(): string {
   }
 }
 
-/** Field 22 of /proc/pid/stat; the name before it may hold anything but its closing parenthesis is the last. */
+/**
+ * Reads a process's start time, field 22 of /proc/pid/stat. The name before it ends at the last closing parenthesis.
+ */
 function startOf(pid: number): string | undefined {
   const stat = readOrNothing(`/proc/${pid}/stat`);
   return stat?.slice(stat.lastIndexOf(')') + 2).split(' ')[19];
@@ -225,8 +234,8 @@ function parseMark(text: string): Mark | undefined {
   }
 }
 
-function isAlive(holder: string, lockPath: string): boolean {
-  const mark = parseMark(holder);
+function isAlive(owner: string, lockPath: string): boolean {
+  const mark = parseMark(owner);
   const self = selfMark();
   if (
     mark === undefined ||
@@ -234,11 +243,11 @@ function isAlive(holder: string, lockPath: string): boolean {
     mark.bootId !== self.bootId ||
     mark.pidNamespace !== self.pidNamespace
   )
-    return isHeard(lockPath);
+    return hasHeartbeat(lockPath);
   return startOf(mark.pid) === mark.startedAt;
 }
 
-function isHeard(lockPath: string): boolean {
+function hasHeartbeat(lockPath: string): boolean {
   try {
     return Date.now() - statSync(lockPath).mtimeMs < SILENCE_MS;
   } catch {
@@ -251,7 +260,7 @@ function checkVersion(path: string): void {
   if ((versionOf(path) ?? 0) < STORAGE_VERSION) mark(file);
 }
 
-/** Of what is stored there; undefined for a directory that no node has begun. */
+/** Returns the storage version of a data directory, or undefined if no node has used it yet. */
 export function versionOf(path: string): number | undefined {
   const file = join(path, 'version');
   const found = readOrNothing(file);
@@ -262,12 +271,12 @@ export function versionOf(path: string): number | undefined {
   if (version > STORAGE_VERSION)
     throw new ShoalError(
       'SHOAL_STORAGE_VERSION',
-      `${path} has version ${version}, this is ${STORAGE_VERSION}`,
+      `${path} has version ${version}, but this release supports only up to ${STORAGE_VERSION}`,
     );
   return version;
 }
 
-/** From here on an older program refuses it: on disk before anything is written that it could not read. */
+/** Writes the current version durably. It must be on disk before any data that an older release cannot read. */
 function mark(file: string): void {
   writeFileSync(`${file}.new`, `${STORAGE_VERSION}\n`, { flush: true });
   renameSync(`${file}.new`, file);

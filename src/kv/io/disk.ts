@@ -2,18 +2,18 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync, realpathSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** Where a directory lies. */
+/** The file system that holds a directory. */
 export interface Disk {
-  /** As `df` names it: /dev/sda1, tmpfs, server:/export. */
+  /** The device as `df` names it, such as /dev/sda1, tmpfs or server:/export. */
   readonly device: string;
   readonly mountPoint: string;
-  /** ext4, xfs, nfs4 … */
+  /** The file system type, such as ext4, xfs or nfs4. */
   readonly type: string;
 }
 
 /**
- * File systems that other machines write to as well. LMDB maps its file into memory and locks it by the kernel, which hold
- * within one machine: there a database is damaged without a word.
+ * Matches file systems that other machines can write to. LMDB relies on memory mapping and kernel locks, which work
+ * only within one machine, so such a file system can corrupt a database silently.
  */
 const NETWORK =
   /^(nfs\d?|cifs|smb\d?|smbfs|afs|ncpfs|coda|ceph|glusterfs|lustre|beegfs|gpfs|fuse\.(sshfs|glusterfs|ceph.*|s3fs|gcsfuse|rclone|davfs.*|juicefs|mfs))$/;
@@ -22,7 +22,7 @@ export function isOnNetwork({ type }: Disk): boolean {
   return NETWORK.test(type);
 }
 
-/** The disk of a directory that exists; undefined where the system does not say. */
+/** Returns the disk of an existing directory, or undefined if the system does not report it. */
 export function diskOf(path: string): Disk | undefined {
   try {
     return findDisk(realpathSync(path), readFileSync('/proc/self/mountinfo', 'utf8'));
@@ -31,7 +31,9 @@ export function diskOf(path: string): Disk | undefined {
   }
 }
 
-/** The last mount whose place is above `path`: a later one hides those before. `mounts` is as in proc(5), mountinfo. */
+/**
+ * Finds the innermost mount that contains `path`. Later mounts hide earlier ones. `mounts` is mountinfo text (proc(5)).
+ */
 export function findDisk(path: string, mounts: string): Disk | undefined {
   let found: Disk | undefined;
   for (const line of mounts.split('\n')) {
@@ -47,18 +49,21 @@ export function findDisk(path: string, mounts: string): Disk | undefined {
   return found;
 }
 
-/** Blanks and the like are written as `\040`. */
+/** Decodes the octal escapes of mountinfo, such as `\040` for a space. */
 function unescaped(text: string): string {
   return text.replace(/\\([0-7]{3})/g, (_, code: string) => String.fromCharCode(Number.parseInt(code, 8)));
 }
 
-/** "the disk /dev/sda1 at /srv", for people. */
+/** Names a directory's disk for messages, as in "the disk /dev/sda1 at /srv". */
 export function nameOfDisk(path: string): string {
   const disk = diskOf(path);
   return disk === undefined ? 'the disk' : `the disk ${disk.device} at ${disk.mountPoint}`;
 }
 
-/** No limit where the directory is gone: the databases will say so. */
+/**
+ * Returns the free space of a directory's disk. For a missing directory it returns Infinity, and the databases fail
+ * later.
+ */
 export function freeBytesOf(path: string): number {
   try {
     const { bavail, bsize } = statfsSync(path);
@@ -71,29 +76,29 @@ export function freeBytesOf(path: string): number {
 const RESERVE_BYTES_MAX = 4 * 1024 * 1024;
 const RESERVE_FILE = 'reserve';
 
-/** What a store needs to begin, and to delete: with less it takes in nothing new. */
+/** Returns the space that a store needs to start and to delete data. With less, it accepts no new data. */
 export function reserveBytesOf(path: string): number {
   const { blocks, bsize } = statfsSync(path);
   return Math.min(RESERVE_BYTES_MAX, Math.floor((blocks * bsize) / 16));
 }
 
 /**
- * Keeps a file in the directory that is worth nothing but its room. When others have filled the disk, it goes, and the
- * node can start, be asked, and delete.
+ * Creates a file that only reserves space. If other programs fill the disk, the file is deleted, so that the node can
+ * still start, answer requests and delete data.
  */
 export function keepReserve(path: string): void {
   const file = join(path, RESERVE_FILE);
   try {
     const bytes = reserveBytesOf(path);
     if (existsSync(file) || freeBytesOf(path) < 4 * bytes) return;
-    // Random, so that no file system makes less of it.
+    // The bytes are random, so that no file system can compress them.
     writeFileSync(file, randomBytes(bytes));
   } catch {
     rmSync(file, { force: true });
   }
 }
 
-/** Gives the room back where there is next to none. */
+/** Deletes the reserve file if the disk is almost full. */
 export function releaseReserve(path: string): void {
   if (freeBytesOf(path) < reserveBytesOf(path) / 2) rmSync(join(path, RESERVE_FILE), { force: true });
 }

@@ -4,19 +4,19 @@ import { ShoalError } from '../../base/errors.js';
 import { crc32c } from '../engine/crc32c.js';
 
 /**
- * A walk over a whole LMDB data file before LMDB maps it: every page that the last commit reaches, through plain
- * reads. It follows LMDB's format 2 (struct MDB_page_header, MDB_meta, MDB_node of its mdb.c). Checked are
- * - the two meta pages: magic, version, and that they are of neighbouring transactions, each in its place,
- * - that the file reaches as far as its header says,
- * - of each page: its own number, its kind, that no page belongs to two places, that it is not younger than the
- *   commit, that its nodes lie within it and their keys ascend within what the parent allows,
- * - of each record: its checksum (lmdb-engine.ts),
- * - that pages and entries are as many as the header counts.
+ * Checks a whole LMDB data file before LMDB maps it, by reading every page that the last commit reaches. It follows
+ * LMDB's format 2 (the structs MDB_page_header, MDB_meta and MDB_node in mdb.c), and verifies the following:
+ * - The two meta pages have the right magic and version, and belong to consecutive transactions in the right order.
+ * - The file contains every page that a tree refers to.
+ * - Each page has the right number and kind, is used only once, and is not newer than the commit. Its nodes lie within
+ *   the page, and their keys ascend within the bounds that the parent sets.
+ * - Each record matches its checksum (lmdb-engine.ts).
+ * - The numbers of pages and entries match the header.
  *
- * Cost: reads the file once, about 400 MB/s from the page cache. The free list is walked for its structure too,
- * as LMDB would follow it when it writes.
+ * The check reads the file once, at about 400 MB/s from the page cache. It also checks the structure of the free list,
+ * which LMDB follows when it writes.
  *
- * @returns the id of the last commit; 0 when there is no file or nothing was ever committed.
+ * @returns the id of the last commit, or 0 if there is no file or nothing was ever committed.
  * @throws SHOAL_STORAGE_CORRUPT
  */
 export function checkLmdbFile(path: string): number {
@@ -95,7 +95,7 @@ class FileWalk {
     this.pageBytes = first.pageBytes;
     const second = this.meta(1, first.pageBytes);
     if (second.pageBytes !== first.pageBytes) this.fail('its headers disagree about the page size');
-    // A new file has both at 0; afterwards even and odd transactions take turns.
+    // In a new file both ids are 0. Afterwards, even and odd transactions alternate between the two meta pages.
     const fresh = first.txnId === 0 && second.txnId === 0;
     const neighbours = Math.abs(first.txnId - second.txnId) === 1;
     if (!fresh && !(neighbours && first.txnId % 2 === 0 && second.txnId % 2 === 1))
@@ -103,8 +103,8 @@ class FileWalk {
     const meta = first.txnId >= second.txnId ? first : second;
     this.lastPage = meta.lastPage;
     this.txnId = meta.txnId;
-    // The file may end before the last page: a page freed in the transaction that took it is never written. A page
-    // that is named by a tree and missing is found by the walk (crash.test.ts meets such files after a kill -9).
+    // The file may end before the last page, because a page that is freed in the transaction that allocated it is never
+    // written. Such files occur after a kill -9. The walk still detects a missing page that a tree refers to.
     this.seen = new Uint8Array(Math.floor(meta.lastPage / 8) + 1);
     this.tree(meta.free, false);
     this.tree(meta.main, true);
@@ -207,7 +207,7 @@ class FileWalk {
     const keyBytes = page.readUInt16LE(node + 6);
     if (node + NODE_HEADER_BYTES + keyBytes > this.pageBytes) this.fail('a key lies outside its page');
     if (index === 0) {
-      // The first key of a branch page stands for whatever is least there.
+      // The first key of a branch page is implicit, and stands for the smallest key of its subtree.
       this.page(child, depth + 1);
       return;
     }
@@ -255,8 +255,8 @@ class FileWalk {
   }
 
   /**
-   * Pages that the free list gives out must not be in use. A record is a count and as many words: a page, or 0 for
-   * nothing, or a negative length with the first page of so many behind it.
+   * Checks that no page on the free list is in use. A record is a count followed by that many words. A word is a page
+   * number, 0 for an empty slot, or a negative run length that is followed by the run's first page.
    */
   private freePages(data: Buffer): void {
     if (data.length < 8 || data.length % 8 !== 0) this.fail('the free list has an absurd record');
@@ -275,12 +275,14 @@ class FileWalk {
     }
   }
 
-  /** A node that names a run of pages: u64 first, u64 transaction, u64 count. A run may be longer than it need be. */
+  /**
+   * Reads a large value. Its node names a run of pages (u64 first, u64 transaction, u64 count), which may be oversized.
+   */
   private overflow(page: Buffer, at: number, dataBytes: number): Buffer {
     const number = page.readBigUInt64LE(at);
     const pages = Number(page.readBigUInt64LE(at + 16));
     if (pages > this.lastPage || pages * this.pageBytes < PAGE_HEADER_BYTES + dataBytes)
-      this.fail('a large value has no room');
+      this.fail('a large value does not fit its pages');
     const first = this.claim(number, pages);
     const run = this.read(first * this.pageBytes, PAGE_HEADER_BYTES + dataBytes);
     if (

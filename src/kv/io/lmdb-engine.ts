@@ -19,40 +19,41 @@ import { checkLmdbFile } from './lmdb-check.js';
 import { LongKeys } from './long-keys.js';
 
 /**
- * The engine on LMDB: one environment, its main database, all keys and values binary.
+ * The LMDB engine uses the main database of one environment, with binary keys and values.
  *
- * A record is stored as `u32 crc32c(key, value), value` and verified at every read. LMDB's own pages have no
- * checksum, and it maps the file, so a truncated or altered one would end the process or be believed: that is
- * why the whole file is walked before it is opened (lmdb-check.ts).
+ * A record is stored as `u32 crc32c(key, value), value` and is verified on every read. LMDB maps the file and has no
+ * page checksums, so a truncated or altered file would crash the process or be believed. The whole file is therefore
+ * checked before it is opened (lmdb-check.ts).
  *
- * Own records: `0x00 f` → format version; `0x00 c` → id of the transaction that wrote it, by which a walk tells a
- * meta page of another age; `0x00 i` and `0x01 …` for keys that LMDB cannot hold (long-keys.ts).
+ * The engine keeps records of its own. `0x00 f` holds the format version. `0x00 c` holds the id of the last
+ * transaction, which exposes a meta page from another commit. `0x00 i` and `0x01 …` hold keys that are too long for
+ * LMDB (long-keys.ts).
  *
- * Commits are synchronous, `transactionSync` with LMDB's plain two-step flush (data, then the meta page), so
- * `durable` is called within `write`. Measured on 2 cores, ext4 (perf/micro/lmdb-commit.bench.ts): 211 µs for one put,
- * 0.38 ms for 64, 1.35 ms for 1,024, half of it processor time. Committing without a flush and flushing in a
- * thread beside it (`overlappingSync`, `sync(callback)`) was 20 % slower for every size, as its hand-over costs more
- * than the overlap gains when requests gather during the flush anyway.
+ * Commits use `transactionSync` with LMDB's normal two-step flush (data, then the meta page), so `durable` is called
+ * within `write`. On 2 cores with ext4 (perf/micro/lmdb-commit.bench.ts), one put takes 211 µs, 64 take 0.38 ms and
+ * 1,024 take 1.35 ms, half of it processor time. Flushing on a separate thread (`overlappingSync`, `sync(callback)`)
+ * was 20 % slower at every size: requests accumulate during a flush anyway, and the hand-over costs more than the
+ * overlap gains.
  *
- * With durability `async` the flush is left out: a kill -9 loses nothing, but a power cut may tear the file, which the
+ * Durability `async` skips the flush. A kill -9 then loses nothing, but a power cut may corrupt the file, which the
  * next start reports.
  */
 export interface LmdbOptions {
-  /** Directory of the environment; made if missing. */
+  /** The directory of the environment, which is created if it is missing. */
   readonly path: string;
   readonly durability: 'flush' | 'async';
-  /** It is only read, and stays what it is for the program that wrote it. */
+  /** Leaves an older format version unchanged, for a database that is only read and must stay usable by its release. */
   readonly keepsFormat?: boolean;
 }
 
-/** Of the records. 2: ranges have books (replicated/records.ts). */
+/** The format version. Version 2 added the per-range records of replicated/records.ts. */
 const FORMAT = 2;
 
 const KEY_FORMAT = Uint8Array.of(0, 0x66);
 const KEY_COMMIT = Uint8Array.of(0, 0x63);
 const MAGIC = 0x4c414f48;
 
-// Flags of lmdb's transactionSync: commit within the call; and LMDB's MDB_NOSYNC for this transaction.
+// These flags of `transactionSync` commit within the call, and skip the flush for one transaction (MDB_NOSYNC).
 const TXN_SYNCHRONOUS = 2;
 const TXN_NO_FLUSH = 0x10000;
 
@@ -63,7 +64,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private readonly longKeys: LongKeys;
   private readonly scratch = new ByteWriter(4096);
   private readonly commitRecord = new ByteWriter(8);
-  /** The write transaction that is open; what was held in it is told by `held` how that ended. */
+  /** The open write transaction, if any. The callbacks in `held` are told how it ends. */
   private transaction: OpenTransaction | undefined;
   private held: ((isDurable: boolean) => void)[] = [];
   private writing = false;
@@ -72,8 +73,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private closing: Promise<void> | undefined;
 
   /**
-   * Opens or makes the environment. Throws SHOAL_STORAGE_CORRUPT, SHOAL_STORAGE_VERSION, SHOAL_DATA_DIR_UNUSABLE.
-   * Two engines on one path are kept apart by the lock on the data directory (data-dir.ts).
+   * Opens or creates the environment. It throws SHOAL_STORAGE_CORRUPT, SHOAL_STORAGE_VERSION or
+   * SHOAL_DATA_DIR_UNUSABLE. The lock on the data directory keeps two engines from opening the same path (data-dir.ts).
    */
   constructor({ path, durability, keepsFormat = false }: LmdbOptions) {
     this.path = path;
@@ -85,7 +86,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     }
     const commit = checkLmdbFile(join(path, 'data.mdb'));
     this.db = openDatabase(path);
-    process.on('exit', this.giveUp);
+    process.on('exit', this.abortOpen);
     this.longKeys = new LongKeys(this);
     try {
       this.checkFormat(commit, keepsFormat);
@@ -104,7 +105,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
       if (version > FORMAT)
         throw new ShoalError(
           'SHOAL_STORAGE_VERSION',
-          `${this.path} has format ${version}, this is ${FORMAT}`,
+          `${this.path} has format ${version}, but this release supports only up to ${FORMAT}`,
         );
       const recorded = this.physicalGet(KEY_COMMIT);
       if (recorded === undefined || new ByteReader(copyOf(recorded)).u53() !== commit)
@@ -158,7 +159,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     this.held.push(ended);
   }
 
-  /** Does the work in the transaction that is open, or in a new one, and leaves that open. */
+  /** Runs `work` in the open transaction, or in a new one, and leaves the transaction open. */
   private within(work: (writer: KvWriter) => void): void {
     assert(!this.writing, 'one write transaction at a time');
     assert(!this.broken, 'an engine that failed is not used again');
@@ -178,7 +179,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     }
   }
 
-  /** The open transaction, which is about to end. */
+  /** Detaches and returns the open transaction, which the caller must commit or abort. */
   private take(): OpenTransaction {
     const { transaction } = this;
     this.transaction = undefined;
@@ -187,13 +188,16 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     return transaction!;
   }
 
-  /** Memory follows what is stored. */
+  /** Resets the in-memory state after a rollback, and tells the held writes that they were undone. */
   private undo(held: readonly ((isDurable: boolean) => void)[]): void {
     this.longKeys.forget();
     for (const ended of held) ended(false);
   }
 
-  /** The package keeps a transaction open until what its callback gives is settled: here that is told in the same call. */
+  /**
+   * Opens a transaction. The lmdb package keeps it open until the callback's promise settles, so the callback returns a
+   * thenable that can be settled synchronously.
+   */
   private begin(): OpenTransaction {
     const open = new OpenTransaction();
     this.db.transactionSync(() => open as unknown, this.flags);
@@ -204,27 +208,31 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
 
   private recordCommit(transaction: OpenTransaction): void {
     transaction.isRecorded = true;
-    // Not in the package's types; it is how the id of the transaction under way is told.
+    // The package's types omit `getWriteTxnId`, which returns the id of the open transaction.
     const id = (this.db as unknown as { getWriteTxnId(): number }).getWriteTxnId();
     this.physicalPut(KEY_COMMIT, this.commitRecord.reset().u53(id).view());
   }
 
-  /** LMDB has undone the transaction. Whether it can be used on depends on what failed. */
+  /**
+   * Classifies a failed commit, which LMDB has rolled back. The engine stays usable only if the disk was merely full.
+   */
   private commitFailure(cause: unknown): ShoalError {
     const code = (cause as { code?: number }).code ?? 0;
-    // LMDB reports a write that was cut short for want of room as an I/O error, and a put's failure at the commit.
+    // LMDB reports a short write on a full disk as an I/O error, and reports a failed put only at the commit.
     const vague = code === EIO || code === MDB_BAD_TXN;
     if (code === ENOSPC || code === EDQUOT || code === MDB_MAP_FULL || (vague && this.diskIsFull())) {
-      // LMDB has said so on standard error itself, without a line end: what is logged next begins a line of its own.
+      // LMDB has printed the error to stderr without a newline. Add one, so that the next log entry starts a line.
       writeSync(2, '\n');
       if (this.canBegin())
-        return new ShoalError('SHOAL_STORAGE_FULL', `no room to write ${this.path}`, { cause });
+        return new ShoalError('SHOAL_STORAGE_FULL', `no space left to write ${this.path}`, { cause });
     }
     this.broken = true;
     return this.corrupt(`a commit failed: ${String(cause)}`, cause);
   }
 
-  /** LMDB refuses all further transactions when it could not write its header; an empty one tells. */
+  /**
+   * Probes with an empty transaction, because LMDB refuses all transactions after it has failed to write its header.
+   */
   private canBegin(): boolean {
     try {
       this.db.transactionSync(() => undefined, this.flags);
@@ -238,7 +246,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     return freeBytesOf(this.path) < DISK_FULL_BYTES;
   }
 
-  /** What the disk has left, and pages of the file that are to be used again. */
+  /** Returns the disk's free space plus the size of the file's reusable pages. */
   freeBytes(): number {
     const { pageSize, lastPageNumber, free, ...main } = this.db.getStats() as Statistics;
     const pages = lastPageNumber + 1 - META_PAGES - pagesOf(main) - pagesOf(free);
@@ -249,22 +257,22 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     return new ShoalError('SHOAL_STORAGE_CORRUPT', `${this.path}: ${what}`, { cause });
   }
 
-  /** A read transaction of LMDB: pages that it may see are not used again, so the file grows while it is open. */
+  /** Opens an LMDB read transaction. The pages that it can see are not reused, so the file grows while it is open. */
   snapshot(): EngineSnapshot {
     assert(!this.writing, 'a snapshot is taken of what is committed');
     const transaction = this.db.useReadTransaction();
     const keys = new LongKeys({
-      physicalGet: key => this.readPast(key, transaction),
+      physicalGet: key => this.snapshotGet(key, transaction),
       physicalScan: (start, end, visit, reverse) =>
         this.physicalScan(start, end, visit, reverse, transaction),
-      physicalPut: () => assert(false, 'a snapshot is read'),
-      physicalRemove: () => assert(false, 'a snapshot is read'),
+      physicalPut: () => assert(false, 'a snapshot is read-only'),
+      physicalRemove: () => assert(false, 'a snapshot is read-only'),
     });
     let isOpen = true;
     return {
       get: key => {
         const physical = key.length <= LongKeys.CHUNK_BYTES ? key : keys.find(key);
-        return physical === undefined ? undefined : this.readPast(physical, transaction);
+        return physical === undefined ? undefined : this.snapshotGet(physical, transaction);
       },
       scan: (start, end, visit, reverse = false) => keys.scan(start, end, visit, reverse),
       close: () => {
@@ -274,8 +282,11 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     };
   }
 
-  /** Of a snapshot. While a write transaction is open the package looks up single keys in that, whatever it is told. */
-  private readPast(key: Uint8Array, transaction: Transaction): Uint8Array | undefined {
+  /**
+   * Reads one key from a snapshot. While a write transaction is open, the lmdb package ignores the given transaction
+   * for point reads, so this method scans instead.
+   */
+  private snapshotGet(key: Uint8Array, transaction: Transaction): Uint8Array | undefined {
     if (this.transaction === undefined) return this.physicalGet(key, transaction);
     const end = new Uint8Array(key.length + 1);
     end.set(key);
@@ -289,17 +300,17 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   }
 
   /**
-   * Also when its thread ends, by an error as well: LMDB's own clean-up then waits for ever for a transaction that its
-   * thread has left open, with the write lock, and the next thread to open the path waits with it. Nothing in a thread
-   * hears that it is terminated or out of memory.
+   * Aborts the open transaction. It also runs when the thread exits, even on an error. Otherwise LMDB's clean-up would
+   * wait forever for that transaction while holding the write lock, and block the next thread that opens the path. No
+   * handler runs if the thread is terminated or runs out of memory.
    */
-  private readonly giveUp = (): void => {
+  private readonly abortOpen = (): void => {
     if (this.transaction !== undefined) this.take().abort();
   };
 
   close(): Promise<void> {
-    this.giveUp();
-    process.off('exit', this.giveUp);
+    this.abortOpen();
+    process.off('exit', this.abortOpen);
     this.closing ??= this.db.close();
     return this.closing;
   }
@@ -361,9 +372,9 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   }
 }
 
-/** What the package takes for the promise of a transaction's end. */
+/** A thenable that the lmdb package treats as the promise of a transaction's end. */
 class OpenTransaction {
-  /** Its id is among what it has written. */
+  /** True once the transaction has written its own id to the commit record. */
   isRecorded = false;
   private succeed!: () => void;
   private fail!: (error: unknown) => void;
@@ -374,7 +385,7 @@ class OpenTransaction {
     this.fail = fail;
   }
 
-  /** Throws what LMDB says; it is over in any case. */
+  /** Commits, and throws LMDB's error on failure. The transaction ends in either case. */
   commit(): void {
     this.succeed();
   }
@@ -383,19 +394,19 @@ class OpenTransaction {
     try {
       this.fail(undefined);
     } catch {
-      // It throws what it is given.
+      // The package rethrows the rejection reason, which is of no interest here.
     }
   }
 }
 
-/** Of one tree of pages. */
+/** The page counts of one B-tree. */
 interface TreeStatistics {
   readonly treeBranchPageCount: number;
   readonly treeLeafPageCount: number;
   readonly overflowPages: number;
 }
 
-/** What the package's types leave out of its statistics: the main tree's own, and that of the pages to be used again. */
+/** The statistics of the main tree and the free list, which the lmdb package's types omit. */
 interface Statistics extends TreeStatistics {
   readonly pageSize: number;
   readonly lastPageNumber: number;
@@ -406,7 +417,7 @@ function pagesOf({ treeBranchPageCount, treeLeafPageCount, overflowPages }: Tree
   return treeBranchPageCount + treeLeafPageCount + overflowPages;
 }
 
-/** What lmdb's types leave out. */
+/** An overload that the lmdb package's types omit. */
 interface TransactionalGet {
   getBinaryFast(key: Uint8Array, options: { transaction: Transaction }): Uint8Array | undefined;
 }
@@ -419,7 +430,7 @@ const EDQUOT = 122;
 const MDB_MAP_FULL = -30792;
 const MDB_BAD_TXN = -30782;
 const DISK_FULL_BYTES = 16 * 1024 * 1024;
-/** Address space mapped at first; the map grows by itself. */
+/** The initial size of the memory map, which grows automatically. */
 const MAP_BYTES = 256 * 1024 * 1024;
 
 function openDatabase(path: string): RootDatabase<Uint8Array, Uint8Array> {

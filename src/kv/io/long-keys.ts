@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { EntryVisitor } from '../engine/engine.js';
 import { copyOf, ordered53 } from '../keys.js';
 
-/** The records underneath, by keys that LMDB can hold. */
+/** Access to the underlying records, whose keys are short enough for LMDB. */
 export interface PhysicalRecords {
   physicalGet(key: Uint8Array): Uint8Array | undefined;
   physicalPut(key: Uint8Array, value: Uint8Array): void;
@@ -11,16 +11,16 @@ export interface PhysicalRecords {
 }
 
 /**
- * Keys longer than LMDB's limit, in the right order among all others: a trie of chunks. A key of more than
- * `CHUNK_BYTES` is found by its first `CHUNK_BYTES` with 0x00 behind them: that record is a directory and holds a
- * number, and under `0x01 number` the rest of the key follows in the same manner. Nothing else is stored under
- * a key of exactly `CHUNK_BYTES + 1`, so the length tells a directory; and it sorts behind the key that is its
- * chunk and before everything that is greater, which is where the keys in it belong.
+ * Stores keys that exceed LMDB's limit in a trie of chunks, in the correct order among all other keys. For a key longer
+ * than `CHUNK_BYTES`, its first `CHUNK_BYTES` followed by 0x00 name a directory record, which holds a number. The rest
+ * of the key is stored in the same way under `0x01 number`. Only directories have keys of exactly `CHUNK_BYTES + 1`
+ * bytes, so the length identifies them. A directory sorts after the key that equals its chunk and before all greater
+ * keys, which is where its keys belong.
  *
- * Numbers rise by one, from the record `0x00 i`. A directory goes with the last key in it.
+ * Directory numbers come from a counter in the record `0x00 i`. A directory is deleted with its last key.
  */
 export class LongKeys {
-  /** Below LMDB's 1,978 with 8 bytes of prefix, and small enough that a page holds several. */
+  /** A chunk and its 8-byte prefix stay below LMDB's key limit of 1,978 bytes, and several fit in one page. */
   static readonly CHUNK_BYTES = 1024;
 
   private readonly records: PhysicalRecords;
@@ -30,7 +30,7 @@ export class LongKeys {
     this.records = records;
   }
 
-  /** The physical key of `key`, if the directories on its way exist. */
+  /** Returns the physical key of `key`, or undefined if a directory on its path is missing. */
   find(key: Uint8Array): Uint8Array | undefined {
     let prefix: Uint8Array = ROOT;
     let at = 0;
@@ -43,7 +43,7 @@ export class LongKeys {
     return join(prefix, key, at, key.length);
   }
 
-  /** The physical key of `key`; makes the directories on its way. */
+  /** Returns the physical key of `key`, and creates the directories on its path. */
   make(key: Uint8Array): Uint8Array {
     let prefix: Uint8Array = ROOT;
     let at = 0;
@@ -85,8 +85,8 @@ export class LongKeys {
   }
 
   /**
-   * Visits the keys of [start, end) that begin with `logical`, which are stored under `prefix`. `start` and `end`
-   * are whole keys; those that do not begin with `logical` bound nothing here. False: `visit` has had enough.
+   * Visits the keys in [start, end) that begin with `logical` and are stored under `prefix`. `start` and `end` are full
+   * keys, and limit this scan only if they begin with `logical`. It returns false if `visit` has stopped the scan.
    */
   private scanUnder(
     prefix: Uint8Array,
@@ -124,7 +124,7 @@ export class LongKeys {
     return more;
   }
 
-  /** After a failed transaction: the counter is read again. */
+  /** Drops the cached counter after a failed transaction, so that it is read again. */
   forget(): void {
     this.lastNumber = -1;
   }
@@ -154,7 +154,7 @@ export class LongKeys {
 
 const CHUNK = LongKeys.CHUNK_BYTES;
 const KEY_NUMBER = Uint8Array.of(0, 0x69);
-/** Where keys begin: no prefix. */
+/** The root of the trie has an empty prefix. */
 const ROOT = NO_BYTES;
 const PREFIX_BYTE = 1;
 
@@ -176,7 +176,9 @@ function directoryKey(prefix: Uint8Array, key: Uint8Array, at: number): Uint8Arr
     .view();
 }
 
-/** The physical bound that stands for `key` under `prefix`; one in a directory includes the directory. */
+/**
+ * Returns the physical scan bound for `key` under `prefix`. A bound inside a directory includes the whole directory.
+ */
 function chunkBound(prefix: Uint8Array, key: Uint8Array, at: number, past: number): Uint8Array {
   if (key.length - at <= CHUNK) return join(prefix, key, at, key.length);
   return new ByteWriter(prefix.length + CHUNK + 1)

@@ -4,30 +4,30 @@ import { VarintReader, VarintWriter } from '../../base/varint.js';
 import { copyOf, prefixEnd, SERVICE } from '../keys.js';
 
 /**
- * What a map range is asked and what it answers, for both sides. Numbers are varints, a key is UTF-8, and either side
- * takes whatever comes: what cannot be read is `malformed` or `garbled`.
+ * This file encodes the requests and answers of a map range, for both sides. Numbers are varints and keys are UTF-8.
+ * Both sides accept any bytes: an unreadable request is `malformed`, and an unreadable answer is `garbled`.
  *
  *   PUT     version, kind, nowMs, flag, [revision], blob key, blob value
  *   DELETE  version, kind, nowMs, flag, [revision], blob key
  *   GET     version, kind, blob key
  *   LIST    version, kind, blob prefix, blob from, entriesMax, bytesMax, flag whether with values
  *
- * With the flag a PUT or DELETE is done only if the entry has that revision, 0 if there must be none. `from` is a key of
- * the range (with the service before it) at which the listing goes on, since that is what says who is to be asked.
+ * With the flag set, a PUT or DELETE applies only if the entry has the given revision, where 0 means that it must not
+ * exist. `from` is the key at which a listing resumes. It includes the service byte, because it also selects the range.
  */
 export const MAP_VERSION = 1;
 export const MAP_KEY_BYTES_MAX = 512;
 export const MAP_VALUE_BYTES_MAX = 64 * 1024;
-/** Entries in one answer. */
+/** The maximum number of entries in one LIST answer. */
 export const LIST_ENTRIES_MAX = 1000;
-/** Bytes of keys and values in one answer, beside the first entry. */
+/** The maximum size of the keys and values in one LIST answer. The first entry is always included. */
 export const LIST_BYTES_MAX = 256 * 1024;
-/** `from` may be where some range begins, and that is any key. */
+/** `from` may be the start of a range, so it can be as long as any boundary key. */
 const FROM_BYTES_MAX = 4096;
 
 const KIND = { PUT: 1, DELETE: 2, GET: 3, LIST: 4 } as const;
 
-/** Of an answer, behind the version. */
+/** The status byte of an answer, which follows the version. */
 export const MAP_STATUS = {
   PUT: 0,
   DELETED: 1,
@@ -35,34 +35,34 @@ export const MAP_STATUS = {
   FOUND: 3,
   ABSENT: 4,
   LISTED: 5,
-  /** The map has as many entries or bytes as it may; see map.ts. */
+  /** The range has reached its quota of entries or bytes (map.ts). */
   FULL: 6,
   /** The key is not in the range that was asked. */
   OUTSIDE: 7,
   MALFORMED: 8,
-  /** Of another version. */
+  /** The request has an unsupported version. */
   UNSUPPORTED: 9,
 } as const;
 
 export interface MapEntry {
   readonly key: string;
-  /** Rises with each change of the entry, also from one life of the key to the next. */
+  /** The revision rises with each change of the key, even if the key was deleted in between. */
   readonly revision: number;
-  /** As whoever wrote it said; milliseconds since 1970. */
+  /** The time of the last change according to the writer's clock, in milliseconds since 1970. */
   readonly modifiedAtMs: number;
-  /** Of the value. */
+  /** The size of the value. */
   readonly bytes: number;
-  /** Undefined where only keys were asked for. */
+  /** The value, or undefined if only keys were requested. */
   readonly value: Uint8Array | undefined;
 }
 
-// -- What is asked ---------------------------------------------------------------------------------------------
+// -- Encoding requests -----------------------------------------------------------------------------------------
 
 export interface MapPut {
   readonly key: string;
   readonly value: Uint8Array;
   readonly nowMs: number;
-  /** The revision that the entry must have; 0: there must be none. */
+  /** The revision that the entry must have, or 0 if the entry must not exist. */
   readonly expected?: number;
 }
 
@@ -74,22 +74,22 @@ export interface MapListRequest {
   readonly withValues: boolean;
 }
 
-/** Why a text cannot be a key, in words; undefined if it can. */
+/** Returns the reason why a string is not a valid key, or undefined if it is valid. */
 export function mapKeyFault(key: string): string | undefined {
-  if (key === '') return 'a key is not empty';
+  if (key === '') return 'a key must not be empty';
   return prefixFault(key);
 }
 
-/** Why no key can begin so; undefined if some can. */
+/** Returns the reason why no key can start with `prefix`, or undefined if the prefix is valid. */
 export function prefixFault(prefix: string): string | undefined {
   const bytes = Buffer.from(prefix);
   if (bytes.length > MAP_KEY_BYTES_MAX)
     return `a key has at most ${MAP_KEY_BYTES_MAX} bytes, not ${bytes.length}`;
-  if (prefix.includes('\0')) return 'a key holds no U+0000';
-  return bytes.toString() === prefix ? undefined : 'a key holds no half of a surrogate pair';
+  if (prefix.includes('\0')) return 'a key must not contain U+0000';
+  return bytes.toString() === prefix ? undefined : 'a key must not contain an unpaired surrogate';
 }
 
-/** The key by which the range is found. */
+/** Returns the stored form of a map key, which also selects the range. */
 export function mapKey(key: string): Uint8Array {
   return Buffer.concat([Uint8Array.of(SERVICE.MAP), Buffer.from(key)]);
 }
@@ -124,25 +124,25 @@ export function encodeList({ prefix, from, entriesMax, bytesMax, withValues }: M
     .copy();
 }
 
-// -- How a range reads it --------------------------------------------------------------------------------------
+// -- Decoding requests -----------------------------------------------------------------------------------------
 
 export type MapCommand =
   | { readonly kind: 'put'; readonly change: Change; readonly value: Uint8Array }
   | { readonly kind: 'delete'; readonly change: Change };
 
-/** Keys with the service before them; views of what was read. */
+/** The common fields of a PUT and a DELETE. The key includes the service byte. */
 export interface Change {
   readonly key: Uint8Array;
   readonly nowMs: number;
-  /** -1: whatever there is. */
+  /** The revision that the entry must have, or -1 for an unconditional change. */
   readonly expected: number;
 }
 
-export type MapQuestion =
+export type MapQuery =
   | { readonly kind: 'get'; readonly key: Uint8Array }
   | ({ readonly kind: 'list'; readonly end: Uint8Array } & Omit<MapListRequest, 'prefix'>);
 
-/** Why it cannot be done: a status. */
+/** A request that could not be decoded, with the status to answer. */
 export interface Unread {
   readonly kind: 'unread';
   readonly status: number;
@@ -165,7 +165,7 @@ export function readCommand(bytes: Uint8Array, start: number, end: number): MapC
   return kind === KIND.PUT ? { kind: 'put', change, value } : { kind: 'delete', change };
 }
 
-export function readQuestion(bytes: Uint8Array, start: number, end: number): MapQuestion | Unread {
+export function readQuery(bytes: Uint8Array, start: number, end: number): MapQuery | Unread {
   const reader = new VarintReader(bytes, start, end);
   const kind = readHead(reader);
   if (typeof kind !== 'number') return kind;
@@ -176,7 +176,7 @@ export function readQuestion(bytes: Uint8Array, start: number, end: number): Map
   return kind === KIND.LIST ? readList(reader) : MALFORMED;
 }
 
-function readList(reader: VarintReader): MapQuestion | Unread {
+function readList(reader: VarintReader): MapQuery | Unread {
   const prefix = reader.blob();
   const from = reader.blob();
   const entriesMax = reader.number();
@@ -191,7 +191,7 @@ function readList(reader: VarintReader): MapQuestion | Unread {
     : MALFORMED;
 }
 
-/** The kind, if the version is ours. */
+/** Reads a request's kind, or returns an error status if the header is malformed or has another version. */
 function readHead(reader: VarintReader): number | Unread {
   const version = reader.byte();
   const kind = reader.byte();
@@ -204,22 +204,22 @@ function ownKey(bytes: Uint8Array): Uint8Array | undefined {
   return Buffer.concat([Uint8Array.of(SERVICE.MAP), bytes]);
 }
 
-/** UTF-8 of at most the length of a key, without U+0000. */
+/** Checks that the bytes are valid UTF-8 without U+0000, and no longer than a key may be. */
 function isText(bytes: Uint8Array): boolean {
   if (bytes.length > MAP_KEY_BYTES_MAX || bytes.includes(0)) return false;
   return Buffer.compare(Buffer.from(readUtf8(bytes, 0)), bytes) === 0;
 }
 
-// -- What a range holds ----------------------------------------------------------------------------------------
+// -- Stored entries --------------------------------------------------------------------------------------------
 
 export interface StoredEntry {
   readonly revision: number;
   readonly modifiedAtMs: number;
-  /** A view. */
+  /** The value, as a view into the stored bytes. */
   readonly value: Uint8Array;
 }
 
-/** An entry as it is stored: version, revision, modifiedAtMs, blob value. */
+/** Encodes an entry for storage as version, revision, modifiedAtMs, blob value. */
 export function writeStored(
   writer: VarintWriter,
   revision: number,
@@ -229,7 +229,7 @@ export function writeStored(
   return writer.reset().byte(STORED_VERSION).number(revision).number(nowMs).blob(value).view();
 }
 
-/** Undefined if it is of a newer layout. */
+/** Decodes a stored entry, or returns undefined if it has a newer layout. */
 export function readStored(bytes: Uint8Array): StoredEntry | undefined {
   const reader = new VarintReader(bytes);
   const version = reader.byte();
@@ -239,13 +239,15 @@ export function readStored(bytes: Uint8Array): StoredEntry | undefined {
 
 const STORED_VERSION = 1;
 
-// -- What it answers -------------------------------------------------------------------------------------------
+// -- Answers ---------------------------------------------------------------------------------------------------
 
 export type MapAnswer =
   | { readonly kind: 'put'; readonly revision: number }
-  /** `revision`: that it had; 0: it was not there. */
+  /** `revision` is the deleted entry's revision, or 0 if the key did not exist. */
   | { readonly kind: 'deleted'; readonly revision: number }
-  /** Nothing was done. `revision`: that it has; 0: it is not there. */
+  /**
+   * The condition failed and nothing changed. `revision` is the entry's current revision, or 0 if it does not exist.
+   */
   | { readonly kind: 'conflict'; readonly revision: number }
   | {
       readonly kind: 'found';
@@ -254,14 +256,14 @@ export type MapAnswer =
       readonly value: Uint8Array;
     }
   | { readonly kind: 'absent' }
-  /** `next`: the key at which it goes on, there or in the next range; empty at its end. */
+  /** `next` is the key at which the listing continues, in this range or the next. It is empty at the end. */
   | { readonly kind: 'listed'; readonly entries: readonly MapEntry[]; readonly next: Uint8Array }
-  /** Nothing was done. */
+  /** The request was rejected and nothing changed. */
   | { readonly kind: 'full' | 'outside' | 'malformed' | 'unsupported' }
-  /** What was answered cannot be read. */
+  /** The answer could not be decoded. */
   | { readonly kind: 'garbled' };
 
-/** Reads an answer; what it gives does not share its bytes. */
+/** Decodes an answer. The result shares no bytes with the input. */
 export function decodeMapAnswer(bytes: Uint8Array): MapAnswer {
   const reader = new VarintReader(bytes);
   const version = reader.byte();
@@ -317,12 +319,12 @@ function readListed(reader: VarintReader): MapAnswer {
 }
 
 const ENTRY_BYTES_MIN = 4;
-/** Begins an answer; what belongs to the status follows. */
+/** Starts an answer. The caller appends the fields that belong to the status. */
 export function beginAnswer(writer: VarintWriter, status: number): VarintWriter {
   return writer.reset().byte(MAP_VERSION).byte(status);
 }
 
-/** Of an answer LISTED. */
+/** Appends one entry to a LISTED answer. */
 export function writeEntry(
   writer: VarintWriter,
   key: Uint8Array,

@@ -11,13 +11,13 @@ import {
 } from './map-codec.js';
 
 export interface MapListingOptions {
-  /** Only keys that begin so. All, if it is missing; must be without {@link prefixFault}. */
+  /** Lists only keys with this prefix, which must pass {@link prefixFault}. By default all keys are listed. */
   readonly prefix?: string;
-  /** Only keys behind this one. */
+  /** Lists only keys after this one. */
   readonly after?: string;
-  /** Entries in all; no bound if it is missing. */
+  /** The maximum total number of entries. By default there is no limit. */
   readonly entriesMax?: number;
-  /** Entries asked for at once, up to `LIST_ENTRIES_MAX`. */
+  /** The number of entries per request, up to `LIST_ENTRIES_MAX`. */
   readonly pageEntries?: number;
   readonly withValues?: boolean;
 }
@@ -27,22 +27,23 @@ export type ListStep =
       readonly kind: 'page';
       readonly entries: readonly MapEntry[];
       readonly done: boolean;
-      /** The last key that was listed so far. */
+      /** The last key that has been listed so far. */
       readonly last: string | undefined;
     }
-  /** It has ended here. */
+  /** The listing has failed and cannot continue. */
   | { readonly kind: 'failed'; readonly answer: MapAnswer };
 
 /**
- * A listing over however many ranges: ask `request()` of the range that has `key`, hand what it answers to `take`, and
- * again until that is done. A page is of one moment, the listing is not; an entry that is there all the time is in it
- * once, whatever is divided or joined meanwhile, as each page goes on at the key at which the one before ended.
+ * Lists entries across any number of ranges. The caller sends `request()` to the range that holds `key`, passes the
+ * answer to `take`, and repeats until the listing is done. Each page is consistent, but the whole listing is not. Each
+ * page resumes at the key where the last one ended, so an entry that exists throughout appears exactly once, even
+ * across splits and merges.
  */
 export class MapListing {
-  /** By which the range is found that is to be asked next. */
+  /** The key that selects the range for the next request. */
   key: Uint8Array;
   isDone = false;
-  /** It was ended by `entriesMax`, and there may be more behind `last`. */
+  /** True if `entriesMax` ended the listing, so that more entries may follow `last`. */
   more = false;
   private readonly prefix: string;
   private readonly pageEntries: number;
@@ -52,7 +53,7 @@ export class MapListing {
 
   constructor(options: MapListingOptions = {}) {
     const { prefix = '', after, entriesMax = Number.POSITIVE_INFINITY, withValues = false } = options;
-    assert(prefixFault(prefix) === undefined, 'some key can begin with what a listing is asked for');
+    assert(prefixFault(prefix) === undefined, 'the prefix of a listing is valid');
     this.prefix = prefix;
     this.pageEntries = Math.min(Math.max(options.pageEntries ?? LIST_ENTRIES_MAX, 1), LIST_ENTRIES_MAX);
     this.withValues = withValues;
@@ -60,7 +61,7 @@ export class MapListing {
     const start = mapKey(prefix);
     const behind = after === undefined ? start : Buffer.concat([mapKey(after), Uint8Array.of(0)]);
     this.key = Buffer.compare(start, behind) > 0 ? start : behind;
-    // Behind all that begins so there is nothing to be asked.
+    // If `after` lies beyond all keys with the prefix, there is nothing to request.
     this.isDone = entriesMax <= 0 || !isWithin(this.key, start);
   }
 
@@ -75,7 +76,7 @@ export class MapListing {
     if (answer.kind !== 'listed') return { kind: 'failed', answer };
     const { entries, next } = answer;
     const isOver = next.length === 0;
-    // Whoever does not get on is asked no more: nothing would end.
+    // An answer that makes no progress is an error, because the listing would never end.
     if (entries.length > this.left || (!isOver && Buffer.compare(next, this.key) <= 0))
       return { kind: 'failed', answer: { kind: 'garbled' } };
     this.left -= entries.length;

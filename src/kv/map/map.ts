@@ -9,9 +9,9 @@ import {
   beginAnswer,
   type Change,
   MAP_STATUS,
-  type MapQuestion,
+  type MapQuery,
   readCommand,
-  readQuestion,
+  readQuery,
   readStored,
   type StoredEntry,
   writeEntry,
@@ -19,46 +19,46 @@ import {
 } from './map-codec.js';
 
 /**
- * The map: small values by text key that whoever runs the cluster keeps in it, linearizable for each key. map-codec.ts
- * has the commands and answers, map-listing.ts the caller's side of a listing over several ranges.
+ * The map stores an operator's small values under text keys, and is linearizable per key. map-codec.ts has the commands
+ * and answers, and map-listing.ts the caller's side of a listing across ranges.
  *
- * Entries: `m key` → u8 version, revision, modifiedAtMs, value;
- *          `L m range 0x63` → u8 version, revision, entries, bytes, entriesMax, bytesMax: written once per transaction.
+ *   `m key`             u8 version, revision, modifiedAtMs, value
+ *   `L m range 0x63`    u8 version, revision, entries, bytes, entriesMax, bytesMax (written once per transaction)
  *
  * Invariants
- * - A command whose key is not in the range, or that cannot be read, is answered with a status and changes nothing. It may
- *   come from any node, by way of a log that all replicas apply, so nothing about it is asserted.
- * - Each put gets the next number of the range's counter as its revision. A new range begins with its parent's counter
- *   and a union has the greater of both, so for each key the counter of the range that has it never falls, and no two
- *   puts of a key share a revision, though it was deleted in between.
- * - `entries` and `bytes` (of keys with their service, and of what is stored under them) are those of the range.
- * - The shares of all ranges, entriesMax and bytesMax, add up to what the map may hold. A range that is divided keeps what
- *   both halves hold on their sides, and each gets half of what is free; a union has both shares. So the bound holds
- *   for the map as a whole without anybody asking anybody, and the price is that a range may be full while another is
- *   not. A value that does not grow is always let in.
- * - No clock: the time of a change is what its command says, and is not looked at.
+ * - A command that is malformed, or whose key is outside the range, is answered with a status and changes nothing. Any
+ *   node can put a command into the log that all replicas apply, so nothing about it is asserted.
+ * - Each put takes its revision from the range's counter. A split copies the counter and a merge keeps the greater one,
+ *   so no two puts of a key share a revision, even if the key was deleted in between.
+ * - `entries` and `bytes` count the range's contents. `bytes` includes the keys with their service byte.
+ * - The quotas of all ranges (entriesMax and bytesMax) add up to the limit of the whole map. In a split, each half gets
+ *   what it holds plus half of the free quota, and a merge adds both quotas. The limit thus holds without coordination,
+ *   but one range may be full while another is not. A put that does not grow its entry is always accepted.
+ * - No clock is read. The time of a change comes from its command, and is only stored.
  *
- * Limits: keys of 1 to 512 bytes of UTF-8 without U+0000, values of 64 KiB, {@link MAP_LIMITS} in all. A list answer has
- * at most 1,000 entries and 256 KiB beside the first, and looks at no more than 1 MiB. Dividing a range reads the
- * entries of its upper half once, within the transaction: 2 µs each on LMDB, so a second if half a million go.
+ * Limits: keys are 1 to 512 bytes of UTF-8 without U+0000, values are at most 64 KiB, and {@link MAP_LIMITS} bounds the
+ * whole map. A list answer has at most 1,000 entries and 256 KiB besides the first entry, and scans at most 1 MiB. A
+ * split reads the upper half's entries once, inside the transaction. That takes 2 µs each on LMDB, or one second for
+ * half a million.
  *
- * Difference from etcd: no history, no watches, no leases; a revision counts the puts of a range and not those of the map.
+ * Difference from etcd: there are no history, watches or leases, and revisions count the puts of a range, not of the
+ * whole map.
  */
 export interface MapLimits {
   readonly entriesMax: number;
   readonly bytesMax: number;
 }
 
-/** For the map as a whole. The first range is given them, so all stores must have the same. */
+/** The limits of the whole map. The first range gets them as its quota, so all stores must use the same values. */
 export const MAP_LIMITS: MapLimits = { entriesMax: 1_000_000, bytesMax: 1024 * 1024 * 1024 };
 
-const KIND_BOOK = 0x63;
-const BOOK_VERSION = 1;
-/** Bytes of entries that one list looks at. */
-const LOOK_BYTES_MAX = 1024 * 1024;
+const KIND_META = 0x63;
+const META_VERSION = 1;
+/** One LIST request scans at most this many bytes of entries. */
+const SCAN_BYTES_MAX = 1024 * 1024;
 
-/** What is stored about a range as a whole. */
-interface Book {
+/** A range's stored revision counter, usage and quota. */
+interface RangeMeta {
   revision: number;
   entries: number;
   bytes: number;
@@ -71,7 +71,7 @@ export class MapCoprocessor implements Coprocessor {
   private readonly limits: MapLimits;
   private readonly sample = new KeySample([BY_KEY]);
   private boundary: Boundary = { start: NO_BYTES, end: NO_BYTES };
-  private book: Book;
+  private meta: RangeMeta;
   private isDirty = false;
   private readonly key = new ByteWriter(32);
   private readonly value = new VarintWriter(1024);
@@ -80,25 +80,25 @@ export class MapCoprocessor implements Coprocessor {
   constructor(rangeId: number, limits: MapLimits = MAP_LIMITS) {
     this.rangeId = rangeId;
     this.limits = limits;
-    this.book = firstBook(limits);
+    this.meta = firstMeta(limits);
   }
 
   get entries(): number {
-    return this.book.entries;
+    return this.meta.entries;
   }
 
   get bytes(): number {
-    return this.book.bytes;
+    return this.meta.bytes;
   }
 
-  /** The last one that was given. */
+  /** The last revision that was assigned. */
   get revision(): number {
-    return this.book.revision;
+    return this.meta.revision;
   }
 
-  /** What the range may hold. */
-  get share(): MapLimits {
-    return this.book;
+  /** The range's part of the map's limits. */
+  get quota(): MapLimits {
+    return this.meta;
   }
 
   // -- Commands ------------------------------------------------------------------------------------------------
@@ -120,45 +120,45 @@ export class MapCoprocessor implements Coprocessor {
   }
 
   private put({ key, nowMs, expected }: Change, value: Uint8Array, writer: KvWriter): void {
-    const { book, answer } = this;
-    const former = writer.get(key);
-    const formerBytes = former === undefined ? 0 : key.length + former.length;
-    const has = former === undefined ? 0 : entryOf(former).revision;
+    const { meta, answer } = this;
+    const previous = writer.get(key);
+    const previousBytes = previous === undefined ? 0 : key.length + previous.length;
+    const has = previous === undefined ? 0 : entryOf(previous).revision;
     if (expected >= 0 && expected !== has) {
       beginAnswer(answer, MAP_STATUS.CONFLICT).number(has);
       return;
     }
-    const stored = writeStored(this.value, book.revision + 1, nowMs, value);
-    const growth = key.length + stored.length - formerBytes;
-    const isRoom =
-      (former !== undefined || book.entries < book.entriesMax) &&
-      (growth <= 0 || book.bytes + growth <= book.bytesMax);
-    if (!isRoom) {
+    const stored = writeStored(this.value, meta.revision + 1, nowMs, value);
+    const growth = key.length + stored.length - previousBytes;
+    const fits =
+      (previous !== undefined || meta.entries < meta.entriesMax) &&
+      (growth <= 0 || meta.bytes + growth <= meta.bytesMax);
+    if (!fits) {
       beginAnswer(answer, MAP_STATUS.FULL);
       return;
     }
-    book.revision++;
-    book.entries += former === undefined ? 1 : 0;
-    book.bytes += growth;
+    meta.revision++;
+    meta.entries += previous === undefined ? 1 : 0;
+    meta.bytes += growth;
     this.isDirty = true;
     this.sample.put(key, key.length + stored.length);
     writer.put(key, stored);
-    beginAnswer(answer, MAP_STATUS.PUT).number(book.revision);
+    beginAnswer(answer, MAP_STATUS.PUT).number(meta.revision);
   }
 
   private remove({ key, expected }: Change, writer: KvWriter): void {
-    const { book, answer } = this;
-    const former = writer.get(key);
-    const has = former === undefined ? 0 : entryOf(former).revision;
+    const { meta, answer } = this;
+    const previous = writer.get(key);
+    const has = previous === undefined ? 0 : entryOf(previous).revision;
     if (expected >= 0 && expected !== has) {
       beginAnswer(answer, MAP_STATUS.CONFLICT).number(has);
       return;
     }
     beginAnswer(answer, MAP_STATUS.DELETED).number(has);
-    if (former === undefined) return;
-    book.entries--;
-    book.bytes -= key.length + former.length;
-    assert(book.entries >= 0 && book.bytes >= 0, 'what is removed was counted');
+    if (previous === undefined) return;
+    meta.entries--;
+    meta.bytes -= key.length + previous.length;
+    assert(meta.entries >= 0 && meta.bytes >= 0, 'a removed entry was counted');
     this.isDirty = true;
     this.sample.remove(key);
     writer.remove(key);
@@ -167,13 +167,13 @@ export class MapCoprocessor implements Coprocessor {
   finish(writer: KvWriter): void {
     if (!this.isDirty) return;
     this.isDirty = false;
-    this.writeBook(this.rangeId, this.book, writer);
+    this.writeMeta(this.rangeId, this.meta, writer);
   }
 
-  // -- Questions -----------------------------------------------------------------------------------------------
+  // -- Queries -------------------------------------------------------------------------------------------------
 
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void {
-    const question = readQuestion(input.bytes, input.position, input.end);
+    const question = readQuery(input.bytes, input.position, input.end);
     input.position = input.end;
     const { answer } = this;
     if (question.kind === 'unread') beginAnswer(answer, question.status);
@@ -198,20 +198,20 @@ export class MapCoprocessor implements Coprocessor {
     beginAnswer(this.answer, MAP_STATUS.FOUND).number(revision).number(modifiedAtMs).blob(value);
   }
 
-  /** Begins the answer, and gives what it ends with. */
-  private list(question: Extract<MapQuestion, { kind: 'list' }>, reader: KvReader): VarintWriter {
+  /** Writes the header of a LISTED answer, and returns the encoded entries that follow it. */
+  private list(question: Extract<MapQuery, { kind: 'list' }>, reader: KvReader): VarintWriter {
     const { from, entriesMax, bytesMax, withValues } = question;
     const isCut = Buffer.compare(this.boundary.end, question.end) < 0;
     const end = isCut ? this.boundary.end : question.end;
     let next: Uint8Array = isCut ? end : NO_BYTES;
     let count = 0;
-    let looked = 0;
+    let scanned = 0;
     const entries = this.value.reset();
     reader.scan(from, end, (key, value) => {
       const entry = entryOf(value);
       const bytes = key.length + (withValues ? entry.value.length : 0);
-      looked += key.length + value.length;
-      const isFull = count === entriesMax || entries.length + bytes > bytesMax || looked > LOOK_BYTES_MAX;
+      scanned += key.length + value.length;
+      const isFull = count === entriesMax || entries.length + bytes > bytesMax || scanned > SCAN_BYTES_MAX;
       if (count > 0 && isFull) {
         next = Buffer.from(key);
         return false;
@@ -232,12 +232,12 @@ export class MapCoprocessor implements Coprocessor {
   reset(boundary: Boundary, reader: KvReader): void {
     this.boundary = boundary;
     this.isDirty = false;
-    this.book = this.readBook(this.rangeId, reader) ?? firstBook(this.limits);
+    this.meta = this.readMeta(this.rangeId, reader) ?? firstMeta(this.limits);
     this.sample.reset(boundary);
   }
 
   split({ upper, child }: RangeSplit, writer: KvWriter): void {
-    const { book } = this;
+    const { meta } = this;
     let entries = 0;
     let bytes = 0;
     writer.scan(upper.start, upper.end, (key, value) => {
@@ -245,59 +245,59 @@ export class MapCoprocessor implements Coprocessor {
       bytes += key.length + value.length;
       return true;
     });
-    const freeEntries = Math.floor((book.entriesMax - book.entries) / 2);
-    const freeBytes = Math.floor((book.bytesMax - book.bytes) / 2);
+    const freeEntries = Math.floor((meta.entriesMax - meta.entries) / 2);
+    const freeBytes = Math.floor((meta.bytesMax - meta.bytes) / 2);
     const taken = { entries, bytes, entriesMax: entries + freeEntries, bytesMax: bytes + freeBytes };
-    this.writeBook(child, { revision: book.revision, ...taken }, writer);
-    book.entries -= entries;
-    book.bytes -= bytes;
-    book.entriesMax -= taken.entriesMax;
-    book.bytesMax -= taken.bytesMax;
-    this.writeBook(this.rangeId, book, writer);
+    this.writeMeta(child, { revision: meta.revision, ...taken }, writer);
+    meta.entries -= entries;
+    meta.bytes -= bytes;
+    meta.entriesMax -= taken.entriesMax;
+    meta.bytesMax -= taken.bytesMax;
+    this.writeMeta(this.rangeId, meta, writer);
   }
 
   absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {
-    const { book } = this;
-    // One without a book was never written to nor divided, so it is no part of this map: it has no share of it either.
-    const other = this.readBook(absorbed, writer) ?? firstBook(NO_SHARE);
-    book.revision = Math.max(book.revision, other.revision);
-    book.entries += other.entries;
-    book.bytes += other.bytes;
-    book.entriesMax += other.entriesMax;
-    book.bytesMax += other.bytesMax;
-    this.writeBook(this.rangeId, book, writer);
+    const { meta } = this;
+    // A range without this record was never written to or split, so it has no part of this map's quota.
+    const other = this.readMeta(absorbed, writer) ?? firstMeta(NO_QUOTA);
+    meta.revision = Math.max(meta.revision, other.revision);
+    meta.entries += other.entries;
+    meta.bytes += other.bytes;
+    meta.entriesMax += other.entriesMax;
+    meta.bytesMax += other.bytesMax;
+    this.writeMeta(this.rangeId, meta, writer);
   }
 
   hints(reader: KvReader): RangeHints {
-    return this.sample.hints(reader, this.book.bytes);
+    return this.sample.hints(reader, this.meta.bytes);
   }
 
-  private readBook(range: number, reader: KvReader): Book | undefined {
-    const stored = reader.get(localKey(this.key, SERVICE.MAP, range, KIND_BOOK).view());
+  private readMeta(range: number, reader: KvReader): RangeMeta | undefined {
+    const stored = reader.get(localKey(this.key, SERVICE.MAP, range, KIND_META).view());
     if (stored === undefined) return undefined;
     const record = new VarintReader(stored);
     const version = record.byte();
     const counts = { revision: record.number(), entries: record.number(), bytes: record.number() };
-    const book = { ...counts, entriesMax: record.number(), bytesMax: record.number() };
-    assert(version === BOOK_VERSION && record.isDone, 'what is stored about a map range is of this layout');
-    return book;
+    const meta = { ...counts, entriesMax: record.number(), bytesMax: record.number() };
+    assert(version === META_VERSION && record.isDone, 'the metadata of a map range has the current layout');
+    return meta;
   }
 
-  private writeBook(range: number, book: Book, writer: KvWriter): void {
-    const value = this.value.reset().byte(BOOK_VERSION).number(book.revision);
-    value.number(book.entries).number(book.bytes).number(book.entriesMax).number(book.bytesMax);
-    writer.put(localKey(this.key, SERVICE.MAP, range, KIND_BOOK).view(), value.view());
+  private writeMeta(range: number, meta: RangeMeta, writer: KvWriter): void {
+    const value = this.value.reset().byte(META_VERSION).number(meta.revision);
+    value.number(meta.entries).number(meta.bytes).number(meta.entriesMax).number(meta.bytesMax);
+    writer.put(localKey(this.key, SERVICE.MAP, range, KIND_META).view(), value.view());
   }
 }
 
-function firstBook({ entriesMax, bytesMax }: MapLimits): Book {
+function firstMeta({ entriesMax, bytesMax }: MapLimits): RangeMeta {
   return { revision: 0, entries: 0, bytes: 0, entriesMax, bytesMax };
 }
 
-const NO_SHARE: MapLimits = { entriesMax: 0, bytesMax: 0 };
+const NO_QUOTA: MapLimits = { entriesMax: 0, bytesMax: 0 };
 
 function entryOf(stored: Uint8Array): StoredEntry {
   const entry = readStored(stored);
-  assert(entry !== undefined, 'what a map range holds is of its layout');
+  assert(entry !== undefined, 'a stored map entry has the current layout');
   return entry;
 }

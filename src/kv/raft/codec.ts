@@ -9,7 +9,7 @@ import { ENTRY, type Entry, REFUSAL_REASONS } from './ready.js';
  * written, since entries follow each other. Nothing says how long a message is: that is for the frame around it.
  */
 
-/** Fewer bytes hold no entry, and no proposal. */
+/** These are the minimum encoded sizes of an entry and a proposal. */
 const ENTRY_BYTES_MIN = 5;
 const PROPOSAL_BYTES_MIN = 3;
 
@@ -82,8 +82,8 @@ function writeEntries(writer: VarintWriter, entries: readonly Entry[], previousT
 }
 
 /**
- * A message from bytes that may be anybody's; undefined if they are none, or if it could not have been sent: terms that
- * fall, entries of a later term than its own. Data are views of `bytes`: they must not be reused.
+ * Decodes an untrusted message. It returns undefined if the bytes are malformed or impossible, such as entries with a
+ * later term than the message's. Entry data are views into `bytes`, so the caller must not reuse the buffer.
  */
 export function decodeMessage(bytes: Uint8Array, start = 0, end = bytes.length): Message | undefined {
   const reader = new VarintReader(bytes, start, end);

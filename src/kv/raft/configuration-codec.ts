@@ -1,10 +1,10 @@
 import { VarintReader, VarintWriter } from '../../base/varint.js';
 import type { Configuration, ReplicaId } from './configuration.js';
 
-/** Members that one configuration may name, in each list. */
+/** Each list of a configuration holds at most this many members. */
 const MEMBERS_MAX = 1_000;
 
-/** The data of an entry of kind `CONFIGURATION`. */
+/** Encodes the data of a `CONFIGURATION` entry. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   const writer = new VarintWriter(64);
   writeConfiguration(writer, configuration);
@@ -23,7 +23,10 @@ export function writeConfiguration(writer: VarintWriter, configuration: Configur
   writeIds(writer, configuration.learners);
 }
 
-/** Marks the reader as broken if it finds none, or one that breaks what {@link Configuration} promises. */
+/**
+ * Reads a configuration, and marks the reader as broken if it is malformed or breaks the rules of
+ * {@link Configuration}.
+ */
 export function readConfiguration(reader: VarintReader): Configuration {
   const voters = readIds(reader);
   const outgoing = readIds(reader);
@@ -35,7 +38,7 @@ export function readConfiguration(reader: VarintReader): Configuration {
   return { voters, outgoing, learners };
 }
 
-/** As distances to the one before, which are at least 1. */
+/** Writes sorted ids as differences from their predecessors, each at least 1. */
 function writeIds(writer: VarintWriter, ids: readonly ReplicaId[]): void {
   writer.number(ids.length);
   let last = 0;

@@ -6,7 +6,7 @@ interface Appended {
   readonly configuration: Configuration;
 }
 
-/** The configurations of the log: the one that stands before its first entry, and those in entries. Never empty. */
+/** Tracks a log's configurations: the one before its first entry, and those in its entries. The list is never empty. */
 export class ConfigurationHistory {
   private appended: Appended[];
 
@@ -14,12 +14,12 @@ export class ConfigurationHistory {
     this.appended = [{ index, configuration }];
   }
 
-  /** In force: the last one appended. */
+  /** The configuration in force, which is the last one appended. */
   get current(): Configuration {
     return this.appended.at(-1)!.configuration;
   }
 
-  /** Of the entry that holds the current one, or the index of the snapshot. */
+  /** The index of the entry that holds the current configuration, or the snapshot's index. */
   get currentIndex(): number {
     return this.appended.at(-1)!.index;
   }
@@ -29,25 +29,25 @@ export class ConfigurationHistory {
     this.appended.push({ index, configuration });
   }
 
-  /** Entries from `index` on are gone, and what they said with them. */
+  /** Drops the configurations of the entries from `index` on, which were truncated. */
   truncate(index: number): void {
     while (this.currentIndex >= index) this.appended.pop();
     assert(this.appended.length > 0, 'the configuration before the log stays');
   }
 
-  /** What was in force at an entry; the first one known, if that is too far back. */
+  /** Returns the configuration in force at `index`, or the oldest known one if `index` is older still. */
   at(index: number): Configuration {
     let last = this.appended.length - 1;
     while (last > 0 && this.appended[last]!.index > index) last--;
     return this.appended[last]!.configuration;
   }
 
-  /** Forgets what no entry after `index` needs. */
+  /** Forgets the configurations that no entry after `index` needs. */
   compact(index: number): void {
     while (this.appended.length > 1 && this.appended[1]!.index <= index) this.appended.shift();
   }
 
-  /** A snapshot took the place of everything. */
+  /** Replaces the whole history with a snapshot's configuration. */
   replace(index: number, configuration: Configuration): void {
     this.appended = [{ index, configuration }];
   }

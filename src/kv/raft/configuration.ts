@@ -1,18 +1,17 @@
 /**
- * Names a replica within its group: a whole number from 1 to 2^53 - 1, given anew each time a replica is added, so that
- * one which lost its vote and log never comes back under the name it voted with. Which store holds it is the range's
- * knowledge, not Raft's.
+ * Identifies a replica within its group, with an integer from 1 to 2^53 - 1. Every added replica gets a new id, so one
+ * that lost its vote and log never returns under the id it voted with. The range, not Raft, knows which store holds it.
  */
 export type ReplicaId = number;
 
-/** No replica: an unknown leader, a vote not given. */
+/** Stands for no replica, such as an unknown leader or a vote that was not cast. */
 export const NOBODY: ReplicaId = 0;
 
 /**
- * Who takes part. While `outgoing` is not empty the configuration is joint: elections and commits need a majority of
- * `voters` and one of `outgoing` (Raft thesis, 4.3). All lists are sorted and free of repetition; a learner is not in
- * `voters`, but may be in `outgoing`: then it votes until the joint state is left. It is in force from the moment it is
- * appended, not only once it is committed.
+ * The members of a group. While `outgoing` is not empty the configuration is joint: elections and commits need a
+ * majority of `voters` and a majority of `outgoing` (Raft thesis, 4.3). All lists are sorted and free of duplicates. A
+ * learner is never in `voters`, but may be in `outgoing`, and then votes until the joint phase ends. A configuration is
+ * in force as soon as it is appended, even before it is committed.
  */
 export interface Configuration {
   readonly voters: readonly ReplicaId[];
@@ -35,12 +34,12 @@ export function isSoleVoter(configuration: Configuration, id: ReplicaId): boolea
   return voters.length === 1 && voters[0] === id && outgoing.length === 0;
 }
 
-/** Everyone who takes part, once and sorted. */
+/** Returns all members of a configuration, sorted and without duplicates. */
 export function members({ voters, outgoing, learners }: Configuration): ReplicaId[] {
   return sortedIds([...voters, ...outgoing, ...learners]);
 }
 
-/** Sorted and without repetition. */
+/** Returns the ids sorted and without duplicates. */
 export function sortedIds(ids: Iterable<ReplicaId>): ReplicaId[] {
   return [...new Set(ids)].sort((a, b) => a - b);
 }
@@ -55,7 +54,7 @@ export function jointBetween(
   return { voters, outgoing: now.voters, learners };
 }
 
-/** What a joint configuration leads to. */
+/** Returns the configuration that follows a joint one. */
 export function leftJoint({ voters, learners }: Configuration): Configuration {
   return { voters, outgoing: [], learners };
 }

@@ -10,7 +10,7 @@ import type { RaftLimits, RaftTiming } from './settings.js';
 export const ROLE = { FOLLOWER: 0, PRE_CANDIDATE: 1, CANDIDATE: 2, LEADER: 3 } as const;
 
 export interface RaftOptions {
-  /** Of this replica. */
+  /** The id of this replica. */
   readonly id: ReplicaId;
   readonly log: StoredLog;
   readonly timing: RaftTiming;
@@ -18,13 +18,13 @@ export interface RaftOptions {
   readonly env: { readonly clock: Clock; readonly random: Random; readonly log: Log };
 }
 
-/** Sent times of this many heartbeat rounds are known; an answer to an older one renews no lease. */
+/** The send times of this many heartbeat rounds are kept. An answer to an older round does not renew the lease. */
 const ROUNDS_KEPT = 64;
 
-/** The part of a ready that is not about the log. */
-export type Said = Pick<Ready, 'messages' | 'afterDurable' | 'reads' | 'refusals' | 'snapshotsWanted'>;
+/** The part of a `Ready` that does not concern the log. */
+export type Output = Pick<Ready, 'messages' | 'afterDurable' | 'reads' | 'refusals' | 'snapshotsWanted'>;
 
-export const NOTHING_SAID: Said = {
+export const NO_OUTPUT: Output = {
   messages: [],
   afterDurable: [],
   reads: [],
@@ -34,27 +34,27 @@ export const NOTHING_SAID: Said = {
 
 /** A read that waits at the leader. */
 export interface PendingRead {
-  /** Who asked: this replica, or a follower. */
+  /** The replica that requested the read, which is the leader itself or a follower. */
   readonly from: ReplicaId;
   readonly context: number;
-  /** The commit index when it was taken. */
+  /** The commit index at the time of the request. */
   index: number;
-  /** The heartbeat round that a quorum must answer; 0 until one is begun. */
+  /** The heartbeat round that a quorum must answer, or 0 until that round has started. */
   round: number;
 }
 
-/** A read that the leader was asked about. */
+/** A read that this follower has forwarded to the leader. */
 export interface AskedRead {
   readonly context: number;
   readonly askedMs: number;
 }
 
-/** Numbers of questions begin at a random multiple of this. */
+/** The ids of forwarded reads start at a random multiple of this number. */
 const ASKED_MAX = 2 ** 21;
 
 /**
- * What a replica knows, and what it wants said. Whatever the rules are, they stand beside, in a file each: they read
- * and change this, and call each other only downwards (raft.ts has the list).
+ * Holds a replica's Raft state and its pending output. The protocol's rules are functions on this state, in one file
+ * per topic, and their calls form no cycle (raft.ts lists the files).
  */
 export class Core {
   readonly id: ReplicaId;
@@ -69,35 +69,38 @@ export class Core {
   term: number;
   vote: ReplicaId;
   leader: ReplicaId = NOBODY;
-  /** What of term and vote was given out to be stored, and what is known to be. */
+  /** The term and vote that were handed to the driver for storing, followed by those known to be durable. */
   handedTerm: number;
   handedVote: ReplicaId;
   durableTerm: number;
   durableVote: ReplicaId;
 
-  /** Now, as read when the current call began. */
+  /** The current time, as read at the start of the current call. */
   nowMs: number;
-  /** Until then nobody gets this replica's vote, unless the leader asks for the election. */
+  /** Until this time the replica votes for no candidate, unless the leader itself asked for the election. */
   loyalUntilMs: number;
   timerStartMs: number;
   timeoutMs = 0;
   isQuiescent = false;
-  /** When there was last something to do. */
+  /** The time of the group's last activity, which delays quiescence. */
   busyMs: number;
 
   readonly votes = new Map<ReplicaId, boolean>();
 
-  // Of a leader.
+  // The following fields are a leader's state.
   readonly progress = new Map<ReplicaId, Progress>();
   followers: Progress[] = [];
-  /** The first entry of this leader's term. */
+  /** The index of the first entry of this leader's term. */
   termStartIndex = 0;
   uncommittedBytes = 0;
   transferee: ReplicaId = NOBODY;
   transferEndMs = 0;
-  /** The target was told to campaign. */
+  /** True once the target of a leadership transfer has been told to campaign. */
   hasSentTimeoutNow = false;
-  /** A `TIMEOUT_NOW` was sent in this term: it may arrive late, so there is no lease any more until the next term. */
+  /**
+   * True if a `TIMEOUT_NOW` was sent in this term. It may arrive late, so the leader has no lease for the rest of the
+   * term.
+   */
   isLeaseGivenUp = false;
   round = 0;
   roundStartMs = Number.NEGATIVE_INFINITY;
@@ -106,20 +109,20 @@ export class Core {
   waitingReads: PendingRead[] = [];
   confirmingReads: PendingRead[] = [];
 
-  // Of a follower.
+  // The following fields are a follower's state.
   /**
-   * Reads that the leader was asked, by the number they were asked under: that is never used again, not even after a
-   * restart, or a late answer to an older question could be taken for one to a newer.
+   * The reads forwarded to the leader, keyed by an id that is never reused, even after a restart. Otherwise a late
+   * answer to an old read could be mistaken for the answer to a new one.
    */
   readonly askedReads = new Map<number, AskedRead>();
   private lastAsked: number;
   forwards: Proposal[] = [];
   forwardBytes = 0;
-  /** Highest index to be confirmed to `answerTo`. */
+  /** The highest match index that is to be acknowledged to `answerTo`. */
   answerMatch = 0;
   answerTo: ReplicaId = NOBODY;
 
-  // What the next ready carries.
+  // The following fields are the output for the next `Ready`.
   messages: Message[] = [];
   afterDurable: Message[] = [];
   reads: ReadReady[] = [];
@@ -137,16 +140,16 @@ export class Core {
     const { term, vote } = log.hardState;
     this.term = this.handedTerm = this.durableTerm = term;
     this.vote = this.handedVote = this.durableVote = vote;
-    // A state that was put there by something else than this machine, as when a range is split.
+    // The log can be ahead of the term if it was created outside Raft, as in a range split.
     if (this.log.lastTerm > term) this.setTerm(this.log.lastTerm, NOBODY);
     this.nowMs = this.timerStartMs = this.busyMs = this.clock.monotonicMs();
-    // Whom it vouched for before it was restarted is forgotten; in term 0 there has been no leader.
+    // A restarted replica may have acknowledged a leader just before, so it withholds its vote. Term 0 had no leader.
     this.loyalUntilMs = term === 0 ? Number.NEGATIVE_INFINITY : this.nowMs + timing.electionTimeoutMinMs;
     this.lastAsked = this.random.u32() * ASKED_MAX;
     this.drawTimeout();
   }
 
-  /** Remembers a read that the leader is asked about; gives the number to ask under. */
+  /** Records a read that is forwarded to the leader, and returns the id to send it under. */
   ask(context: number): number {
     this.askedReads.set(++this.lastAsked, { context, askedMs: this.nowMs });
     return this.lastAsked;
@@ -161,8 +164,8 @@ export class Core {
   }
 
   /**
-   * Whether it may lead. Who is left out by a configuration that is not committed still may (thesis, 4.2.2): the others
-   * may need its vote for the majority before, and it may be the only one to have that entry.
+   * True if this replica may become leader. A replica that an uncommitted configuration removes still may (thesis,
+   * 4.2.2): the others may need it for the old majority, and it may be the only one that has that entry.
    */
   get isVoter(): boolean {
     const { configurations, commitIndex } = this.log;
@@ -174,19 +177,24 @@ export class Core {
     return isSoleVoter(this.log.configurations.current, this.id);
   }
 
-  /** Whether an entry of the leader's own term is committed: before, it does not know what is (paper, 8). */
+  /**
+   * True once an entry of the leader's own term is committed. Until then the leader's commit index may be stale (paper,
+   * 8).
+   */
   get hasCommittedInTerm(): boolean {
     return this.log.commitIndex >= this.termStartIndex;
   }
 
-  /** Queues a message. It waits for the disk if it must, or if it speaks in a term which the disk does not know yet. */
+  /**
+   * Queues a message. It is held back for the disk if `mustBeDurable` is set or the term and vote are not durable yet.
+   */
   send(message: Message, mustBeDurable = false): void {
     const isKnown = this.durableTerm === this.term && this.durableVote === this.vote;
     (mustBeDurable || !isKnown ? this.afterDurable : this.messages).push(message);
   }
 
-  /** What has gathered; undefined if that is nothing. With nothing to wait for, all messages may leave at once. */
-  takeSaid(isAllDurable: boolean): Said | undefined {
+  /** Takes the pending output, or returns undefined if there is none. With `isAllDurable`, no message has to wait. */
+  takeOutput(isAllDurable: boolean): Output | undefined {
     const { messages, afterDurable, reads, refusals, snapshotsWanted } = this;
     const count =
       messages.length + afterDurable.length + reads.length + refusals.length + snapshotsWanted.length;
@@ -206,7 +214,7 @@ export class Core {
     this.refusals.push({ what, session, sequence, reason, leader: this.leader, isCertain: true });
   }
 
-  /** Refuses to whoever asked. */
+  /** Refuses a read, locally or by a message to the follower that forwarded it. */
   refuseRead(from: ReplicaId, context: number, reason: RefusalReason): void {
     if (from === this.id) this.refuse('read', 0, context, reason);
     else this.sendRefusal(from, 'read', 0, context, reason);
@@ -223,7 +231,7 @@ export class Core {
     this.send({ kind: MESSAGE.REFUSE, from, to, term, what, session, sequence, reason, leader });
   }
 
-  /** Confirmations of one turn are told at once, by the highest. */
+  /** Queues an acknowledgement to the leader. One turn's acknowledgements are combined into the highest. */
   confirm(leader: ReplicaId, match: number): void {
     this.answerMatch = this.answerTo === leader ? Math.max(this.answerMatch, match) : match;
     this.answerTo = leader;
@@ -244,13 +252,15 @@ export class Core {
     this.timeoutMs = min + ((max - min) * this.random.u32()) / 0x1_0000_0000;
   }
 
-  /** The leader was heard: no election of one's own, and no vote for another, for a while (paper, 6). */
+  /**
+   * Restarts the election timer on contact with the leader, and withholds votes for one minimum time-out (paper, 6).
+   */
   heardLeader(): void {
     this.timerStartMs = this.nowMs;
     this.loyalUntilMs = this.nowMs + this.timing.electionTimeoutMinMs;
   }
 
-  /** What was to be confirmed was so in the term before. */
+  /** Sets the term and vote, and drops the pending acknowledgement, which belongs to the previous term. */
   setTerm(term: number, vote: ReplicaId): void {
     this.term = term;
     this.vote = vote;
@@ -284,13 +294,13 @@ export class Core {
     this.followers = [];
   }
 
-  /** Reads that were asked of a leader who may be none any more. */
+  /** Refuses the reads that were forwarded to a replica that may no longer be the leader. */
   dropAskedReads(reason: RefusalReason): void {
     for (const { context } of this.askedReads.values()) this.refuse('read', 0, context, reason);
     this.askedReads.clear();
   }
 
-  /** Starts as the leader of this term, knowing nothing of the others. */
+  /** Becomes the leader of the current term, with fresh progress for all followers. */
   beginLeadership(): void {
     this.role = ROLE.LEADER;
     this.leader = this.id;
@@ -305,7 +315,9 @@ export class Core {
     this.alignProgress(this.log.lastIndex + 1);
   }
 
-  /** Follows the configuration in force: newcomers are fed, from `next` on if they can, who has left is forgotten. */
+  /**
+   * Matches `progress` to the current configuration: new members start at index `next`, and removed ones are dropped.
+   */
   alignProgress(next: number): void {
     const ids = members(this.log.configurations.current);
     for (const id of this.progress.keys()) if (!ids.includes(id)) this.progress.delete(id);
@@ -315,7 +327,7 @@ export class Core {
     this.followers = [...this.progress.values()].filter(({ id }) => id !== this.id);
   }
 
-  /** The entry up to which a quorum has the log, as far as known. */
+  /** Returns the highest index that a quorum is known to have stored. */
   quorumMatch(): number {
     return quorumReached(this.log.configurations.current, id =>
       id === this.id ? this.log.durableIndex : this.progress.get(id)!.match,
@@ -329,7 +341,7 @@ export class Core {
     );
   }
 
-  /** The time since when a quorum is known to follow: when the round was sent that it answered. */
+  /** Returns the send time of the latest heartbeat round that a quorum has answered. */
   quorumSentMs(): number {
     return quorumReached(this.log.configurations.current, id =>
       id === this.id ? this.nowMs : this.progress.get(id)!.ackedSentMs,
@@ -341,26 +353,26 @@ export class Core {
     return quorumReached(current, id => (this.progress.get(id)!.isGone ? 0 : 1)) > 0;
   }
 
-  /** When a quorum was last heard, each at that time or later. */
+  /** Returns the latest time at or after which every member of some quorum was heard. */
   quorumHeardMs(): number {
     return quorumReached(this.log.configurations.current, id =>
       id === this.id ? this.nowMs : this.progress.get(id)!.heardMs,
     );
   }
 
-  /** Asks all followers whether they still follow. */
+  /** Starts a heartbeat round to all followers. */
   startRound(quiesce = false): void {
     const { id: from, term } = this;
     const round = ++this.round;
     this.roundStartMs = this.roundsSentMs[round % ROUNDS_KEPT] = this.nowMs;
     for (const follower of this.followers) {
       const commit = Math.min(follower.match, this.log.commitIndex);
-      follower.toldCommit = commit;
+      follower.sentCommit = commit;
       this.send({ kind: MESSAGE.HEARTBEAT, from, to: follower.id, term, round, commit, quiesce });
     }
   }
 
-  /** When a round began; before all time if that was too long ago to be known. */
+  /** Returns the start time of a heartbeat round, or -Infinity if the round is too old to be remembered. */
   roundSentMs(round: number): number {
     const isKnown = round > this.round - ROUNDS_KEPT && round <= this.round;
     return isKnown ? this.roundsSentMs[round % ROUNDS_KEPT]! : Number.NEGATIVE_INFINITY;

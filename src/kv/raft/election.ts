@@ -13,7 +13,7 @@ import { tally } from './quorum.js';
 import { ENTRY } from './ready.js';
 import { appendOwn } from './replication.js';
 
-/** The time is up: asks whether an election could be won before it begins one (thesis, 9.6). */
+/** Starts a pre-vote, which checks that an election could be won before the term is raised (thesis, 9.6). */
 export function campaign(core: Core): void {
   core.isQuiescent = false;
   core.leader = NOBODY;
@@ -25,7 +25,7 @@ export function campaign(core: Core): void {
   startVoting(core, false);
 }
 
-/** Asks all voters, beginning with itself. A sole voter has won with that. */
+/** Votes for itself and requests the other voters' votes. A sole voter wins at once. */
 function startVoting(core: Core, force: boolean): void {
   const { id: from, log, votes } = core;
   const { lastIndex, lastTerm } = log;
@@ -61,19 +61,19 @@ function concludeIfDecided(core: Core): boolean {
   return true;
 }
 
-/** Its own vote may not be durable yet, but then it was elected by nobody else, and nothing it says leaves before. */
+/** Becomes leader. If its own vote is not durable yet, it is the sole voter, and its messages wait for the disk. */
 function becomeLeader(core: Core): void {
   core.beginLeadership();
   core.termStartIndex = core.log.lastIndex + 1;
   appendOwn(core, ENTRY.EMPTY, 0, 0, NO_BYTES);
   core.startRound();
-  core.logger.debug({ replica: core.id, term: core.term }, 'leader of its group');
+  core.logger.debug({ replica: core.id, term: core.term }, 'became leader of its Raft group');
 }
 
 /**
- * Whether this replica stands by a leader and so refuses whoever campaigns against it, without even looking at the
- * term (paper, 6; thesis, 4.2.3). It does so when it leads, as long as it hears a quorum; for the shortest election
- * timeout after it heard the leader, or was started; and when the group is quiet, since then silence says nothing.
+ * Returns whether this replica still trusts a leader, and so rejects candidates whatever their term (paper, 6; thesis,
+ * 4.2.3). That holds for a leader that hears a quorum, for one minimum election time-out after a start or a message
+ * from the leader, and while the group is quiescent, because silence is then expected.
  */
 export function standsByLeader(core: Core): boolean {
   return core.isLeader || core.isQuiescent || core.nowMs < core.loyalUntilMs;
@@ -94,7 +94,9 @@ export function onPreVoteAnswer(core: Core, { from, term, granted }: PreVoteAnsw
   countVote(core, from, granted);
 }
 
-/** The term is ours: whoever brings a newer one has been followed into it before, and an older one was refused. */
+/**
+ * Handles a vote request for the current term. reception.ts has already adopted a newer term or rejected an older one.
+ */
 export function onVote(core: Core, { from: to, term, lastIndex, lastTerm }: Vote): void {
   const isFree = core.vote === to || (core.vote === NOBODY && core.leader === NOBODY);
   const granted = isFree && core.log.isUpToDate(lastIndex, lastTerm);
@@ -115,7 +117,7 @@ function countVote(core: Core, from: ReplicaId, granted: boolean): void {
   concludeIfDecided(core);
 }
 
-/** The leader wants this replica to lead: no pre-vote, and nobody may refuse for the leader's sake. */
+/** Starts an election at the leader's request. It skips the pre-vote, and voters ignore the current leader. */
 export function onTimeoutNow(core: Core, { from }: TimeoutNow): void {
   if (core.isLeader || core.leader !== from || !core.isVoter) return;
   core.dropAskedReads('not-leader');

@@ -5,13 +5,15 @@ import { ENTRY, type RefusalReason } from './ready.js';
 import { appendOwn, isOverloaded } from './replication.js';
 import { ENTRY_OVERHEAD_BYTES } from './settings.js';
 
-/** Why the leader does not take a proposal now; undefined: it does. */
+/** Returns the reason why the leader cannot accept a proposal now, or undefined if it can. */
 function reasonAgainst(core: Core, bytes: number): RefusalReason | undefined {
   if (core.transferee !== NOBODY) return 'transferring';
   return isOverloaded(core, bytes) ? 'overloaded' : undefined;
 }
 
-/** A proposal of this replica. Gives the index of the entry at a leader; 0 if it was refused or passed on. */
+/**
+ * Handles a local proposal. It returns the entry's index on a leader, and 0 if the proposal was refused or forwarded.
+ */
 export function propose(core: Core, session: number, sequence: number, data: Uint8Array): number {
   const bytes = data.length + ENTRY_OVERHEAD_BYTES;
   if (!core.isLeader) {
@@ -36,7 +38,7 @@ function isForwardFull({ forwards, forwardBytes, limits }: Core, bytes: number):
   return forwards.length >= limits.uncommittedCountMax || forwardBytes + bytes > limits.uncommittedBytesMax;
 }
 
-/** Passes on what was proposed in this turn, to whoever leads now. */
+/** Forwards this turn's proposals to the current leader. */
 export function forward(core: Core): void {
   const { forwards: proposals, id: from, leader: to, term } = core;
   if (proposals.length === 0) return;
@@ -49,7 +51,9 @@ export function forward(core: Core): void {
   for (const { session, sequence, data } of proposals) propose(core, session, sequence, data);
 }
 
-/** Proposals that a follower passed on. They are never passed on again: two replicas may each take the other for leader. */
+/**
+ * Handles forwarded proposals. They are never forwarded again, because two replicas may each take the other for leader.
+ */
 export function onPropose(core: Core, { from, proposals }: Propose): void {
   for (const { session, sequence, data } of proposals) {
     const reason = core.isLeader ? reasonAgainst(core, data.length + ENTRY_OVERHEAD_BYTES) : 'not-leader';

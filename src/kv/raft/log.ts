@@ -11,8 +11,8 @@ export function entryBytes(entry: Entry): number {
 }
 
 /**
- * The log as the machine sees it: what is stored, and behind it a tail in memory that begins with entries which are
- * stored as well (kept for followers) and ends with those that are not.
+ * Raft's view of the log: the stored entries, followed by a tail in memory. The tail starts with entries that are
+ * already stored and are cached for followers, and ends with entries that are not stored yet.
  *
  *     snapshotIndex ≤ commitIndex ≤ lastIndex        durableIndex ≤ handedIndex ≤ lastIndex
  *     appliedIndex ≤ applyingIndex ≤ lastIndex       the tail holds at least what follows durableIndex and applyingIndex
@@ -20,7 +20,7 @@ export function entryBytes(entry: Entry): number {
 export class RaftLog {
   private readonly stored: StoredLog;
   private tail: Entry[] = [];
-  /** Where in `tail` it begins: cutting off the front moves this, and now and then the rest. */
+  /** The position of the first live entry in `tail`. Trimming advances it, and only occasionally shifts the array. */
   private head = 0;
   /** Index of the first entry in the tail; lastIndex + 1 when it is empty. */
   private tailFirst: number;
@@ -32,11 +32,11 @@ export class RaftLog {
   lastIndex: number;
   lastTerm: number;
   commitIndex: number;
-  /** Given out to be stored. */
+  /** The last index that was handed to the driver for storing. */
   handedIndex: number;
-  /** Known to be stored for good. */
+  /** The last index that is known to be durable. */
   durableIndex: number;
-  /** Given out to be applied. */
+  /** The last index that was handed to the driver for applying. */
   applyingIndex: number;
   appliedIndex: number;
   private truncatedFrom = Number.POSITIVE_INFINITY;
@@ -50,7 +50,10 @@ export class RaftLog {
     this.tailFirst = lastIndex + 1;
     this.appliedIndex = this.applyingIndex = applied;
     this.commitIndex = Math.max(applied, Math.min(hardState.commit, lastIndex));
-    assert(snapshot.index <= applied && applied <= lastIndex, 'what is applied is in the log or before it');
+    assert(
+      snapshot.index <= applied && applied <= lastIndex,
+      'the applied index lies between the snapshot and the end of the log',
+    );
     this.lastTerm = lastIndex === snapshot.index ? snapshot.term : stored.term(lastIndex)!;
     this.configurations = new ConfigurationHistory(snapshot.index, snapshot.configuration);
     this.scanConfigurations();
@@ -85,7 +88,7 @@ export class RaftLog {
     return index === this.snapshotIndex ? this.snapshotTerm : this.stored.term(index);
   }
 
-  /** Whether a log that ends so is at least as up to date as this one (paper, 5.4.1). */
+  /** Returns whether a log with this last index and term is at least as up to date as this one (paper, 5.4.1). */
   isUpToDate(lastIndex: number, lastTerm: number): boolean {
     return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex);
   }
@@ -103,8 +106,8 @@ export class RaftLog {
   }
 
   /**
-   * Takes what a leader sent if the entry before it agrees (paper, 5.3), and drops what contradicts it. False if that
-   * entry does not agree. Entries that are there already stay, also those behind them.
+   * Appends a leader's entries and truncates conflicting ones (paper, 5.3). It returns false if the preceding entry
+   * does not match. Entries that are already present stay, and so do those after them.
    */
   accept(previousIndex: number, previousTerm: number, entries: readonly Entry[]): boolean {
     if (this.term(previousIndex) !== previousTerm) return false;
@@ -119,7 +122,7 @@ export class RaftLog {
   }
 
   private truncate(index: number): void {
-    assert(index > this.commitIndex && index > this.applyingIndex, 'what is committed is never taken back');
+    assert(index > this.commitIndex && index > this.applyingIndex, 'a committed entry is never truncated');
     this.lastTerm = this.term(index - 1)!;
     this.lastIndex = index - 1;
     if (index <= this.tailFirst) this.clearTail(index);
@@ -134,7 +137,7 @@ export class RaftLog {
     this.configurations.truncate(index);
   }
 
-  /** The first index that was cut off since this was last asked; Infinity: none. */
+  /** Returns the lowest index that was truncated since the last call, or Infinity if there was none. */
   takeTruncation(): number {
     const from = this.truncatedFrom;
     this.truncatedFrom = Number.POSITIVE_INFINITY;
@@ -149,8 +152,8 @@ export class RaftLog {
   }
 
   /**
-   * The last entry at or before `index` whose term is not above `term`: no later one can agree with a log that has
-   * `term` at `index`. Skips a term in each step; ends at the snapshot.
+   * Returns the last index at or before `index` whose term is not above `term`. No later entry can match a log that has
+   * `term` at `index`. The search stops at the snapshot.
    */
   lastNotAbove(index: number, term: number): number {
     let at = Math.min(index, this.lastIndex);
@@ -158,15 +161,17 @@ export class RaftLog {
     return at;
   }
 
-  /** Entries from `from` up to `to`, at least one and no more than fit `bytesMax` but for the first. Do not change it. */
+  /**
+   * Returns the entries from `from` to `to` that fit in `bytesMax`, but at least one. The caller must not modify them.
+   */
   entries(from: number, to: number, bytesMax: number): readonly Entry[] {
     if (from >= this.tailFirst) return this.tailEntries(from, to, bytesMax);
     const stored = this.stored.entries(from, Math.min(to, this.tailFirst - 1), bytesMax);
     const next = from + stored.length;
     if (next !== this.tailFirst || next > to) return stored;
-    let room = bytesMax;
-    for (const entry of stored) room -= entryBytes(entry);
-    return room < entryBytes(this.at(next)) ? stored : stored.concat(this.tailEntries(next, to, room));
+    let left = bytesMax;
+    for (const entry of stored) left -= entryBytes(entry);
+    return left < entryBytes(this.at(next)) ? stored : stored.concat(this.tailEntries(next, to, left));
   }
 
   private tailEntries(from: number, to: number, bytesMax: number): readonly Entry[] {
@@ -178,7 +183,7 @@ export class RaftLog {
     return this.tail.slice(start, end);
   }
 
-  /** What must be stored next, and counts as given out from now on. */
+  /** Returns the entries that must be stored next, and marks them as handed out. */
   handOut(): readonly Entry[] {
     if (this.handedIndex === this.lastIndex) return NO_ENTRIES;
     const start = this.head + this.handedIndex + 1 - this.tailFirst;
@@ -186,7 +191,7 @@ export class RaftLog {
     return this.tail.slice(start);
   }
 
-  /** What may be applied up to `to`, and counts as given out from now on. */
+  /** Returns the next entries to apply, up to `to`, and marks them as handed out. */
   handOutApplicable(to: number, bytesMax: number): readonly Entry[] {
     if (to <= this.applyingIndex) return NO_ENTRIES;
     const entries = this.entries(this.applyingIndex + 1, to, bytesMax);
@@ -202,7 +207,7 @@ export class RaftLog {
     return bytes;
   }
 
-  /** A snapshot takes the place of everything; it is not stored yet. */
+  /** Replaces the whole log with a snapshot that is not stored yet. */
   restore({ index, term, configuration }: SnapshotMeta): void {
     assert(index > this.commitIndex, 'a snapshot goes forward');
     this.clearTail(index + 1);
@@ -216,7 +221,7 @@ export class RaftLog {
 
   /** Entries up to `index` are not stored any more. */
   compact(index: number): void {
-    assert(index <= this.applyingIndex, 'only what is applied can be forgotten');
+    assert(index <= this.applyingIndex, 'only applied entries are compacted');
     if (index <= this.snapshotIndex) return;
     this.snapshotTerm = this.term(index)!;
     this.snapshotIndex = index;
@@ -224,8 +229,8 @@ export class RaftLog {
   }
 
   /**
-   * Drops from memory what is stored, applied and known to followers up to `keepAfter`. When it is too much, also what is
-   * not, as long as it is committed: who needs it reads it from the disk.
+   * Drops entries from memory that are stored, applied and not after `keepAfter`. If the tail exceeds `cacheBytesMax`,
+   * it drops other committed entries too, and lagging followers are then served from the disk.
    */
   trim(keepAfter: number, cacheBytesMax: number): void {
     const known = Math.min(keepAfter, this.applyingIndex, this.durableIndex);

@@ -12,12 +12,12 @@ export interface WantedMembers {
 }
 
 /**
- * Begins any change of members: at once joint, and out of it by itself (thesis, 4.3). Only one at a time: refused
- * while the last configuration is joint or not committed. Gives the index of the entry; 0 if refused.
+ * Starts a membership change with a joint configuration, which the leader later leaves by itself (thesis, 4.3). It is
+ * refused while the last configuration is joint or uncommitted. It returns the entry's index, or 0 if it was refused.
  */
 export function proposeChange(core: Core, wanted: WantedMembers, session: number, sequence: number): number {
   assert(wanted.voters.length > 0, 'a group keeps at least one voter');
-  assert(![...wanted.voters, ...wanted.learners].includes(NOBODY), 'nobody takes no part');
+  assert(![...wanted.voters, ...wanted.learners].includes(NOBODY), 'no member has the id 0');
   const { configurations, commitIndex } = core.log;
   const reason = !core.isLeader
     ? 'not-leader'
@@ -39,8 +39,8 @@ export function proposeChange(core: Core, wanted: WantedMembers, session: number
 }
 
 /**
- * What a leader does once a configuration is committed: leave the joint one, whoever began it; and make way if it has
- * no vote in the new one, after it has told the others.
+ * Acts on a committed configuration. The leader leaves a joint one, even if another leader began it, and steps down if
+ * it is not a voter of the final one.
  */
 export function followConfiguration(core: Core): void {
   const { configurations, commitIndex } = core.log;
@@ -51,7 +51,7 @@ export function followConfiguration(core: Core): void {
   } else if (!isVoter(current, core.id)) makeWay(core);
 }
 
-/** Its successor is whoever has most of the log. */
+/** Announces the commit index, and hands leadership to the voter with the longest matching log. */
 function makeWay(core: Core): void {
   const { voters } = core.log.configurations.current;
   core.startRound();

@@ -1,7 +1,7 @@
 import type { ReplicaId } from './configuration.js';
 import type { Entry, RefusalReason } from './ready.js';
 
-/** What kind of message it is. The numbers are spoken on the wire (codec.ts). */
+/** The message types. Their numbers are part of the wire format (codec.ts). */
 export const MESSAGE = {
   PRE_VOTE: 1,
   PRE_VOTE_ANSWER: 2,
@@ -18,21 +18,24 @@ export const MESSAGE = {
   REFUSE: 13,
 } as const;
 
-/** `term` is the one the sender is in, but for pre-votes: there it is the one the candidate would begin. */
+/**
+ * The fields of every message. `term` is the sender's, except in a pre-vote, where it is the term that the candidate
+ * wants.
+ */
 interface Envelope {
   readonly from: ReplicaId;
   readonly to: ReplicaId;
   readonly term: number;
 }
 
-/** Would you vote for me? Changes nobody's term (thesis, 9.6). */
+/** Asks whether the receiver would vote for the sender. It changes no replica's term (thesis, 9.6). */
 export interface PreVote extends Envelope {
   readonly kind: typeof MESSAGE.PRE_VOTE;
   readonly lastIndex: number;
   readonly lastTerm: number;
 }
 
-/** Granted: `term` is the candidate's. Refused: it is that of who refuses. */
+/** Answers a pre-vote. `term` is the candidate's if the vote is granted, and the sender's own otherwise. */
 export interface PreVoteAnswer extends Envelope {
   readonly kind: typeof MESSAGE.PRE_VOTE_ANSWER;
   readonly granted: boolean;
@@ -42,7 +45,9 @@ export interface Vote extends Envelope {
   readonly kind: typeof MESSAGE.VOTE;
   readonly lastIndex: number;
   readonly lastTerm: number;
-  /** The leader asked for this election: nobody refuses it for the sake of the leader (thesis, 4.2.3). */
+  /**
+   * True if the leader asked for this election, so that voters do not reject it in the leader's favour (thesis, 4.2.3).
+   */
   readonly force: boolean;
 }
 
@@ -56,28 +61,30 @@ export interface Append extends Envelope {
   readonly previousIndex: number;
   readonly previousTerm: number;
   readonly commit: number;
-  /** Follow `previousIndex` without a gap. */
+  /** The entries that directly follow `previousIndex`. */
   readonly entries: readonly Entry[];
 }
 
 export interface AppendAnswer extends Envelope {
   readonly kind: typeof MESSAGE.APPEND_ANSWER;
-  /** The log agrees with the leader's up to here, durably; 0 in a refusal. */
+  /** The follower's durable log matches the leader's up to this index. It is 0 in a rejection. */
   readonly match: number;
-  /** `previousIndex` of what did not fit; 0 if it fitted. */
+  /** The `previousIndex` of the rejected append, or 0 if the append was accepted. */
   readonly rejected: number;
-  /** In a refusal: the last entry that may agree, which is of a term not above the one that was asked for. */
+  /**
+   * In a rejection, the follower's last entry that may still match. Its term is not above the rejected `previousTerm`.
+   */
   readonly hintIndex: number;
   readonly hintTerm: number;
 }
 
 export interface Heartbeat extends Envelope {
   readonly kind: typeof MESSAGE.HEARTBEAT;
-  /** Counts the leader's rounds from 1; 0 wants no answer (news of the commit index only). */
+  /** Counts the leader's heartbeat rounds from 1. Round 0 only announces the commit index and needs no answer. */
   readonly round: number;
-  /** Never beyond what the follower is known to have. */
+  /** The commit index, capped at what the follower is known to have. */
   readonly commit: number;
-  /** Nothing more will come: stop the election timer if you have and committed all up to `commit`. */
+  /** Tells the follower to stop its election timer, provided that its log ends at `commit` and is fully committed. */
   readonly quiesce: boolean;
 }
 
@@ -86,7 +93,7 @@ export interface HeartbeatAnswer extends Envelope {
   readonly round: number;
 }
 
-/** From a leader to its chosen successor: campaign now (thesis, 3.10). */
+/** Tells the leader's chosen successor to campaign at once (thesis, 3.10). */
 export interface TimeoutNow extends Envelope {
   readonly kind: typeof MESSAGE.TIMEOUT_NOW;
 }
@@ -97,7 +104,7 @@ export interface Proposal {
   readonly data: Uint8Array;
 }
 
-/** Proposals that came to a follower. */
+/** Forwards a follower's proposals to the leader. */
 export interface Propose extends Envelope {
   readonly kind: typeof MESSAGE.PROPOSE;
   readonly proposals: readonly Proposal[];
@@ -106,7 +113,7 @@ export interface Propose extends Envelope {
 /** A follower asks up to which entry it must have applied before it may read. */
 export interface Read extends Envelope {
   readonly kind: typeof MESSAGE.READ;
-  /** The asker's number for it, used once and never again. */
+  /** The follower's id for this read, which is never reused. */
   readonly context: number;
   readonly lease: boolean;
 }
@@ -117,18 +124,18 @@ export interface ReadAnswer extends Envelope {
   readonly index: number;
 }
 
-/** To a forwarded proposal or read. */
+/** Refuses a forwarded proposal or read. */
 export interface Refuse extends Envelope {
   readonly kind: typeof MESSAGE.REFUSE;
   readonly what: 'proposal' | 'read';
   readonly session: number;
-  /** Of a read, its number. */
+  /** The proposal's sequence number, or the read's id. */
   readonly sequence: number;
   readonly reason: RefusalReason;
   readonly leader: ReplicaId;
 }
 
-/** What the replicas of a group say to each other. Plain data; which group it is, the envelope around it says. */
+/** A message between the replicas of a group. It is plain data, and the enclosing frame names the group. */
 export type Message =
   | PreVote
   | PreVoteAnswer

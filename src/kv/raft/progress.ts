@@ -2,37 +2,37 @@ import type { ReplicaId } from './configuration.js';
 import type { RaftLimits } from './settings.js';
 
 /**
- * How a leader feeds a follower.
- *   `PROBE`      where its log agrees is not known: one append at a time, the next one after an answer or a heartbeat's.
- *   `REPLICATE`  appends go out ahead of the answers, as the window allows.
- *   `SNAPSHOT`   it needs the state; appends wait until the driver tells how sending it went.
+ * The modes in which a leader replicates to a follower, as in etcd.
+ *   `PROBE`      The match index is unknown. The next append waits for an answer to the last one or to a heartbeat.
+ *   `REPLICATE`  Appends are pipelined, as far as the window allows.
+ *   `SNAPSHOT`   The follower needs a snapshot. Appends pause until the driver reports how the transfer ended.
  */
 export const FEED = { PROBE: 0, REPLICATE: 1, SNAPSHOT: 2 } as const;
 
-/** What a leader knows of one replica. */
+/** A leader's replication state for one replica. */
 export class Progress {
   readonly id: ReplicaId;
   feed: number = FEED.PROBE;
-  /** Its log agrees with ours up to here, durably. */
+  /** The follower's durable log matches the leader's up to this index. */
   match = 0;
   /** Index of the next entry to send. */
   next: number;
-  /** When it last said anything. */
+  /** The time of the follower's last message. */
   heardMs: number;
-  /** The transport cannot reach it, and nothing came from it since: a quiet group does not wait for it. */
+  /** True if the follower was reported unreachable and has sent nothing since. The group may quiesce without it. */
   isGone = false;
-  /** The last heartbeat round it answered, and when that was sent. */
+  /** The last heartbeat round that the follower answered, and that round's send time. */
   ackedRound = 0;
   ackedSentMs = Number.NEGATIVE_INFINITY;
-  /** In `PROBE`: one is under way. */
+  /** True while a probing append is in flight. */
   isProbing = false;
-  /** The commit index it was last told. */
-  toldCommit = 0;
-  /** Ask it anew where it is, with an append of nothing if there is nothing: what was sent last may be lost. */
+  /** The commit index that was last sent to the follower. */
+  sentCommit = 0;
+  /** True if the last append may be lost, so that another one must be sent even if it is empty. */
   mustPoke = false;
-  /** When it was last asked so, or the last append in `PROBE` left. */
+  /** The send time of the last probing or empty append. */
   askedMs = Number.NEGATIVE_INFINITY;
-  /** Appends without answer: the last index and the bytes of each, oldest first, from `windowHead` on. */
+  /** The last index and the size of each unacknowledged append, oldest first, starting at `windowHead`. */
   private readonly windowEnds: number[] = [];
   private readonly windowSizes: number[] = [];
   private windowHead = 0;
@@ -53,7 +53,7 @@ export class Progress {
     return this.windowEnds.length - this.windowHead;
   }
 
-  /** Whether no append may leave now. */
+  /** Returns whether appends to this follower must wait. */
   isPaused(limits: RaftLimits): boolean {
     if (this.feed === FEED.REPLICATE) {
       return this.windowMessages >= limits.windowMessagesMax || this.windowBytes >= limits.windowBytesMax;
@@ -73,7 +73,7 @@ export class Progress {
     this.windowBytes += bytes;
   }
 
-  /** It has everything up to `match`. True if that is news. */
+  /** Records that the follower has all entries up to `match`, and returns true if that advances its match index. */
   matched(match: number): boolean {
     let head = this.windowHead;
     while (head < this.windowEnds.length && this.windowEnds[head]! <= match)
@@ -91,9 +91,7 @@ export class Progress {
     return true;
   }
 
-  /**
-   * An append behind `rejected` did not fit; nothing after `hint` can. False for the answer to an older question.
-   */
+  /** Handles a rejected append, and resumes probing at or before `hint`. It returns false for a stale rejection. */
   rejected(rejected: number, hint: number): boolean {
     if (this.feed === FEED.SNAPSHOT || rejected <= this.match) return false;
     if (this.feed === FEED.PROBE && rejected !== this.next - 1) return false;
@@ -116,7 +114,7 @@ export class Progress {
     this.clearWindow();
   }
 
-  /** What it lacks is wanted soon: do not wait for an answer that may be lost. */
+  /** Makes the leader send again at once, without waiting for an answer that may be lost. */
   hurry(): void {
     this.isProbing = false;
     this.mustPoke = true;

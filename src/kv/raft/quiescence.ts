@@ -3,14 +3,16 @@ import type { Core } from './core.js';
 import { MESSAGE, type Message } from './message.js';
 
 /**
- * Lets a group without work fall silent: nothing is sent and no timer runs until something comes. A leader does so
- * when all replicas have all there is and have answered a heartbeat that was sent after anything happened; it tells
- * them, and who does not agree says so. What they still answer to later heartbeats is no news then: if it had to be
- * waited for, groups whose answers take longer than the time between two heartbeats (on a machine that is too busy, with
- * many groups) would never fall silent, and keep it busy. Silence is no sign of death then: the driver tells of dead stores
- * (`Raft.unreachable`). For a replica on a dead store nobody waits, as long as there is a quorum without it; it gets what
- * it lacks when the driver says that it is back (`Raft.reachable`), or when it campaigns. Until then it is told nothing,
- * not even how far the others are: what it has at that index may be another leader's.
+ * Lets an idle group go quiescent: it sends nothing and runs no timer until the next event. The leader does this once
+ * all replicas have the whole log and have answered a heartbeat sent after the last activity. It notifies the
+ * followers, and one that disagrees replies. Answers to later heartbeats are not awaited and do not wake the group.
+ * Otherwise, on an overloaded machine where answers take longer than a heartbeat interval, groups would never quiesce
+ * and would keep it overloaded.
+ *
+ * Silence then no longer signals a failure, so the driver reports dead stores (`Raft.unreachable`). The group does not
+ * wait for a replica on a dead store, as long as it has a quorum without it. That replica catches up when the driver
+ * reports it back (`Raft.reachable`) or when it campaigns. Until then it is not even sent the commit index, because its
+ * entry at that index may be from another leader.
  */
 export function quiesceIfIdle(core: Core): void {
   const { log, timing } = core;
@@ -33,14 +35,17 @@ export function quiesceIfIdle(core: Core): void {
   core.isQuiescent = true;
 }
 
-/** Whether a quiet replica stays quiet although this came: only answers in no round say that somebody disagrees. */
+/**
+ * Returns whether a quiescent replica can stay so despite this message. An answer with round 0 is a follower's
+ * objection.
+ */
 export function isNoNews(core: Core, message: Message): boolean {
   if (message.kind === MESSAGE.HEARTBEAT) return message.quiesce;
   if (message.kind !== MESSAGE.HEARTBEAT_ANSWER) return false;
   return core.isLeader && message.term === core.term && message.round > 0;
 }
 
-/** Something came. The time of silence counts against nobody. */
+/** Ends quiescence, and restarts the timers so that the quiet period does not count as a failure. */
 export function wake(core: Core): void {
   core.isQuiescent = false;
   core.busyMs = core.nowMs;
@@ -50,7 +55,10 @@ export function wake(core: Core): void {
   core.roundStartMs = Number.NEGATIVE_INFINITY;
 }
 
-/** The thread did nothing for so long, so what others have said since may lie unread. No leases come of it. */
+/**
+ * Extends the time-outs after this thread has stalled for `ms`, because messages may be unread. Leases are not
+ * extended.
+ */
 export function excuse(core: Core, ms: number): void {
   core.timerStartMs = Math.min(core.nowMs, core.timerStartMs + ms);
   for (const follower of core.followers) follower.heardMs = Math.min(core.nowMs, follower.heardMs + ms);

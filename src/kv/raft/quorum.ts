@@ -1,11 +1,11 @@
 import type { Configuration, ReplicaId } from './configuration.js';
 
-/** Grows to the largest group seen; sorting happens in it, so counting allocates nothing. */
+/** A buffer for sorting that grows to the largest group, so that counting a quorum allocates nothing. */
 let scratch = new Float64Array(16);
 
 /**
- * The largest value that a majority of `ids` has reached: of match indices the one that is committed, of times the one
- * since which a majority was heard. `Infinity` for nobody, since the majority of an empty set asks for nothing.
+ * Returns the largest value that a majority of `ids` has reached, such as the committable index for match indices. An
+ * empty set imposes no bound, so its result is `Infinity`.
  */
 export function majorityReached(ids: readonly ReplicaId[], reached: (id: ReplicaId) => number): number {
   const count = ids.length;
@@ -25,7 +25,10 @@ export function majorityReached(ids: readonly ReplicaId[], reached: (id: Replica
   return scratch[count >>> 1]!;
 }
 
-/** What a quorum has reached: in a joint configuration a majority of each of the two sets (thesis, 4.3). */
+/**
+ * Returns the largest value that a quorum has reached. A joint configuration needs a majority of both sets (thesis,
+ * 4.3).
+ */
 export function quorumReached(configuration: Configuration, reached: (id: ReplicaId) => number): number {
   const incoming = majorityReached(configuration.voters, reached);
   if (configuration.outgoing.length === 0) return incoming;
@@ -47,7 +50,7 @@ function tallyMajority(ids: readonly ReplicaId[], votes: ReadonlyMap<ReplicaId, 
   return ids.length - refused < needed ? 'lost' : 'pending';
 }
 
-/** How an election stands. Votes of who is no voter do not count. */
+/** Returns the state of an election. Votes of non-voters do not count. */
 export function tally(configuration: Configuration, votes: ReadonlyMap<ReplicaId, boolean>): Tally {
   const incoming = tallyMajority(configuration.voters, votes);
   const outgoing = tallyMajority(configuration.outgoing, votes);

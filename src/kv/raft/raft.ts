@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { type Configuration, NOBODY, type ReplicaId } from './configuration.js';
 import { encodeConfiguration } from './configuration-codec.js';
-import { Core, NOTHING_SAID, type RaftOptions } from './core.js';
+import { Core, NO_OUTPUT, type RaftOptions } from './core.js';
 import { campaign, standsByLeader } from './election.js';
 import { forward, propose } from './forwarding.js';
 import { followConfiguration, proposeChange, type WantedMembers } from './membership.js';
@@ -14,66 +14,70 @@ import { receive } from './reception.js';
 import { appendOwn, commitByQuorum, replicate } from './replication.js';
 import { abortTransfer, beginTransfer, pursueTransfer } from './transfer.js';
 
-/** So far ahead that no term which the lost majority may have had comes again, and none of it is listened to. */
+/** A forced recovery raises the term by this much, past any term that the lost majority may have reached. */
 const RECOVERY_TERMS = 2 ** 20;
 
 /**
- * Raft as a pure state machine: one `Raft` is one replica of one group. It does no I/O and knows no timer; it is told
- * what came (`step`), that time has passed (`tick`) and what is wanted (`propose`, `read`, `change`, `transfer`), and
- * tells by `ready()` what is to be written, sent and applied. `durable(number)` tells it what the disk has.
+ * Raft as a pure state machine: one `Raft` is one replica of one group. It does no I/O and has no timers. Its driver
+ * passes in messages (`step`), time (`tick`) and requests (`propose`, `read`, `change`, `transfer`). `ready()` returns
+ * what to write, send and apply, and `durable(number)` reports what has reached the disk.
  *
  * | file | rules |
  * | --- | --- |
- * | core.ts | what a replica knows, and the outbox; all others are functions on it |
- * | log.ts, configuration-history.ts | the log as stored and its tail in memory; the configurations in it |
- * | election.ts | pre-vote, vote, who refuses whom |
- * | replication.ts, progress.ts | appends, commit, the feeding of each follower |
+ * | core.ts | the replica's state and its outbox; the other files are functions on it |
+ * | log.ts, configuration-history.ts | the stored log, its tail in memory, and its configurations |
+ * | election.ts | pre-vote and vote |
+ * | replication.ts, progress.ts | appends, commit, and flow control per follower |
  * | quorum.ts | majorities, also of joint configurations |
- * | membership.ts, configuration.ts | changes of members |
+ * | membership.ts, configuration.ts | membership changes |
  * | reads.ts | read index and lease |
- * | forwarding.ts, transfer.ts, quiescence.ts | proposals, leadership handed over, silence |
- * | reception.ts, message.ts, codec.ts | terms of messages, what there is to say, and its bytes |
- * | ready.ts, settings.ts | what the driver sees and sets |
+ * | forwarding.ts, transfer.ts, quiescence.ts | proposals, leadership transfer, quiescence |
+ * | reception.ts, message.ts, codec.ts | term checks, message types, and their encoding |
+ * | ready.ts, settings.ts | the driver's interface and the settings |
  *
  * Sources: Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (the paper) and Ongaro's
  * dissertation (the thesis): elections 5.2 and 5.4, log 5.3, members thesis 4.3 and 4.2, transfer 3.10, reads 6.4,
  * pre-vote 9.6.
  *
  * Invariants
- * - A step is a step of the paper's algorithm, and everything said in it is held back until the state after it is
- *   durable. Two things need not be held back: appends, since a leader counts its own entries only when `durable` says
- *   so, and what merely repeats what is durable already, such as heartbeats in a term that is.
- * - What is committed is never taken back (asserted). Only an entry of the leader's own term is committed by counting.
- * - A configuration is in force from the moment it is in the log, and is taken back with its entry. A change always
- *   goes through a joint configuration, one at a time; whoever leads when that is committed ends it. Who has no vote in
- *   the outcome leads until it is committed, then hands over. A vote is given to whoever deserves it, whatever the
- *   giver takes itself or the candidate for: its view of who is a member may be old.
- * - Loyalty: a replica refuses to vote, and to campaign, for the shortest election timeout after it heard a leader, and
- *   after it was started, since it may have heard one before. So a leader whose heartbeat round was answered by a quorum
- *   is the only one for that time since the round was *sent*, less what clocks may differ: its lease. The quorum is
- *   one of the configuration in force; of the others only a quorum of this or an earlier one could elect, and those
- *   must have this configuration's entry or lose.
- * - A leader that has someone else campaign breaks loyalty on purpose, and the message may arrive late: so from then on
- *   it has no lease in this term. Nor before it has committed an entry of its own term.
- * - All time is read from the clock when a call begins; ticks count nothing. A process that was stopped finds its
- *   lease gone.
- * - What arrives twice, late, reordered or mangled is ignored or harmless. Nothing is asserted about messages.
+ * - Each step is a step of the paper's algorithm, and its messages are held back until the resulting state is durable.
+ *   There are two exceptions: appends, because a leader counts its own entries only after `durable`, and messages that
+ *   only repeat durable state, such as heartbeats in a durable term.
+ * - A committed entry is never truncated (asserted). Only an entry of the leader's own term is committed by counting.
+ * - A configuration is in force as soon as it is in the log, and is undone with its entry. Changes go through a joint
+ *   configuration, one at a time, and the replica that leads when it commits ends it. A leader without a vote in the
+ *   final configuration leads until that commits, and then hands over. Votes are granted without regard to membership,
+ *   because the voter's view of the members may be stale.
+ * - A replica neither votes nor campaigns for one minimum election time-out after it has heard a leader, or after a
+ *   start, since it may have heard one just before. A leader whose heartbeat round a quorum has answered is therefore
+ *   the only leader for that long after the round was *sent*, less the clock drift. This is its lease. The quorum
+ *   belongs to the configuration in force. Only a quorum of this or an earlier configuration could elect another
+ *   leader, and a candidate without this configuration's entry loses.
+ * - A leadership transfer overrides this rule on purpose, and its message may arrive late, so the leader has no lease
+ *   for the rest of its term. It also has none before it has committed an entry of its own term.
+ * - Time is read from the clock at the start of each call, and ticks are not counted. A process that was paused finds
+ *   that its lease has expired.
+ * - Duplicated, late, reordered or mangled messages are ignored or harmless. Nothing is asserted about messages.
  *
- * Limits: `RaftLimits` bounds what is uncommitted, under way to each follower, waiting as a read, kept in memory and
- * given out at once. Refusals are values; a proposal that was taken may still be lost with its leader, so who proposed
- * it asks again under the same session and sequence, and the state machine knows that pair (replicated/proposal-dedup.ts).
+ * Limits: `RaftLimits` bounds the uncommitted entries, the data in flight to each follower, the waiting reads, the
+ * cached entries, and the size of one `Ready`. Refusals are returned as values. An accepted proposal can still be lost
+ * with its leader, so the proposer retries under the same session and sequence, and the state machine deduplicates by
+ * that pair (replicated/proposal-dedup.ts).
  *
- * A group of one voter commits by its own disk: `Ready.committed` holds what the same ready stores. Its effect must
- * show to nobody before that is durable; and learners are told of nothing that is not.
+ * A group with one voter commits by its own disk write: `Ready.committed` holds the entries that the same `Ready`
+ * stores. Their effects must stay invisible until they are durable, and learners hear only of durable commits.
  *
- * Differences from etcd's library: configurations are in force when appended and always joint; time instead of ticks;
- * leases count from the round's sending, survive no transfer and are honoured by restarted voters; answers of a turn are
- * drawn together (`settle`), so one proposal or a thousand cost one pass; the snapshot's bytes never pass through.
- * From BifroMQ's: pre-vote, check-quorum and quiescence always; flow control by window and bytes instead of a count of
- * appends; recovery makes one replica the sole voter instead of bending elections.
+ * Differences from etcd's library: configurations take effect when appended and are always joint. Time-outs use a clock
+ * and not ticks. Leases count from a round's send time, end with a transfer, and are honoured by restarted voters. A
+ * turn's answers are processed together (`settle`), so a thousand proposals cost one pass. Snapshot data never passes
+ * through Raft.
+ *
+ * Differences from BifroMQ's: pre-vote, check-quorum and quiescence are always on. Flow control uses a window of
+ * messages and bytes, not only a count of appends. Recovery makes one replica the sole voter and leaves the election
+ * rules alone.
  */
 
-/** What was handed out and is not durable yet. */
+/** A `Ready` that was handed out and is not durable yet. */
 interface Outstanding {
   readonly number: number;
   lastIndex: number;
@@ -82,7 +86,7 @@ interface Outstanding {
 }
 
 export class Raft {
-  /** The driver cannot apply anything now: no committed entries are handed out until it can. */
+  /** While the driver sets this flag, no committed entries are handed out for applying. */
   isHeldBack = false;
   private readonly core: Core;
   private outstanding: Outstanding[] = [];
@@ -106,7 +110,7 @@ export class Raft {
     return this.core.term;
   }
 
-  /** {@link NOBODY} if it is not known. */
+  /** The current leader, or {@link NOBODY} if it is unknown. */
   get leader(): ReplicaId {
     return this.core.leader;
   }
@@ -115,7 +119,7 @@ export class Raft {
     return this.core.isLeader;
   }
 
-  /** No tick has anything to do until something comes. */
+  /** True if the group is quiescent, so that ticks do nothing until the next event. */
   get isQuiescent(): boolean {
     return this.core.isQuiescent;
   }
@@ -128,17 +132,17 @@ export class Raft {
     return this.core.log.lastIndex;
   }
 
-  /** In force, which is not to say committed. */
+  /** The configuration in force, which may not be committed yet. */
   get configuration(): Configuration {
     return this.core.log.configurations.current;
   }
 
-  /** What was in force at an entry, or at the snapshot before the log. For the meta of a snapshot. */
+  /** Returns the configuration in force at `index`, for the metadata of a snapshot. */
   configurationAt(index: number): Configuration {
     return this.core.log.configurations.at(index);
   }
 
-  /** Of a leader: what it knows of the others, itself among them. */
+  /** On a leader, the replication state of every member, including the leader itself. */
   get progress(): ReadonlyMap<ReplicaId, Progress> {
     return this.core.progress;
   }
@@ -149,13 +153,13 @@ export class Raft {
     return this.core.hasCommittedInTerm && this.core.nowMs < leaseUntilMs(this.core);
   }
 
-  /** A message of the group. Whatever is wrong with it or out of date, it is ignored. */
+  /** Processes a message from another replica. Invalid and outdated messages are ignored. */
   step(message: Message): void {
     this.core.readClock();
     receive(this.core, message);
   }
 
-  /** Time has passed. Costs nothing while the group is quiet. */
+  /** Checks the time-outs. It costs nothing while the group is quiescent. */
   tick(): void {
     const { core } = this;
     if (core.isQuiescent) return;
@@ -166,8 +170,8 @@ export class Raft {
       campaign(core);
   }
 
-  /** The driver could do nothing for so long: that counts against nobody, neither a leader nor those who follow. */
-  stoodStill(ms: number): void {
+  /** Reports that the driver has stalled for `ms`. That time counts against neither the leader nor its followers. */
+  stalled(ms: number): void {
     this.core.readClock();
     excuse(this.core, ms);
   }
@@ -187,16 +191,19 @@ export class Raft {
   }
 
   /**
-   * Proposes a command. A follower passes it on to the leader; what is refused comes back in `Ready.refusals`. Neither
-   * says that it will not be done: a leader may lose its office with the entry in its log. Gives the index that the
-   * entry has if it is ever applied, or 0 if it was refused or passed on.
+   * Proposes a command, which a follower forwards to the leader. Refusals appear in `Ready.refusals`. An accepted entry
+   * can still be lost if the leader changes. It returns the index that the entry has if it is ever applied, or 0 if the
+   * proposal was refused or forwarded.
    */
   propose(session: number, sequence: number, data: Uint8Array): number {
     this.begin();
     return propose(this.core, session, sequence, data);
   }
 
-  /** A linearizable read: `context`, unique among those without answer, comes back in `Ready.reads` or `refusals`. */
+  /**
+   * Requests a linearizable read. `context` must be unique among pending reads, and returns in `Ready.reads` or
+   * `refusals`.
+   */
   read(context: number, mode: 'index' | 'lease'): void {
     this.begin();
     const { core } = this;
@@ -206,8 +213,8 @@ export class Raft {
   }
 
   /**
-   * Changes who takes part, in whatever way; only at the leader, one change at a time. Done once the entry after the
-   * one whose index it gives (or after another leader's) is applied and the configuration is not joint any more.
+   * Starts an arbitrary membership change on the leader, one at a time, and returns the joint entry's index. The change
+   * is complete once a later configuration that is not joint has been applied.
    */
   change(wanted: WantedMembers, session: number, sequence: number): number {
     this.begin();
@@ -219,7 +226,10 @@ export class Raft {
     beginTransfer(this.core, to);
   }
 
-  /** Campaigns now, unless it stands by a leader. False if nothing came of it. */
+  /**
+   * Campaigns at once, unless this replica leads, has no vote, or still trusts a leader. It returns whether it
+   * campaigned.
+   */
   campaign(): boolean {
     const { core } = this;
     core.readClock();
@@ -229,16 +239,19 @@ export class Raft {
   }
 
   /**
-   * The operator's last resort when a majority is lost for good: this replica goes on alone, as the only voter, with
-   * the log it has. **What the lost ones had acknowledged and this one has not is lost; if any of them lives on, there
-   * are two groups.** Others must join anew, under new ids. False, and nothing is done, while a leader is heard.
+   * The operator's last resort when a majority is lost for good: this replica continues as the only voter, with the log
+   * that it has. **Acknowledged writes that this replica lacks are lost. If the other replicas survive, there are two
+   * groups.** Others must rejoin under new ids. It does nothing and returns false while a leader is heard.
    */
   recoverAsSoleVoterAndLoseWhatOnlyOthersHave(): boolean {
     const { core } = this;
     core.readClock();
     if (core.isLeader || standsByLeader(core)) return false;
     const { id } = core;
-    core.logger.warn({ replica: id, term: core.term, lastIndex: core.log.lastIndex }, 'quorum given up');
+    core.logger.warn(
+      { replica: id, term: core.term, lastIndex: core.log.lastIndex },
+      'forced recovery: this replica is now the only voter of its range',
+    );
     core.isQuiescent = false;
     core.setTerm(core.term + RECOVERY_TERMS, id);
     core.beginLeadership();
@@ -254,7 +267,7 @@ export class Raft {
     else this.core.busyMs = this.core.nowMs;
   }
 
-  /** What there is to do; undefined if nothing. */
+  /** Returns the pending work, or undefined if there is none. */
   ready(): Ready | undefined {
     const { core } = this;
     core.readClock();
@@ -268,22 +281,24 @@ export class Raft {
     const committed = log.handOutApplicable(this.isHeldBack ? 0 : applicable, core.limits.applyBytesMax);
     const isWritten = hardState !== undefined || snapshot !== undefined || entries.length > 0;
     const isWaiting = isWritten || this.outstanding.length > 0;
-    const said = core.takeSaid(!isWaiting);
-    if (!isWritten && said === undefined && committed.length === 0) return undefined;
+    const output = core.takeOutput(!isWaiting);
+    if (!isWritten && output === undefined && committed.length === 0) return undefined;
     const number = ++this.readyNumber;
     this.clampOutstanding();
     if (isWritten)
       this.outstanding.push({ number, lastIndex: log.lastIndex, term: core.term, vote: core.vote });
-    return { number, hardState, entries, snapshot, committed, ...(said ?? NOTHING_SAID) };
+    return { number, hardState, entries, snapshot, committed, ...(output ?? NO_OUTPUT) };
   }
 
-  /** What was cut off the log before it became durable will not become so, even if the same comes again. */
+  /**
+   * Entries that were truncated before they became durable must not count as durable, even if they are appended again.
+   */
   private clampOutstanding(): void {
     const last = this.core.log.takeTruncation() - 1;
     for (const written of this.outstanding) if (written.lastIndex > last) written.lastIndex = last;
   }
 
-  /** Draws the conclusions of all that came since the last ready, once for all of it. */
+  /** Acts on all input since the last `Ready` in one pass: forwards, acknowledges, commits and replicates. */
   private settle(): void {
     const { core } = this;
     forward(core);
@@ -306,7 +321,7 @@ export class Raft {
     return { term, vote, commit: core.log.commitIndex };
   }
 
-  /** All readies up to this number are on disk for good. */
+  /** Reports that every `Ready` up to this number is durable. */
   durable(number: number): void {
     const { core, outstanding } = this;
     let count = 0;
@@ -323,10 +338,10 @@ export class Raft {
     this.trim();
   }
 
-  /** All entries up to `index` are applied. */
+  /** Reports that all entries up to `index` have been applied. */
   applied(index: number): void {
     const { log } = this.core;
-    assert(index <= log.applyingIndex, 'only what was handed out is applied');
+    assert(index <= log.applyingIndex, 'only entries that were handed out are applied');
     log.appliedIndex = Math.max(log.appliedIndex, index);
     this.trim();
   }
@@ -340,8 +355,8 @@ export class Raft {
   }
 
   /**
-   * The driver has received a whole state. True: `Ready.snapshot` will put it in the place of what there is. False: it
-   * is not needed, since the log has or gets everything.
+   * Offers a completely received snapshot. If it returns true, `Ready.snapshot` will replace the log and the state. If
+   * it returns false, the snapshot is not needed, because the log has or will get its entries.
    */
   snapshotReceived(meta: SnapshotMeta): boolean {
     const { core } = this;
@@ -359,7 +374,7 @@ export class Raft {
     return true;
   }
 
-  /** How sending the state of entry `index` to a follower ended. */
+  /** Reports how the transfer of the snapshot at `index` to a follower has ended. */
   snapshotSent(to: ReplicaId, index: number, ok: boolean): void {
     const { core } = this;
     const follower = core.progress.get(to);
@@ -367,20 +382,20 @@ export class Raft {
     if (!core.isLeader || follower?.feed !== FEED.SNAPSHOT) return;
     follower.probe();
     if (ok) follower.next = Math.max(follower.next, index + 1);
-    // A failure is not tried again at once, but with the next heartbeat's answer.
+    // A failed transfer is retried only after the next heartbeat answer.
     else {
       follower.isProbing = true;
       follower.askedMs = core.nowMs;
     }
   }
 
-  /** The stored log begins after `index` now. */
+  /** Reports that the stored log now starts after `index`. */
   compacted(index: number): void {
     this.core.log.compact(index);
     this.trim();
   }
 
-  /** The transport cannot reach a replica; said of a dead store to all its groups. */
+  /** Reports that a replica is unreachable. The driver reports a dead store to all groups that have a replica there. */
   unreachable(id: ReplicaId): void {
     const { core } = this;
     core.readClock();
@@ -391,11 +406,12 @@ export class Raft {
     }
     if (core.isLeader || core.leader !== id || !core.isQuiescent) return;
     wake(core);
-    // The leader has had its time, but for what was vouched for; the random part stays, or all would stand at once.
+    // Skip the minimum time-out, except for a promised lease. Keep the random part, or all replicas would campaign at
+    // once.
     core.timerStartMs = Math.max(core.nowMs, core.loyalUntilMs) - core.timing.electionTimeoutMinMs;
   }
 
-  /** The transport reaches a replica again that it could not. */
+  /** Reports that an unreachable replica is reachable again. */
   reachable(id: ReplicaId): void {
     const { core } = this;
     const follower = core.progress.get(id);

@@ -4,8 +4,8 @@ import { MESSAGE, type Read, type ReadAnswer } from './message.js';
 import { leaseMs } from './settings.js';
 
 /**
- * Until when a leader may answer reads alone, by its own clock: all that was committed until then, it committed
- * (thesis, 6.4.1). Counted from when the round was sent that a quorum answered. A sole voter needs nobody.
+ * Returns the time, on the leader's clock, until which no other leader can commit and reads need no quorum (thesis,
+ * 6.4.1). The lease counts from the send time of the last round that a quorum answered. A sole voter is its own quorum.
  */
 export function leaseUntilMs(core: Core): number {
   if (!core.isLeader || core.isLeaseGivenUp || core.timing.clockDriftMax === undefined)
@@ -13,7 +13,7 @@ export function leaseUntilMs(core: Core): number {
   return core.quorumSentMs() + leaseMs(core.timing);
 }
 
-/** A read of this replica or, at a leader, of one that follows it. */
+/** Accepts a read on the leader, either its own or one that a follower has forwarded. */
 export function takeRead(core: Core, from: ReplicaId, context: number, lease: boolean): void {
   if (core.waitingReads.length + core.confirmingReads.length >= core.limits.readsMax) {
     core.refuseRead(from, context, 'overloaded');
@@ -69,7 +69,10 @@ export function onRead(core: Core, { from, context, lease }: Read): void {
   else core.sendRefusal(from, 'read', 0, context, 'not-leader');
 }
 
-/** True also when the leader has lost its office since: it held it after the read was asked. */
+/**
+ * Handles the leader's read index. It is valid even if the sender has lost leadership since, as it led after the
+ * request.
+ */
 export function onReadAnswer(core: Core, { context: number, index }: ReadAnswer): void {
   const asked = core.askedReads.get(number);
   if (asked === undefined) return;
@@ -77,7 +80,7 @@ export function onReadAnswer(core: Core, { context: number, index }: ReadAnswer)
   core.reads.push({ context: asked.context, index });
 }
 
-/** Gives up on questions without an answer; the oldest come first. */
+/** Refuses forwarded reads that have timed out. The map holds the oldest first. */
 export function expireAskedReads(core: Core): void {
   const { electionTimeoutMaxMs } = core.timing;
   for (const [number, { context, askedMs }] of core.askedReads) {

@@ -18,18 +18,18 @@ function isCampaign(message: Message): boolean {
   return message.kind === MESSAGE.PRE_VOTE || (message.kind === MESSAGE.VOTE && !message.force);
 }
 
-/** What terms demand comes first (paper, 5.1), then what the message says. */
+/** Applies the rules for terms (paper, 5.1), and then handles the message. */
 export function receive(core: Core, message: Message): void {
   if (message.to !== core.id || message.from === core.id || message.from === NOBODY) return;
   if (core.isQuiescent && !isNoNews(core, message)) {
     wake(core);
-    // The leader hears of it as well, and shows that it lives; if it does not, the next attempt finds no refusal.
+    // The leader is woken by the same campaign and sends heartbeats. If it is dead, the next campaign succeeds.
     if (isCampaign(message) && !core.isLeader) return;
   }
   if (followTerm(core, message)) dispatch(core, message);
 }
 
-/** Brings the own term up to the message's. False: the message is not for us any more. */
+/** Adopts the message's term if it is newer. It returns false if the message needs no further handling. */
 function followTerm(core: Core, message: Message): boolean {
   const { kind, term, from } = message;
   if (kind === MESSAGE.PRE_VOTE) return true;
@@ -49,7 +49,7 @@ function followTerm(core: Core, message: Message): boolean {
   return true;
 }
 
-/** Tells who is behind what the term is; what does not depend on the term goes on. */
+/** Tells a stale sender the current term. It returns true for messages that are valid in any term. */
 function answerOld(core: Core, { kind, from: to }: Message): boolean {
   const { id: from, term } = core;
   if (kind === MESSAGE.APPEND || kind === MESSAGE.HEARTBEAT) {

@@ -4,7 +4,7 @@ import { type Append, type AppendAnswer, type Heartbeat, type HeartbeatAnswer, M
 import { FEED, type Progress } from './progress.js';
 import type { Entry } from './ready.js';
 
-/** The leader's next entry; gives its index. It is sent when the ready is made, together with what else there is. */
+/** Appends an entry on the leader and returns its index. The entry is sent with the next `Ready`. */
 export function appendOwn(
   core: Core,
   kind: number,
@@ -19,7 +19,7 @@ export function appendOwn(
   return index;
 }
 
-/** Whether no more proposals can be taken for now. One may be larger than the limit if it is the only one. */
+/** Returns whether the limits on uncommitted entries are reached. A single entry may exceed the byte limit. */
 export function isOverloaded(core: Core, bytes: number): boolean {
   const { log, limits, termStartIndex } = core;
   const count = log.lastIndex - Math.max(log.commitIndex, termStartIndex - 1);
@@ -28,8 +28,8 @@ export function isOverloaded(core: Core, bytes: number): boolean {
 }
 
 /**
- * Counts what a quorum has. Only an entry of the own term is committed by counting, and what is before it with it
- * (paper, 5.4.2). True if there is news.
+ * Advances the commit index to what a quorum has stored, and returns true if it moved. Only an entry of the leader's
+ * own term is committed by counting, and it commits all earlier ones (paper, 5.4.2).
  */
 export function commitByQuorum(core: Core): boolean {
   const { log } = core;
@@ -41,7 +41,7 @@ export function commitByQuorum(core: Core): boolean {
   return true;
 }
 
-/** Sends every follower what it lacks, as its window allows; what is too much for one ready, in the next. */
+/** Sends each follower its missing entries, as far as its window and `burstBytesMax` allow. */
 export function replicate(core: Core): void {
   for (const follower of core.followers) {
     let left = core.limits.burstBytesMax;
@@ -52,11 +52,11 @@ export function replicate(core: Core): void {
       follower.mustPoke = false;
     }
     if (follower.mustPoke && follower.feed !== FEED.SNAPSHOT) poke(core, follower);
-    tellCommit(core, follower);
+    sendCommit(core, follower);
   }
 }
 
-/** Gives the bytes of the entries; 0 if the follower needs some that are gone: then it is given the state. */
+/** Sends one append and returns its size. If the entries were compacted, it requests a snapshot and returns 0. */
 function sendAppend(core: Core, follower: Progress): number {
   const { log, limits, id: from, term } = core;
   const previousIndex = follower.next - 1;
@@ -72,18 +72,18 @@ function sendAppend(core: Core, follower: Progress): number {
   const commit = Math.min(log.commitIndex, lastIndex);
   const { id: to } = follower;
   core.send({ kind: MESSAGE.APPEND, from, to, term, previousIndex, previousTerm, commit, entries });
-  follower.toldCommit = Math.max(follower.toldCommit, commit);
+  follower.sentCommit = Math.max(follower.sentCommit, commit);
   follower.sent(lastIndex, bytes, core.nowMs);
   return bytes;
 }
 
-/** What it needs next is not in the log any more. */
+/** Requests a snapshot for a follower whose next entry is no longer in the log. */
 function wantSnapshot(core: Core, follower: Progress): void {
   follower.awaitSnapshot();
   core.snapshotsWanted.push(follower.id);
 }
 
-/** An append of nothing: the answer tells whether what was sent before has come. */
+/** Sends an empty append, whose answer shows whether the earlier appends have arrived. */
 function poke(core: Core, follower: Progress): void {
   const { log, id: from, term } = core;
   const previousIndex = follower.next - 1;
@@ -109,12 +109,12 @@ function poke(core: Core, follower: Progress): void {
   });
 }
 
-/** News of the commit index travel with appends; if none is under way, alone. */
-function tellCommit(core: Core, follower: Progress): void {
+/** Sends a new commit index in a heartbeat if no append is in flight to carry it. */
+function sendCommit(core: Core, follower: Progress): void {
   const commit = Math.min(core.log.commitIndex, follower.match);
-  if (commit <= follower.toldCommit || follower.windowMessages > 0) return;
+  if (commit <= follower.sentCommit || follower.windowMessages > 0) return;
   const { id: from, term } = core;
-  follower.toldCommit = commit;
+  follower.sentCommit = commit;
   core.send({ kind: MESSAGE.HEARTBEAT, from, to: follower.id, term, round: 0, commit, quiesce: false });
 }
 
@@ -122,7 +122,7 @@ export function onAppend(core: Core, message: Append): void {
   const { log } = core;
   const { from, previousIndex, previousTerm, entries } = message;
   if (previousIndex < log.commitIndex) {
-    // An old one come late, or a leader that does not know yet how far this log is committed.
+    // The append is late, or the leader does not know yet how far this log is committed.
     core.confirm(from, log.commitIndex);
     return;
   }
@@ -194,7 +194,7 @@ export function onHeartbeatAnswer(core: Core, { from, round }: HeartbeatAnswer):
     follower.ackedRound = round;
     follower.ackedSentMs = Math.max(follower.ackedSentMs, core.roundSentMs(round));
   }
-  // Heartbeats overtake what waits for a disk: what was asked lately is not lost yet.
+  // Heartbeat answers overtake append answers that wait for the disk, so a recent append is not assumed lost.
   if (follower.match >= core.log.lastIndex || core.nowMs - follower.askedMs < core.timing.heartbeatMs) return;
   follower.hurry();
 }

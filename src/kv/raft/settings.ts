@@ -1,54 +1,63 @@
-/** All of one group must agree on them but for `tickMs`, `heartbeatMs` and `quiesceAfterMs`: leases count on the rest. */
+import { TIMINGS } from '../../base/timings.js';
+
+/**
+ * Raft's timing. Leases require all replicas of a group to agree on it, except `tickMs`, `heartbeatMs` and
+ * `quiesceAfterMs`.
+ */
 export interface RaftTiming {
   /** About how often {@link Raft.tick} is called. */
   readonly tickMs: number;
   readonly heartbeatMs: number;
-  /** Nobody campaigns, and nobody votes for another, sooner than this after it heard the leader. */
+  /** For this long after hearing the leader, a replica neither campaigns nor votes for another. */
   readonly electionTimeoutMinMs: number;
-  /** Exclusive. A leader that has not heard a quorum for this long steps down. */
+  /**
+   * The exclusive upper bound of the election time-out. A leader that has not heard a quorum for this long steps down.
+   */
   readonly electionTimeoutMaxMs: number;
-  /** The fraction by which any clock may run fast or slow; undefined: no leases, every read asks a quorum. */
+  /**
+   * The fraction by which any clock may run fast or slow. If it is undefined, leases are off and every read asks a
+   * quorum.
+   */
   readonly clockDriftMax: number | undefined;
-  /** A group without work for this long goes quiet; 0: never. */
+  /** A group goes quiescent after being idle for this long. With 0 it never does. */
   readonly quiesceAfterMs: number;
 }
 
 export interface RaftLimits {
-  /** Of the entries in one append; one entry may be larger. */
+  /** The maximum size of the entries in one append. A single entry may be larger. */
   readonly appendBytesMax: number;
-  /** Appends that one follower has not answered. */
+  /** The maximum number of unacknowledged appends per follower. */
   readonly windowMessagesMax: number;
   readonly windowBytesMax: number;
   /**
-   * To one follower in one ready; the last append may go over, and the rest is in the next. What a follower lacks after
-   * it was given a state is read back from the disk: for two windows at once that held up a leader for 151 ms.
+   * One `Ready` sends a follower about this many bytes at most, and the rest follows in the next. A follower that
+   * catches up after a snapshot is served from the disk, and reading two windows at once stalled a leader for 151 ms.
    */
   readonly burstBytesMax: number;
-  /** Proposals that are appended and not committed; one may exceed the bytes if there is no other. */
+  /** The maximum size of the uncommitted entries. A single entry may exceed it. */
   readonly uncommittedBytesMax: number;
   readonly uncommittedCountMax: number;
-  /** Of the entries in `Ready.committed`. */
+  /** The maximum size of the entries in `Ready.committed`. */
   readonly applyBytesMax: number;
-  /** Reads that wait for their answer. */
+  /** The maximum number of pending reads. */
   readonly readsMax: number;
-  /** Of entries kept in memory for followers that lag. */
+  /** The maximum size of the entries that are cached for lagging followers. */
   readonly cacheBytesMax: number;
 }
 
 /**
- * A leader's death is noticed by whoever draws the shorter timeout: at the default, after 1.0 to 1.6 s without a heartbeat,
- * of which up to a quarter of a second had passed. Nobody could be elected sooner than the shortest timeout, however the
- * death became known, since until then a majority stands by the leader: its lease counts on that. Three heartbeats in a
- * row may be late or lost, so a process that does not run for some hundred milliseconds keeps its office; of one that
- * stands longer, pre-vote keeps the term.
+ * By default a follower notices a leader's death after 1.0 to 1.6 s without a heartbeat, of which up to 0.25 s had
+ * already passed. No election can succeed sooner than the minimum time-out, however the death becomes known, because
+ * the leader's lease relies on that. Three heartbeats in a row may be late or lost, so a leader that pauses for a few
+ * hundred milliseconds stays leader. If a follower pauses for longer, pre-vote keeps it from raising the term.
  */
 export const RAFT_TIMING: RaftTiming = {
-  tickMs: 100,
-  heartbeatMs: 250,
-  electionTimeoutMinMs: 1_000,
-  electionTimeoutMaxMs: 1_600,
+  tickMs: TIMINGS.raftTickMs,
+  heartbeatMs: TIMINGS.raftHeartbeatMs,
+  electionTimeoutMinMs: TIMINGS.electionTimeoutMinMs,
+  electionTimeoutMaxMs: TIMINGS.electionTimeoutMaxMs,
   clockDriftMax: 0.05,
-  quiesceAfterMs: 3_000,
+  quiesceAfterMs: TIMINGS.quiesceAfterMs,
 };
 
 export const RAFT_LIMITS: RaftLimits = {
@@ -63,12 +72,12 @@ export const RAFT_LIMITS: RaftLimits = {
   cacheBytesMax: 4 * 1024 * 1024,
 };
 
-/** What an entry counts for in all limits: its data and about what its fields take. */
+/** All limits count an entry as its data plus this estimate for its other fields. */
 export const ENTRY_OVERHEAD_BYTES = 32;
 
 /**
- * How long a quorum's answer vouches for the leader, by the leader's clock: while its slow clock and a voter's fast one
- * measure this and the shortest election timeout, the leader's time is up first.
+ * Returns the length of a lease on the leader's clock. It ends before a voter's minimum election time-out, even if the
+ * leader's clock is slow and the voter's is fast.
  */
 export function leaseMs({ electionTimeoutMinMs, clockDriftMax }: RaftTiming): number {
   if (clockDriftMax === undefined) return 0;

@@ -3,8 +3,9 @@ import type { Core } from './core.js';
 import { MESSAGE } from './message.js';
 
 /**
- * Hands leadership to a voter (thesis, 3.10): takes no more proposals, waits until the target has the whole log, and
- * has it campaign. Given up after the longest election timeout, or for another target.
+ * Transfers leadership to a voter (thesis, 3.10). The leader stops accepting proposals, waits until the target has the
+ * whole log, and tells it to campaign. The transfer is aborted after the maximum election time-out, or by another
+ * transfer.
  */
 export function beginTransfer(core: Core, to: ReplicaId): void {
   if (!core.isLeader) {
@@ -31,9 +32,8 @@ export function abortTransfer(core: Core): void {
 }
 
 /**
- * Has the target campaign once it has everything. From then on others give it their vote though they hear this leader,
- * so what they vouched for is void; and the message may arrive late, even after the transfer was given up, so the lease
- * comes back only with another term.
+ * Tells the target to campaign once it has the whole log. Voters then support it although they hear this leader, which
+ * voids the lease. The message may arrive even after the transfer was aborted, so the lease returns only in a new term.
  */
 export function pursueTransfer(core: Core): void {
   const { transferee: to, id: from, term } = core;

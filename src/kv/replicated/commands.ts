@@ -4,106 +4,118 @@ import { union } from '../kv.js';
 import { ENTRY, type Entry } from '../raft/ready.js';
 import { type Descriptor, type Merging, storesOf } from './descriptor.js';
 
-/** What an entry of a range asks for. The first byte of its data; the epoch follows, then the body. */
+/** The command types of a range's log. An entry's data is the type byte, the epoch, and then the body. */
 export const COMMAND = {
-  /** The coprocessor's. Body: what `Coprocessor.mutate` reads. */
+  /** A command for the coprocessor. The body is the input of `Coprocessor.mutate`. */
   SERVICE: 0,
-  /** The part from `key` on becomes the range `child`. Body: u53 child, blob key. */
+  /** Splits off the keys from `key` on as the range `child`. Body: u53 child, blob key. */
   SPLIT: 1,
-  /** Who is to be a member. Body: u53 membersAt, u16 count, (u53 store, u8 role)…; applied at that `membersAt` only. */
+  /**
+   * Sets the desired members, unless they have changed since `membersAt`. Body: u53 membersAt, u16 count, (u53 store,
+   * u8 role)….
+   */
   CONFIGURE: 2,
-  /** To the source of a merge. Body: u53 target, u53 its epoch, u53 its membersAt. */
+  /** Freezes the source range of a merge. Body: u53 target, u53 target's epoch, u53 target's membersAt. */
   PREPARE_MERGE: 3,
-  /** To the target. Body: u53 its membersAt, u53 source, u53 epoch and u53 preparation of that, u16 count, u53 store…, its boundary, [u32 its terms]. */
+  /**
+   * Makes the target range absorb the source. Body: u53 target's membersAt, u53 source, u53 source's epoch, u53 index
+   * of its PREPARE_MERGE, u16 count, u53 store…, source's boundary, [u32 source's merge fingerprint].
+   */
   COMMIT_MERGE: 4,
-  /** To the target: an epoch that nobody can commit a merge at. No body. */
+  /** Raises the target's epoch, so that a prepared merge can no longer be committed. It has no body. */
   FENCE: 5,
-  /** To the source, once the target is past the epoch. Body: u53 index of the preparation. */
+  /** Unfreezes the source once the target's epoch has moved on. Body: u53 index of the PREPARE_MERGE entry. */
   ROLL_BACK_MERGE: 6,
-  /** After a quorum was lost and given up: the members are those that are left. At any epoch. No body. */
+  /** Reduces the members to the survivors of a lost quorum. It applies at any epoch and has no body. */
   RECOVER: 7,
-  /** The range, to which nothing was ever proposed, is over. No body. */
+  /** Deletes a range that was never written to. It has no body. */
   DISCARD: 9,
-  /** All stores can follow: the range is at a higher level from now on. Body: u8 level. */
+  /** Raises the range's feature level once all stores support it. Body: u8 level. */
   RAISE: 10,
 } as const;
 
-/** How a command ended. */
+/** The possible outcomes of a proposed command. */
 export const OUTCOME = {
-  /** Applied. The bytes are what the coprocessor answered, or nothing. */
+  /** The command was applied. The bytes are the coprocessor's output, if any. */
   DONE: 0,
-  /** Applied, by an earlier proposal of the same number; what it answered is not kept. */
+  /** An earlier proposal with the same sequence number was applied. Its output was not kept. */
   DONE_BEFORE: 1,
-  /** Not applied: it was proposed at another epoch, or to a range that is gone. The bytes are the range's descriptor. */
+  /** The command was rejected because its epoch is stale or the range is gone. The bytes are the range's descriptor. */
   WRONG_RANGE: 2,
-  /** Not applied: the range is to become part of another, and does nothing meanwhile. */
+  /** The command was rejected because the range is frozen for a merge. */
   MERGING: 3,
-  /** Not applied: it would break a rule of its own kind. */
+  /** The command was rejected because a precondition of its type does not hold. */
   REFUSED: 4,
-  /** Not applied: this replica does not lead, and knows of nobody who does or cannot forward it. */
+  /** The command was rejected because this replica is not the leader and cannot forward it to one. */
   NOT_LEADER: 5,
-  /** Not applied: too much is under way. */
+  /** The command was rejected because too many proposals are in flight. */
   OVERLOADED: 6,
-  /** Not known: it may be applied, now or later. */
+  /** The outcome is unknown: the command may have been applied, or may be applied later. */
   UNKNOWN: 7,
-  /** Not known, and nobody will ever know: its number is too old. It will not be applied any more. */
+  /** The sequence number is too old to tell whether the command was applied. It will not be applied from now on. */
   FORGOTTEN: 8,
-  /** Not applied: it was to come behind another of its session that is not applied. */
+  /** The command was rejected because an earlier command of its session has not been applied yet. */
   EARLY: 9,
 } as const;
 
-/** Bytes before the body, or before what the next one announces. */
+/** The size of a command's fixed header, which is the type byte and the epoch. */
 const COMMAND_HEAD_BYTES = 9;
 /**
- * Beside the command: behind the epoch stands a u32, by how much the lowest number is below this one's that its proposer
- * has no answer to. Books of version 1 have none that say so.
+ * This flag in the type byte says that a u32 follows the epoch: the distance from the entry's sequence number down to
+ * the proposer's lowest unanswered one. Records of version 1 never have the flag.
  */
-const TELLS_LOWEST = 0x80;
-/** Beside the command SERVICE: it is many, each as a blob, and behind what its session proposed before: propose/proposal-queue.ts. */
+const HAS_LOWEST = 0x80;
+/**
+ * This flag on a SERVICE command marks a batch of commands, each a blob, that applies only after all earlier proposals
+ * of its session (kv/propose/proposal-queue.ts).
+ */
 const IN_ORDER = 0x40;
 const LOWEST_BYTES = 4;
 
-/** What stands before a command's body. */
+/** The header that precedes a command's body. */
 export interface CommandHead {
-  /** One of {@link COMMAND}, or of a newer version. */
+  /** One of {@link COMMAND}, or a type from a newer release. */
   command: number;
   epoch: number;
-  /** No number below it is made use of by the proposer any more; 0: it does not say. */
+  /** The proposer will never retry a sequence number below this one. It is 0 if the command does not say. */
   lowest: number;
   isInOrder: boolean;
 }
 
-/** ReadBarrier into `head` what the entry's data begin with; `sequence` is the entry's. */
+/** Reads the header of an entry's data into `head`. `sequence` is the entry's sequence number. */
 export function readCommandHead(body: ByteReader, sequence: number, head: CommandHead): void {
   const first = body.u8();
-  head.command = first & ~(TELLS_LOWEST | IN_ORDER);
+  head.command = first & ~(HAS_LOWEST | IN_ORDER);
   head.isInOrder = (first & IN_ORDER) !== 0;
   head.epoch = body.u53();
-  head.lowest = (first & TELLS_LOWEST) === 0 ? 0 : Math.max(0, sequence - body.u32());
+  head.lowest = (first & HAS_LOWEST) === 0 ? 0 : Math.max(0, sequence - body.u32());
 }
 
-/** Whether there is a head at least: another store may have it proposed. */
+/** Checks that the data holds at least a header. Proposals that another store forwards need this check. */
 export function isCommand(data: Uint8Array): boolean {
   if (data.length < COMMAND_HEAD_BYTES) return false;
-  return (data[0]! & TELLS_LOWEST) === 0 || data.length >= COMMAND_HEAD_BYTES + LOWEST_BYTES;
+  return (data[0]! & HAS_LOWEST) === 0 || data.length >= COMMAND_HEAD_BYTES + LOWEST_BYTES;
 }
 
 export function beginCommand(writer: ByteWriter, command: number, epoch: number): ByteWriter {
   return writer.u8(command).u53(epoch);
 }
 
-/** Commands of a lane, `count` as above. */
+/** Encodes a proposal queue's batch of commands. `behind` is as in {@link serviceCommand}. */
 export function commandsInOrder(epoch: number, commands: Uint8Array, behind: number): Uint8Array {
   const writer = new ByteWriter(COMMAND_HEAD_BYTES + LOWEST_BYTES + commands.length);
-  beginCommand(writer, COMMAND.SERVICE | TELLS_LOWEST | IN_ORDER, epoch).u32(behind);
+  beginCommand(writer, COMMAND.SERVICE | HAS_LOWEST | IN_ORDER, epoch).u32(behind);
   return writer.raw(commands).view();
 }
 
-/** `behind`: how much lower the lowest number is that has no answer; undefined if that is not known. */
+/**
+ * Encodes a command for the coprocessor. `behind` is the distance from its sequence number down to the proposer's
+ * lowest unanswered one, or undefined if that is unknown.
+ */
 export function serviceCommand(epoch: number, body: Uint8Array, behind?: number): Uint8Array {
   const writer = new ByteWriter(COMMAND_HEAD_BYTES + LOWEST_BYTES + body.length);
   if (behind === undefined || behind > BEHIND_MAX) beginCommand(writer, COMMAND.SERVICE, epoch);
-  else beginCommand(writer, COMMAND.SERVICE | TELLS_LOWEST, epoch).u32(behind);
+  else beginCommand(writer, COMMAND.SERVICE | HAS_LOWEST, epoch).u32(behind);
   return writer.raw(body).view();
 }
 
@@ -113,50 +125,54 @@ export function splitCommand(epoch: number, child: number, key: Uint8Array): Uin
   return beginCommand(new ByteWriter(64), COMMAND.SPLIT, epoch).u53(child).blob(key).view();
 }
 
-export interface Place {
+export interface MemberSpec {
   readonly store: number;
   readonly role: number;
 }
 
-export function configureCommand(epoch: number, membersAt: number, places: readonly Place[]): Uint8Array {
+export function configureCommand(
+  epoch: number,
+  membersAt: number,
+  places: readonly MemberSpec[],
+): Uint8Array {
   const writer = beginCommand(new ByteWriter(64), COMMAND.CONFIGURE, epoch).u53(membersAt);
   writer.u16(places.length);
   for (const { store, role } of places) writer.u53(store).u8(role);
   return writer.view();
 }
 
-export function readPlaces(body: ByteReader): Place[] {
-  const out: Place[] = [];
+export function readMemberSpecs(body: ByteReader): MemberSpec[] {
+  const out: MemberSpec[] = [];
   for (let left = body.u16(); left > 0; left--) out.push({ store: body.u53(), role: body.u8() });
   return out;
 }
 
-/** To the source of a merge; undefined if the two cannot be one. */
+/** Encodes the PREPARE_MERGE for the source range, or returns undefined if the two ranges cannot merge. */
 export function mergeCommand(source: Descriptor, target: Descriptor): Uint8Array | undefined {
-  // When a target becomes a source itself its epoch rises: then this preparation can be rolled back.
+  // If the target later becomes a source itself, its epoch rises, which lets this preparation be rolled back.
   if (target.merging !== undefined || storesOf(source) !== storesOf(target)) return undefined;
-  // What a range counts it shares with those of its own key space alone.
+  // A range's counters are comparable only with those of ranges from the same bootstrap.
   if (source.genesis !== target.genesis) return undefined;
   if (union(source.boundary, target.boundary) === undefined) return undefined;
   const command = beginCommand(new ByteWriter(32), COMMAND.PREPARE_MERGE, source.epoch);
   return command.u53(target.id).u53(target.epoch).u53(target.membersAt).view();
 }
 
-/** Of a PREPARE_MERGE; 0 of all other entries. */
+/** Returns the target range of a PREPARE_MERGE entry, and 0 for any other entry. */
 export function targetOf({ kind, data }: Entry): number {
   const isOne = kind !== ENTRY.CONFIGURATION && data[0] === COMMAND.PREPARE_MERGE;
   return isOne ? new ByteReader(data, COMMAND_HEAD_BYTES).u53() : 0;
 }
 
-/** What the target is told of a source that is ready: the same at all its replicas. */
-export function commitMergeCommand(source: Descriptor, merging: Merging, terms?: number): Uint8Array {
+/** Encodes the COMMIT_MERGE for the target. It describes the source, so all replicas of the target decide alike. */
+export function commitMergeCommand(source: Descriptor, merging: Merging, fingerprint?: number): Uint8Array {
   const stores = source.members.map(({ store }) => store).sort((a, b) => a - b);
   const writer = beginCommand(new ByteWriter(128), COMMAND.COMMIT_MERGE, merging.targetEpoch);
   writer.u53(merging.targetMembersAt).u53(source.id).u53(source.epoch).u53(merging.at);
   writer.u16(stores.length);
   for (const store of stores) writer.u53(store);
   writer.blob(source.boundary.start).blob(source.boundary.end);
-  return (terms === undefined ? writer : writer.u32(terms)).view();
+  return (fingerprint === undefined ? writer : writer.u32(fingerprint)).view();
 }
 
 export function fenceCommand(epoch: number): Uint8Array {
@@ -171,7 +187,7 @@ export function recoverCommand(epoch: number): Uint8Array {
   return beginCommand(new ByteWriter(16), COMMAND.RECOVER, epoch).view();
 }
 
-/** ReadBarrier a key as a copy. */
+/** Reads a key and returns a copy of it. */
 export function readKey(body: ByteReader): Uint8Array {
   return copyOf(body.blob());
 }

@@ -8,7 +8,7 @@ import { randomU53 } from './identity.js';
 import { readLevel } from './log-records.js';
 import { RANGE_VERSION_FIRST, RECORD } from './records.js';
 
-/** What a member is to be. `LEAVING` is one until a configuration without it has been applied. */
+/** The desired role of a member. A `LEAVING` replica stays a member until a configuration without it is applied. */
 export const ROLE = { VOTER: 0, LEARNER: 1, LEAVING: 2 } as const;
 
 export interface Member {
@@ -18,14 +18,14 @@ export interface Member {
   readonly role: number;
 }
 
-/** A range that is to become part of `target`, and takes no more commands. */
+/** Describes a range that is frozen, and takes no commands, until it is merged into `target`. */
 export interface Merging {
   readonly target: number;
-  /** The merge can be committed at this epoch of the target and no other. */
+  /** The merge can be committed only while the target has this epoch. */
   readonly targetEpoch: number;
-  /** Nor with other members, or the same ones again. */
+  /** The merge can be committed only while the target has this `membersAt`. */
   readonly targetMembersAt: number;
-  /** Index of the entry that said so: the last one that may have changed data. */
+  /** The index of the PREPARE_MERGE entry. No later entry changes the source's data. */
   readonly at: number;
 }
 
@@ -35,60 +35,71 @@ export interface Absorbed {
 }
 
 /**
- * What a range is: replicated state, changed by applied entries alone, so replicas at the same index hold the same.
+ * A range's metadata. Only applied entries change it, so replicas at the same index hold equal descriptors.
  *
- * `epoch` rises with every change of the boundary, and for each key it rises over all ranges that ever held the key: a
- * split gives both halves the parent's plus one, a merge gives the union the greater of both plus one. So of two
- * descriptors that overlap the one with the greater epoch is the newer, and a command says under which one it was
- * proposed.
+ * `epoch` rises with every change of the boundary, and for each key it rises across all ranges that ever held the key:
+ * a split gives both halves the parent's epoch plus one, and a merge gives the union the greater epoch plus one. Of two
+ * overlapping descriptors, the one with the greater epoch is therefore newer. Every command names the epoch that it was
+ * proposed under.
  *
- * Replica ids are drawn from `nextReplica`, upwards, and never twice: whoever is below it and not a member was one
- * and is for ever not. `members` is what the configuration is to become; `changing` says that it is not yet.
+ * Replica ids are taken from `nextReplica` in rising order and never reused, so a lower id that is not a member has
+ * been removed for good. `members` is the desired configuration, and `changing` is true until Raft has reached it.
  */
 export interface Descriptor {
-  /** From 1 to 2^53 - 2; used by one range ever. */
+  /** The range id, from 1 to 2^53 - 2. It is never reused. */
   readonly id: number;
-  /** Which bootstrap it descends from. */
+  /** Identifies the bootstrap that the range descends from. */
   readonly genesis: number;
   /** One of SERVICE in keys.ts. */
   readonly service: number;
-  /** What all its replicas can read and apply (RANGE_VERSION in records.ts). */
+  /** The feature level that all replicas of the range support (RANGE_VERSION in records.ts). */
   readonly level: number;
   readonly epoch: number;
   readonly boundary: Boundary;
-  /** By replica id. */
+  /** The members, sorted by replica id. */
   readonly members: readonly Member[];
-  /** Index of the entry by which `members` became what they are. */
+  /** The index of the entry that last changed `members`. */
   readonly membersAt: number;
   readonly changing: boolean;
   readonly nextReplica: ReplicaId;
   readonly merging: Merging | undefined;
-  /** The last ranges that became part of it. */
+  /** The ranges that were most recently merged into this one. */
   readonly absorbed: readonly Absorbed[];
-  /** No command was ever applied. */
+  /** True if no coprocessor command was ever applied to the range. */
   readonly pristine: boolean;
 }
 
 export const BOUNDARY_KEY_BYTES_MAX = 4096;
 export const MEMBERS_MAX = 64;
-/** A replica that slept through more merges into one range is not replaced by the range's state, see dispatch.ts. */
+/**
+ * A descriptor lists at most this many absorbed ranges. A replica that missed more merges is not replaced by the
+ * target's snapshot, and is removed through dispatch.ts instead.
+ */
 export const ABSORBED_MAX = 64;
 
-/** Of a key space that begins here, with this store's replica alone. */
+/** Returns the descriptor of a new key space's first range, whose only replica is on `store`. */
 export function firstRange(boundary: Boundary, store: number, random: Random): Descriptor {
   const id = () => 1 + (randomU53(random) % (Number.MAX_SAFE_INTEGER - 2));
   return {
-    ...{ id: id(), genesis: id(), service: boundary.start[0]!, epoch: 1, boundary },
+    id: id(),
+    genesis: id(),
+    service: boundary.start[0]!,
+    epoch: 1,
+    boundary,
     level: RANGE_VERSION_FIRST,
     members: [{ replica: FIRST_REPLICA, store, role: ROLE.VOTER }],
-    ...{ membersAt: 1, changing: false, nextReplica: FIRST_REPLICA + 1 },
-    ...{ merging: undefined, absorbed: [], pristine: true },
+    membersAt: 1,
+    changing: false,
+    nextReplica: FIRST_REPLICA + 1,
+    merging: undefined,
+    absorbed: [],
+    pristine: true,
   };
 }
 
 const FIRST_REPLICA = 1;
 
-/** What is wrong with a descriptor; undefined if nothing is. */
+/** Returns the reason why a descriptor is invalid, or undefined if it is valid. */
 export function descriptorFault(descriptor: Descriptor): string | undefined {
   const { id, epoch, boundary, members, nextReplica, absorbed } = descriptor;
   if (!(id >= 1 && id < Number.MAX_SAFE_INTEGER)) return 'its id is out of bounds';
@@ -100,18 +111,18 @@ export function descriptorFault(descriptor: Descriptor): string | undefined {
   if (members.length > MEMBERS_MAX) return 'it has too many members';
   if (absorbed.length > ABSORBED_MAX) return 'it names too many that it absorbed';
   const stores = new Set<number>();
-  let former = 0;
+  let previous = 0;
   for (const { replica, store, role } of members) {
-    if (replica <= former || replica >= nextReplica) return 'a replica id is out of order';
+    if (replica <= previous || replica >= nextReplica) return 'a replica id is out of order';
     if (role > ROLE.LEAVING) return 'a role is unknown';
     if (role !== ROLE.LEAVING && stores.has(store)) return 'a store has two of its replicas';
     if (role !== ROLE.LEAVING) stores.add(store);
-    former = replica;
+    previous = replica;
   }
   return undefined;
 }
 
-/** The configuration that the members are to have. */
+/** Returns the Raft configuration that matches the members' desired roles. */
 export function wantedConfiguration({ members }: Pick<Descriptor, 'members'>): Configuration {
   const of = (wanted: number) => members.filter(({ role }) => role === wanted).map(({ replica }) => replica);
   return { voters: of(ROLE.VOTER), outgoing: [], learners: of(ROLE.LEARNER) };
@@ -129,7 +140,7 @@ export function memberOf({ members }: Pick<Descriptor, 'members'>, replica: Repl
   return members.find(member => member.replica === replica);
 }
 
-/** The stores of all members, sorted, as a text to be compared. */
+/** Returns the members' stores as a sorted string, for comparison. */
 export function storesOf({ members }: Pick<Descriptor, 'members'>): string {
   return members
     .map(({ store }) => store)
@@ -158,7 +169,7 @@ export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): Byt
   return writer;
 }
 
-/** ReadBarrier what {@link writeDescriptor} wrote; keeps no view. */
+/** Reads the output of {@link writeDescriptor}. The result shares no bytes with the reader. */
 export function readDescriptor(reader: ByteReader): Descriptor {
   const level = readLevel(reader);
   const id = reader.u53();
@@ -186,8 +197,19 @@ export function readDescriptor(reader: ByteReader): Descriptor {
   const changing = (flags & FLAG.CHANGING) !== 0;
   const pristine = (flags & FLAG.PRISTINE) !== 0;
   return {
-    ...{ id, genesis, service, level, epoch, boundary, members, membersAt, changing },
-    ...{ nextReplica, merging, absorbed, pristine },
+    id,
+    genesis,
+    service,
+    level,
+    epoch,
+    boundary,
+    members,
+    membersAt,
+    changing,
+    nextReplica,
+    merging,
+    absorbed,
+    pristine,
   };
 }
 
@@ -198,7 +220,7 @@ export function putDescriptor(writer: KvWriter, descriptor: Descriptor): void {
   writer.put(recordKey(new ByteWriter(16), RECORD.DESCRIPTOR, descriptor.id).view(), value);
 }
 
-/** Undefined for a replica that has no state yet. */
+/** Reads a range's stored descriptor. It returns undefined for a replica that has no state yet. */
 export function getDescriptor(reader: KvReader, rangeId: number): Descriptor | undefined {
   const stored = reader.get(recordKey(new ByteWriter(16), RECORD.DESCRIPTOR, rangeId).view());
   return stored === undefined ? undefined : readDescriptor(new ByteReader(copyOf(stored)));

@@ -19,16 +19,16 @@ import {
 } from './snapshot.js';
 import { RECOVERY_STEP } from './transitions.js';
 
-/** More than a second, at the default pace; nobody campaigns so soon. */
+/** Start-up inquiries last for this many ticks: over a second by default, but too short for an election to start. */
 const EARLY_TICKS = 12;
 const EARLY_TICKS_BETWEEN = 3;
-/** A target that follows its leader for so long without coming to a merge is past it. */
+/** A merge target that is up to date with its leader for this many ticks has already passed the merge. */
 const AWAITED_TICKS = 100;
 
-/** What an inquiry says of the replica. */
-type Held = Pick<Descriptor, 'genesis' | 'epoch' | 'boundary'>;
+/** The part of its descriptor that a replica includes in an inquiry. */
+type InquiredRange = Pick<Descriptor, 'genesis' | 'epoch' | 'boundary'>;
 
-function readHeld(reader: VarintReader): Held {
+function readInquiredRange(reader: VarintReader): InquiredRange {
   return {
     genesis: reader.number(),
     epoch: reader.number(),
@@ -37,15 +37,15 @@ function readHeld(reader: VarintReader): Held {
 }
 
 export interface MessageDispatchHost {
-  /** Something has happened to the replica. */
+  /** Schedules the replica for the next turn. */
   touched(replica: Replica): void;
-  /** The replica is to end in the next turn; `target`: the range that absorbed its range, or 0. */
-  doom(replica: Replica, target: number): void;
+  /** Destroys the replica in the next turn. `target` is the range that absorbed its range, or 0. */
+  destroy(replica: Replica, target: number): void;
 }
 
 /**
- * What other stores say, and who it is for. A replica that the members of its range do not include any more is told so,
- * by whoever it speaks to and whose applied entries say it; it ends then. Items that make no sense are dropped.
+ * Routes the items of incoming frames to this store's replicas, and drops malformed items. If the applied entries show
+ * that a sender was removed from its range, the reply is GONE, and the sender then destroys itself.
  */
 export class MessageDispatch {
   private readonly own: number;
@@ -56,10 +56,10 @@ export class MessageDispatch {
   private readonly body = new VarintWriter(256);
   private ticks = 0;
   private readonly awaitedSince = new WeakMap<Replica, number>();
-  /** Items that were dropped: for the metrics. */
+  /** The number of dropped items, for the metrics. */
   dropped = 0;
 
-  /** `own`: the store's id. */
+  /** `own` is this store's id. */
   constructor(
     own: number,
     table: ReplicaTable,
@@ -74,8 +74,8 @@ export class MessageDispatch {
     this.host = host;
   }
 
-  /** The items of a frame, behind its head. */
-  open(from: number, reader: VarintReader): void {
+  /** Delivers the items of a frame whose header has already been read. */
+  receive(from: number, reader: VarintReader): void {
     while (reader.remaining > 0) {
       const kind = reader.byte();
       const range = reader.number();
@@ -91,7 +91,7 @@ export class MessageDispatch {
   private deliver(from: number, kind: number, range: number, body: Uint8Array): void {
     if (kind === ITEM.RAFT) {
       const message = decodeMessage(body);
-      if (message === undefined || !isSound(message)) this.dropped++;
+      if (message === undefined || !isWellFormed(message)) this.dropped++;
       else this.message(from, range, message);
     } else if (kind === ITEM.GONE) this.gone(range, body);
     else if (kind === ITEM.CHUNK) this.chunk(from, range, body);
@@ -107,27 +107,27 @@ export class MessageDispatch {
 
   private message(from: number, range: number, message: Message): void {
     let replica = this.table.byRange.get(range);
-    if (replica !== undefined && replica.id < message.to && isLeaders(message)) {
-      // The leader of the range knows a later replica on this store: this one is none any more.
-      this.host.doom(replica, 0);
+    if (replica !== undefined && replica.id < message.to && isFromLeader(message)) {
+      // The leader addresses a newer replica id on this store, so the local replica has been removed.
+      this.host.destroy(replica, 0);
       return;
     }
     if (replica === undefined) {
-      const heir = this.table.heirOf(range);
-      if (heir !== undefined) this.tellGone(from, range, message.from, heir);
-      else if (isLeaders(message)) replica = this.table.make(range, message.to);
+      const successor = this.table.successorOf(range);
+      if (successor !== undefined) this.sendGone(from, range, message.from, successor);
+      else if (isFromLeader(message)) replica = this.table.createEmpty(range, message.to);
     }
     if (replica === undefined || replica.id !== message.to) return;
-    if (this.isGone(replica, message.from)) return this.tellGone(from, range, message.from, 0);
+    if (this.isGone(replica, message.from)) return this.sendGone(from, range, message.from, 0);
     replica.routes.set(message.from, from);
-    replica.ticksUnheard = 0;
+    replica.silentTicks = 0;
     replica.raft.step(message);
     this.host.touched(replica);
   }
 
   /**
-   * In the first moments of a process: asks whether what was found on the disk still counts, several times before any of it
-   * may campaign. A majority that was given up for lost and comes back would elect a leader otherwise.
+   * Just after start, asks other stores several times whether the replicas found on disk are still members, before any
+   * of them may campaign. Otherwise a majority that an operator gave up as lost could return and elect a leader.
    */
   tick(): void {
     const tick = this.ticks++;
@@ -136,7 +136,9 @@ export class MessageDispatch {
       if (replica.raft.leader === NOBODY) this.inquire(replica, 0);
   }
 
-  /** Asks the stores that a replica knows of whether it still counts; who knows that it does not says so. */
+  /**
+   * Asks every store that the replica knows whether it is still a member. Only a store that knows it is not replies.
+   */
   inquire(replica: Replica, other: number): void {
     const { rangeId, id, descriptor, install, routes, chunksFrom } = replica;
     const { members } = descriptor ?? install?.head?.descriptor ?? { members: [] };
@@ -155,19 +157,19 @@ export class MessageDispatch {
   private inquiry(from: number, range: number, body: Uint8Array): void {
     const reader = new VarintReader(body);
     const id = reader.number();
-    const held = reader.remaining === 0 ? undefined : readHeld(reader);
+    const inquired = reader.remaining === 0 ? undefined : readInquiredRange(reader);
     if (!reader.isDone) return;
     const replica = this.table.byRange.get(range);
-    const heir = this.table.heirOf(range);
-    if (replica === undefined ? heir !== undefined : this.isGone(replica, id))
-      this.tellGone(from, range, id, heir ?? 0);
-    else if (held !== undefined) {
-      const recovered = this.recoveredOver(range, held);
-      if (recovered !== 0) this.tellGone(from, range, id, recovered);
+    const successor = this.table.successorOf(range);
+    if (replica === undefined ? successor !== undefined : this.isGone(replica, id))
+      this.sendGone(from, range, id, successor ?? 0);
+    else if (inquired !== undefined) {
+      const recovered = this.recoveredOver(range, inquired);
+      if (recovered !== 0) this.sendGone(from, range, id, recovered);
     }
   }
 
-  /** Whether the sender was a member and is for ever not. */
+  /** Returns whether the sender was once a member and has been removed for good. */
   private isGone({ state, raft }: Replica, from: ReplicaId): boolean {
     if (state === undefined || from >= state.descriptor.nextReplica) return false;
     if (memberOf(state.descriptor, from) !== undefined) return false;
@@ -176,10 +178,10 @@ export class MessageDispatch {
   }
 
   /**
-   * A range here that has gone on without the majority that knew of `range`: it holds keys of it, of the same lineage, at an
-   * epoch that is reached in no other way. 0: there is none.
+   * Returns a local range that has replaced `range` through a forced recovery, or 0 if there is none. Such a range
+   * overlaps it, descends from the same bootstrap, and has an epoch that only a recovery can reach.
    */
-  private recoveredOver(range: number, { genesis, epoch, boundary }: Held): number {
+  private recoveredOver(range: number, { genesis, epoch, boundary }: InquiredRange): number {
     for (const { rangeId, descriptor } of this.table.byRange.values())
       if (
         descriptor !== undefined &&
@@ -192,7 +194,7 @@ export class MessageDispatch {
     return 0;
   }
 
-  private tellGone(store: number, range: number, replica: number, target: number): void {
+  private sendGone(store: number, range: number, replica: number, target: number): void {
     this.frames.add(store, ITEM.GONE, range, this.body.reset().number(replica).number(target).view());
   }
 
@@ -202,12 +204,13 @@ export class MessageDispatch {
     const target = reader.number();
     const replica = this.table.byRange.get(range);
     if (!reader.isDone || replica === undefined || replica.id !== id) return;
-    if (target === 0 || !this.isAwaited(replica, target)) this.host.doom(replica, target);
+    if (target === 0 || !this.isAwaited(replica, target)) this.host.destroy(replica, target);
   }
 
   /**
-   * The target's replica here may still have to absorb this one: then it ends by that. But the target may have come past the merge
-   * by a state that does not name it any more, and have given the keys to a range that has no room here until this one goes.
+   * Returns whether the local replica of `target` may still absorb this replica, which must then be kept. The wait is
+   * bounded: the target may have skipped the merge through a snapshot that no longer lists the source, and may have
+   * passed the keys on to a range that cannot be installed here until this replica is gone.
    */
   private isAwaited(replica: Replica, target: number): boolean {
     const absorber = this.table.byRange.get(target);
@@ -221,7 +224,7 @@ export class MessageDispatch {
     return this.ticks - since < AWAITED_TICKS;
   }
 
-  // -- States --------------------------------------------------------------------------------------------------
+  // -- Snapshots -----------------------------------------------------------------------------------------------
 
   private chunk(from: number, range: number, body: Uint8Array): void {
     const chunk = decodeChunk(body);
@@ -232,7 +235,7 @@ export class MessageDispatch {
     }
     replica.routes.set(chunk.from, from);
     replica.chunksFrom = from;
-    replica.ticksUnheard = 0;
+    replica.silentTicks = 0;
     const { transfer, number, part, bytes } = chunk;
     const isKnown = replica.install?.transfer === transfer || transfer === replica.lastTransfer;
     const isFree = replica.install === undefined || !replica.install.isCommitted;
@@ -246,11 +249,14 @@ export class MessageDispatch {
     this.host.touched(replica);
   }
 
-  /** Between turns: says how far a state is, and has it taken when it can be. True: the replica has something to do. */
-  answerState(replica: Replica): boolean {
+  /**
+   * Runs between turns. It reports a snapshot's progress to the sender, and hands a complete snapshot to Raft once the
+   * table admits it. It returns true if the replica has work to do.
+   */
+  answerSnapshot(replica: Replica): boolean {
     const { install } = replica;
     if (install === undefined) return false;
-    if (install.isWhole && !install.isAdmitted && !install.isUnwanted && this.table.admits(replica)) {
+    if (install.isComplete && !install.isAdmitted && !install.isUnwanted && this.table.admits(replica)) {
       install.isAdmitted = replica.raft.snapshotReceived(install.head!.meta);
       install.isUnwanted = !install.isAdmitted;
     }
@@ -272,13 +278,13 @@ export class MessageDispatch {
   }
 }
 
-/** Of those, only a leader's word makes a replica. */
-function isLeaders({ kind }: Message): boolean {
+/** Returns whether only a leader sends this kind of message. No other message may create a replica. */
+function isFromLeader({ kind }: Message): boolean {
   return kind === MESSAGE.APPEND || kind === MESSAGE.HEARTBEAT;
 }
 
-/** Commands are looked into by all replicas alike, so nothing that is none may become an entry. */
-function isSound(message: Message): boolean {
+/** Rejects messages without a sender, and proposals that are not commands, because every replica parses each entry. */
+function isWellFormed(message: Message): boolean {
   if (message.from === NOBODY) return false;
   return message.kind !== MESSAGE.PROPOSE || message.proposals.every(({ data }) => isCommand(data));
 }

@@ -2,28 +2,28 @@ import { type VarintReader, VarintWriter } from '../../base/varint.js';
 import { encodeMessage } from '../raft/codec.js';
 import type { Message } from '../raft/message.js';
 
-/** What stores say to each other. A frame holds many, of all the ranges that two stores share. */
+/** The kinds of items that stores exchange. One frame carries the items of all ranges that two stores share. */
 export const ITEM = {
-  /** A message of a range's group. */
+  /** A Raft message. */
   RAFT: 1,
-  /** The named replica is none any more and never will be. Body: replica, target (0, or the range that absorbed it). */
+  /** The named replica was removed for good. Body: replica, target (the range that absorbed it, or 0). */
   GONE: 2,
-  /** Part of a state. */
+  /** One chunk of a snapshot. */
   CHUNK: 3,
-  /** How far a state has come. */
+  /** The receiver's progress with a snapshot. */
   CHUNK_ANSWER: 4,
-  /** Is the named replica one still? Answered only if it is not. */
+  /** Asks whether the named replica is still a member. It is answered, with GONE, only if the replica is not. */
   INQUIRY: 5,
 } as const;
 
 const FRAME_VERSION = 1;
-/** A frame that is larger leaves before the next item. */
+/** A frame that exceeds this size is sent before the next item is added. */
 const FRAME_BYTES_MAX = 1024 * 1024;
 
-/** Hands a frame to the transport, which may keep the bytes. What cannot be sent may be dropped. */
+/** Hands a frame to the transport, which may keep the bytes and may drop a frame that it cannot send. */
 export type StoreSender = (store: number, frame: Uint8Array) => void;
 
-/** Gathers what goes to each store, so that a turn sends each a frame. An empty frame is a sign of life. */
+/** Batches outgoing items into one frame per destination store. An empty frame serves as a heartbeat. */
 export class Frames {
   private readonly from: number;
   private readonly starts: number;
@@ -50,7 +50,7 @@ export class Frames {
     if (frame.length > FRAME_BYTES_MAX) this.flushOne(store, frame);
   }
 
-  /** Says that this store lives, if nothing else is said. */
+  /** Returns the pending frame for `store`, and starts one if needed. The frame is sent even if it stays empty. */
   open(store: number): VarintWriter {
     let frame = this.byStore.get(store);
     if (frame === undefined) {
@@ -60,7 +60,7 @@ export class Frames {
     return frame;
   }
 
-  /** Frames that are not sent yet. */
+  /** The number of frames that have not been sent yet. */
   get waiting(): number {
     return this.byStore.size;
   }
@@ -81,14 +81,14 @@ export class Frames {
   }
 }
 
-/** What a frame says before its items. */
+/** The header that precedes a frame's items. */
 export interface FrameHead {
   readonly from: number;
   readonly to: number;
   readonly starts: number;
 }
 
-/** Undefined if it is none, or a newer one's. */
+/** Reads a frame's header. It returns undefined if the header is malformed or has another version. */
 export function readFrameHead(reader: VarintReader): FrameHead | undefined {
   const version = reader.byte();
   const head = { from: reader.number(), to: reader.number(), starts: reader.number() };

@@ -6,12 +6,12 @@ import { readVersion } from './log-records.js';
 import { RECORD, RECORDS_VERSION } from './records.js';
 import { removeSome, type Span } from './spans.js';
 
-/** Keys that one turn removes. */
+/** One turn deletes at most this many keys. */
 const GARBAGE_KEYS_MAX = 512;
 
 /**
- * Keys of replicas that are gone. They are removed in steps, so that the end of a large range stalls nobody; what is
- * left to do is stored. Nothing new is put where garbage lies (replica-table.ts asks).
+ * Deletes the keys of destroyed replicas in steps, so that removing a large range does not stall the store. The
+ * remaining spans are persisted. replica-table.ts installs nothing over keys that still await deletion.
  */
 export class Garbage {
   private readonly byRange = new Map<number, Span[]>();
@@ -49,7 +49,7 @@ export class Garbage {
     this.save(writer, rangeId, all);
   }
 
-  /** Removes a turn's share. */
+  /** Deletes as many keys as one turn may. */
   step(writer: KvWriter): void {
     let left = GARBAGE_KEYS_MAX;
     for (const [rangeId, spans] of this.byRange) {

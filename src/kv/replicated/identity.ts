@@ -5,17 +5,17 @@ import type { Engine } from '../engine/engine.js';
 import { copyOf, recordKey } from '../keys.js';
 import { RECORD, RECORDS_VERSION } from './records.js';
 
-/** Who a store is, for as long as its data lasts. */
+/** Identifies a store for as long as its data exists. */
 export interface StoreIdentity {
-  /** Random, from 1 to 2^53 - 1. */
+  /** The store's random id, from 1 to 2^53 - 1. */
   readonly store: number;
-  /** How often it was opened, this time included: others tell by it that it has forgotten what was not stored. */
+  /** Counts how often the store was opened, including this time. A change tells other stores that it has restarted. */
   readonly starts: number;
 }
 
 /**
- * Opens the books of a store, or begins them. Throws SHOAL_STORAGE_VERSION if a newer ShoalMQ wrote them. The books
- * say their version here, so that nothing else of a newer store is looked at.
+ * Reads or creates a store's identity and counts this start. The identity record carries the version of all records, so
+ * a store written by a newer ShoalMQ fails here with SHOAL_STORAGE_VERSION before anything else is read.
  */
 export function openIdentity(engine: Engine, random: Random): StoreIdentity {
   const key = recordKey(new ByteWriter(16), RECORD.IDENTITY, 0).copy();
@@ -28,7 +28,7 @@ export function openIdentity(engine: Engine, random: Random): StoreIdentity {
     if (version > RECORDS_VERSION)
       throw new ShoalError(
         'SHOAL_STORAGE_VERSION',
-        `the store has books of version ${version}, this is ${RECORDS_VERSION}`,
+        `the store has records of version ${version}, but this release supports only up to ${RECORDS_VERSION}`,
       );
     store = reader.u53();
     starts = reader.u53();
@@ -36,7 +36,7 @@ export function openIdentity(engine: Engine, random: Random): StoreIdentity {
   while (store === 0) store = randomU53(random);
   const identity = { store, starts: starts + 1 };
   const value = new ByteWriter(32).u32(RECORDS_VERSION).u53(identity.store).u53(identity.starts);
-  // Commits become durable in their order: nothing of the store is durable before its identity.
+  // Commits become durable in order, so no other record of the store is durable before its identity.
   engine.write(
     writer => writer.put(key, value.view()),
     () => undefined,
@@ -44,7 +44,7 @@ export function openIdentity(engine: Engine, random: Random): StoreIdentity {
   return identity;
 }
 
-/** From 0 to 2^53 - 1. */
+/** Returns a random integer from 0 to 2^53 - 1. */
 export function randomU53(random: Random): number {
   return (random.u32() & 0x1f_ffff) * 0x1_0000_0000 + random.u32();
 }

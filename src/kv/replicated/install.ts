@@ -11,30 +11,30 @@ import { RECORD, RECORDS_VERSION } from './records.js';
 import { removeSome, type Span, stateSpans } from './spans.js';
 import type { Turn } from './turn.js';
 
-/** What the first chunk says before its records. */
-export interface StateHead {
+/** The header of a snapshot, which precedes the records in its first chunk. */
+export interface SnapshotHead {
   readonly meta: SnapshotMeta;
   readonly descriptor: Descriptor;
 }
 
-function readStateHead(reader: ByteReader): StateHead {
+function readSnapshotHead(reader: ByteReader): SnapshotHead {
   readLevel(reader);
   return { meta: readSnapshotMeta(reader), descriptor: readDescriptor(reader) };
 }
 
-/** The head of a state from another store; undefined if it is none, or one of a newer layout. */
-function foreignHead(reader: ByteReader): StateHead | undefined {
+/** Parses the header of a received snapshot. It returns undefined if the header is invalid or from a newer release. */
+function parseRemoteHead(reader: ByteReader): SnapshotHead | undefined {
   try {
-    const head = readStateHead(reader);
+    const head = readSnapshotHead(reader);
     return descriptorFault(head.descriptor) === undefined ? head : undefined;
   } catch (error) {
-    // A checksum says that it came as it was sent, not that it was sent by somebody who knows how.
+    // The checksum proves that the chunk arrived intact, but not that the sender encoded it correctly.
     if (error instanceof AssertionError || error instanceof ShoalError) return undefined;
     throw error;
   }
 }
 
-/** Whether what follows is records within the spans, and nothing else. */
+/** Checks that the rest of the chunk consists only of well-formed records whose keys lie within `spans`. */
 function holdsRecords(reader: ByteReader, spans: readonly Span[]): boolean {
   while (reader.remaining > 0) {
     for (let part = 0; part < 2; part++) {
@@ -54,40 +54,40 @@ function isWithin(key: Uint8Array, spans: readonly Span[]): boolean {
 
 const PHASE = { RECEIVING: 0, CLEARING: 1, PLACING: 2 } as const;
 
-/** Keys and chunks that one turn moves: about a quarter of a megabyte of either. */
+/** These limits bound one turn's work on a snapshot to about a quarter of a megabyte. */
 const CLEAR_KEYS_MAX = 1000;
 const PLACE_CHUNKS_MAX = 1;
 const STAGE_CHUNKS_MAX = 16;
 
 /**
- * A state that comes from another replica, chunk by chunk.
+ * Receives a snapshot from another replica, chunk by chunk, and installs it.
  *
- *   RECEIVING   Chunks are kept as they are, under keys of their own (the stage), each in some turn's transaction. The
- *               replica goes on with what it has. A crash leaves the chunks that are durable, and the sender goes on
- *               behind them; or another sender begins anew, and the stage is cleared.
- *   CLEARING    All chunks are durable and Raft has taken the state: from the transaction that says so on, it is what
- *               the replica has, log and all; the old state is removed in steps, and anything else in the new boundary.
- *   PLACING     Chunk by chunk the records go to where they belong.
+ *   RECEIVING   Chunks are written unchanged to a staging area, while the replica keeps using its old state. After
+ *               a crash the sender resumes behind the last durable chunk. If another sender starts over, the
+ *               staging area is cleared.
+ *   CLEARING    All chunks are durable and Raft has accepted the snapshot, which from this transaction on replaces
+ *               the replica's state and log. The old state, and any other key in the new boundary, is deleted in steps.
+ *   PLACING     The staged records are moved to their real keys, one chunk at a time.
  *
- * So a crash finds the old state, or all that the new one is made of, and never half: what the steps do is done again
- * from where the record of this says. Meanwhile the replica votes and takes entries, since log and hard state are whole,
- * but applies none and answers no reads. Each byte is written twice; that is the price of the old state staying
- * in force until there is a new one, which a group that lost another replica may depend on.
+ * A crash therefore leaves either the old state or everything needed to build the new one, and the steps resume from
+ * the persisted progress. During the last two phases the replica votes and appends entries, because its log and hard
+ * state are intact, but it applies nothing and serves no reads. Every byte is written twice. In return, the old state
+ * stays usable until the new one is complete, which matters to a group that has lost another replica.
  */
 export class Install {
   readonly rangeId: number;
-  /** Chosen by the sender. */
+  /** The id that the sender chose for this transfer. */
   readonly transfer: number;
-  /** Chunks that are durable, or will be with the turn. */
+  /** The number of chunks that are durable, or will be at the end of this turn. */
   received = 0;
-  /** Number of chunks; 0 while the last one has not come. */
+  /** The total number of chunks, or 0 until the last one has arrived. */
   total = 0;
-  head: StateHead | undefined;
-  /** Nothing in its boundary is given to another range any more. */
+  head: SnapshotHead | undefined;
+  /** True once the snapshot's boundary is reserved, so that no other range can be installed there. */
   isAdmitted = false;
-  /** The replica has what it needs from its log. */
+  /** True if Raft declined the snapshot, because the replica's log already has what it needs. */
   isUnwanted = false;
-  /** What the store that sends is told when the turn is durable. */
+  /** True if the sender is due a progress report once the turn is durable. */
   mustAnswer = false;
   private phase: number = PHASE.RECEIVING;
   private placed = 0;
@@ -100,7 +100,7 @@ export class Install {
     this.transfer = transfer;
   }
 
-  /** What a crash left. */
+  /** Loads the installation that was in progress when the store stopped, if there was one. */
   static open(rangeId: number, reader: KvReader): Install | undefined {
     const stored = reader.get(recordKey(new ByteWriter(16), RECORD.RECEIVED, rangeId).view());
     if (stored === undefined) return undefined;
@@ -113,32 +113,32 @@ export class Install {
     install.placed = record.u32();
     for (let left = record.u16(); left > 0; left--)
       install.clear.push({ start: copyOf(record.blob()), end: copyOf(record.blob()) });
-    install.head = record.remaining > 0 ? readStateHead(record) : undefined;
+    install.head = record.remaining > 0 ? readSnapshotHead(record) : undefined;
     install.isAdmitted = install.isCommitted;
     return install;
   }
 
-  /** The state of the replica is this one. */
+  /** True once the snapshot has replaced the replica's previous state. */
   get isCommitted(): boolean {
     return this.phase !== PHASE.RECEIVING;
   }
 
-  /** All of it is durable. */
-  get isWhole(): boolean {
+  /** True if all chunks have arrived and have been written. */
+  get isComplete(): boolean {
     return this.total > 0 && this.received === this.total && this.incoming.length === 0;
   }
 
-  /** A turn can go on with it, without anything coming from outside. */
+  /** True if a turn can make progress without waiting for another chunk. */
   get hasWork(): boolean {
     return this.incoming.length > 0 || this.isCommitted || this.isUnwanted;
   }
 
-  /** Takes the chunk if it is the next one. False: it is none. */
+  /** Accepts the chunk if it is the next in order, and ignores it otherwise. It returns false for a malformed chunk. */
   take(number: number, isLast: boolean, bytes: Uint8Array): boolean {
     this.mustAnswer = true;
     if (this.isCommitted || this.total > 0 || number !== this.received) return true;
     const reader = new ByteReader(bytes);
-    const head = number === 0 ? foreignHead(reader) : this.head;
+    const head = number === 0 ? parseRemoteHead(reader) : this.head;
     if (head === undefined || !holdsRecords(reader, stateSpans(head.descriptor))) return false;
     this.head = head;
     this.incoming.push(bytes);
@@ -147,7 +147,7 @@ export class Install {
     return true;
   }
 
-  /** Writes what has come. */
+  /** Writes the newly received chunks to the staging area. */
   stage(writer: KvWriter): void {
     if (this.incoming.length === 0) return;
     const first = this.received - this.incoming.length;
@@ -157,15 +157,21 @@ export class Install {
     this.save(writer);
   }
 
-  /** Raft has taken the state. `replaced`: what is removed before it is put in place, beside its own boundary. */
+  /**
+   * Starts the installation once Raft has accepted the snapshot. The `replaced` spans are cleared first, together with
+   * the snapshot's own spans.
+   */
   commit(turn: Turn, replaced: readonly Span[]): void {
-    assert(this.isWhole && this.isAdmitted && !this.isCommitted, 'a state is taken when it is whole, once');
+    assert(
+      this.isComplete && this.isAdmitted && !this.isCommitted,
+      'a snapshot is committed once, when it is complete',
+    );
     this.phase = PHASE.CLEARING;
     this.clear = [...replaced, ...stateSpans(this.head!.descriptor)];
     this.save(turn.writer);
   }
 
-  /** One step; true when the state is in place. */
+  /** Performs one step of the installation, and returns true when the snapshot is fully installed. */
   step(turn: Turn): boolean {
     const { writer } = turn;
     if (this.phase === PHASE.CLEARING) {
@@ -184,34 +190,34 @@ export class Install {
       this.save(writer);
       return false;
     }
-    // Of a state that was given up for this one there may be more.
+    // The staging area may still hold chunks of an earlier, abandoned snapshot.
     if (!this.dropStage(writer)) return false;
-    writer.remove(this.recordKey());
+    writer.remove(this.receivedKey());
     return true;
   }
 
   private place(writer: KvWriter): void {
     const key = this.chunkKey(this.placed);
     const stored = writer.get(key);
-    assert(stored !== undefined, 'what was received is in the stage');
+    assert(stored !== undefined, 'a received chunk is in the staging area');
     const reader = new ByteReader(copyOf(stored));
-    if (this.placed === 0) readStateHead(reader);
+    if (this.placed === 0) readSnapshotHead(reader);
     const spans = stateSpans(this.head!.descriptor);
     while (reader.remaining > 0) {
       const at = reader.blob();
-      assert(isWithin(at, spans), 'a state holds what is its own');
+      assert(isWithin(at, spans), 'a snapshot holds only keys of its range');
       writer.put(at, reader.blob());
     }
     writer.remove(this.chunkKey(this.placed++));
   }
 
-  /** Drops some of a state that is not wanted; true when nothing is left. */
+  /** Deletes some chunks of an unwanted snapshot, and returns true when none are left. */
   discard(writer: KvWriter): boolean {
-    assert(!this.isCommitted, 'a state that was taken is put in place');
+    assert(!this.isCommitted, 'an accepted snapshot is never discarded');
     this.incoming = [];
-    // Beginning anew is all that a crash in between could do with it.
+    // A crash between these steps is harmless, because the transfer could only start over.
     if (!this.dropStage(writer)) return false;
-    writer.remove(this.recordKey());
+    writer.remove(this.receivedKey());
     return true;
   }
 
@@ -221,12 +227,12 @@ export class Install {
     return removeSome(writer, { start, end }, STAGE_CHUNKS_MAX) < STAGE_CHUNKS_MAX;
   }
 
-  /** Where it has, or will have, something of it or of what it takes the place of. */
+  /** The spans that may hold keys of the snapshot or of the state that it replaces. */
   get toClear(): readonly Span[] {
     return this.isCommitted ? [...this.clear, ...stateSpans(this.head!.descriptor)] : [];
   }
 
-  /** Whether keys of the span belong to it, or are still to be removed. */
+  /** Returns whether the snapshot has reserved keys in `span`, or still has to delete keys there. */
   occupies(span: Span): boolean {
     const isIn = this.isAdmitted && overlap(this.head!.descriptor.boundary, span);
     return isIn || this.clear.some(cleared => overlap(cleared, span));
@@ -236,11 +242,11 @@ export class Install {
     const value = new ByteWriter(256).u8(RECORDS_VERSION).u53(this.transfer).u8(this.phase);
     value.u32(this.received).u32(this.total).u32(this.placed).u16(this.clear.length);
     for (const { start, end } of this.clear) value.blob(start).blob(end);
-    if (this.head !== undefined) writeStateHead(value, this.head);
-    writer.put(this.recordKey(), value.view());
+    if (this.head !== undefined) writeSnapshotHead(value, this.head);
+    writer.put(this.receivedKey(), value.view());
   }
 
-  private recordKey(): Uint8Array {
+  private receivedKey(): Uint8Array {
     return recordKey(this.key, RECORD.RECEIVED, this.rangeId).view();
   }
 
@@ -249,7 +255,7 @@ export class Install {
   }
 }
 
-export function writeStateHead(writer: ByteWriter, { meta, descriptor }: StateHead): void {
+export function writeSnapshotHead(writer: ByteWriter, { meta, descriptor }: SnapshotHead): void {
   writer.u8(descriptor.level);
   writeSnapshotMeta(writer, meta);
   writeDescriptor(writer, descriptor);

@@ -1,6 +1,8 @@
 import type { Replica } from './replica.js';
 
-/** Hands leadership to the replica on `store`. False: there is none, or this one does not lead. */
+/**
+ * Transfers leadership to the member on `store`. It returns false if there is none or this replica is not the leader.
+ */
 export function transferTo({ descriptor, isLeader, raft }: Replica, store: number): boolean {
   const member = descriptor?.members.find(other => other.store === store);
   if (member === undefined || !isLeader) return false;
@@ -8,7 +10,9 @@ export function transferTo({ descriptor, isLeader, raft }: Replica, store: numbe
   return true;
 }
 
-/** As `Raft.recoverAsSoleVoterAndLoseWhatOnlyOthersHave`. True also if it is alone already. */
+/**
+ * Calls `Raft.recoverAsSoleVoterAndLoseWhatOnlyOthersHave`. It also returns true if the replica already leads alone.
+ */
 export function recoverAlone({ state, isLeader, raft }: Replica): boolean {
   if (state === undefined) return false;
   const { voters, outgoing } = raft.configuration;

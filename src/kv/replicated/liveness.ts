@@ -3,21 +3,21 @@ import type { Replica } from './replica.js';
 
 interface Peer {
   heardMs: number;
-  /** Which of its lives it is in, as it says. */
+  /** The start count that the store last reported. */
   starts: number;
   isSilent: boolean;
 }
 
 export interface LivenessTiming {
   readonly heartbeatMs: number;
-  /** A store that was not heard for this long is taken for gone. */
+  /** A store that sends nothing for this long is considered down. */
   readonly silenceMs: number;
 }
 
 /**
- * Which stores live, for all the groups that two stores share: every store is sent a frame in each `heartbeatMs`, an
- * empty one if there is nothing to say. Groups that are quiet have no other sign of their leader. When its store is
- * silent, or has been started anew, they are woken and find out by themselves.
+ * Tracks which stores are up, once for all Raft groups that two stores share. Every peer is sent a frame each
+ * `heartbeatMs`, even an empty one. Quiescent groups have no other sign of their leader, so they are woken when the
+ * leader's store falls silent or restarts.
  */
 export class Liveness {
   private readonly timing: LivenessTiming;
@@ -30,23 +30,24 @@ export class Liveness {
     this.timing = timing;
   }
 
-  /** A frame has come. One of {@link NEWS}. */
+  /** Records the arrival of a frame, and returns one of {@link PEER_CHANGE}. */
   heard(store: number, starts: number, nowMs: number): number {
     const peer = this.peers.get(store);
-    if (peer === undefined) return NEWS.NONE;
-    const isReborn = peer.starts !== 0 && peer.starts !== starts;
+    if (peer === undefined) return PEER_CHANGE.NONE;
+    const hasRestarted = peer.starts !== 0 && peer.starts !== starts;
     const wasSilent = peer.isSilent;
     peer.heardMs = nowMs;
     peer.starts = starts;
     peer.isSilent = false;
-    return isReborn ? NEWS.REBORN : wasSilent ? NEWS.BACK : NEWS.NONE;
+    return hasRestarted ? PEER_CHANGE.RESTARTED : wasSilent ? PEER_CHANGE.BACK : PEER_CHANGE.NONE;
   }
 
   /**
-   * The time since the tick before, if it was so long that what the others have said since may lie unread: it counts
-   * against nobody. 0 otherwise, and for every second such tick, so that who is always late finds out as well.
+   * Detects that this thread has stalled. If the time since the previous tick is so long that peers' frames may still
+   * be unread, that time is returned and not counted as their silence. Otherwise the result is 0. It is also 0 for
+   * every second late tick, so that a thread that is always late still detects dead peers.
    */
-  stoodStillMs(nowMs: number): number {
+  stalledMs(nowMs: number): number {
     const tookMs = nowMs - this.tickedMs;
     this.tickedMs = nowMs;
     this.wasLate = !this.wasLate && tookMs >= this.timing.silenceMs / 2;
@@ -55,7 +56,7 @@ export class Liveness {
     return tookMs;
   }
 
-  /** `stores` share a range with this one. Gives those that have fallen silent since the last call. */
+  /** Sends heartbeats to `stores`, the peers that share a range with this store, and returns the newly silent ones. */
   tick(stores: ReadonlySet<number>, nowMs: number, frames: Frames): number[] {
     const silent: number[] = [];
     for (const store of this.peers.keys()) if (!stores.has(store)) this.peers.delete(store);
@@ -75,10 +76,10 @@ export class Liveness {
   }
 }
 
-/** What a frame says of its store: that it is back after silence, or in another life than before. */
-export const NEWS = { NONE: 0, BACK: 1, REBORN: 2 } as const;
+/** A frame can show that its sender is back after a silence, or has restarted. */
+export const PEER_CHANGE = { NONE: 0, BACK: 1, RESTARTED: 2 } as const;
 
-/** The stores that share a range with `own`. */
+/** Returns the stores that share a range with the store `own`. */
 export function peerStores(own: number, replicas: Iterable<Replica>): Set<number> {
   const stores = new Set<number>();
   for (const { descriptor } of replicas)
@@ -86,8 +87,10 @@ export function peerStores(own: number, replicas: Iterable<Replica>): Set<number
   return stores;
 }
 
-/** A replica hears that a store is or is not reached. True: that may have woken it. */
-export function tellOf(
+/**
+ * Tells a replica that a store has become reachable or unreachable. It returns true if this may have woken the replica.
+ */
+export function reportReachability(
   { raft, isLeader, descriptor, leaderStore }: Replica,
   store: number,
   isReachable: boolean,

@@ -6,9 +6,9 @@ import type { Entry, HardState, SnapshotMeta } from '../raft/ready.js';
 import { ENTRY_OVERHEAD_BYTES } from '../raft/settings.js';
 import { RANGE_VERSION, RANGE_VERSION_FIRST, RECORDS_VERSION } from './records.js';
 
-/** Layouts of a log's records. Checksums are the engine's. */
+/** This file encodes the records of a range's log. The engine adds the checksums. */
 
-/** What a record of entries says before them. */
+/** The header of a record that holds a batch of log entries. */
 export interface BatchHead {
   readonly term: number;
   readonly count: number;
@@ -33,12 +33,12 @@ export function readBatchHead(reader: ByteReader): BatchHead {
   return { hasConfiguration, term: reader.u53(), count: reader.u32() };
 }
 
-/** An entry behind its batch's head, which holds the term; the index follows from its place. */
+/** Appends an entry to a batch. The term is in the batch's header, and the index follows from the entry's position. */
 export function writeEntry(writer: ByteWriter, entry: Entry): void {
   writer.u8(entry.kind).u53(entry.session).u53(entry.sequence).blob(entry.data);
 }
 
-/** The data is a view. */
+/** Reads one entry of a batch. Its data is a view into the reader's bytes. */
 export function readEntry(reader: ByteReader, term: number, index: number): Entry {
   const kind = reader.u8();
   const session = reader.u53();
@@ -46,7 +46,7 @@ export function readEntry(reader: ByteReader, term: number, index: number): Entr
 }
 
 export interface LogState {
-  /** Whose log it is. */
+  /** The id of the replica that owns the log. */
   readonly replica: ReplicaId;
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta;
@@ -97,31 +97,31 @@ function readReplicas(reader: ByteReader): ReplicaId[] {
   return out;
 }
 
-/** Throws SHOAL_STORAGE_VERSION; a record that is older than this program is read as what it was. */
+/** Reads a record's layout version. It accepts older versions and throws SHOAL_STORAGE_VERSION for newer ones. */
 export function readVersion(reader: ByteReader): number {
   const version = reader.u8();
   assert(version > 0, 'a record begins with its version');
   if (version > RECORDS_VERSION)
     throw new ShoalError(
       'SHOAL_STORAGE_VERSION',
-      `a record has layout ${version}, this is ${RECORDS_VERSION}`,
+      `a record has layout ${version}, but this release supports only up to ${RECORDS_VERSION}`,
     );
   return version;
 }
 
-/** Of a range. Throws SHOAL_STORAGE_VERSION where that has gone on without this release. */
+/** Reads a range's feature level, and throws SHOAL_STORAGE_VERSION if this release does not support it. */
 export function readLevel(reader: ByteReader): number {
   const level = reader.u8();
-  assert(level > 0, 'what a range is begins with its level');
-  followLevel(level);
+  assert(level > 0, 'a descriptor begins with its level');
+  assertLevelSupported(level);
   return Math.max(level, RANGE_VERSION_FIRST);
 }
 
-/** Throws SHOAL_STORAGE_VERSION if this release cannot hold a replica of that level. */
-export function followLevel(level: number): void {
+/** Throws SHOAL_STORAGE_VERSION if this release cannot run a replica at the given feature level. */
+export function assertLevelSupported(level: number): void {
   if (level <= RANGE_VERSION) return;
   throw new ShoalError(
     'SHOAL_STORAGE_VERSION',
-    `what the cluster stores is at level ${level}, and this release follows up to ${RANGE_VERSION}`,
+    `the cluster's data is at level ${level}, but this release supports only up to ${RANGE_VERSION}`,
   );
 }

@@ -17,11 +17,11 @@ import {
 } from './log-records.js';
 import { RECORD } from './records.js';
 
-/** How a log is kept. */
+/** Size limits of a range's log. */
 export interface LogLimits {
-  /** Bytes of entries at the end that are held in memory, so that followers that keep up cost no reads. */
+  /** This many bytes of the newest entries are cached, so that up-to-date followers cause no engine reads. */
   readonly tailBytesMax: number;
-  /** Bytes and entries of one record. */
+  /** One record holds at most this many bytes, and at most `batchEntriesMax` entries. */
   readonly batchBytesMax: number;
   readonly batchEntriesMax: number;
 }
@@ -40,15 +40,15 @@ interface StoredBatch {
 }
 
 /**
- * A range's log, hard state, and how far it is applied, on an engine.
+ * Stores a range's Raft log, hard state and applied index in an engine.
  *
- * Entries that came together and are of one term make a record under the index of the first, so that a turn's puts are
- * one record and one checksum, and terms are known from the heads, which stay in memory. All that is not entries is
- * one record, written once in a turn (`finish`). Whoever writes gives the turn's writer; the memory here follows at
- * once, so a log whose transaction failed is thrown away and opened again.
+ * Entries that arrive together and share a term form one record, keyed by the first index. A turn's entries thus cost
+ * one write and one checksum, and terms are looked up in the record headers, which stay in memory. Everything else is a
+ * single record that `finish` writes once per turn. Writes update the in-memory state at once, so after a failed
+ * transaction the log must be discarded and reopened.
  *
- * Compaction moves `snapshot` on at once, by which the entries before it are gone for everybody; their records go in
- * steps of `trim`. Records below `snapshot.index` that a crash left behind are found at the next opening.
+ * Compaction advances `snapshot` immediately, which hides the earlier entries, and `trim` deletes their records in
+ * steps. Records below `snapshot.index` that a crash left behind are found when the log is next opened.
  */
 export class RangeLog implements StoredLog {
   readonly rangeId: number;
@@ -57,14 +57,14 @@ export class RangeLog implements StoredLog {
   private state: LogState;
   private dirty = false;
   private last: number;
-  /** What is stored, from the first record on that is not removed yet. */
+  /** The headers of the stored records, starting at the first one that has not been deleted. */
   private batches: StoredBatch[] = [];
-  /** First indices of records that stand for nothing any more. */
+  /** The first indices of obsolete records that still have to be deleted. */
   private stale: number[] = [];
   private tail: Entry[] = [];
   private tailFrom = 0;
   private tailBytes = 0;
-  /** Entries that change the configuration, behind the snapshot. */
+  /** The configuration changes that come after the snapshot. */
   private changes: { index: number; configuration: Configuration }[] = [];
   private bytes = 0;
   private readonly key = new ByteWriter(32);
@@ -79,7 +79,7 @@ export class RangeLog implements StoredLog {
     this.limits = limits;
   }
 
-  /** The log that is stored; undefined if the store holds none for the range. */
+  /** Opens a range's stored log, or returns undefined if the store has none. */
   static open(rangeId: number, engine: KvReader, limits: LogLimits = LOG_LIMITS): RangeLog | undefined {
     const stored = engine.get(recordKey(new ByteWriter(16), RECORD.STATE, rangeId).view());
     if (stored === undefined) return undefined;
@@ -89,7 +89,7 @@ export class RangeLog implements StoredLog {
     return log;
   }
 
-  /** A log that begins after `snapshot`; stored by the next `finish`. */
+  /** Creates a log that starts after `state.snapshot`. The next `finish` stores it. */
   static create(
     rangeId: number,
     engine: KvReader,
@@ -130,7 +130,10 @@ export class RangeLog implements StoredLog {
   }
 
   entries(from: number, to: number, bytesMax: number): readonly Entry[] {
-    assert(from > this.snapshot.index && from <= to && to <= this.last, 'the log holds what is asked for');
+    assert(
+      from > this.snapshot.index && from <= to && to <= this.last,
+      'the requested entries are in the log',
+    );
     const out: Entry[] = [];
     let left = bytesMax;
     let index = from;
@@ -154,31 +157,31 @@ export class RangeLog implements StoredLog {
 
   // -- For the replica -------------------------------------------------------------------------------------------
 
-  /** The configuration in force at `index`, which is in [snapshot.index, lastIndex]. */
+  /** Returns the configuration in force at `index`, which must be in [snapshot.index, lastIndex]. */
   configurationAt(index: number): Configuration {
     let { configuration } = this.snapshot;
     for (const change of this.changes) if (change.index <= index) ({ configuration } = change);
     return configuration;
   }
 
-  /** Bytes of entries that are stored behind the snapshot. */
+  /** The size in bytes of the stored entries after the snapshot. */
   get storedBytes(): number {
     return this.bytes;
   }
 
-  /** Whether `finish` has something to write. */
+  /** True if `finish` has something to write. */
   get isDirty(): boolean {
     return this.dirty;
   }
 
-  /** Whether records wait for `trim`. */
+  /** True if obsolete records are waiting for `trim`. */
   get hasTrimmable(): boolean {
     const first = this.batches[0];
     if (first !== undefined && first.first + first.count - 1 <= this.snapshot.index) return true;
     return this.stale.length > 0;
   }
 
-  /** The last index that is behind no more than `bytesMax` of entries. */
+  /** Returns the index to compact to, so that at most `bytesMax` bytes of entries remain. */
   indexLeaving(bytesMax: number): number {
     let left = bytesMax;
     let at = this.batches.length - 1;
@@ -187,7 +190,7 @@ export class RangeLog implements StoredLog {
     return batch === undefined ? this.snapshot.index : batch.first + batch.count - 1;
   }
 
-  /** Index of the last entry that changes the configuration, or that of the snapshot. */
+  /** The index of the last configuration change, or the snapshot's index if the log has none. */
   get lastChange(): number {
     return this.changes.at(-1)?.index ?? this.snapshot.index;
   }
@@ -198,18 +201,18 @@ export class RangeLog implements StoredLog {
   }
 
   setApplied(index: number): void {
-    assert(index >= this.applied && index <= this.last, 'what is applied is in the log');
+    assert(index >= this.applied && index <= this.last, 'an applied entry is in the log');
     if (index === this.applied) return;
     this.state = { ...this.state, applied: index };
     this.dirty = true;
   }
 
-  /** Appends; what is stored from the first one's index on is replaced. The entries' data is kept. */
+  /** Appends entries, and replaces any stored entries from the first new index on. The entries' data is not copied. */
   append(writer: KvWriter, entries: readonly Entry[]): void {
     const first = entries[0];
     if (first === undefined) return;
     assert(first.index <= this.last + 1 && first.index > this.snapshot.index, 'a log has no gap');
-    assert(first.index > this.applied, 'what is applied stays');
+    assert(first.index > this.applied, 'an applied entry is never replaced');
     if (first.index <= this.last) this.truncate(writer, first.index);
     const { batchEntriesMax, batchBytesMax } = this.limits;
     for (let at = 0; at < entries.length; ) {
@@ -228,10 +231,10 @@ export class RangeLog implements StoredLog {
   }
 
   /**
-   * Takes entries that are applied in the transaction which would append them, in a group where nobody else will ask
-   * for them: nothing is stored but that they were.
+   * Advances the log past entries without storing them. This is for a group of one replica, where entries are applied
+   * in the transaction that would append them and no follower will ask for them.
    */
-  pass(entries: readonly Entry[]): void {
+  skip(entries: readonly Entry[]): void {
     const last = entries.at(-1);
     if (last === undefined) return;
     assert(entries[0]!.index === this.last + 1, 'a log has no gap');
@@ -251,14 +254,14 @@ export class RangeLog implements StoredLog {
     this.dirty = true;
   }
 
-  /** The state that came from another replica stands for everything up to its index: all entries go. */
+  /** Resets the log to a received snapshot and discards all entries. */
   restore(writer: KvWriter, meta: SnapshotMeta): void {
-    assert(meta.index > this.applied, 'a state that is received is newer');
+    assert(meta.index > this.applied, 'a received snapshot is ahead of the applied index');
     this.last = meta.index;
     this.dropTail();
     this.changes = [];
     this.bytes = 0;
-    // Above the index they would be taken for entries at the next opening.
+    // Records above the snapshot's index are deleted now, or the next `open` would read them as valid entries.
     for (const { first, count } of this.batches)
       if (first + count - 1 > meta.index) writer.remove(this.batchKey(first));
       else this.stale.push(first);
@@ -267,9 +270,9 @@ export class RangeLog implements StoredLog {
     this.dirty = true;
   }
 
-  /** Entries up to `index`, which are applied, are not needed any more. */
+  /** Discards the entries up to `index`, which must have been applied. */
   compact(index: number): void {
-    assert(index <= this.applied, 'only what is applied is compacted');
+    assert(index <= this.applied, 'only applied entries are compacted');
     if (index <= this.snapshot.index) return;
     const term = this.term(index)!;
     const configuration = this.configurationAt(index);
@@ -283,7 +286,7 @@ export class RangeLog implements StoredLog {
     this.dirty = true;
   }
 
-  /** Removes records that compaction left, `recordsMax` at most. True: there are more. */
+  /** Deletes up to `recordsMax` records of compacted entries, and returns true if more remain. */
   trim(writer: KvWriter, recordsMax: number): boolean {
     let left = recordsMax;
     for (; left > 0 && this.stale.length > 0; left--) writer.remove(this.batchKey(this.stale.pop()!));
@@ -298,7 +301,7 @@ export class RangeLog implements StoredLog {
     return this.hasTrimmable;
   }
 
-  /** Behind the last change of a transaction. */
+  /** Writes the log's state record if it has changed. It is called at the end of a transaction. */
   finish(writer: KvWriter): void {
     if (!this.dirty) return;
     this.dirty = false;
@@ -312,7 +315,7 @@ export class RangeLog implements StoredLog {
     return ordered53(recordKey(this.key, RECORD.LOG, this.rangeId), first).view();
   }
 
-  /** Position of the batch that holds `index`. */
+  /** Returns the position in `batches` of the batch that holds `index`. */
   private batchOf(index: number): number {
     let low = 0;
     let high = this.batches.length - 1;
@@ -322,7 +325,10 @@ export class RangeLog implements StoredLog {
       else high = middle - 1;
     }
     const batch = this.batches[low];
-    assert(batch !== undefined && index >= batch.first && index < batch.first + batch.count, 'it is stored');
+    assert(
+      batch !== undefined && index >= batch.first && index < batch.first + batch.count,
+      'a stored batch holds the index',
+    );
     return low;
   }
 
@@ -365,7 +371,7 @@ export class RangeLog implements StoredLog {
 
   private readBatch(batch: StoredBatch): Entry[] {
     const stored = this.engine.get(this.batchKey(batch.first));
-    assert(stored !== undefined, 'what was appended is stored');
+    assert(stored !== undefined, 'an appended batch is stored');
     const reader = this.reader.over(copyOf(stored));
     const { term, count } = readBatchHead(reader);
     const out: Entry[] = [];
@@ -373,7 +379,7 @@ export class RangeLog implements StoredLog {
     return out;
   }
 
-  /** At the opening: finds the records, and what in them must be known. */
+  /** Scans the stored records when the log is opened, and loads their headers and configuration changes. */
   private readBatches(): void {
     const changing: StoredBatch[] = [];
     const start = recordKey(new ByteWriter(16), RECORD.LOG, this.rangeId).view();

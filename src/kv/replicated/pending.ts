@@ -1,9 +1,9 @@
-/** Proposals that were made on this store and have no outcome yet. */
+/** Tracks the proposals made on this store that have no outcome yet. */
 export class Pending {
   private readonly bySession = new Map<number, Map<number, number>>();
   count = 0;
 
-  /** Remembers when it was made, in milliseconds; a repeated one counts from now. */
+  /** Records a proposal and its time. Repeating a proposal restarts its time-out. */
   add(session: number, sequence: number, nowMs: number): void {
     let sequences = this.bySession.get(session);
     if (sequences === undefined) {
@@ -14,7 +14,7 @@ export class Pending {
     sequences.set(sequence, nowMs);
   }
 
-  /** Whether it waited; it does not any more. */
+  /** Removes a proposal, and returns whether it was pending. */
   take(session: number, sequence: number): boolean {
     if (this.count === 0) return false;
     const sequences = this.bySession.get(session);
@@ -24,7 +24,7 @@ export class Pending {
     return true;
   }
 
-  /** Takes out all that were made before `beforeMs`. */
+  /** Removes all proposals made before `beforeMs`, and calls `taken` for each. */
   takeBefore(beforeMs: number, taken: (session: number, sequence: number) => void): void {
     for (const [session, sequences] of this.bySession) {
       for (const [sequence, madeMs] of sequences) {

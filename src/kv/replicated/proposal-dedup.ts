@@ -4,46 +4,47 @@ import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../
 import { readVersion } from './log-records.js';
 import { RANGE_VERSION_FIRST, RECORD } from './records.js';
 
-/** What a range knows of a proposal's number. */
+/** The states that a proposal's sequence number can have in a range. */
 export const SEQUENCE_STATE = {
-  /** It was never applied. */
+  /** No proposal with this number was applied. */
   NEW: 0,
   APPLIED: 1,
-  /** It is too far behind the session's others to be known. */
+  /** The number is too old for the range to know whether it was applied. */
   FORGOTTEN: 2,
 } as const;
 
 /**
- * Runs of numbers kept for a session. Half of what a proposer may have under way (CLIENT_LIMITS): so many gaps there are
- * when all of it comes again at a new leader, in any order. Of one that does not tell its lowest number, or whose lowest
- * waits for another range for so long, what is further behind is not applied any more.
+ * A session keeps at most this many runs of consecutive sequence numbers. This is half of the calls that a client may
+ * have in flight (CLIENT_LIMITS), the most gaps that can arise when all are resent to a new leader in any order. Older
+ * numbers are forgotten and never applied. That affects only a proposer that does not report its lowest unanswered
+ * number, or whose lowest call is stuck at another range.
  */
 export const RUNS_MAX = 8192;
 /**
- * ProposalDedup kept; the one that was applied longest ago, by index, goes. There must never be more proposers alive, or one
- * that was slower than so many others could have a command applied twice.
+ * A range keeps at most this many sessions, and evicts the one that was applied longest ago. The number of live
+ * proposers must stay below this limit, or a slow one could be evicted and have a command applied twice.
  */
 export const SESSIONS_MAX = 1024;
 
 interface Session {
-  /** Numbers up to here are forgotten, unless a run has them. */
+  /** Sequence numbers up to this one are forgotten, unless a run contains them. */
   floor: number;
-  /** Pairs of first and last, rising, with gaps between. */
+  /** The applied sequence numbers as (first, last) pairs, in rising order and with gaps between them. */
   runs: number[];
-  /** Index of the entry that was last applied, or a number above it that orders them alike. */
+  /** Orders sessions by last use. It is the index of the last applied entry, or a higher number with the same order. */
   index: number;
 }
 
 /**
- * Which proposals of whom are applied: replicated state, by which a proposal that is made again is applied once. A
- * record a session; a turn writes those that it changed.
+ * Records which sequence numbers of each session have been applied, so that a repeated proposal is applied only once.
+ * This is replicated state with one record per session, and a turn writes the records that it changed.
  *
- * A command tells the lowest number that its proposer has no answer to (Raft thesis, 6.3). What is below is never asked
- * again, so all that is known of it goes, and a copy of it that comes late, whether it was applied or not, is not applied.
- * Without that a proposer whose numbers go to several ranges by turns would leave a gap at every second one in each.
+ * A command carries its proposer's lowest unanswered number (Raft thesis, section 6.3). Lower numbers are never
+ * retried, so they are forgotten, and a late copy of such a proposal is never applied. Without this, a proposer that
+ * alternates between ranges would leave a gap at every second number in each range.
  */
 export class ProposalDedup {
-  /** The highest `index` of all. */
+  /** The highest `index` of any session. */
   latest = 0;
   private readonly rangeId: number;
   private readonly byId = new Map<number, Session>();
@@ -61,7 +62,7 @@ export class ProposalDedup {
     return this.byId.size;
   }
 
-  /** Forgets everything and reads what is stored. */
+  /** Discards the in-memory state and loads the stored sessions. */
   open(reader: KvReader): void {
     this.byId.clear();
     this.dirty.clear();
@@ -82,7 +83,7 @@ export class ProposalDedup {
     });
   }
 
-  /** One of {@link SEQUENCE_STATE}. */
+  /** Returns the {@link SEQUENCE_STATE} of a session's sequence number. */
   lookup(id: number, sequence: number): number {
     const session = this.find(id);
     if (session === undefined) return SEQUENCE_STATE.NEW;
@@ -96,14 +97,14 @@ export class ProposalDedup {
     return sequence > session.floor ? SEQUENCE_STATE.NEW : SEQUENCE_STATE.FORGOTTEN;
   }
 
-  /** Whether all below `sequence` are applied, or will never be asked again. */
+  /** Returns whether every number below `sequence` has been applied or will never be retried. */
   isNext(id: number, sequence: number, lowest: number): boolean {
     const session = this.find(id);
     const last = session === undefined ? 0 : (session.runs.at(-1) ?? session.floor);
     return sequence === Math.max(last, lowest - 1) + 1;
   }
 
-  /** The proposal, which was {@link SEQUENCE_STATE}.NEW, is applied at `index`; no number below `lowest` will be asked again. */
+  /** Records that a new proposal was applied at `index`, and forgets the session's numbers below `lowest`. */
   mark(id: number, sequence: number, lowest: number, index: number, writer: KvWriter): void {
     let session = this.find(id);
     if (session === undefined) {
@@ -121,7 +122,7 @@ export class ProposalDedup {
     this.dirty.add(id);
   }
 
-  /** Behind the last change of a transaction. */
+  /** Writes the sessions that have changed. It is called at the end of a transaction. */
   finish(writer: KvWriter): void {
     if (this.dirty.size === 0) return;
     for (const id of this.dirty) {
@@ -131,7 +132,7 @@ export class ProposalDedup {
     this.dirty.clear();
   }
 
-  /** Knows what `other` knows as well. */
+  /** Adds all sessions and applied numbers of `other` to this table. */
   merge(other: ProposalDedup, writer: KvWriter): void {
     for (const [id, { floor, runs, index }] of other.byId) {
       const own = this.byId.get(id) ?? { floor: 0, runs: [], index: 0 };
@@ -180,7 +181,7 @@ export class ProposalDedup {
   }
 }
 
-/** Keys of all records of a range. */
+/** Returns the interval that holds all session records of a range. */
 export function sessionSpan(rangeId: number): { readonly start: Uint8Array; readonly end: Uint8Array } {
   return {
     start: copyOf(recordKey(new ByteWriter(16), RECORD.SESSIONS, rangeId).view()),
@@ -188,7 +189,7 @@ export function sessionSpan(rangeId: number): { readonly start: Uint8Array; read
   };
 }
 
-/** Runs that end at `floor` or below go. */
+/** Sets the session's floor, and drops the runs that end at or below it. */
 function raiseFloor(session: Session, floor: number): void {
   const { runs } = session;
   session.floor = floor;
@@ -197,12 +198,12 @@ function raiseFloor(session: Session, floor: number): void {
   if (below > 0) runs.splice(0, below);
 }
 
-/** Adds the numbers of [first, last]; a run is no longer than a u32. */
+/** Adds the numbers from `first` to `last` to the session. The length of a run must fit in a u32. */
 function add(session: Session, first: number, last: number): void {
   const { runs } = session;
   let at = runs.length;
   while (at > 0 && runs[at - 2]! > first) at -= 2;
-  // `at` is where a run that begins at `first` belongs.
+  // A run that starts at `first` belongs at position `at`.
   if (at > 0 && runs[at - 1]! + 1 >= first && last - runs[at - 2]! < RUN_LENGTH_MAX) {
     runs[at - 1] = Math.max(runs[at - 1]!, last);
     at -= 2;

@@ -11,9 +11,9 @@ import { RAFT_LIMITS, RAFT_TIMING, type RaftLimits, type RaftTiming } from '../r
 import {
   configureCommand,
   discardCommand,
+  type MemberSpec,
   mergeCommand,
   OUTCOME,
-  type Place,
   splitCommand,
 } from './commands.js';
 import type { Descriptor } from './descriptor.js';
@@ -21,39 +21,47 @@ import { MessageDispatch } from './dispatch.js';
 import { Frames, readFrameHead } from './frames.js';
 import { openIdentity, randomU53, type StoreIdentity } from './identity.js';
 import { recoverAlone, transferTo } from './leadership.js';
-import { Liveness, NEWS, peerStores, tellOf } from './liveness.js';
-import { besideDriver, DRIVER_TIMING, Reconfigurer } from './reconfigurer.js';
+import { Liveness, PEER_CHANGE, peerStores, reportReachability } from './liveness.js';
+import { interceptSink, RECONFIGURER_TIMING, Reconfigurer } from './reconfigurer.js';
 import type { RangeSink, Replica, ReplicaHost, ReplicaLimits } from './replica.js';
-import { type Doomed, type Founding, ReplicaTable } from './replica-table.js';
+import { type Creation, type Destruction, ReplicaTable } from './replica-table.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
 import { APPLY_BYTES_MAX, FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
-import { mustWrite, type Share, Turn } from './turn.js';
+import { mustWrite, Turn, type TurnBatch } from './turn.js';
 import { Unflushed } from './unflushed.js';
 
 /**
- * The replicas of one store: one engine, one thread, many ranges. Free of threads, timers and time of its own.
+ * Runs all replicas of one store on one engine and one thread. It has no threads, timers or clock of its own.
  *
- * The driver calls `tick` about every `timing.tickMs`, `step` with each frame of another store, and `turn` for as long as
- * `pending`. A turn asks all replicas that something has happened to what they want done; sends what need not wait;
- * writes everything in one transaction, one flush for all ranges; and, when that is durable, sends what had to wait for
- * it and tells the outcomes. What goes to another store is gathered in frames: at most two a turn for each. While a
- * transaction is not durable there is no other, so nobody sees what a crash could take back. A turn that only applies
- * what is committed is not flushed for itself (unflushed.ts).
+ * The host calls `tick` about every `timing.tickMs`, `step` for each frame from another store, and `turn` while
+ * `pending` is true. A turn collects the work of all replicas that had an event, and sends the messages that need not
+ * wait for the disk. It then writes everything in one transaction, with one flush for all ranges. Once that is durable,
+ * it sends the remaining messages and reports the outcomes. Each peer gets at most two frames per turn. No transaction
+ * starts before the previous one is durable, so nobody sees data that a crash could undo. A turn that only applies
+ * committed entries needs no flush of its own (unflushed.ts).
  *
- * Replicas that are quiet are in no list: a thousand of them cost a tick nothing. That their leaders live is told by the
- * stores (liveness.ts).
+ * Quiescent replicas are on no work list, so a thousand of them add nothing to a tick. Heartbeats between stores show
+ * that their leaders are alive (liveness.ts).
  *
- * A transaction that finds no room leaves nothing behind: all replicas are opened again from what is stored, as after a
- * crash, but for those of ranges that have nobody else and were not written to; who waits for an outcome is told that it
- * is not known. Any other failure of the engine is thrown.
+ * A transaction that runs out of space leaves nothing behind. The replicas are reopened from the engine as after a
+ * crash, except for idle single-replica ranges that took no part in it, and waiting proposers get the outcome UNKNOWN.
+ * Any other failure of the engine is thrown.
  *
- *   log.ts, log-records.ts   a range's log and hard state        state.ts, proposal-dedup.ts    what applied entries made
- *   replica.ts, pending.ts   Raft machine + log + state          transitions.ts           split, merge, members
- *   replica-table.ts         how replicas come and go            reconfigurer.ts                who sees transitions through
- *   snapshot.ts, install.ts  states that travel                  garbage.ts, spans.ts     keys that go
- *   dispatch.ts, frames.ts   what stores say to each other       liveness.ts              which stores live
- *   propose/range-proposer.ts, propose/proposal-queue.ts, propose/read-barrier.ts, propose/write-barrier.ts                        how a node uses ranges that every store has
- *   descriptor.ts, commands.ts, identity.ts, records.ts            what is stored and spoken
+ *   log.ts, log-records.ts        a range's log and hard state
+ *   state.ts, proposal-dedup.ts   the state that applied entries produce
+ *   replica.ts, pending.ts        one replica: Raft machine, log and state
+ *   replica-table.ts              creation and destruction of replicas
+ *   transitions.ts                how splits, merges and membership changes are applied
+ *   reconfigurer.ts               the leader's steps that complete merges and membership changes
+ *   leadership.ts                 leadership transfer and forced recovery
+ *   snapshot.ts, install.ts       sending and installing snapshots
+ *   garbage.ts, spans.ts          deleting the keys of destroyed replicas
+ *   dispatch.ts, frames.ts        messages between stores
+ *   liveness.ts                   failure detection between stores
+ *   turn.ts, unflushed.ts         a turn's transaction, and when its flush can be deferred
+ *   descriptor.ts, commands.ts    the formats of a range's metadata and of its commands
+ *   identity.ts, records.ts       the store's id, the kinds of records, and their versions
+ *   store-options.ts              options and default limits
  */
 export class RaftStore implements ReplicaHost {
   readonly engine: SnapshotEngine;
@@ -62,35 +70,35 @@ export class RaftStore implements ReplicaHost {
   readonly raftLimits: RaftLimits;
   readonly limits: ReplicaLimits;
   readonly sink: RangeSink;
-  readonly around: ReplicaTable;
+  readonly table: ReplicaTable;
   readonly identity: StoreIdentity;
   private readonly outer: RangeSink;
   private readonly frames: Frames;
   private readonly sender: SnapshotSender;
   private readonly messageDispatch: MessageDispatch;
   private readonly liveness: Liveness;
-  private readonly driver: Reconfigurer;
+  private readonly reconfigurer: Reconfigurer;
   private readonly current = new Turn();
-  /** Something has happened to them since their last turn. */
+  /** The replicas that had an event since their last turn. */
   private dirty = new Set<Replica>();
-  /** Time is passing for them. */
+  /** The replicas that are not quiescent and therefore receive ticks. */
   private readonly awake = new Set<Replica>();
   private readonly driven = new Set<Replica>();
-  private founding: Founding[] = [];
-  private doomed: Doomed[] = [];
+  private toCreate: Creation[] = [];
+  private toDestroy: Destruction[] = [];
   private peers: Set<number> | undefined;
-  /** A transaction is not durable yet, and there must be no other. */
+  /** True while a transaction is not yet durable. No other transaction may start meanwhile. */
   isCommitting = false;
-  /** The last transaction of a turn found no room. */
-  isStruggling = false;
-  private share: Share | undefined;
-  private readonly held: Unflushed;
+  /** True if the last turn's transaction failed for lack of space. */
+  isOutOfSpace = false;
+  private batch: TurnBatch | undefined;
+  private readonly unflushed: Unflushed;
   private pausedUntilMs = Number.NEGATIVE_INFINITY;
-  /** Transactions, and those that found no room. */
+  /** `commits` counts durable transactions, and `failures` counts those that ran out of space. */
   commits = 0;
   failures = 0;
 
-  /** Opens what is stored. Throws SHOAL_STORAGE_VERSION, and what the engine throws. */
+  /** Opens the stored replicas. It throws SHOAL_STORAGE_VERSION, and passes on the engine's errors. */
   constructor(options: RaftStoreOptions) {
     const { engine, env, sink, send } = options;
     this.engine = engine;
@@ -100,67 +108,70 @@ export class RaftStore implements ReplicaHost {
     this.raftLimits = { ...RAFT_LIMITS, applyBytesMax: APPLY_BYTES_MAX, ...options.raftLimits };
     this.limits = { ...REPLICA_LIMITS, ...options.limits };
     this.identity = openIdentity(engine, env.random);
-    this.sink = besideDriver(
+    this.sink = interceptSink(
       sink,
-      () => this.driver,
+      () => this.reconfigurer,
       range => this.rangeChanged(range),
     );
     this.frames = new Frames(this.identity.store, this.identity.starts, send);
-    this.around = new ReplicaTable(this.id, engine, this, options.coprocessors);
-    this.held = new Unflushed(engine, this.around, this);
+    this.table = new ReplicaTable(this.id, engine, this, options.coprocessors);
+    this.unflushed = new Unflushed(engine, this.table, this);
     this.sender = new SnapshotSender(engine, env, this.frames, { ...SNAPSHOT_LIMITS, ...options.snapshots });
-    this.messageDispatch = new MessageDispatch(this.id, this.around, this.frames, this.sender, {
+    this.messageDispatch = new MessageDispatch(this.id, this.table, this.frames, this.sender, {
       touched: replica => this.touch(replica),
-      doom: (replica, target) => this.doomed.push({ replica, target }),
+      destroy: (replica, target) => this.toDestroy.push({ replica, target }),
     });
     const { heartbeatMs, electionTimeoutMinMs: silenceMs } = this.timing;
     this.liveness = new Liveness({ heartbeatMs, silenceMs });
     const session = randomU53(env.random) || 1;
-    this.driver = new Reconfigurer(session, DRIVER_TIMING, this.around, replica => this.touch(replica));
-    this.around.open();
-    for (const replica of this.around.byRange.values()) this.start(replica);
+    this.reconfigurer = new Reconfigurer(session, RECONFIGURER_TIMING, this.table, replica =>
+      this.touch(replica),
+    );
+    this.table.open();
+    for (const replica of this.table.byRange.values()) this.start(replica);
   }
 
   get id(): number {
     return this.identity.store;
   }
   replica(range: number): Replica | undefined {
-    return this.around.byRange.get(range);
+    return this.table.byRange.get(range);
   }
 
   get replicas(): Iterable<Replica> {
-    return this.around.byRange.values();
+    return this.table.byRange.values();
   }
 
-  /** Whether `turn` has something to do. */
+  /** True if `turn` has work to do. */
   get pending(): boolean {
     if (this.isCommitting || this.env.clock.monotonicMs() < this.pausedUntilMs) return false;
-    if (this.dirty.size + this.founding.length + this.doomed.length > 0) return true;
-    return this.held.isDue || !this.around.garbage.isEmpty;
+    if (this.dirty.size + this.toCreate.length + this.toDestroy.length > 0) return true;
+    return this.unflushed.isDue || !this.table.garbage.isEmpty;
   }
 
-  /** Whether a tick would be heard by anybody: time is passing for a replica, or a range is shared with other stores. */
+  /** True if the store needs ticks, for example because a replica is awake or a range is shared with other stores. */
   get needsTicks(): boolean {
     this.peers ??= peerStores(this.id, this.replicas);
-    if (!this.held.isEmpty) return true;
+    if (!this.unflushed.isEmpty) return true;
     return this.awake.size + this.driven.size + this.peers.size + this.frames.waiting > 0;
   }
 
-  // -- Asked on this store -------------------------------------------------------------------------------------
+  // -- Local requests ------------------------------------------------------------------------------------------
 
   /**
-   * Makes this store's replica of a new range, in the next turn. All its stores are given the same descriptor, once.
-   * `prepare` may put the range's data in place before, in the same transaction.
+   * Creates this store's replica of a new range in the next turn. Every store of the range must be given the same
+   * descriptor, once. `prepare` may write the range's initial data in the same transaction.
    */
   bootstrap(descriptor: Descriptor, prepare?: (writer: KvWriter) => void): void {
-    this.founding.push({ descriptor, prepare });
+    this.toCreate.push({ descriptor, prepare });
   }
 
   /**
-   * Asks the range's coprocessor to do `body`, under an epoch: whoever proposes has looked up by it that the range is the
-   * right one. The outcome comes by `sink.outcome`, once; UNKNOWN after `limits.proposalTimeoutMs`. Asked again under
-   * the same session and sequence it is done once, but not any more once a command is applied that was proposed with a
-   * greater `lowest`: the lowest number of the session that has no answer, 0 if that is not told. `body` is kept.
+   * Proposes `body` to the range's coprocessor. `epoch` is the epoch at which the proposer looked the range up. The
+   * outcome is reported once through `sink.outcome`, and is UNKNOWN after `limits.proposalTimeoutMs`. A proposal that
+   * is repeated with the same session and sequence is applied at most once, and never after a command with a greater
+   * `lowest` has been applied. `lowest` is the session's lowest unanswered number, or 0 if the proposer does not track
+   * it. `body` must not be changed afterwards.
    */
   propose(
     range: number,
@@ -176,7 +187,7 @@ export class RaftStore implements ReplicaHost {
     this.touch(replica);
   }
 
-  /** Asks for a linearizable read; `sink.readable` says when, and {@link query} reads. */
+  /** Requests a linearizable read. When `sink.readable` is called, the caller reads with {@link query}. */
   read(range: number, context: number, mode: 'index' | 'lease'): void {
     const replica = this.replica(range);
     if (replica === undefined) return this.outer.readRefused(range, context, 'wrong-range', 0);
@@ -184,7 +195,7 @@ export class RaftStore implements ReplicaHost {
     this.touch(replica);
   }
 
-  /** Answers from what is applied here. False: the range is not what it was at `epoch`, nothing was read. */
+  /** Runs a query on the locally applied state. It returns false, without reading, if the range is not at `epoch`. */
   query(range: number, epoch: number, input: ByteReader, output: ByteWriter): boolean {
     const state = this.replica(range)?.state;
     if (state === undefined || state.descriptor.epoch !== epoch) return false;
@@ -193,7 +204,7 @@ export class RaftStore implements ReplicaHost {
     return true;
   }
 
-  /** Divides the range at `key`; gives the new range's id. */
+  /** Proposes to split the range at `key`, and returns the id of the new range. */
   split(range: number, epoch: number, session: number, sequence: number, key: Uint8Array): number {
     const replica = this.replicaFor(range, session, sequence);
     const child = 1 + (randomU53(this.env.random) % (Number.MAX_SAFE_INTEGER - 2));
@@ -203,8 +214,8 @@ export class RaftStore implements ReplicaHost {
     return child;
   }
 
-  /** Says who is to be a member; done when `descriptor.changing` is false again. */
-  configure(range: number, session: number, sequence: number, places: readonly Place[]): void {
+  /** Proposes a new set of members. The change is complete when `descriptor.changing` is false again. */
+  configure(range: number, session: number, sequence: number, places: readonly MemberSpec[]): void {
     const replica = this.replicaFor(range, session, sequence);
     const descriptor = replica?.descriptor;
     if (replica === undefined) return;
@@ -215,24 +226,27 @@ export class RaftStore implements ReplicaHost {
   }
 
   /**
-   * Begins to make `source` a part of its neighbour. DONE says that it is prepared; it is committed when the source is
-   * gone, and rolled back when its descriptor says so, by itself if it cannot be committed in time.
+   * Starts to merge `source` into its neighbour `target`. The outcome DONE means only that the merge is prepared. It is
+   * committed when the source is gone, and rolled back when the source's descriptor has no `merging` any more. A merge
+   * that cannot be committed in time is rolled back automatically.
    */
   merge(source: number, target: number, session: number, sequence: number): void {
     const replica = this.replicaFor(source, session, sequence);
     const own = replica?.descriptor;
-    const held = this.replica(target)?.descriptor;
+    const unflushed = this.replica(target)?.descriptor;
     if (replica === undefined) return;
-    const data = own && held && mergeCommand(own, held);
+    const data = own && unflushed && mergeCommand(own, unflushed);
     if (data === undefined) return this.answer(source, session, sequence, OUTCOME.REFUSED);
     replica.proposeCommand(session, sequence, data);
     this.touch(replica);
   }
 
-  /** Gives up a merge that is prepared, if it is not committed by then. */
-  giveUpMerge = (source: number): void => this.driver.giveUpMerge(source);
+  /** Abandons a prepared merge, unless it commits first. */
+  giveUpMerge = (source: number): void => this.reconfigurer.giveUpMerge(source);
 
-  /** Hands leadership to the replica on `store`. False: there is none, or this one does not lead. */
+  /**
+   * Transfers leadership to the member on `store`. It returns false if there is none or this store is not the leader.
+   */
   transfer(range: number, store: number): boolean {
     const replica = this.replica(range);
     if (replica === undefined || !transferTo(replica, store)) return false;
@@ -240,19 +254,19 @@ export class RaftStore implements ReplicaHost {
     return true;
   }
 
-  /** As `Raft.recoverAsSoleVoterAndLoseWhatOnlyOthersHave`; the range's members are this replica alone after it. */
+  /** Calls `Raft.recoverAsSoleVoterAndLoseWhatOnlyOthersHave`, and makes this replica the range's only member. */
   recoverAsSoleVoterAndLoseWhatOnlyOthersHave(range: number): boolean {
     const replica = this.replica(range);
     if (replica === undefined || !recoverAlone(replica)) return false;
-    this.driver.recover(replica);
+    this.reconfigurer.recover(replica);
     this.driven.add(replica);
     this.touch(replica);
     return true;
   }
 
   /**
-   * Asks the members' stores, and `other` if it is given, whether this store's replica still counts: one that was removed
-   * while it was away, and that does not campaign, hears of it by nobody. It ends if it does not.
+   * Asks the members' stores, and `other` if given, whether this store's replica is still a member. If it is not, the
+   * replica is destroyed. A replica that was removed while offline and never campaigns has no other way to find out.
    */
   inquire(range: number, other = 0): void {
     const replica = this.replica(range);
@@ -260,11 +274,14 @@ export class RaftStore implements ReplicaHost {
     this.frames.flush();
   }
 
-  /** Ends a range that nothing was ever proposed to, at its leader. False: it is not such; what was asked may still fail. */
+  /**
+   * Proposes to delete a range that was never written to. It returns false if the range has data or this store is not
+   * its leader. The proposal may still fail.
+   */
   discard(range: number): boolean {
     const replica = this.replica(range);
     if (replica?.descriptor?.pristine !== true || !replica.isLeader) return false;
-    this.driver.propose(replica, discardCommand(replica.descriptor.epoch));
+    this.reconfigurer.propose(replica, discardCommand(replica.descriptor.epoch));
     return true;
   }
 
@@ -278,46 +295,48 @@ export class RaftStore implements ReplicaHost {
     this.sink.outcome(range, session, sequence, outcome, NO_BYTES, 0, 0);
   }
 
-  // -- From outside --------------------------------------------------------------------------------------------
+  // -- Frames and ticks ----------------------------------------------------------------------------------------
 
-  /** A frame of another store, which the transport vouches for. The bytes are kept: they must not be reused. */
+  /** Processes a frame from a store that the transport has authenticated. The caller must not reuse the bytes. */
   step(from: number, bytes: Uint8Array): void {
     const reader = new VarintReader(bytes);
     const head = readFrameHead(reader);
     if (head === undefined || head.from !== from || head.to !== this.id) return;
     const nowMs = this.env.clock.monotonicMs();
-    const news = this.liveness.heard(from, head.starts, nowMs);
-    if (news === NEWS.REBORN) this.tellOf(from, false);
-    if (news !== NEWS.NONE) this.tellOf(from, true);
-    this.messageDispatch.open(from, reader);
+    const change = this.liveness.heard(from, head.starts, nowMs);
+    if (change === PEER_CHANGE.RESTARTED) this.notifyReplicas(from, false);
+    if (change !== PEER_CHANGE.NONE) this.notifyReplicas(from, true);
+    this.messageDispatch.receive(from, reader);
   }
 
   tick(): void {
     const nowMs = this.env.clock.monotonicMs();
-    const stoodStillMs = this.liveness.stoodStillMs(nowMs);
-    if (stoodStillMs > 0) for (const { raft } of this.awake) raft.stoodStill(stoodStillMs);
+    const stoodStillMs = this.liveness.stalledMs(nowMs);
+    if (stoodStillMs > 0) for (const { raft } of this.awake) raft.stalled(stoodStillMs);
     this.peers ??= peerStores(this.id, this.replicas);
-    for (const store of this.liveness.tick(this.peers, nowMs, this.frames)) this.tellOf(store, false);
+    for (const store of this.liveness.tick(this.peers, nowMs, this.frames)) this.notifyReplicas(store, false);
     for (const replica of this.awake) {
       replica.tick(nowMs);
       this.dirty.add(replica);
       if (replica.mustInquire) this.messageDispatch.inquire(replica, 0);
       if (!replica.isMember) {
-        if (replica.mustLeave(nowMs)) this.doomed.push({ replica, target: 0 });
+        if (replica.mustLeave(nowMs)) this.toDestroy.push({ replica, target: 0 });
       } else if (replica.canSleep) this.awake.delete(replica);
     }
-    for (const replica of this.driven) if (!this.driver.drive(replica, nowMs)) this.driven.delete(replica);
+    for (const replica of this.driven)
+      if (!this.reconfigurer.drive(replica, nowMs)) this.driven.delete(replica);
     this.sender.tick();
     this.messageDispatch.tick();
-    this.held.tick();
+    this.unflushed.tick();
     this.frames.flush();
   }
 
-  private tellOf(store: number, isReachable: boolean): void {
-    for (const replica of this.replicas) if (tellOf(replica, store, isReachable)) this.touch(replica);
+  private notifyReplicas(store: number, isReachable: boolean): void {
+    for (const replica of this.replicas)
+      if (reportReachability(replica, store, isReachable)) this.touch(replica);
   }
 
-  /** Something was asked of it, or has happened to it. */
+  /** Wakes a replica and schedules it for the next turn, after a request or an event. */
   touch(replica: Replica): void {
     this.dirty.add(replica);
     this.awake.add(replica);
@@ -337,7 +356,7 @@ export class RaftStore implements ReplicaHost {
     if (this.begin()) this.commit();
   }
 
-  /** In a transaction of its own. */
+  /** Writes the current turn in a transaction of its own. */
   commit(): void {
     try {
       this.engine.write(
@@ -345,69 +364,70 @@ export class RaftStore implements ReplicaHost {
         () => this.durable(),
       );
     } catch (error) {
-      // Thrown behind the commit it is no failure of the engine.
-      if (this.share === undefined || !isStorageFull(error)) throw error;
+      // An error that is thrown after the commit is not a failure of the engine.
+      if (this.batch === undefined || !isStorageFull(error)) throw error;
       this.failed();
     }
   }
 
   /**
-   * Does what needs no transaction. True: the turn needs one, at once: `commit`, or one with `write` as the last thing in
-   * it, and then `durable`, or `failed` if it found no room.
+   * Starts a turn and does the work that needs no transaction. If it returns true, the caller must write the turn at
+   * once: either with `commit`, or by calling `write` last in its own transaction and then `durable`, or `failed` if
+   * the transaction ran out of space.
    */
   begin(): boolean {
     if (!this.pending) return false;
-    assert(this.share === undefined, 'a turn ends before the next one begins');
+    assert(this.batch === undefined, 'a turn ends before the next one begins');
     const active: Replica[] = [];
     const { dirty } = this;
     this.dirty = new Set();
     for (const replica of dirty) {
       if (replica.isDestroyed) continue;
       if (replica.take()) active.push(replica);
-      // A state that is whole waits for others to make room, and is asked for.
-      else if (this.messageDispatch.answerState(replica)) this.dirty.add(replica);
+      // A complete snapshot may be waiting for other replicas to free its keys, so check it again.
+      else if (this.messageDispatch.answerSnapshot(replica)) this.dirty.add(replica);
     }
     for (const replica of active) this.post(replica, replica.ready?.messages);
     this.frames.flush();
-    const share: Share = { active, doomed: this.doomed, founding: this.founding };
-    if (!this.held.isDue && this.around.garbage.isEmpty && !mustWrite(share)) {
+    const batch: TurnBatch = { active, toDestroy: this.toDestroy, toCreate: this.toCreate };
+    if (!this.unflushed.isDue && this.table.garbage.isEmpty && !mustWrite(batch)) {
       this.settle(active);
       return false;
     }
-    this.doomed = [];
-    this.founding = [];
-    this.share = share;
-    if (!this.held.hold(share)) return true;
-    if (this.share !== undefined) this.settleShare();
+    this.toDestroy = [];
+    this.toCreate = [];
+    this.batch = batch;
+    if (!this.unflushed.hold(batch)) return true;
+    if (this.batch !== undefined) this.settleBatch();
     return false;
   }
 
   write(writer: KvWriter): void {
     this.isCommitting = true;
-    if (this.held.isWritten) return;
+    if (this.unflushed.isWritten) return;
     this.current.begin(writer);
-    this.writeAll(this.share!);
+    this.writeAll(this.batch!);
   }
 
   durable(): void {
     this.isCommitting = false;
-    this.isStruggling = false;
+    this.isOutOfSpace = false;
     this.commits++;
-    this.settleShare();
+    this.settleBatch();
   }
 
-  private settleShare(): void {
-    const { active } = this.share!;
-    this.share = undefined;
+  private settleBatch(): void {
+    const { active } = this.batch!;
+    this.batch = undefined;
     this.settle(active);
   }
 
-  private writeAll({ active, doomed, founding }: Share): void {
-    const { current, around } = this;
-    around.garbage.step(current.writer);
-    for (const { replica, target } of doomed) around.destroy(replica, current.writer, target);
-    for (const range of founding)
-      if (this.replica(range.descriptor.id) === undefined) this.start(around.found(current.writer, range));
+  private writeAll({ active, toDestroy, toCreate }: TurnBatch): void {
+    const { current, table } = this;
+    table.garbage.step(current.writer);
+    for (const { replica, target } of toDestroy) table.destroy(replica, current.writer, target);
+    for (const range of toCreate)
+      if (this.replica(range.descriptor.id) === undefined) this.start(table.bootstrap(current.writer, range));
     for (const replica of active) if (!replica.isDestroyed) replica.write(current);
     current.end();
   }
@@ -419,7 +439,7 @@ export class RaftStore implements ReplicaHost {
     }
   }
 
-  /** All of the turn is durable. */
+  /** Finishes a turn whose writes are durable: sends the messages that had to wait, and reports the outcomes. */
   private settle(active: readonly Replica[]): void {
     for (const replica of active) {
       if (replica.isDestroyed) continue;
@@ -427,7 +447,7 @@ export class RaftStore implements ReplicaHost {
       this.post(replica, ready?.afterDurable);
       replica.settle();
       for (const to of ready?.snapshotsWanted ?? []) this.sender.begin(replica, to, replica.memberStore(to));
-      this.messageDispatch.answerState(replica);
+      this.messageDispatch.answerSnapshot(replica);
       this.dirty.add(replica);
     }
     this.settleTable();
@@ -436,41 +456,44 @@ export class RaftStore implements ReplicaHost {
   }
 
   private settleTable(): void {
-    const { buried, begotten } = this.around.takeChanges();
-    for (const { replica, target } of buried) {
+    const { removed, splitOff } = this.table.takeChanges();
+    for (const { replica, target } of removed) {
       this.awake.delete(replica);
       this.driven.delete(replica);
       replica.abandon(target);
     }
-    for (const { replica, campaigns } of begotten) {
+    for (const { replica, campaigns } of splitOff) {
       this.start(replica);
       if (campaigns) replica.raft.campaign();
     }
   }
 
   /**
-   * No room, nothing of the transaction is in force, nor of what was held in it: as after a crash, but for those whose
-   * range has nobody else and that had no part in it.
+   * Recovers from a transaction that ran out of space, which also undoes the unflushed turns in it. Replicas are
+   * reopened as after a crash, except for idle single-replica ranges that took no part in the transaction.
    */
   failed(): void {
-    if (this.share === undefined && !this.held.isLost) return;
-    const { share } = this;
-    const active = [...(share?.active ?? []), ...this.held.clear()];
-    this.share = undefined;
+    if (this.batch === undefined && !this.unflushed.isLost) return;
+    const { batch } = this;
+    const active = [...(batch?.active ?? []), ...this.unflushed.clear()];
+    this.batch = undefined;
     this.isCommitting = false;
-    this.isStruggling = true;
-    this.founding = [...(share?.founding ?? []), ...this.founding];
+    this.isOutOfSpace = true;
+    this.toCreate = [...(batch?.toCreate ?? []), ...this.toCreate];
     this.failures++;
     this.pausedUntilMs = this.env.clock.monotonicMs() + FULL_PAUSE_MS;
-    this.env.log.error({ store: this.id }, 'no room to store; trying again from what is stored');
+    this.env.log.error(
+      { store: this.id },
+      'a write failed because the disk is full; reopening the replicas and retrying',
+    );
     this.frames.clear();
     this.sender.close();
-    const all = [...this.replicas, ...this.around.buried.map(({ replica }) => replica)];
-    const kept = new Set(all.filter(one => !active.includes(one) && !one.isDestroyed && one.isAtRest));
+    const all = [...this.replicas, ...this.table.removed.map(({ replica }) => replica)];
+    const kept = new Set(all.filter(one => !active.includes(one) && !one.isDestroyed && one.isAloneAndIdle));
     this.dirty.clear();
     this.awake.clear();
     this.driven.clear();
-    this.around.open(kept);
+    this.table.open(kept);
     for (const replica of this.replicas) if (!kept.has(replica)) this.start(replica);
     for (const replica of kept) this.touch(replica);
     this.current.outcomes.fail(this.sink, OUTCOME.UNKNOWN);
@@ -491,7 +514,7 @@ export class RaftStore implements ReplicaHost {
     this.touch(replica);
   }
 
-  /** Ends all transfers; the engine is the caller's to close. */
+  /** Ends all snapshot transfers. The caller closes the engine. */
   close(): void {
     this.sender.close();
   }

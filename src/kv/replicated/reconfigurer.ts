@@ -16,52 +16,55 @@ import type { RangeState } from './state.js';
 import { RECOVERY_STEP } from './transitions.js';
 
 export interface ReconfigurerTiming {
-  /** How often a step that has no effect yet is asked for again. */
+  /** A step that has had no effect yet is proposed again at this interval. */
   readonly retryMs: number;
-  /** A merge that is not committed after this long is given up. */
+  /** A merge that is not committed after this long is abandoned. */
   readonly mergeTimeoutMs: number;
-  /** And after this long already while a replica lacks its preparation: the source serves nobody meanwhile, and that one may be dead. */
+  /**
+   * A merge is abandoned after this shorter time if a replica still lacks the PREPARE_MERGE entry. That replica may be
+   * dead, and the source range serves no requests while it waits.
+   */
   readonly gatherTimeoutMs: number;
 }
 
-export const DRIVER_TIMING: ReconfigurerTiming = {
+export const RECONFIGURER_TIMING: ReconfigurerTiming = {
   retryMs: 500,
   mergeTimeoutMs: 10_000,
   gatherTimeoutMs: 1000,
 };
 
-/** Entries that a learner may be behind when it is made a voter. */
+/** A learner is promoted to voter only if it lags by at most this many entries. */
 const CATCH_UP_ENTRIES_MAX = 100;
 
 interface RangeRequest {
-  /** What it is for: a new one begins when this changes. */
+  /** Names the step that is being proposed. A new request starts when the purpose changes. */
   readonly purpose: string;
   readonly sinceMs: number;
   sequence: number;
   askedMs: number;
-  /** Which range was asked last. */
+  /** The range that the step was last proposed to. */
   asked: number;
-  /** The target will never commit it: give it up. */
-  isHopeless: boolean;
+  /** True if the target will never commit the merge, which must then be abandoned. */
+  isAbandoned: boolean;
 }
 
 /**
- * Brings about what descriptors say is to be: members that are wanted and not there yet, merges that are prepared. Runs
- * at the store of a range's leader. It keeps nothing that matters: whoever leads next reads the same descriptor.
+ * Completes the pending work that descriptors record: membership changes and prepared merges. It acts on the store of a
+ * range's leader and keeps no essential state, because the next leader reads the same descriptor.
  */
 export class Reconfigurer {
-  /** Under which the driver proposes; its outcomes go to `outcome`. */
+  /** The session of the reconfigurer's own proposals, whose outcomes go to `outcome`. */
   readonly session: number;
   private readonly timing: ReconfigurerTiming;
   private readonly table: ReplicaTable;
   private readonly asked: (replica: Replica) => void;
   private readonly rangeRequests = new Map<number, RangeRequest>();
-  /** Ranges whose quorum was given up, and their epoch then. */
+  /** Maps each range in forced recovery to the epoch that it had when the recovery started. */
   private readonly recovering = new Map<number, number>();
-  private readonly hopeless = new Set<number>();
+  private readonly abandoned = new Set<number>();
   private sequence = 0;
 
-  /** `asked` is called for each replica that the driver gave something to do. */
+  /** `asked` is called for each replica that the reconfigurer has given work. */
   constructor(
     session: number,
     timing: ReconfigurerTiming,
@@ -74,14 +77,14 @@ export class Reconfigurer {
     this.asked = asked;
   }
 
-  /** The operator gave up a merge. */
+  /** Abandons the prepared merge of `source` on an operator's request. */
   giveUpMerge(source: number): void {
-    this.hopeless.add(source);
+    this.abandoned.add(source);
   }
 
   /**
-   * The replica leads by force: its members are to follow. That becomes durable with the configuration that says so, or a
-   * crash between the two could leave a range that listens to those who were given up.
+   * Proposes RECOVER after a replica has made itself leader by force. The command becomes durable together with the
+   * forced configuration. Otherwise a crash between the two could leave a range that still listens to the lost members.
    */
   recover(replica: Replica): void {
     const { epoch } = replica.descriptor!;
@@ -89,13 +92,13 @@ export class Reconfigurer {
     this.propose(replica, recoverCommand(epoch));
   }
 
-  /** Something that is asked for once, and asked again by whoever wants it if it does not come about. */
+  /** Proposes a command once, without retries. The caller must ask again if it has no effect. */
   propose(replica: Replica, data: Uint8Array): void {
     replica.proposeCommand(this.session, ++this.sequence, data);
     this.asked(replica);
   }
 
-  /** Looks at a replica that may have something to be driven; true if it has. */
+  /** Takes the next step of a replica's merge, recovery or membership change. It returns false if there is none. */
   drive(replica: Replica, nowMs: number): boolean {
     const { state, rangeId } = replica;
     const isOurs = state !== undefined && replica.isLeader && !replica.isDestroyed;
@@ -104,7 +107,7 @@ export class Reconfigurer {
       (state.descriptor.changing || state.descriptor.merging !== undefined || this.recovering.has(rangeId));
     if (!isWanted) {
       this.rangeRequests.delete(rangeId);
-      this.hopeless.delete(rangeId);
+      this.abandoned.delete(rangeId);
       if (!isOurs) this.recovering.delete(rangeId);
       return false;
     }
@@ -115,14 +118,14 @@ export class Reconfigurer {
     return true;
   }
 
-  /** Of a proposal of the driver's own. */
+  /** Handles the outcome of one of the reconfigurer's own proposals. */
   outcome(range: number, sequence: number, outcome: number): void {
     for (const rangeRequest of this.rangeRequests.values()) {
       if (rangeRequest.sequence !== sequence || rangeRequest.asked !== range) continue;
-      // Refused or at another epoch: this commit has come to nothing for good.
+      // A COMMIT_MERGE that was refused or met another epoch can never succeed.
       const isFinal = outcome === OUTCOME.REFUSED || outcome === OUTCOME.WRONG_RANGE;
-      if (isFinal && rangeRequest.purpose.startsWith('merge')) rangeRequest.isHopeless = true;
-      // Another attempt gets another number, unless this one may still be applied.
+      if (isFinal && rangeRequest.purpose.startsWith('merge')) rangeRequest.isAbandoned = true;
+      // The next attempt gets a new sequence number, unless this attempt may still be applied.
       if (outcome !== OUTCOME.UNKNOWN) rangeRequest.sequence = ++this.sequence;
     }
   }
@@ -132,8 +135,12 @@ export class Reconfigurer {
     if (rangeRequest?.purpose !== purpose) {
       const sequence = ++this.sequence;
       rangeRequest = {
-        ...{ purpose, sinceMs: nowMs, sequence },
-        ...{ askedMs: Number.NEGATIVE_INFINITY, asked: 0, isHopeless: false },
+        purpose,
+        sinceMs: nowMs,
+        sequence,
+        askedMs: Number.NEGATIVE_INFINITY,
+        asked: 0,
+        isAbandoned: false,
       };
       this.rangeRequests.set(range, rangeRequest);
     }
@@ -151,8 +158,9 @@ export class Reconfigurer {
   // -- Members -------------------------------------------------------------------------------------------------
 
   /**
-   * Newcomers are learners first, so that no quorum ever waits for one without a log. Nothing is changed while the log
-   * holds a configuration that is not applied: `members` would be older than it.
+   * Moves the Raft configuration towards the desired members. New members join as learners, so that no quorum waits for
+   * a replica without a log. Nothing changes while the log holds an unapplied configuration, because `members` would be
+   * older than that configuration.
    */
   private driveChange(replica: Replica, { descriptor, configuration }: RangeState): void {
     const { raft, log, appliedIndex } = replica;
@@ -186,50 +194,59 @@ export class Reconfigurer {
 
   // -- Merges --------------------------------------------------------------------------------------------------
 
-  /** Step 2 to 4 of a merge, see transitions.ts. `source` leads, its preparation is applied here. */
+  /** Performs steps 2 to 4 of a merge (transitions.ts). `source` is the leader and has applied PREPARE_MERGE. */
   private driveMerge(source: Replica, descriptor: Descriptor, merging: Merging, nowMs: number): void {
     const target = this.table.byRange.get(merging.target);
-    const held = target?.descriptor;
+    const targetDescriptor = target?.descriptor;
     const { rangeId } = source;
     const { targetEpoch, targetMembersAt } = merging;
     const isPast =
-      held === undefined
+      targetDescriptor === undefined
         ? target === undefined && this.table.wasHere(merging.target)
-        : held.epoch > targetEpoch || held.membersAt > targetMembersAt;
+        : targetDescriptor.epoch > targetEpoch || targetDescriptor.membersAt > targetMembersAt;
     if (isPast) {
-      // Nobody can commit it any more, and it was not committed: the source would not be here.
+      // The merge can no longer be committed. It was not committed either, or the source would be gone.
       const back = this.rangeRequest(rangeId, `back ${merging.at}`, nowMs);
       this.ask(back, source, rollBackMergeCommand(descriptor.epoch, merging.at), nowMs);
       return;
     }
-    // The target's replica here has not come as far: it will show whether the merge is committed.
-    if (target === undefined || held === undefined) return;
-    if (held.epoch < targetEpoch || held.membersAt < targetMembersAt) return;
-    if (!this.hopeless.has(rangeId)) {
+    // The target's local replica lags. Once it catches up, it will show whether the merge was committed.
+    if (target === undefined || targetDescriptor === undefined) return;
+    if (targetDescriptor.epoch < targetEpoch || targetDescriptor.membersAt < targetMembersAt) return;
+    if (!this.abandoned.has(rangeId)) {
       const rangeRequest = this.rangeRequest(rangeId, `merge ${merging.at}`, nowMs);
-      const isGathered = storesOf(held) === storesOf(descriptor) && everyoneHas(source, merging.at);
+      const isGathered =
+        storesOf(targetDescriptor) === storesOf(descriptor) && everyoneHas(source, merging.at);
       const timeoutMs = isGathered ? this.timing.mergeTimeoutMs : this.timing.gatherTimeoutMs;
-      if (!rangeRequest.isHopeless && nowMs - rangeRequest.sinceMs < timeoutMs) {
+      if (!rangeRequest.isAbandoned && nowMs - rangeRequest.sinceMs < timeoutMs) {
         if (isGathered)
-          this.ask(rangeRequest, target, commitMergeCommand(descriptor, merging, source.terms), nowMs);
+          this.ask(
+            rangeRequest,
+            target,
+            commitMergeCommand(descriptor, merging, source.mergeFingerprint),
+            nowMs,
+          );
         return;
       }
-      this.hopeless.add(rangeId);
+      this.abandoned.add(rangeId);
     }
     const fence = this.rangeRequest(rangeId, `fence ${merging.at}`, nowMs);
     this.ask(fence, target, fenceCommand(targetEpoch), nowMs);
   }
 }
 
-/** What goes to `outer`, but for the driver's own outcomes; the store hears first what has changed. */
-export function besideDriver(
+/**
+ * Wraps the sink `outer`. Outcomes of the reconfigurer's proposals go to the reconfigurer instead, and `changed` learns
+ * of a range's changes before `outer` does.
+ */
+export function interceptSink(
   outer: RangeSink,
-  driver: () => Reconfigurer,
+  reconfigurer: () => Reconfigurer,
   changed: (range: number) => void,
 ): RangeSink {
   return {
     outcome: (range, session, sequence, outcome, bytes, start, end) => {
-      if (session === driver().session) driver().outcome(range, sequence, outcome);
+      if (session === reconfigurer().session) reconfigurer().outcome(range, sequence, outcome);
       else outer.outcome(range, session, sequence, outcome, bytes, start, end);
     },
     readable: (range, context) => outer.readable(range, context),
@@ -241,14 +258,14 @@ export function besideDriver(
   };
 }
 
-/** It has a state, and nearly all of the log behind it. */
+/** Returns whether a follower has a state and nearly all of the log that follows it. */
 function isCaughtUp({ progress, lastIndex }: Raft, id: ReplicaId): boolean {
   const follower = progress.get(id);
   if (follower === undefined || follower.match === 0 || follower.feed === FEED.SNAPSHOT) return false;
   return follower.match + CATCH_UP_ENTRIES_MAX >= lastIndex;
 }
 
-/** All replicas of the group have the log up to `index`, durably. */
+/** Returns whether all replicas of the group have durably stored the log up to `index`. */
 function everyoneHas({ raft, id, log }: Replica, index: number): boolean {
   if (log.lastIndex < index) return false;
   for (const [follower, { match }] of raft.progress) if (follower !== id && match < index) return false;

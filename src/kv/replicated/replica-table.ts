@@ -21,62 +21,61 @@ import { RECORD, RECORDS_VERSION } from './records.js';
 import { Replica, type ReplicaHost } from './replica.js';
 import { ownSpans, type Span, stateSpans } from './spans.js';
 import { RangeState } from './state.js';
-import type { Surroundings } from './transitions.js';
+import type { TransitionHost } from './transitions.js';
 import type { Turn } from './turn.js';
 
-/** Makes the coprocessor of a range. */
+/** Creates the coprocessor of a range. */
 export type CoprocessorFactory = (service: number, range: number) => Coprocessor;
 
-/** What is known of a range whose replica here is gone. */
+/** The record that remains after this store's replica of a range was destroyed. */
 export interface Tombstone {
-  /** Replica ids up to this one never come back. */
+  /** Replicas with an id up to this one are never created here again. */
   readonly floor: ReplicaId;
-  /** The range that it became part of; 0 if it did not. */
+  /** The range that absorbed the destroyed replica's range, or 0 if there was no merge. */
   readonly target: number;
 }
 
-/** To begin in the next turn. */
-export interface Founding {
+/** A replica that the next turn creates. */
+export interface Creation {
   readonly descriptor: Descriptor;
-  /** Puts the range's data in place. */
+  /** Writes the range's initial data. */
   readonly prepare: ((writer: KvWriter) => void) | undefined;
 }
 
-/** To end in the next turn. */
-export interface Doomed {
+/** A replica that the next turn destroys. */
+export interface Destruction {
   readonly replica: Replica;
-  /** The range that absorbed its range, or 0. */
+  /** The range that absorbed the replica's range, or 0. */
   readonly target: number;
 }
 
-/** A new range begins as if entry 1 had been applied and compacted: whoever joins later needs the state. */
+/** A new range starts as if entry 1 had been applied and compacted, so that later members must get a snapshot. */
 export const FIRST_INDEX = 1;
-const NO_REPLICA_MORE = Number.MAX_SAFE_INTEGER;
-const NOBODY_YET: Configuration = { voters: [], outgoing: [], learners: [] };
+const FINAL_FLOOR = Number.MAX_SAFE_INTEGER;
+const EMPTY_CONFIGURATION: Configuration = { voters: [], outgoing: [], learners: [] };
 
-interface Buried {
+interface Removed {
   readonly replica: Replica;
   readonly target: Descriptor | undefined;
 }
 
 /**
- * The replicas of a store: how they come about and how they end.
+ * Holds the replicas of a store, and creates and destroys them.
  *
- * They come about by `found` (bootstrap), by a split (`beget`), and by the first message of a leader to a replica id that
- * is above the tombstone's (`make`); such a one is empty and gets its state from the leader. They end when the members
- * do not include them, when they are absorbed, and when a state is received that has absorbed them.
+ * A replica is created by `bootstrap`, by a split (`createChild`), or by a leader's first message to a replica id above
+ * the tombstone's floor (`createEmpty`). An empty replica gets a snapshot from the leader. A replica is destroyed when
+ * it is no longer a member, when its range is merged into another, or when a received snapshot shows such a merge.
  *
- * No key belongs to two replicas: a received state is taken only once nothing else here holds a key of its boundary,
- * be it a replica, a state that is being put in place, or garbage; until then it waits in the stage. Splits and merges
- * hand keys from one replica to another.
+ * No key belongs to two replicas. A received snapshot stays in the staging area until no other replica, installation or
+ * garbage on this store holds a key of its boundary. Splits and merges pass keys directly from one replica to another.
  */
-export class ReplicaTable implements Surroundings {
+export class ReplicaTable implements TransitionHost {
   readonly byRange = new Map<number, Replica>();
   readonly garbage = new Garbage();
-  /** Ended in this turn. */
-  buried: Buried[] = [];
-  /** Made in this turn by a split; where the parent leads they campaign at once. */
-  begotten: { readonly replica: Replica; readonly campaigns: boolean }[] = [];
+  /** The replicas that were destroyed in this turn. */
+  removed: Removed[] = [];
+  /** The replicas that splits created in this turn. A child campaigns at once where its parent is the leader. */
+  splitOff: { readonly replica: Replica; readonly campaigns: boolean }[] = [];
   private readonly store: number;
   private readonly engine: Engine;
   private readonly host: ReplicaHost;
@@ -89,13 +88,13 @@ export class ReplicaTable implements Surroundings {
     this.coprocessors = coprocessors;
   }
 
-  /** Forgets everything but `kept` and opens what is stored. */
+  /** Discards all in-memory replicas except `kept`, and opens the others from the engine. */
   open(kept: Iterable<Replica> = []): void {
     const { engine, host } = this;
     this.byRange.clear();
     for (const replica of kept) this.byRange.set(replica.rangeId, replica);
-    this.buried = [];
-    this.begotten = [];
+    this.removed = [];
+    this.splitOff = [];
     this.garbage.open(engine);
     const ranges: number[] = [];
     const { start, end } = recordSpan(RECORD.STATE);
@@ -114,17 +113,17 @@ export class ReplicaTable implements Surroundings {
     }
   }
 
-  /** Whether replicas came or went in the turn. */
+  /** True if replicas were destroyed or split off in this turn. */
   get hasChanges(): boolean {
-    return this.buried.length + this.begotten.length > 0;
+    return this.removed.length + this.splitOff.length > 0;
   }
 
-  /** Which ones, once. */
-  takeChanges(): Pick<ReplicaTable, 'buried' | 'begotten'> {
-    const { buried, begotten } = this;
-    this.buried = [];
-    this.begotten = [];
-    return { buried, begotten };
+  /** Returns and clears the lists of replicas that were destroyed or split off in this turn. */
+  takeChanges(): Pick<ReplicaTable, 'removed' | 'splitOff'> {
+    const { removed, splitOff } = this;
+    this.removed = [];
+    this.splitOff = [];
+    return { removed, splitOff };
   }
 
   openState(rangeId: number, log: RangeLog): RangeState {
@@ -136,13 +135,13 @@ export class ReplicaTable implements Surroundings {
     return state;
   }
 
-  /** The range that absorbed this one, 0 if none did; undefined as long as it may be somewhere. */
-  heirOf(rangeId: number): number | undefined {
+  /** Returns the range that absorbed this one, 0 if it was discarded, or undefined if it may still exist. */
+  successorOf(rangeId: number): number | undefined {
     const { floor, target } = this.tombstone(rangeId);
-    return floor === NO_REPLICA_MORE ? target : undefined;
+    return floor === FINAL_FLOOR ? target : undefined;
   }
 
-  /** A replica of the range has ended here. */
+  /** Returns whether this store has ever destroyed a replica of the range. */
   wasHere(rangeId: number): boolean {
     return this.tombstone(rangeId).floor > 0;
   }
@@ -155,12 +154,15 @@ export class ReplicaTable implements Surroundings {
     return { floor: record.u53(), target: record.u53() };
   }
 
-  /** The first replica of a range on this store. All its stores are given the same descriptor. */
-  found(writer: KvWriter, { descriptor, prepare }: Founding): Replica {
+  /** Creates this store's replica of a new range. All stores of the range must use the same descriptor. */
+  bootstrap(writer: KvWriter, { descriptor, prepare }: Creation): Replica {
     const fault = descriptorFault(descriptor);
-    assert(fault === undefined, `a range is founded whole: ${fault}`);
+    assert(fault === undefined, `a new range has a valid descriptor: ${fault}`);
     const member = descriptor.members.find(({ store }) => store === this.store);
-    assert(member !== undefined && !this.byRange.has(descriptor.id), 'a store founds its own replica, once');
+    assert(
+      member !== undefined && !this.byRange.has(descriptor.id),
+      'a store bootstraps only its own replica, and only once',
+    );
     prepare?.(writer);
     putDescriptor(writer, descriptor);
     return this.begin(writer, descriptor, wantedConfiguration(descriptor), member.replica, NO_HARD_STATE);
@@ -172,14 +174,14 @@ export class ReplicaTable implements Surroundings {
     configuration: Configuration,
     id: ReplicaId,
     hardState: HardState,
-    isBegotten = false,
+    isSplitOff = false,
   ): Replica {
     const log = this.logOf(descriptor.id, id, FIRST_INDEX, configuration, hardState);
     log.finish(writer);
     const replica = new Replica(this.host, id, log);
     const coprocessor = this.coprocessors(descriptor.service, descriptor.id);
     replica.state = new RangeState(descriptor, configuration, coprocessor);
-    replica.state.open(writer, isBegotten);
+    replica.state.open(writer, isSplitOff);
     this.byRange.set(descriptor.id, replica);
     return replica;
   }
@@ -196,16 +198,20 @@ export class ReplicaTable implements Surroundings {
     return RangeLog.create(rangeId, this.engine, state, this.host.limits);
   }
 
-  /** A replica that a leader speaks to and that is not there; undefined if it must not be. */
-  make(rangeId: number, id: ReplicaId): Replica | undefined {
+  /** Creates an empty replica that a leader has addressed, or returns undefined if it must not be created. */
+  createEmpty(rangeId: number, id: ReplicaId): Replica | undefined {
     if (this.byRange.has(rangeId) || this.garbage.has(rangeId)) return undefined;
     if (id <= this.tombstone(rangeId).floor) return undefined;
-    const replica = new Replica(this.host, id, this.logOf(rangeId, id, 0, NOBODY_YET, NO_HARD_STATE));
+    const replica = new Replica(
+      this.host,
+      id,
+      this.logOf(rangeId, id, 0, EMPTY_CONFIGURATION, NO_HARD_STATE),
+    );
     this.byRange.set(rangeId, replica);
     return replica;
   }
 
-  /** Whether a received state may be taken now. */
+  /** Returns whether the replica's received snapshot may be installed now. */
   admits({ rangeId, id, install }: Replica): boolean {
     const { descriptor, meta } = install!.head!;
     const { boundary, absorbed } = descriptor;
@@ -218,7 +224,8 @@ export class ReplicaTable implements Surroundings {
     for (const other of this.byRange.values()) {
       if (other.rangeId === rangeId) continue;
       if (isReplaced(other.rangeId)) {
-        // The state may be that of a child of its target, whose replica here has the merge still before it.
+        // The snapshot may be of a range split off from the merge target, whose local replica has yet to apply the
+        // merge.
         const target = other.lastTarget;
         if (this.byRange.has(target) && !isReplaced(target)) return false;
         continue;
@@ -229,7 +236,10 @@ export class ReplicaTable implements Surroundings {
     return true;
   }
 
-  /** What the state that the replica has received takes the place of; replicas that it absorbed end here. */
+  /**
+   * Returns the spans that a received snapshot replaces, and destroys the local replicas of ranges that it has
+   * absorbed.
+   */
   replaced({ rangeId, state, install }: Replica, turn: Turn): readonly Span[] {
     const spans: Span[] = state === undefined ? [] : [...stateSpans(state.descriptor)];
     const { descriptor } = install!.head!;
@@ -238,13 +248,13 @@ export class ReplicaTable implements Surroundings {
       if (other === undefined || other.rangeId === rangeId) continue;
       const held = other.state?.descriptor ?? other.install?.head?.descriptor;
       if (held !== undefined) spans.push(...stateSpans(held));
-      this.bury(other, turn.writer, { floor: NO_REPLICA_MORE, target: rangeId }, ownSpans(range), descriptor);
+      this.remove(other, turn.writer, { floor: FINAL_FLOOR, target: rangeId }, ownSpans(range), descriptor);
     }
     return spans;
   }
 
-  /** It is gone with the turn, and `garbage` after it. */
-  private bury(
+  /** Removes a replica in this turn and writes its tombstone. Later turns delete the `garbage` spans. */
+  private remove(
     replica: Replica,
     writer: KvWriter,
     { floor, target }: Tombstone,
@@ -259,15 +269,15 @@ export class ReplicaTable implements Surroundings {
     this.garbage.add(writer, rangeId, garbage);
     this.byRange.delete(rangeId);
     replica.isDestroyed = true;
-    this.buried.push({ replica, target: absorber });
+    this.removed.push({ replica, target: absorber });
   }
 
   /**
-   * Ends a replica that is no member any more, with all it has; its id never comes back, nor does any other of the range if
-   * that was absorbed by `target`.
+   * Destroys a replica that is no longer a member, with all its data. Its id is never used here again. If `target`
+   * absorbed the range, no other replica of the range is ever created here either.
    */
   destroy(replica: Replica, writer: KvWriter, target: number): void {
-    this.end(replica, writer, { floor: target === 0 ? replica.id : NO_REPLICA_MORE, target });
+    this.end(replica, writer, { floor: target === 0 ? replica.id : FINAL_FLOOR, target });
   }
 
   private end(replica: Replica, writer: KvWriter, tombstone: Tombstone): void {
@@ -275,60 +285,61 @@ export class ReplicaTable implements Surroundings {
     const { rangeId, state, install } = replica;
     const spans = [...ownSpans(rangeId), ...(install?.toClear ?? [])];
     if (state !== undefined) spans.push(...stateSpans(state.descriptor));
-    this.bury(replica, writer, tombstone, spans);
+    this.remove(replica, writer, tombstone, spans);
   }
 
-  // -- Surroundings --------------------------------------------------------------------------------------------
+  // -- TransitionHost ------------------------------------------------------------------------------------------
 
-  beget(child: Descriptor, configuration: Configuration, parent: RangeState, turn: Turn): void {
+  createChild(child: Descriptor, configuration: Configuration, parent: RangeState, turn: Turn): void {
     const { writer } = turn;
     const own = child.members.find(({ store }) => store === this.store);
     const empty = this.byRange.get(child.id);
-    assert(empty?.state === undefined, 'what is in the boundary was the parent’s alone');
+    assert(empty?.state === undefined, 'only the parent held the keys of its child');
     const isOurs =
       own !== undefined &&
       own.replica > this.tombstone(child.id).floor &&
       (empty === undefined || empty.id <= own.replica);
     if (!isOurs) {
-      // The child has a later replica here, which gets its state from others, or none any more.
+      // This store has no replica of the child any more, or has a newer one that will get a snapshot.
       this.garbage.add(writer, child.id, stateSpans(child));
       return;
     }
     if (empty !== undefined) {
-      // It was heard of before. What it has promised stands.
+      // An early message has already created an empty replica. Its term and vote must carry over.
       this.byRange.delete(child.id);
       empty.isDestroyed = true;
-      this.buried.push({ replica: empty, target: undefined });
+      this.removed.push({ replica: empty, target: undefined });
     }
     const promised = empty?.id === own.replica ? empty.promised : NO_HARD_STATE;
     putDescriptor(writer, child);
     const replica = this.begin(writer, child, configuration, own.replica, promised, true);
     replica.state!.sessions.merge(parent.sessions, writer);
     const campaigns = this.byRange.get(parent.descriptor.id)?.isLeader === true;
-    this.begotten.push({ replica, campaigns });
+    this.splitOff.push({ replica, campaigns });
   }
 
   discard({ descriptor }: RangeState, turn: Turn): void {
     const replica = this.byRange.get(descriptor.id);
-    assert(replica !== undefined, 'who applies an entry is there');
-    this.end(replica, turn.writer, { floor: NO_REPLICA_MORE, target: 0 });
+    assert(replica !== undefined, 'a replica that applies an entry is in the table');
+    this.end(replica, turn.writer, { floor: FINAL_FLOOR, target: 0 });
   }
 
   preparedSource(source: number, preparedAt: number, target: number, turn: Turn): RangeState | 'waits' {
     const replica = this.byRange.get(source);
     if (replica?.state !== undefined && replica.catchUp(preparedAt, turn)) return replica.state;
-    // It was taken for left over, when the target was not here yet. The leader replaces a replica that has ended.
+    // The source was destroyed as obsolete before the target's replica existed here. Destroy the target's replica too,
+    // and its leader will replace it.
     if (!this.byRange.has(source)) this.destroy(this.byRange.get(target)!, turn.writer, 0);
     return 'waits';
   }
 
-  buryAbsorbed(source: RangeState, target: Descriptor, turn: Turn): void {
+  removeAbsorbed(source: RangeState, target: Descriptor, turn: Turn): void {
     const { id } = source.descriptor;
     const replica = this.byRange.get(id);
     assert(replica?.state === source, 'the source is a replica of this store');
-    // The boundary is the last of the spans, and the target's now.
+    // The last span is the boundary, whose keys now belong to the target.
     const garbage = [...ownSpans(id), ...stateSpans(source.descriptor).slice(0, -1)];
-    this.bury(replica, turn.writer, { floor: NO_REPLICA_MORE, target: target.id }, garbage, target);
+    this.remove(replica, turn.writer, { floor: FINAL_FLOOR, target: target.id }, garbage, target);
   }
 }
 

@@ -18,19 +18,22 @@ import type { RangeState } from './state.js';
 import { NO_OUTCOME, type OutcomeSink, type Turn, WAITS } from './turn.js';
 
 export interface ReplicaLimits extends LogLimits {
-  /** Bytes of entries that are kept in any case; at this much, all but a quarter is compacted. */
+  /** When the log reaches this size, it is compacted to a quarter of it. */
   readonly logBytesMax: number;
-  /** And as long as a follower is given a state or catches up: at this much it has to begin anew. */
+  /**
+   * The log may grow to this size while a follower receives a snapshot or catches up. Beyond that, the follower must
+   * start over with a new snapshot.
+   */
   readonly logBehindBytesMax: number;
-  /** Records of a log that one turn removes. */
+  /** One turn deletes at most this many log records. */
   readonly trimRecordsMax: number;
-  /** What was proposed and has no outcome after this long is reported as unknown. */
+  /** A proposal that has no outcome after this long is reported as UNKNOWN. */
   readonly proposalTimeoutMs: number;
 }
 
-/** Who is told about the ranges of a store. Called between turns, with nothing held. */
+/** Receives the events of a store's ranges. It is called between turns, never during a write. */
 export interface RangeSink extends OutcomeSink {
-  /** The read that was asked for may be done now, on the engine as it is, unless the epoch is not the expected one. */
+  /** The requested read may now run on the current state, provided that the range still has the expected epoch. */
   readable(range: number, context: number): void;
   readRefused(
     range: number,
@@ -38,11 +41,11 @@ export interface RangeSink extends OutcomeSink {
     reason: RefusalReason | 'wrong-range',
     leaderStore: number,
   ): void;
-  /** Its descriptor, its leader or its term has changed, or it is gone. */
+  /** Reports that the range's descriptor, leader or term has changed, or that its replica is gone. */
   changed(range: number): void;
 }
 
-/** What a replica needs of its store. */
+/** The services that a store provides to its replicas. */
 export interface ReplicaHost {
   readonly engine: Engine;
   readonly env: Env;
@@ -50,22 +53,22 @@ export interface ReplicaHost {
   readonly raftLimits: RaftLimits;
   readonly limits: ReplicaLimits;
   readonly sink: RangeSink;
-  readonly around: ReplicaTable;
+  readonly table: ReplicaTable;
   storeOf(replica: Replica, id: ReplicaId): number;
 }
 
 /**
- * This store's replica of a range: the Raft machine, its log, and what the applied entries made.
+ * This store's replica of a range, made of the Raft machine, its log, and the state that applied entries produce.
  *
- * A turn takes what the machine wants (`take`), writes it in the store's transaction (`write`), and reports it once
- * that is durable (`settle`). Committed entries are applied in the transaction that takes them, in order; they wait only
- * while a received state is put in place (install.ts), or for that of a range which is to be absorbed.
+ * A turn collects the machine's pending work (`take`), writes it in the store's transaction (`write`), and reports it
+ * once it is durable (`settle`). Committed entries are applied in order, in the transaction that takes them. They wait
+ * only while a snapshot is being installed (install.ts), for this range or for a range that it is about to absorb.
  *
- * While nobody else is in the group, entries are applied in the transaction that would store them, and not stored: a
- * turn is one commit of the data, the sessions, and one record that says how far it is.
+ * In a group of one, entries are applied in the transaction that would store them, and are not stored. A turn then
+ * commits only the data, the sessions, and one record with the applied index.
  *
- * A read runs when all entries are applied that were committed when it was asked, and whoever runs it compares the epoch
- * then: a split or merge that the leader has let happen elsewhere was committed before, so it is seen here.
+ * A read runs once all entries that were committed at the time of the request have been applied. The reader then checks
+ * the epoch. Any split or merge that has taken effect elsewhere was committed earlier, so the check detects it.
  */
 export class Replica {
   readonly rangeId: number;
@@ -75,30 +78,30 @@ export class Replica {
   state: RangeState | undefined;
   install: Install | undefined;
   isDestroyed = false;
-  /** Stores of replicas that were heard: where to answer while no state says it. */
+  /** Maps each replica that sent a message to its store, for replies while no descriptor names that store. */
   readonly routes = new Map<ReplicaId, number>();
-  /** Followers that are being sent a state: the entry that it is of. */
-  readonly statesUnderWay = new Map<ReplicaId, number>();
-  /** The transfer of the state that was last taken, or not wanted. */
+  /** Maps each follower that is being sent a snapshot to the snapshot's index. */
+  readonly snapshotsInFlight = new Map<ReplicaId, number>();
+  /** The id of the last snapshot transfer that was accepted or declined. */
   lastTransfer = -1;
-  /** Since it was spoken to, or has asked whether it counts. */
-  ticksUnheard = 0;
-  /** The store that the last chunk came from. */
+  /** The ticks since the replica last received a message or sent an inquiry. */
+  silentTicks = 0;
+  /** The store that sent the last snapshot chunk. */
   chunksFrom = 0;
-  /** When it was seen that the members do not include it; 0: they do. */
-  private outcastMs = 0;
+  /** The time at which the replica noticed that it is no longer a member, or 0 while it is one. */
+  private removedAtMs = 0;
   ready: Ready | undefined;
   private readonly host: ReplicaHost;
   private readonly pending = new Pending();
   private queue: Entry[] = [];
-  /** ReadBarrier without answer: the index that must be applied first, or -1 while the machine has not said. */
+  /** Maps each pending read to the index that must be applied first, or to -1 until Raft has confirmed the read. */
   private readonly reads = new Map<number, number>();
   private readsConfirmed = 0;
   private compactedTo: number;
   private appliedTo: number;
-  private toldTerm = -1;
-  private toldLeader = -1;
-  private toldDescriptor: Descriptor | undefined;
+  private reportedTerm = -1;
+  private reportedLeader = -1;
+  private reportedDescriptor: Descriptor | undefined;
 
   constructor(host: ReplicaHost, id: ReplicaId, log: RangeLog) {
     const { env, timing, raftLimits: limits } = host;
@@ -115,8 +118,8 @@ export class Replica {
     return this.state?.descriptor;
   }
 
-  /** As `Coprocessor.terms`. */
-  get terms(): number | undefined {
+  /** The coprocessor's `mergeFingerprint`, if it has one. */
+  get mergeFingerprint(): number | undefined {
     return this.state?.coprocessor.mergeFingerprint?.(this.host.engine);
   }
 
@@ -124,30 +127,30 @@ export class Replica {
     return this.raft.isLeader;
   }
 
-  /** The store of the leader as far as it is known; 0 if it is not. */
+  /** The store of the current leader, or 0 if it is unknown. */
   get leaderStore(): number {
     return this.raft.leader === 0 ? 0 : this.host.storeOf(this, this.raft.leader);
   }
 
-  /** The store of a member; 0 if it is none. */
+  /** Returns the store of a member, or 0 if `id` is not a member. */
   memberStore(id: ReplicaId): number {
     return (this.descriptor && memberOf(this.descriptor, id)?.store) ?? 0;
   }
 
-  /** Entries or steps wait that no message will bring. */
+  /** True if the replica has work left that no incoming message will trigger. */
   get hasBacklog(): boolean {
     return this.queue.length > 0 || this.install?.hasWork === true || this.log.hasTrimmable;
   }
 
-  // -- Asked on this store -------------------------------------------------------------------------------------
+  // -- Local requests ------------------------------------------------------------------------------------------
 
-  /** Proposes what the coprocessor is to do; the outcome comes by `OutcomeSink`, if only UNKNOWN. */
+  /** Proposes a coprocessor command. The `OutcomeSink` always gets an outcome, which may be UNKNOWN. */
   propose(session: number, sequence: number, lowest: number, epoch: number, body: Uint8Array): void {
     const behind = lowest === 0 ? undefined : sequence - lowest;
     this.proposeCommand(session, sequence, serviceCommand(epoch, body, behind));
   }
 
-  /** As `propose`, of a lane (propose/proposal-queue.ts). */
+  /** Proposes a batch of commands that must apply in session order (kv/propose/proposal-queue.ts). */
   proposeInOrder(
     session: number,
     sequence: number,
@@ -163,14 +166,14 @@ export class Replica {
     this.raft.propose(session, sequence, data);
   }
 
-  /** `context` is unique among the reads of this replica that have no answer. */
+  /** Requests a linearizable read. `context` must be unique among this replica's pending reads. */
   read(context: number, mode: 'index' | 'lease'): void {
     this.reads.set(context, -1);
     this.raft.read(context, mode);
   }
 
-  /** Nobody else is in the group, and nothing is under way: what fails elsewhere does not concern it. */
-  get isAtRest(): boolean {
+  /** True if the replica is alone in its group and idle, so that another range's failed write does not affect it. */
+  get isAloneAndIdle(): boolean {
     const { raft, ready, appliedTo, log } = this;
     return (
       this.isAlone() && ready === undefined && raft.lastIndex === appliedTo && log.lastIndex === appliedTo
@@ -179,14 +182,14 @@ export class Replica {
 
   // -- Turn ----------------------------------------------------------------------------------------------------
 
-  /** Asks the machine what there is to do. False: nothing. */
+  /** Collects the Raft machine's pending work, and returns false if the replica has nothing to do. */
   take(): boolean {
     this.raft.isHeldBack = this.state === undefined || this.queue.length > 0;
     this.ready = this.raft.ready();
     return this.ready !== undefined || this.hasBacklog;
   }
 
-  /** Whether what `take` found needs a transaction. */
+  /** True if the work that `take` collected needs a transaction. */
   get mustWrite(): boolean {
     const { ready } = this;
     if (this.hasBacklog || this.log.isDirty) return true;
@@ -203,8 +206,8 @@ export class Replica {
     const { ready, log } = this;
     if (ready !== undefined) {
       if (ready.snapshot !== undefined) {
-        assert(this.install !== undefined, 'a state is named by who has received it');
-        const replaced = this.host.around.replaced(this, turn);
+        assert(this.install !== undefined, 'Raft accepts only a snapshot that was received');
+        const replaced = this.host.table.replaced(this, turn);
         log.restore(turn.writer, ready.snapshot);
         this.appliedTo = log.applied;
         this.queue = [];
@@ -214,7 +217,7 @@ export class Replica {
       if (ready.committed.length > 0)
         this.queue = this.queue.length === 0 ? [...ready.committed] : this.queue.concat(ready.committed);
     }
-    this.pursueInstall(turn);
+    this.advanceInstall(turn);
     this.applyQueue(turn);
     if (this.isDestroyed) return;
     this.store(turn, ready);
@@ -223,7 +226,7 @@ export class Replica {
     log.finish(turn.writer);
   }
 
-  private pursueInstall(turn: Turn): void {
+  private advanceInstall(turn: Turn): void {
     const { install } = this;
     if (install === undefined) return;
     if (install.isUnwanted) {
@@ -231,7 +234,7 @@ export class Replica {
     } else if (!install.isCommitted) install.stage(turn.writer);
     else if (install.step(turn)) {
       this.install = undefined;
-      this.state = this.host.around.openState(this.rangeId, this.log);
+      this.state = this.host.table.openState(this.rangeId, this.log);
     }
   }
 
@@ -243,10 +246,10 @@ export class Replica {
     this.queue = at === queue.length ? [] : queue.slice(at);
   }
 
-  /** False: it must wait, or there is nothing more to be done here. */
+  /** Applies one entry. It returns false if the entry cannot be applied yet. */
   private applyOne(entry: Entry, turn: Turn): boolean {
     if (entry.index <= this.appliedTo) return true;
-    const outcome = this.state!.apply(entry, turn, this.host.around);
+    const outcome = this.state!.apply(entry, turn, this.host.table);
     if (outcome === WAITS) return false;
     this.appliedTo = entry.index;
     if (outcome === NO_OUTCOME) return true;
@@ -256,7 +259,7 @@ export class Replica {
     return true;
   }
 
-  /** Brings the state up to `index`, whose entries are all stored. For a merge; false if one of them waits. */
+  /** Applies the stored entries up to `index`, for a merge. It returns false if one of them cannot be applied yet. */
   catchUp(index: number, turn: Turn): boolean {
     while (this.appliedTo < index) {
       const entries = this.log.entries(this.appliedTo + 1, index, CATCH_UP_BYTES);
@@ -265,7 +268,7 @@ export class Replica {
     return true;
   }
 
-  /** Of the last merge that its log prepares, applied or not; 0 for none. */
+  /** The target of the last PREPARE_MERGE in this replica's log, applied or not, or 0 if there is none. */
   get lastTarget(): number {
     const { log } = this;
     let target = this.descriptor?.merging?.target ?? 0;
@@ -281,7 +284,7 @@ export class Replica {
     const { log, raft, appliedTo } = this;
     if (ready?.hardState !== undefined) log.setHardState(ready.hardState);
     const entries = ready?.entries ?? [];
-    // What the new entries replace was never applied, though others of their indices may have been by now.
+    // The old entries that are being replaced were never applied, although new ones at their indices may have been.
     const kept = entries.length === 0 ? log.lastIndex : Math.min(log.lastIndex, entries[0]!.index - 1);
     log.setApplied(Math.max(log.applied, Math.min(appliedTo, kept)));
     const isAlone = this.isAlone();
@@ -289,7 +292,7 @@ export class Replica {
       let at = 0;
       while (at < entries.length && entries[at]!.index <= appliedTo) at++;
       log.compact(log.applied);
-      log.pass(at === entries.length ? entries : entries.slice(0, at));
+      log.skip(at === entries.length ? entries : entries.slice(0, at));
       log.append(turn.writer, at === 0 ? entries : entries.slice(at));
       return;
     }
@@ -306,14 +309,16 @@ export class Replica {
     if (log.storedBytes > logBehindBytesMax || this.neededAfter() >= index) log.compact(index);
   }
 
-  /** The index behind which a follower needs the log that gets a state, or that answers and is behind it. */
+  /**
+   * Returns the index after which the log is still needed by a follower that is receiving a snapshot or catching up.
+   */
   private neededAfter(): number {
-    const { raft, statesUnderWay, log, host } = this;
+    const { raft, snapshotsInFlight, log, host } = this;
     let needed = Number.MAX_SAFE_INTEGER;
     if (!raft.isLeader) return needed;
     const lateMs = host.env.clock.monotonicMs() - host.timing.electionTimeoutMaxMs;
     for (const { id, feed, match, next, isGone, heardMs } of raft.progress.values()) {
-      const given = statesUnderWay.get(id);
+      const given = snapshotsInFlight.get(id);
       if (given !== undefined) needed = Math.min(needed, given);
       if (id === this.id || isGone || heardMs < lateMs || feed === FEED.SNAPSHOT) continue;
       const after = feed === FEED.PROBE ? next - 1 : match;
@@ -333,7 +338,7 @@ export class Replica {
     );
   }
 
-  /** All that was written is durable. */
+  /** Tells Raft that the turn's writes are durable, and runs the reads that have become ready. */
   settle(): void {
     const { ready, raft, log } = this;
     if (ready !== undefined) {
@@ -349,20 +354,20 @@ export class Replica {
       raft.compacted(this.compactedTo);
     }
     this.runReads();
-    this.tellChanges();
+    this.reportChanges();
   }
 
-  private tellChanges(): void {
+  private reportChanges(): void {
     const { raft, host } = this;
     if (
-      this.toldTerm === raft.term &&
-      this.toldLeader === raft.leader &&
-      this.toldDescriptor === this.descriptor
+      this.reportedTerm === raft.term &&
+      this.reportedLeader === raft.leader &&
+      this.reportedDescriptor === this.descriptor
     )
       return;
-    this.toldTerm = raft.term;
-    this.toldLeader = raft.leader;
-    this.toldDescriptor = this.descriptor;
+    this.reportedTerm = raft.term;
+    this.reportedLeader = raft.leader;
+    this.reportedDescriptor = this.descriptor;
     host.sink.changed(this.rangeId);
   }
 
@@ -385,12 +390,12 @@ export class Replica {
     if (what !== 'proposal' || !this.pending.take(session, sequence)) return;
     const bytes = LEADER.reset().u53(this.leaderStore);
     const refusal = reason === 'overloaded' ? OUTCOME.OVERLOADED : OUTCOME.NOT_LEADER;
-    // What was passed on may have been doubled on its way: a copy may yet be applied.
+    // A forwarded proposal may have been duplicated in transit, so a copy may still be applied.
     const outcome = isCertain ? refusal : OUTCOME.UNKNOWN;
-    this.tell(session, sequence, outcome, bytes);
+    this.report(session, sequence, outcome, bytes);
   }
 
-  private tell(session: number, sequence: number, outcome: number, bytes: ByteWriter): void {
+  private report(session: number, sequence: number, outcome: number, bytes: ByteWriter): void {
     this.host.sink.outcome(this.rangeId, session, sequence, outcome, bytes.bytes, 0, bytes.length);
   }
 
@@ -398,28 +403,31 @@ export class Replica {
 
   tick(nowMs: number): void {
     this.raft.tick();
-    this.ticksUnheard++;
+    this.silentTicks++;
     if (this.pending.count > 0) this.giveUpBefore(nowMs - this.host.limits.proposalTimeoutMs);
   }
 
-  /** Everything asked on this store before then ends as unknown. */
+  /** Reports UNKNOWN for all local proposals that were made before `beforeMs`. */
   giveUpBefore(beforeMs: number): void {
     this.pending.takeBefore(beforeMs, (session, sequence) =>
-      this.tell(session, sequence, OUTCOME.UNKNOWN, NOTHING),
+      this.report(session, sequence, OUTCOME.UNKNOWN, NOTHING),
     );
   }
 
-  /** It is gone: whoever waits is told that it is not known how this ends, or that the range is part of `target`. */
+  /**
+   * Fails all pending requests of a destroyed replica. Proposals end as UNKNOWN, or as WRONG_RANGE if the range was
+   * merged into `target`.
+   */
   abandon(target?: Descriptor): void {
     this.isDestroyed = true;
     this.ready = undefined;
     this.queue = [];
     if (target === undefined) this.giveUpBefore(Number.POSITIVE_INFINITY);
     else {
-      // All that this replica was ever asked and could be applied has been.
+      // Every proposal that could be applied was applied before the merge, so the pending ones never will be.
       const bytes = writeDescriptor(new ByteWriter(256), target);
       this.pending.takeBefore(Number.POSITIVE_INFINITY, (session, sequence) =>
-        this.tell(session, sequence, OUTCOME.WRONG_RANGE, bytes),
+        this.report(session, sequence, OUTCOME.WRONG_RANGE, bytes),
       );
     }
     for (const context of this.reads.keys())
@@ -428,12 +436,12 @@ export class Replica {
     this.host.sink.changed(this.rangeId);
   }
 
-  /** Whether the members include this replica, as far as it knows. */
+  /** True unless the applied descriptor shows that this replica is no longer a member. */
   get isMember(): boolean {
     return this.state === undefined || memberOf(this.state.descriptor, this.id) !== undefined;
   }
 
-  /** Term and vote that others may know of. */
+  /** The term and vote that other replicas may already have seen. */
   get promised(): HardState {
     return this.ready?.hardState ?? this.log.hardState;
   }
@@ -442,26 +450,32 @@ export class Replica {
     return this.appliedTo;
   }
 
-  /** Of one that is no member. It stays for a while, so that a leader that leaves can tell the others. */
+  /**
+   * Returns whether a removed replica is due to be destroyed. It stays briefly, so that a leaving leader can tell the
+   * others.
+   */
   mustLeave(nowMs: number): boolean {
-    if (this.outcastMs === 0) this.outcastMs = nowMs;
-    return nowMs - this.outcastMs >= this.host.timing.electionTimeoutMaxMs;
+    if (this.removedAtMs === 0) this.removedAtMs = nowMs;
+    return nowMs - this.removedAtMs >= this.host.timing.electionTimeoutMaxMs;
   }
 
-  /** The boundary whose keys it has. */
+  /** The boundary whose keys this replica holds, if it holds any. */
   get heldBoundary(): Boundary | undefined {
     if (this.descriptor !== undefined) return this.descriptor.boundary;
     return this.install?.isCommitted ? this.install.head!.descriptor.boundary : undefined;
   }
 
-  /** It waits for a state that nobody sends, and never campaigns: it has to ask whether it is to wait on. */
+  /**
+   * True, once per silent period, if an empty replica has heard nothing for a long time. Such a replica never
+   * campaigns, so it must ask whether it is still a member.
+   */
   get mustInquire(): boolean {
-    if (this.heldBoundary !== undefined || this.ticksUnheard < UNHEARD_TICKS_MAX) return false;
-    this.ticksUnheard = 0;
+    if (this.heldBoundary !== undefined || this.silentTicks < SILENT_TICKS_MAX) return false;
+    this.silentTicks = 0;
     return true;
   }
 
-  /** Time needs not pass for it. */
+  /** True if the replica needs no ticks until its next event. */
   get canSleep(): boolean {
     if (this.pending.count + this.reads.size > 0 || this.install !== undefined) return false;
     if (this.state === undefined) return false;
@@ -469,8 +483,8 @@ export class Replica {
   }
 }
 
-/** Ten seconds at the default pace. */
-const UNHEARD_TICKS_MAX = 100;
+/** An empty replica sends an inquiry after this many silent ticks, which is ten seconds by default. */
+const SILENT_TICKS_MAX = 100;
 const CATCH_UP_BYTES = 1024 * 1024;
 const NOTHING = new ByteWriter(0);
 const LEADER = new ByteWriter(16);

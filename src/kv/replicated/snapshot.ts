@@ -8,25 +8,25 @@ import type { ReplicaId } from '../raft/configuration.js';
 import { getDescriptor } from './descriptor.js';
 import { type Frames, ITEM } from './frames.js';
 import { randomU53 } from './identity.js';
-import { writeStateHead } from './install.js';
+import { writeSnapshotHead } from './install.js';
 import { RangeLog } from './log.js';
 import type { Replica } from './replica.js';
 import { type Span, stateSpans } from './spans.js';
 
 export interface SnapshotLimits {
-  /** Of one chunk; a record that is larger makes one by itself. */
+  /** A chunk ends once it reaches this size. A record is never cut, so a large record makes a larger chunk. */
   readonly chunkBytesMax: number;
-  /** Chunks that are sent ahead of the answers, and kept until then. */
+  /** At most this many chunks are unacknowledged. They stay in memory until they are acknowledged. */
   readonly windowChunksMax: number;
   /**
-   * States that one store sends at a time: each keeps a snapshot of the engine. Those that are there, and wait for room among
-   * what the other store has, are not counted: that may last until an operator has decided between two ranges.
+   * A store reads at most this many snapshots at a time, because each pins a snapshot of the engine. Fully read
+   * snapshots do not count: the receiver may hold one back until an operator has chosen between two overlapping ranges.
    */
   readonly transfersMax: number;
-  /** After this long without an answer what was sent last is sent again, and after the second the transfer ends. */
+  /** Unacknowledged chunks are resent after `resendMs` of silence, and the transfer ends after `silenceMsMax`. */
   readonly resendMs: number;
   readonly silenceMsMax: number;
-  /** A transfer that takes longer ends: the engine keeps for it what is replaced meanwhile. */
+  /** A transfer ends after this long, because the engine must retain all data that is overwritten meanwhile. */
   readonly ageMsMax: number;
 }
 
@@ -39,7 +39,7 @@ export const SNAPSHOT_LIMITS: SnapshotLimits = {
   ageMsMax: 600_000,
 };
 
-/** A part of a state, as it travels. */
+/** One chunk of a snapshot, as it is sent between stores. */
 export interface Chunk {
   readonly from: ReplicaId;
   readonly to: ReplicaId;
@@ -50,21 +50,24 @@ export interface Chunk {
   readonly bytes: Uint8Array;
 }
 
-/** What a chunk is: one of several, the last one, or none: the question how far the state has come. */
+/** A chunk is followed by more, is the last one, or is an empty request for the receiver's progress. */
 export const PART = { MORE: 0, LAST: 1, QUESTION: 2 } as const;
 
-/** How far a state has come. */
+/** The receiver's report on its progress with a snapshot. */
 export interface ChunkAnswer {
-  /** Of the replica that receives. */
+  /** The id of the receiving replica. */
   readonly from: ReplicaId;
   readonly transfer: number;
-  /** Chunks that are durable there. */
+  /** The number of chunks that the receiver has stored durably. */
   readonly received: number;
   /** One of {@link PROGRESS}. */
   readonly progress: number;
 }
 
-/** `TAKEN`: it is the receiver's state now, or not needed any more. `UNKNOWN`: nothing of it is there. */
+/**
+ * `TAKEN` means that the receiver has accepted the snapshot or no longer needs it. `UNKNOWN` means that it has no
+ * chunks.
+ */
 export const PROGRESS = { UNDER_WAY: 0, TAKEN: 1, UNKNOWN: 2 } as const;
 
 export function encodeChunk(writer: VarintWriter, chunk: Chunk): Uint8Array {
@@ -76,7 +79,7 @@ export function encodeChunk(writer: VarintWriter, chunk: Chunk): Uint8Array {
     .view();
 }
 
-/** Undefined if it is none, or its checksum is wrong. The bytes are a copy. */
+/** Decodes a chunk and copies its bytes. It returns undefined if the chunk is malformed or fails its checksum. */
 export function decodeChunk(body: Uint8Array): Chunk | undefined {
   const reader = new VarintReader(body);
   const from = reader.number();
@@ -104,7 +107,7 @@ export function decodeChunkAnswer(body: Uint8Array): ChunkAnswer | undefined {
   return reader.isDone ? { from, transfer, received, progress } : undefined;
 }
 
-/** One state on its way to one follower. */
+/** The transfer of one snapshot to one follower. */
 interface Transfer {
   readonly replica: Replica;
   readonly to: ReplicaId;
@@ -114,25 +117,24 @@ interface Transfer {
   readonly snapshot: EngineSnapshot;
   readonly spans: readonly Span[];
   spanAt: number;
-  /** The first key that is not sent yet. */
+  /** The first key that has not been sent yet. */
   next: Uint8Array;
   head: Uint8Array | undefined;
-  /** Chunks without answer, from number `acked` on. */
+  /** The unacknowledged chunks, starting at number `acked`. */
   window: Chunk[];
   acked: number;
   isRead: boolean;
-  readonly beganMs: number;
+  readonly startedMs: number;
   heardMs: number;
   sentMs: number;
 }
 
 /**
- * Sends states to followers that the log does not reach any more.
+ * Sends snapshots to followers that need entries which the log no longer has.
  *
- * A state is read from a snapshot of the engine: in one and the same, the log's record says which entry has been applied
- * last, and everything else is what the entries up to there have made. So writes go on meanwhile, and none is seen. A
- * chunk is read when the window has room, between turns; those without answer stay in memory, so whatever the
- * connection or the receiver forgets is sent again from where the receiver is.
+ * The data is read from a snapshot of the engine, in which the applied index and the range's state are consistent.
+ * Writes continue meanwhile and are not seen. Chunks are read between turns, whenever the window has space.
+ * Unacknowledged chunks stay in memory, so the sender can resume from the receiver's position after any loss.
  */
 export class SnapshotSender {
   private readonly engine: SnapshotEngine;
@@ -143,7 +145,7 @@ export class SnapshotSender {
   private transfers: Transfer[] = [];
   private readonly body = new VarintWriter(4096);
   private readonly records = new ByteWriter(4096);
-  /** Chunks sent, again or not: for the metrics. */
+  /** The number of chunks sent, including resends, for the metrics. */
   chunks = 0;
 
   constructor(
@@ -163,12 +165,12 @@ export class SnapshotSender {
     return this.transfers.length;
   }
 
-  /** Transfers that still read their snapshot. */
+  /** The number of transfers that are still reading from the engine. */
   private get reading(): number {
     return this.transfers.filter(({ isRead }) => !isRead).length;
   }
 
-  /** Begins to send; what cannot be done now is reported to the machine as failed, which asks again. */
+  /** Starts to send a snapshot. If that is not possible now, it reports a failure to Raft, which asks again later. */
   begin(replica: Replica, to: ReplicaId, store: number): void {
     if (this.transfers.some(transfer => transfer.replica === replica && transfer.to === to)) return;
     if (store === 0 || this.reading >= this.limits.transfersMax) {
@@ -186,20 +188,33 @@ export class SnapshotSender {
     const index = log.applied;
     const meta = { index, term: log.term(index)!, configuration: log.configurationAt(index) };
     const head = new ByteWriter(512);
-    writeStateHead(head, { meta, descriptor });
+    writeSnapshotHead(head, { meta, descriptor });
     const spans = stateSpans(descriptor);
     const nowMs = this.clock.monotonicMs();
     const transfer: Transfer = {
-      ...{ replica, to, store, index, snapshot, spans, spanAt: 0, next: spans[0]!.start, window: [] },
-      ...{ id: randomU53(this.random), head: head.copy(), acked: 0, isRead: false },
-      ...{ beganMs: nowMs, heardMs: nowMs, sentMs: nowMs },
+      replica,
+      to,
+      store,
+      index,
+      snapshot,
+      spans,
+      spanAt: 0,
+      next: spans[0]!.start,
+      window: [],
+      id: randomU53(this.random),
+      head: head.copy(),
+      acked: 0,
+      isRead: false,
+      startedMs: nowMs,
+      heardMs: nowMs,
+      sentMs: nowMs,
     };
     this.transfers.push(transfer);
-    replica.statesUnderWay.set(to, index);
+    replica.snapshotsInFlight.set(to, index);
     this.fill(transfer);
   }
 
-  /** The receiver says how far it is. */
+  /** Handles the receiver's progress report. */
   answered(replica: Replica, store: number, answer: ChunkAnswer): void {
     const transfer = this.transfers.find(({ id, store: to }) => id === answer.transfer && to === store);
     if (transfer === undefined || transfer.replica !== replica || transfer.to !== answer.from) return;
@@ -216,15 +231,16 @@ export class SnapshotSender {
     this.fill(transfer);
   }
 
-  /** Sends again what was not answered, and ends what has no end. */
+  /** Resends unacknowledged chunks, and ends transfers that are obsolete or have timed out. */
   tick(): void {
     if (this.transfers.length === 0) return;
     const nowMs = this.clock.monotonicMs();
     const { resendMs, silenceMsMax, ageMsMax } = this.limits;
     for (const transfer of [...this.transfers]) {
       const { replica, heardMs, sentMs, window } = transfer;
-      const isVain = replica.isDestroyed || !replica.isLeader || replica.log.snapshot.index > transfer.index;
-      if (isVain || nowMs - heardMs >= silenceMsMax || nowMs - transfer.beganMs >= ageMsMax)
+      const isObsolete =
+        replica.isDestroyed || !replica.isLeader || replica.log.snapshot.index > transfer.index;
+      if (isObsolete || nowMs - heardMs >= silenceMsMax || nowMs - transfer.startedMs >= ageMsMax)
         this.end(transfer, false);
       else if (nowMs - Math.max(heardMs, sentMs) >= resendMs) {
         transfer.sentMs = nowMs;
@@ -244,7 +260,7 @@ export class SnapshotSender {
     if (!transfer.replica.isDestroyed) transfer.replica.raft.snapshotSent(transfer.to, transfer.index, ok);
   }
 
-  /** ReadBarrier one chunk if the window has room: what the store is asked goes on between two of them. */
+  /** Reads and sends one chunk if the window has space. One at a time lets the store serve requests in between. */
   private fill(transfer: Transfer): void {
     if (transfer.isRead || transfer.window.length >= this.limits.windowChunksMax) return;
     const bytes = this.read(transfer);
@@ -263,7 +279,7 @@ export class SnapshotSender {
     this.frames.add(store, ITEM.CHUNK, replica.rangeId, encodeChunk(this.body, chunk));
   }
 
-  /** The records of the next chunk. */
+  /** Reads the records of the next chunk. */
   private read(transfer: Transfer): Uint8Array {
     const records = this.records.reset();
     if (transfer.head !== undefined) records.raw(transfer.head);
@@ -295,10 +311,10 @@ export class SnapshotSender {
 
 function release({ replica, to, snapshot, isRead }: Transfer): void {
   if (!isRead) snapshot.close();
-  replica.statesUnderWay.delete(to);
+  replica.snapshotsInFlight.delete(to);
 }
 
-/** All is there, but not in force yet. */
+/** Returns a progress request for a receiver that has all chunks but has not accepted the snapshot yet. */
 function question({ replica, to, id, acked }: Transfer): Chunk {
   return { from: replica.id, to, transfer: id, number: acked, part: PART.QUESTION, bytes: NO_BYTES };
 }

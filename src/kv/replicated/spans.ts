@@ -5,20 +5,20 @@ import type { Descriptor } from './descriptor.js';
 import { sessionSpan } from './proposal-dedup.js';
 import { RECORD } from './records.js';
 
-/** Keys from `start` on and below `end`, which may be longer than any range's. */
+/** A key interval that includes `start` and excludes `end`. Its keys may be longer than a range boundary allows. */
 export interface Span {
   readonly start: Uint8Array;
   readonly end: Uint8Array;
 }
 
-/** What a range's coprocessor keeps about it as a whole. */
+/** Returns the span of the per-range records that a coprocessor keeps under `localKey`. */
 export function localSpan(service: number, rangeId: number): Span {
   const start = localPrefix(new ByteWriter(16), service, rangeId).copy();
-  // Kinds are below 0xff.
+  // Every kind byte is below 0xff.
   return { start, end: Buffer.concat([start, Uint8Array.of(0xff)]) };
 }
 
-/** All of a range that its replicas have in common, in the order in which it is sent: the descriptor comes first. */
+/** Returns the spans of a range's replicated state in the order of a snapshot, starting with the descriptor. */
 export function stateSpans(descriptor: Pick<Descriptor, 'id' | 'service' | 'boundary'>): readonly Span[] {
   const { id, service, boundary } = descriptor;
   const record = recordKey(new ByteWriter(16), RECORD.DESCRIPTOR, id).copy();
@@ -30,7 +30,7 @@ export function stateSpans(descriptor: Pick<Descriptor, 'id' | 'service' | 'boun
   ];
 }
 
-/** What a replica has for itself: its log, and what it is receiving. */
+/** Returns the spans that are private to a replica: its log and any staged snapshot. */
 export function ownSpans(rangeId: number): readonly Span[] {
   return [RECORD.STATE, RECORD.LOG, RECORD.STAGE, RECORD.RECEIVED].map(kind => ({
     start: recordKey(new ByteWriter(16), kind, rangeId).copy(),
@@ -38,7 +38,9 @@ export function ownSpans(rangeId: number): readonly Span[] {
   }));
 }
 
-/** Removes up to `keysMax` keys of the span; gives how many there were, which is less than that when it is empty. */
+/**
+ * Deletes up to `keysMax` keys of the span and returns their number. A lower number means that the span is now empty.
+ */
 export function removeSome(writer: KvWriter, { start, end }: Span, keysMax: number): number {
   const keys: Uint8Array[] = [];
   writer.scan(start, end, key => {

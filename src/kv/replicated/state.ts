@@ -14,18 +14,18 @@ import {
   wantedConfiguration,
   writeDescriptor,
 } from './descriptor.js';
-import { SEQUENCE_STATE, ProposalDedup } from './proposal-dedup.js';
+import { ProposalDedup, SEQUENCE_STATE } from './proposal-dedup.js';
 import { SPLIT_VERSION } from './records.js';
-import { applyTransition, type Surroundings } from './transitions.js';
+import { applyTransition, type TransitionHost } from './transitions.js';
 import { NO_OUTCOME, type Turn } from './turn.js';
 
 /**
- * What the applied entries of a range have made: its descriptor, the numbers of what was applied, and what its
- * coprocessor keeps. Two replicas that have applied the same entries hold the same bytes in the engine.
+ * A range's state machine: its descriptor, its deduplication table, and its coprocessor. Two replicas that have applied
+ * the same entries hold the same bytes in the engine.
  */
 export class RangeState {
   descriptor: Descriptor;
-  /** Of the applied entries; what Raft goes by may be ahead. */
+  /** The configuration as of the last applied entry. Raft may already use a newer one. */
   configuration: Configuration;
   readonly coprocessor: Coprocessor;
   readonly sessions: ProposalDedup;
@@ -41,7 +41,7 @@ export class RangeState {
     this.sessions = new ProposalDedup(descriptor.id);
   }
 
-  /** Builds memory from what is stored. `isReshaped`: as in `Coprocessor.reset`. */
+  /** Rebuilds the in-memory state from the engine. `isReshaped` is as in `Coprocessor.reset`. */
   open(reader: KvReader, isReshaped = false): void {
     this.sessions.open(reader);
     this.coprocessor.reset(this.descriptor.boundary, reader, isReshaped);
@@ -54,8 +54,8 @@ export class RangeState {
     this.coprocessor.setLevel?.(this.descriptor.level);
   }
 
-  /** Applies the next entry. One of OUTCOME, whose bytes are appended to the turn's output; or one of the above. */
-  apply(entry: Entry, turn: Turn, around: Surroundings): number {
+  /** Applies the next entry and appends its output to the turn's. It returns one of OUTCOME, WAITS or NO_OUTCOME. */
+  apply(entry: Entry, turn: Turn, host: TransitionHost): number {
     if (entry.kind === ENTRY.EMPTY) return NO_OUTCOME;
     if (entry.kind === ENTRY.CONFIGURATION) return this.applyConfiguration(entry);
     const { session, sequence } = entry;
@@ -66,7 +66,7 @@ export class RangeState {
     const { head } = this;
     readCommandHead(body, sequence, head);
     const { command } = head;
-    // Behind whatever the lost majority's log still holds.
+    // RECOVER applies at any epoch, because it follows whatever entries the lost majority left in the log.
     if (head.epoch !== this.descriptor.epoch && command !== COMMAND.RECOVER) {
       writeDescriptor(turn.outcomes.output, this.descriptor);
       return OUTCOME.WRONG_RANGE;
@@ -80,18 +80,21 @@ export class RangeState {
       else this.coprocessor.mutate(body, turn.writer, turn.outcomes.output);
       if (this.descriptor.pristine) this.change({ pristine: false });
       outcome = OUTCOME.DONE;
-    } else outcome = applyTransition(this, command, body, entry.index, turn, around);
+    } else outcome = applyTransition(this, command, body, entry.index, turn, host);
     if (outcome === OUTCOME.DONE)
       this.sessions.mark(session, sequence, head.lowest, this.recencyOf(entry), turn.writer);
     return outcome;
   }
 
-  /** What a range has inherited of other logs must not look newer than what it applies itself. */
+  /**
+   * Returns an entry's rank for session eviction. Sessions inherited from another log must not look newer than local
+   * ones.
+   */
   private recencyOf({ index }: Entry): number {
     return this.descriptor.level < SPLIT_VERSION ? index : Math.max(index, this.sessions.latest + 1);
   }
 
-  /** Commands as blobs; what each says is a blob as well. An empty one was withdrawn. */
+  /** Applies a batch of length-prefixed commands and prefixes each output likewise. An empty command was withdrawn. */
   private applyMany(body: ByteReader, { writer, outcomes }: Turn): void {
     const { output } = outcomes;
     const { one } = this;
@@ -106,10 +109,10 @@ export class RangeState {
     }
   }
 
-  /** The final configuration makes the members what they were wanted to be. */
+  /** Applies a configuration entry. The one that matches the desired members completes the membership change. */
   private applyConfiguration(entry: Entry): number {
     const configuration = decodeConfiguration(entry.data);
-    assert(configuration !== undefined, 'what is committed was made by one of us');
+    assert(configuration !== undefined, 'a committed configuration is well-formed');
     this.configuration = configuration;
     const { descriptor } = this;
     if (!descriptor.changing || !sameConfiguration(configuration, wantedConfiguration(descriptor)))
@@ -119,7 +122,7 @@ export class RangeState {
     return NO_OUTCOME;
   }
 
-  /** Behind the last entry of a transaction. */
+  /** Writes the changed sessions and descriptor. It is called after the last entry of a transaction. */
   finish(turn: Turn): void {
     this.sessions.finish(turn.writer);
     if (!this.dirty) return;

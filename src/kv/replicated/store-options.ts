@@ -1,4 +1,5 @@
 import type { Env } from '../../base/env.js';
+import { TIMINGS } from '../../base/timings.js';
 import type { SnapshotEngine } from '../engine/engine.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
 import type { StoreSender } from './frames.js';
@@ -25,10 +26,10 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   logBytesMax: 8 * 1024 * 1024,
   logBehindBytesMax: 256 * 1024 * 1024,
   trimRecordsMax: 64,
-  proposalTimeoutMs: 10_000,
+  proposalTimeoutMs: TIMINGS.refuseAfterMs,
 };
 
-/** What one turn applies of a range, so that a thread gets back to its event loop. */
+/** One turn applies at most this many bytes per range, so that the thread returns to its event loop. */
 export const APPLY_BYTES_MAX = 1024 * 1024;
-/** After a transaction found no room the next one is tried this much later. */
+/** After a transaction has run out of space, the store waits this long before it tries the next one. */
 export const FULL_PAUSE_MS = 1000;

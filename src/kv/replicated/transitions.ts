@@ -2,7 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import { copyOf } from '../keys.js';
 import { union } from '../kv.js';
 import type { Configuration } from '../raft/configuration.js';
-import { COMMAND, OUTCOME, type Place, readKey, readPlaces } from './commands.js';
+import { COMMAND, type MemberSpec, OUTCOME, readKey, readMemberSpecs } from './commands.js';
 import {
   ABSORBED_MAX,
   BOUNDARY_KEY_BYTES_MAX,
@@ -14,76 +14,79 @@ import {
   storesOf,
   wantedConfiguration,
 } from './descriptor.js';
-import { followLevel } from './log-records.js';
+import { assertLevelSupported } from './log-records.js';
 import { localSpan } from './spans.js';
 import type { RangeState } from './state.js';
 import { type Turn, WAITS } from './turn.js';
 
 /**
- * What ranges do to each other and to themselves, as applied entries. All of a step is in the transaction that marks
- * its entry as applied, so a crash leaves it done or to be done again, on each store by itself; and what is decided
- * depends on the range's own applied entries alone, so all replicas decide alike.
+ * This file applies the commands that change ranges: splits, merges and membership changes. Each step is written in the
+ * transaction that marks its entry as applied, so after a crash each store has either done it or does it again.
+ * Decisions depend only on the range's own applied entries, so all replicas decide alike.
  *
- * Split. One entry of the parent. Every replica of it makes the child's from its own state: the same bytes, as it is
- * at the same index. The child begins as a group that has applied entry 1 of term 1 and lost it to compaction, on the
- * same stores, under the same replica ids. No key is in both: the parent's boundary ends where the child's begins, in
- * one transaction. No command is lost or done in the wrong half: one that was proposed before has the old epoch and is
- * answered WRONG_RANGE by both, and what the parent applied stays known to the child, which takes a copy of the
- * sessions. A child's replica may be heard of before the parent's has come as far, when others have: messages do not
- * make one while something here holds its keys (replica-table.ts).
+ * A split is one entry in the parent's log. Every replica builds the child's replica from its own state, which is
+ * identical at that index. The child starts as a group that has applied and compacted entry 1, on the same stores and
+ * with the same replica ids. One transaction shrinks the parent and creates the child, so no key is in both. No command
+ * is lost or applied to the wrong half: a command that was proposed earlier has the old epoch, and both halves answer
+ * WRONG_RANGE. The child copies the parent's sessions, so it knows which proposals were applied. Messages for the child
+ * may arrive before the local parent has applied the split, but the child gets no state while another replica here
+ * holds its keys (replica-table.ts).
  *
- * Merge, of a source into a target with the same stores.
- *   1. PREPARE_MERGE in the source's log at index i, its epoch e becoming e + 1, names the target and the target's
- *      epoch t. From i on nothing in the source's log changes data or members.
- *   2. The source's leader waits until all its followers have the log up to i, durably.
- *   3. COMMIT_MERGE in the target's log, applied only if the target's epoch is still t and its members are those of then,
- *      on the same stores. On each store it applies the source's log up to i, which is there by 2, takes over boundary, data and
- *      sessions, and removes the source's replica for ever, in one transaction. The epoch becomes one more than both.
- *   4. Otherwise: the target's epoch goes past t (a split, another merge, or FENCE for this very purpose), or its members
- *      change, after which no COMMIT_MERGE of this preparation can ever be applied; whoever leads the source sees that at
- *      the target's replica on its store, or that this has ended while the source's has not, and proposes
- *      ROLL_BACK_MERGE, which lets the source go on at another epoch.
- * So which of the two happens is decided at one place, by the first entry in the target's log that moves either.
- * A key is lost by neither: until the target has applied 3, the source's replica holds it and is not removed; and it
- * is held twice by neither, as one transaction gives and takes. Nothing written is lost: what was acknowledged by the
- * source was committed before i, and the target takes commands for those keys only once it has applied all up to i.
- * A stale read is not possible: the source's leader had applied PREPARE_MERGE when it let COMMIT_MERGE be proposed, and
- * whoever leads it later has that entry in its log and reads only after having applied it (replica.ts).
- * A replica of the target that is made later gets a state which is past 3 or has the members without it; for as long
- * as the member is joining, 3 is refused.
+ * A merge moves a source range into a target range on the same stores:
+ * 1. PREPARE_MERGE at index i of the source's log raises its epoch by one, and names the target and the target's epoch
+ *    t. No later entry changes the source's data or members.
+ * 2. The source's leader waits until all its followers have durably stored the log up to i.
+ * 3. COMMIT_MERGE in the target's log applies only if the target still has epoch t and the same members, on the
+ *    source's stores. In one transaction, each store applies the source's log up to i (present by step 2), takes over
+ *    its boundary, data and sessions, and removes its replica for good. The new epoch is one above the greater of both.
+ * 4. Otherwise the target's members change, or its epoch passes t through a split, another merge, or a FENCE proposed
+ *    for this purpose. This merge can then never be committed. The source's leader sees that in the target's local
+ *    replica, or sees that this replica is gone while the source remains. It proposes ROLL_BACK_MERGE, and the source
+ *    resumes at a new epoch.
+ *
+ * The first entry in the target's log that changes its epoch or members thus decides between commit and rollback.
+ * - No key is lost or held twice. The source's replica stays until the target applies step 3, in a single transaction.
+ * - No write is lost. The source committed every acknowledged write before i, and the target accepts commands for those
+ *   keys only after it has applied the source's log up to i.
+ * - No read is stale. The source's leader applied PREPARE_MERGE before it proposed COMMIT_MERGE, and any later leader
+ *   has that entry in its log and applies it before it serves reads (replica.ts).
+ * - A replica that joins the target later gets a snapshot that is past step 3, or whose members do not include it. Step
+ *   3 is refused while a member is joining.
  */
-export interface Surroundings {
-  /** Makes this store's replica of `child`, whose data is in place. */
-  beget(child: Descriptor, configuration: Configuration, parent: RangeState, turn: Turn): void;
+export interface TransitionHost {
+  /** Creates this store's replica of `child`, whose data is already in the engine. */
+  createChild(child: Descriptor, configuration: Configuration, parent: RangeState, turn: Turn): void;
   /**
-   * This store's replica of the source with everything up to `preparedAt` applied; 'waits' while its state is being put
-   * in place. If it is gone, that of `target` cannot go on, and ends.
+   * Returns the state of the source's local replica with all entries up to `preparedAt` applied, or 'waits' while it
+   * installs a snapshot. If the source's replica is gone, the replica of `target` cannot continue and is destroyed.
    */
   preparedSource(source: number, preparedAt: number, target: number, turn: Turn): RangeState | 'waits';
-  /** The range is over. A command that was committed before would have been seen: it has no data to be lost. */
+  /**
+   * Destroys a range that was never written to. Any earlier write would have been applied by now, so no data is lost.
+   */
   discard(state: RangeState, turn: Turn): void;
-  /** The source's replica ends here for ever; its data stays. */
-  buryAbsorbed(source: RangeState, target: Descriptor, turn: Turn): void;
+  /** Removes the source's replica for good, but leaves its data for the target. */
+  removeAbsorbed(source: RangeState, target: Descriptor, turn: Turn): void;
 }
 
-/** One of OUTCOME, or WAITS. */
+/** Applies a command that changes the range itself, and returns one of OUTCOME or WAITS. */
 export function applyTransition(
   state: RangeState,
   command: number,
   body: ByteReader,
   index: number,
   turn: Turn,
-  around: Surroundings,
+  host: TransitionHost,
 ): number {
   switch (command) {
     case COMMAND.SPLIT:
-      return split(state, body.u53(), readKey(body), turn, around);
+      return split(state, body.u53(), readKey(body), turn, host);
     case COMMAND.CONFIGURE:
-      return configure(state, body.u53(), readPlaces(body), index);
+      return configure(state, body.u53(), readMemberSpecs(body), index);
     case COMMAND.PREPARE_MERGE:
       return prepareMerge(state, body, index);
     case COMMAND.COMMIT_MERGE:
-      return commitMerge(state, body, turn, around);
+      return commitMerge(state, body, turn, host);
     case COMMAND.FENCE:
       if (state.descriptor.merging !== undefined) return OUTCOME.REFUSED;
       state.change({ epoch: state.descriptor.epoch + 1 });
@@ -94,18 +97,18 @@ export function applyTransition(
       return recover(state, index);
     case COMMAND.DISCARD:
       if (!state.descriptor.pristine || state.descriptor.merging !== undefined) return OUTCOME.REFUSED;
-      around.discard(state, turn);
+      host.discard(state, turn);
       return OUTCOME.DONE;
     case COMMAND.RAISE:
       return raise(state, body.u8());
     default:
-      // Of a higher level: nobody proposes it to a range that is not there yet.
+      // The command belongs to a higher feature level, and is never proposed to a range below that level.
       return OUTCOME.REFUSED;
   }
 }
 
 function raise(state: RangeState, level: number): number {
-  followLevel(level);
+  assertLevelSupported(level);
   if (level <= state.descriptor.level) return OUTCOME.REFUSED;
   state.change({ level });
   return OUTCOME.DONE;
@@ -115,7 +118,7 @@ function isJoint({ outgoing }: Configuration): boolean {
   return outgoing.length > 0;
 }
 
-function split(state: RangeState, child: number, key: Uint8Array, turn: Turn, around: Surroundings): number {
+function split(state: RangeState, child: number, key: Uint8Array, turn: Turn, host: TransitionHost): number {
   const { descriptor, configuration } = state;
   const { boundary, epoch } = descriptor;
   if (descriptor.merging !== undefined || isJoint(configuration)) return OUTCOME.REFUSED;
@@ -132,26 +135,26 @@ function split(state: RangeState, child: number, key: Uint8Array, turn: Turn, ar
     if (configuration.learners.includes(replica)) return [{ replica, store, role: ROLE.LEARNER }];
     return [];
   };
-  const born: Descriptor = {
+  const childDescriptor: Descriptor = {
     ...descriptor,
     id: child,
     epoch: epoch + 1,
     boundary: { start: key, end: boundary.end },
-    // What the parent is changing to is the parent's affair.
+    // The child does not inherit a membership change that the parent has in progress.
     members: descriptor.members.flatMap(roles),
     membersAt: 1,
     changing: false,
   };
-  const bornConfiguration = wantedConfiguration(born);
+  const childConfiguration = wantedConfiguration(childDescriptor);
   copyLocal(descriptor, child, turn);
   const lower = state.descriptor.boundary;
-  state.coprocessor.divide?.({ lower, upper: born.boundary, child }, turn.writer);
-  around.beget(born, bornConfiguration, state, turn);
+  state.coprocessor.split?.({ lower, upper: childDescriptor.boundary, child }, turn.writer);
+  host.createChild(childDescriptor, childConfiguration, state, turn);
   state.coprocessor.reset(lower, turn.writer, true);
   return OUTCOME.DONE;
 }
 
-/** The child's own counters begin as the parent's are. */
+/** Copies the parent's per-range records, such as its counters, to the child. */
 function copyLocal({ service, id }: Descriptor, child: number, turn: Turn): void {
   const from = localSpan(service, id);
   const to = localSpan(service, child);
@@ -164,7 +167,12 @@ function copyLocal({ service, id }: Descriptor, child: number, turn: Turn): void
   for (const { key, value } of copies) turn.writer.put(key, value);
 }
 
-function configure(state: RangeState, membersAt: number, places: readonly Place[], index: number): number {
+function configure(
+  state: RangeState,
+  membersAt: number,
+  places: readonly MemberSpec[],
+  index: number,
+): number {
   const { descriptor } = state;
   if (descriptor.merging !== undefined || descriptor.membersAt !== membersAt) return OUTCOME.REFUSED;
   const stores = new Set(places.map(({ store }) => store));
@@ -173,7 +181,7 @@ function configure(state: RangeState, membersAt: number, places: readonly Place[
   if (places.some(({ store, role }) => role >= ROLE.LEAVING || store === 0)) return OUTCOME.REFUSED;
   let { nextReplica } = descriptor;
   const members: Member[] = descriptor.members.map(member => {
-    // One that was to leave and is still there may as well stay: nobody was told that it is gone.
+    // A leaving member can be kept after all, because it has not been told that it is gone.
     const place = places.find(({ store }) => store === member.store);
     return { ...member, role: place?.role ?? ROLE.LEAVING };
   });
@@ -205,7 +213,7 @@ function rollBackMerge(state: RangeState, preparedAt: number): number {
   return OUTCOME.DONE;
 }
 
-function commitMerge(state: RangeState, body: ByteReader, turn: Turn, around: Surroundings): number {
+function commitMerge(state: RangeState, body: ByteReader, turn: Turn, host: TransitionHost): number {
   const membersAt = body.u53();
   const range = body.u53();
   const sourceEpoch = body.u53();
@@ -214,14 +222,15 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, around: Su
   for (let left = body.u16(); left > 0; left--) stores.push(body.u53());
   const sourceBoundary = { start: readKey(body), end: readKey(body) };
   const { descriptor } = state;
-  // All of this is the same at every replica: the entry says what the source is, not this store.
+  // These checks give the same result on every replica, because the entry describes the source.
   if (!isSettled(state) || descriptor.membersAt !== membersAt) return OUTCOME.REFUSED;
   if (storesOf(descriptor) !== stores.join()) return OUTCOME.REFUSED;
   const boundary = union(descriptor.boundary, sourceBoundary);
   if (boundary === undefined) return OUTCOME.REFUSED;
   turn.settle(state.coprocessor);
-  if (body.remaining > 0 && body.u32() !== state.coprocessor.mergeFingerprint?.(turn.writer)) return OUTCOME.REFUSED;
-  const source = around.preparedSource(range, preparedAt, descriptor.id, turn);
+  if (body.remaining > 0 && body.u32() !== state.coprocessor.mergeFingerprint?.(turn.writer))
+    return OUTCOME.REFUSED;
+  const source = host.preparedSource(range, preparedAt, descriptor.id, turn);
   if (source === 'waits') return WAITS;
   turn.settle(source.coprocessor);
   source.sessions.finish(turn.writer);
@@ -236,15 +245,15 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, around: Su
   state.change({ boundary, epoch, absorbed, pristine, level });
   state.sessions.merge(source.sessions, turn.writer);
   state.coprocessor.absorb?.(boundary, range, turn.writer);
-  around.buryAbsorbed(source, state.descriptor, turn);
+  host.removeAbsorbed(source, state.descriptor, turn);
   state.coprocessor.reset(boundary, turn.writer, true);
   return OUTCOME.DONE;
 }
 
-/** So far ahead that no id and epoch which the lost majority may have given is given again. */
+/** A recovery advances the epoch and replica ids by this much, past any value that the lost majority may have used. */
 export const RECOVERY_STEP = 2 ** 20;
 
-/** A quorum was given up: those that are in the configuration by force are the members. */
+/** Completes a forced recovery: only the replicas of the forced configuration remain members. */
 function recover(state: RangeState, index: number): number {
   const { descriptor, configuration } = state;
   const inForce = [...configuration.voters, ...configuration.learners];

@@ -2,16 +2,16 @@ import { ByteWriter } from '../../base/bytes.js';
 import type { KvWriter } from '../engine/engine.js';
 import type { Coprocessor } from '../kv.js';
 import type { Replica } from './replica.js';
-import type { Doomed, Founding } from './replica-table.js';
+import type { Creation, Destruction } from './replica-table.js';
 
-/** Beside OUTCOME: the entry cannot be applied yet, and nothing was done. */
+/** Returned in place of an OUTCOME if the entry cannot be applied yet and nothing was changed. */
 export const WAITS = -1;
-/** Nobody proposed it. */
+/** Returned in place of an OUTCOME for an entry that has no proposer to answer. */
 export const NO_OUTCOME = -2;
 
-/** Who is told how what was asked on this store has ended. Called between turns, with nothing held. */
+/** Receives the outcomes of the proposals made on this store. It is called between turns, never during a write. */
 export interface OutcomeSink {
-  /** `outcome`: one of OUTCOME. The bytes are a view that is valid during the call. */
+  /** Reports a proposal's outcome, which is one of OUTCOME. The bytes are valid only during the call. */
   outcome(
     range: number,
     session: number,
@@ -23,21 +23,21 @@ export interface OutcomeSink {
   ): void;
 }
 
-/** Outcomes of a turn, held back until they are durable. */
+/** Buffers the outcomes of a turn until the turn is durable. */
 export class Outcomes {
   private ranges: number[] = [];
   private sessions: number[] = [];
   private sequences: number[] = [];
   private kinds: number[] = [];
   private ends: number[] = [];
-  /** What the next outcome says is appended here. */
+  /** The output of the command being applied is appended here. */
   readonly output = new ByteWriter(4096);
 
   get count(): number {
     return this.kinds.length;
   }
 
-  /** All of `output` behind the last one belongs to it. */
+  /** Records an outcome, whose bytes are everything appended to `output` since the previous outcome. */
   add(range: number, session: number, sequence: number, outcome: number): void {
     this.ranges.push(range);
     this.sessions.push(session);
@@ -46,12 +46,12 @@ export class Outcomes {
     this.ends.push(this.output.length);
   }
 
-  /** Nobody here asked: what was written behind the last one is dropped. */
+  /** Discards the output since the previous outcome, because no proposer on this store is waiting for it. */
   drop(): void {
     this.output.length = this.ends.at(-1) ?? 0;
   }
 
-  /** Tells all, and is empty again before the first is told: who is told may ask anew. */
+  /** Reports all outcomes to `sink`. The buffer is cleared first, because the sink may make new proposals. */
   deliver(sink: OutcomeSink): void {
     const { ranges, sessions, sequences, kinds, ends } = this;
     if (kinds.length === 0) return;
@@ -64,7 +64,7 @@ export class Outcomes {
     }
   }
 
-  /** The transaction came to nothing: all are told the same instead. */
+  /** Reports `outcome` in place of every buffered outcome, after the transaction has failed. */
   fail(sink: OutcomeSink, outcome: number): void {
     const { ranges, sessions, sequences, output } = this;
     this.clear();
@@ -82,10 +82,10 @@ export class Outcomes {
   }
 }
 
-/** One transaction of a store, while it is made. */
+/** The state of a store's transaction while it is being built. */
 export class Turn {
   readonly outcomes = new Outcomes();
-  /** Set for the time of the transaction. */
+  /** The writer of the current transaction. */
   writer!: KvWriter;
   private readonly touched = new Set<Coprocessor>();
 
@@ -94,12 +94,12 @@ export class Turn {
     this.touched.clear();
   }
 
-  /** The coprocessor holds back what it writes at the end. */
+  /** Notes that a coprocessor may have buffered writes, which `end` must flush. */
   touch(coprocessor: Coprocessor): void {
     this.touched.add(coprocessor);
   }
 
-  /** Has it written now: its keys are about to be read by others. */
+  /** Makes a coprocessor write its buffered changes now, because its keys are about to be read directly. */
   settle(coprocessor: Coprocessor): void {
     if (this.touched.delete(coprocessor)) coprocessor.finish(this.writer);
   }
@@ -110,14 +110,14 @@ export class Turn {
   }
 }
 
-/** Whether there is anything to be stored. */
-export function mustWrite({ active, doomed, founding }: Share): boolean {
-  return doomed.length + founding.length > 0 || active.some(replica => replica.mustWrite);
+/** Returns whether a turn's batch has anything to store. */
+export function mustWrite({ active, toDestroy, toCreate }: TurnBatch): boolean {
+  return toDestroy.length + toCreate.length > 0 || active.some(replica => replica.mustWrite);
 }
 
-/** Who takes part in a turn's transaction. */
-export interface Share {
+/** The replicas that a turn's transaction writes, destroys or creates. */
+export interface TurnBatch {
   readonly active: readonly Replica[];
-  readonly doomed: readonly Doomed[];
-  readonly founding: readonly Founding[];
+  readonly toDestroy: readonly Destruction[];
+  readonly toCreate: readonly Creation[];
 }

@@ -2,56 +2,56 @@ import { isStorageFull } from '../../base/errors.js';
 import type { Engine, KvWriter } from '../engine/engine.js';
 import type { Replica } from './replica.js';
 import type { ReplicaTable } from './replica-table.js';
-import type { Share } from './turn.js';
+import type { TurnBatch } from './turn.js';
 
-/** The store, as far as a held turn needs it. */
+/** The part of the store that {@link Unflushed} uses. */
 export interface UnflushedHost {
   isCommitting: boolean;
-  /** What the turn wants written. */
+  /** Writes the current turn's changes. */
   write(writer: KvWriter): void;
-  /** Nothing of the turn's transaction is in force, nor what was held. */
+  /** Reports that the turn's transaction was rolled back, together with all unflushed turns. */
   failed(): void;
 }
 
 /**
- * What a store has applied and not flushed.
+ * Defers the flush of turns that only apply committed entries.
  *
- * A put in a group of several is on disk as an entry, on a majority, before it is committed. What applying it makes of
- * the state need not be on disk before its outcome is told: after a crash the entry, which no one can take back, is
- * applied again and makes the same. So a turn that has nothing but such entries to apply holds its transaction open
- * (`Engine.hold`), tells outcomes and lets reads run, and what it wrote is flushed with the next turn's entries: one flush
- * a put at the leader where there were two, and none at a follower that hears that what it has is committed.
+ * In a group of several replicas, an entry is on the disks of a majority before it is committed. Its effects need not
+ * be on disk before its outcome is reported, because after a crash the entry is applied again with the same result. A
+ * turn that only applies such entries therefore keeps its transaction open (`Engine.hold`), reports outcomes and serves
+ * reads. Its writes are flushed with the next turn's entries. A write thus costs the leader one flush in place of two,
+ * and a follower needs no flush when it learns of a commit.
  *
- * Unflushed is only what commands make of the state: their records, sessions, how far the range is applied, and, in the same
- * transaction, what compaction removes. It is safe since
- * - the entries are in this store's own log, durably: a turn whose ready stores anything, an entry, a term, a vote, a
- *   received state, is written and flushed before anything of it leaves, as is that of a group of one, whose entries are
- *   committed by that alone;
- * - transactions become durable in order, so whatever this store says on the strength of a later one has this one with it;
- * - what is removed because of it (entries below `applied`) is removed by the transaction that it is a part of;
- * - what travels to others as a state is read from a snapshot, which has what is committed to disk and says how far;
- * - what changes ranges (splits, merges, members, tombstones) is flushed at once, so that no replica is spoken for that a
- *   crash would take away.
+ * Only the effects of commands stay unflushed: their records, the sessions, the applied index, and the deletions of log
+ * compaction. This is safe for these reasons:
+ * - The entries are durable in this store's own log. A turn that stores an entry, a term, a vote or a snapshot is
+ *   flushed before its results leave the store. So is a turn of a group of one, where that flush is the commit.
+ * - Transactions become durable in order, so any reply that relies on a later transaction also covers this one.
+ * - Entries below `applied` are deleted in the same transaction that holds their effects.
+ * - A snapshot for a follower is read from an engine snapshot, which holds only committed data and its applied index.
+ * - Splits, merges, membership changes and tombstones are flushed at once, so the store never speaks for a replica that
+ *   a crash would remove.
  *
- * A transaction without room takes what was held with it, whoever made it: then these replicas are opened again.
+ * A transaction that runs out of space also undoes the unflushed turns in it, whoever started it. Their replicas are
+ * then reopened.
  */
 export class Unflushed {
   private readonly engine: Engine;
-  private readonly around: ReplicaTable;
+  private readonly table: ReplicaTable;
   private readonly host: UnflushedHost;
   private readonly replicas = new Set<Replica>();
   private turns = 0;
   private ticks = 0;
-  /** Nothing came for a while that would have taken it along. */
+  /** True if no other write has flushed the held turns in time, so that they need a flush of their own. */
   isDue = false;
-  /** It came to nothing. */
+  /** True if the held turns were rolled back. */
   isLost = false;
-  /** What the turn has to write is in the transaction that is open. */
+  /** True if the current turn's changes are already in the open transaction. */
   isWritten = false;
 
-  constructor(engine: Engine, around: ReplicaTable, host: UnflushedHost) {
+  constructor(engine: Engine, table: ReplicaTable, host: UnflushedHost) {
     this.engine = engine;
-    this.around = around;
+    this.table = table;
     this.host = host;
   }
 
@@ -59,10 +59,12 @@ export class Unflushed {
     return this.replicas.size === 0;
   }
 
-  /** Writes the turn's share and holds it. False: the turn must be flushed before anything of it leaves. */
-  hold(share: Share): boolean {
-    const { active } = share;
-    if (!this.admits(share)) return false;
+  /**
+   * Tries to write a turn without flushing it. It returns false if the turn must be flushed before its results leave.
+   */
+  hold(batch: TurnBatch): boolean {
+    const { active } = batch;
+    if (!this.admits(batch)) return false;
     const before = active.map(({ descriptor }) => descriptor);
     try {
       this.engine.hold(
@@ -80,14 +82,14 @@ export class Unflushed {
     const areSame = active.every(
       ({ descriptor, isDestroyed }, at) => !isDestroyed && descriptor === before[at],
     );
-    this.isWritten = !areSame || this.around.hasChanges;
+    this.isWritten = !areSame || this.table.hasChanges;
     return !this.isWritten;
   }
 
-  /** Whether the share may be held, as far as is known before it is written. */
-  private admits({ active, doomed, founding }: Share): boolean {
-    if (this.isDue || this.turns >= TURNS_MAX || doomed.length + founding.length > 0) return false;
-    return this.around.garbage.isEmpty && active.every(onlyApplies);
+  /** Returns whether the turn may stay unflushed, as far as that is known before it is written. */
+  private admits({ active, toDestroy, toCreate }: TurnBatch): boolean {
+    if (this.isDue || this.turns >= TURNS_MAX || toDestroy.length + toCreate.length > 0) return false;
+    return this.table.garbage.isEmpty && active.every(onlyApplies);
   }
 
   private ended(isDurable: boolean): void {
@@ -96,7 +98,7 @@ export class Unflushed {
       return;
     }
     this.isLost = true;
-    // Whoever has a part in the transaction says so by `failed`.
+    // If the store is committing a turn itself, it calls `failed` on its own.
     if (!this.host.isCommitting) this.host.failed();
   }
 
@@ -104,7 +106,7 @@ export class Unflushed {
     if (!this.isEmpty && ++this.ticks >= TICKS_MAX) this.isDue = true;
   }
 
-  /** All of it is durable, or is given up. Gives whose it was. */
+  /** Forgets the held turns after they were flushed or rolled back, and returns their replicas. */
   clear(): readonly Replica[] {
     const replicas = [...this.replicas];
     this.replicas.clear();
@@ -114,13 +116,13 @@ export class Unflushed {
   }
 }
 
-/** What it wants is to apply what is stored and committed. */
+/** Returns whether the replica's only work is to apply entries that are already stored and committed. */
 function onlyApplies({ ready, install, raft }: Replica): boolean {
   if (ready === undefined || install !== undefined || raft.isHeldBack) return false;
   return ready.hardState === undefined && ready.snapshot === undefined && ready.entries.length === 0;
 }
 
-/** Turns that one flush ends at the latest. */
+/** At most this many turns are held before a flush. */
 const TURNS_MAX = 16;
-/** Ticks after which it is flushed though nothing else is written. */
+/** Held turns are flushed after this many ticks, even if nothing else is written. */
 const TICKS_MAX = 2;

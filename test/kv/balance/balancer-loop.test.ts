@@ -65,14 +65,14 @@ describe('changedRules', () => {
 
   it.each([
     [{ voter: 3 }, /no rule is called voter; there are voters, /],
-    [{ voters: 4 }, /voters wants an odd number, not 4/],
-    [{ voters: 11 }, /voters wants a whole number from 1 to 9, not 11/],
-    [{ voters: 1.5 }, /voters wants a whole number/],
-    [{ settleMs: '5s' }, /settleMs wants a whole number from 1000 to 86400000, not 5s/],
+    [{ voters: 4 }, /voters must be an odd number, not 4/],
+    [{ voters: 11 }, /voters must be a whole number from 1 to 9, not 11/],
+    [{ voters: 1.5 }, /voters must be a whole number/],
+    [{ settleMs: '5s' }, /settleMs must be a whole number from 1000 to 86400000, not 5s/],
     [{ deadAfterMs: Number.NaN }, /deadAfterMs wants/],
     [{ toString: 1 }, /no rule is called toString/],
-    [{ splitBytes: 64 * 1024 * 1024 }, /mergeBytes wants to be at most half of splitBytes/],
-    [{ mergeWritesPerSecond: 30_000 }, /mergeWritesPerSecond wants to be at most half/],
+    [{ splitBytes: 64 * 1024 * 1024 }, /mergeBytes must be at most half of splitBytes/],
+    [{ mergeWritesPerSecond: 30_000 }, /mergeWritesPerSecond must be at most half/],
   ])('refuses %o and says why', (changes, why) => {
     expect(changedRules(DEFAULT_RULES, changes)).toMatch(why);
   });

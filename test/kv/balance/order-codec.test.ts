@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { beforeEach, describe, expect, it } from 'vitest';
 import {
+  DRAIN_MODES,
   decodeAnswer,
   decodeOrder,
-  EMPTINESS,
   encodeAnswer,
   encodeOrder,
   type Order,
@@ -25,7 +25,7 @@ const order: fc.Arbitrary<Order> = fc.oneof(
   fc.record({ kind: fc.constant('merge' as const), range: id }),
   fc.record({ kind: fc.constant('move' as const), range: id, from: id, to: id }),
   fc.record({ kind: fc.constant('recover' as const), range: id, forced: fc.boolean() }),
-  fc.record({ kind: fc.constant('empty' as const), wanted: fc.constantFrom(...EMPTINESS) }),
+  fc.record({ kind: fc.constant('empty' as const), wanted: fc.constantFrom(...DRAIN_MODES) }),
   fc.record({ kind: fc.constantFrom('drain' as const, 'stand-back' as const, 'balancers' as const) }),
 );
 
@@ -127,7 +127,7 @@ describe('an order', () => {
   it('to split divides at the key, or where the coprocessor would', () => {
     const split = (key: string | undefined) =>
       world.why(lead, { kind: 'split', range: RANGE, key: key === undefined ? key : registerKey(key) });
-    expect(split(undefined)).toMatch(/holds too little to be divided/);
+    expect(split(undefined)).toMatch(/has no suitable split key/);
     expect(split('')).toMatch(/not inside range 14/);
     expect(split('\x7f')).toMatch(/not inside range 14/);
     expect(split('m')).toBe('begun');
@@ -214,12 +214,12 @@ describe('an order', () => {
   it('to recover is refused while nothing has to be lost, and done where it is forced or needed', () => {
     const recover = (index: number, forced = false) =>
       world.why(index, { kind: 'recover', range: RANGE, forced });
-    expect(recover(other)).toMatch(/has a leader that lives, apply-0@\w: nothing is to be recovered/);
+    expect(recover(other)).toMatch(/has a live leader, apply-0@\w: nothing is to be recovered/);
     expect(recover(3)).toMatch(/apply-0@d has no data of range 14/);
     world.look();
     world.lose(lead);
     world.look();
-    expect(recover(other)).toMatch(/of the 3 voters of range 14, 2 live: that is a majority/);
+    expect(recover(other)).toMatch(/2 of the 3 voters of range 14 are up: that is a majority/);
     const third = 3 - lead - other;
     world.lose(third);
     expect(recover(other)).toMatch(/has heard a leader of range 14 within the last seconds/);

@@ -1,14 +1,14 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ASK, type Attempt, KvClient, type NotDone } from '../../../src/kv/client/client.js';
-import { type Place, Route } from '../../../src/kv/client/range-cache.js';
+import { RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { between } from '../balance/model.js';
 
 const NOTHING = new Uint8Array();
 const KEY = Buffer.from('ab');
 
-function place(more: Partial<Place> = {}): Place {
+function place(more: Partial<RangeLocation> = {}): RangeLocation {
   const boundary = between('a', 'b');
   return {
     range: 1,

@@ -1,11 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { CORRECTIONS_MAX, type Place, Route } from '../../../src/kv/client/range-cache.js';
+import { CORRECTIONS_MAX, RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
 import { between, Model } from '../balance/model.js';
 
 const key = (text: string) => Buffer.from(text);
 
-function place(range: number, start: string, end: string, more: Partial<Place> = {}): Place {
+function place(range: number, start: string, end: string, more: Partial<RangeLocation> = {}): RangeLocation {
   const boundary = between(start, end);
   return {
     range,
@@ -103,8 +103,8 @@ describe('Route', () => {
     const history = fc.array(fc.tuple(fc.boolean(), fc.nat(1000), fc.nat(25)), { maxLength: 12 });
     fc.assert(
       fc.property(history, fc.infiniteStream(fc.nat()), (steps, chance) => {
-        let now: Place[] = [place(1, 'a', 'b')];
-        const all: Place[] = [...now];
+        let now: RangeLocation[] = [place(1, 'a', 'b')];
+        const all: RangeLocation[] = [...now];
         let ids = 1;
         for (const [splits, which, at] of steps) {
           const one = now[which % now.length]!;

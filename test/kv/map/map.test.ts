@@ -121,7 +121,7 @@ describe('a map range', () => {
     const lower = new OneRange(7, undefined, undefined, limits);
     for (const key of ['a', 'b', 'x']) put(lower, key);
     const upper = lower.divide(mapKey('m'), 8);
-    const shares = [lower, upper].map(({ coprocessor }) => coprocessor.share);
+    const shares = [lower, upper].map(({ coprocessor }) => coprocessor.quota);
     expect(shares.map(({ entriesMax }) => entriesMax)).toEqual([6, 5]);
     expect(shares[0]!.bytesMax + shares[1]!.bytesMax).toBe(limits.bytesMax);
     for (let i = 0; i < 20; i++)
@@ -129,7 +129,7 @@ describe('a map range', () => {
     expect([lower.coprocessor.entries, upper.coprocessor.entries]).toEqual([6, 5]);
     expect([put(lower, 'a99').kind, put(upper, 'x99').kind]).toEqual(['full', 'full']);
     lower.absorb(upper, 8);
-    expect(lower.coprocessor.share).toMatchObject(limits);
+    expect(lower.coprocessor.quota).toMatchObject(limits);
     expect({ entries: lower.coprocessor.entries, bytes: lower.coprocessor.bytes }).toEqual(lower.counted());
   });
 
@@ -292,14 +292,14 @@ describe('a map of ranges that are divided and joined', () => {
             }
           } else if (step === 'reset') {
             const again = new OneRange(id, range.boundary, range.engine, limits);
-            expect(again.coprocessor.share).toEqual(range.coprocessor.share);
+            expect(again.coprocessor.quota).toEqual(range.coprocessor.quota);
             ranges.set(id, again);
           }
           for (const one of ranges.values()) {
             const { entries, bytes } = one.coprocessor;
             expect({ entries, bytes }).toEqual(one.counted());
           }
-          const shares = [...ranges.values()].map(({ coprocessor }) => coprocessor.share);
+          const shares = [...ranges.values()].map(({ coprocessor }) => coprocessor.quota);
           expect(shares.reduce((sum, { entriesMax }) => sum + entriesMax, 0)).toBe(limits.entriesMax);
           expect(shares.reduce((sum, { bytesMax }) => sum + bytesMax, 0)).toBe(limits.bytesMax);
         }

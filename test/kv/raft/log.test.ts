@@ -26,7 +26,7 @@ describe('RaftLog', () => {
   it('never takes back what is committed', () => {
     const { log } = filled(3);
     log.commitIndex = 2;
-    expect(() => log.accept(1, 1, [command(2, 2)])).toThrow('never taken back');
+    expect(() => log.accept(1, 1, [command(2, 2)])).toThrow('never truncated');
     expect(log.accept(2, 1, [command(3, 2)])).toBe(true);
     expect(log.lastTerm).toBe(2);
   });

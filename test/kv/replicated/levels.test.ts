@@ -92,7 +92,7 @@ describe('a range on stores of two releases', () => {
     cluster.run(5000);
     raise(cluster);
     cluster.releases[1] = RaftStore;
-    const words = `is at level ${NEXT_VERSION}, and this release follows up to ${RANGE_VERSION}`;
+    const words = `is at level ${NEXT_VERSION}, but this release supports only up to ${RANGE_VERSION}`;
     expect(() => cluster.restart(1)).toThrow(words);
   });
 
@@ -104,6 +104,6 @@ describe('a range on stores of two releases', () => {
     cluster.until(() => cluster.leaderOf(child) !== undefined);
     expect(cluster.leaderOf(child)!.store.replica(child)!.descriptor!.level).toBe(NEXT_VERSION);
     const mixed = begun([Next, Next, RaftStore]);
-    expect(() => raise(mixed)).toThrow('this release follows up to');
+    expect(() => raise(mixed)).toThrow('this release supports only up to');
   });
 });

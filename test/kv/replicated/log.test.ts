@@ -168,7 +168,7 @@ describe('a log', () => {
     const engine = new CountingEngine();
     const log = create(engine);
     const change = { ...entry(3, 2), kind: ENTRY.CONFIGURATION, data: encodeConfiguration(PAIR) };
-    turn(engine, log, () => log.pass([entry(2, 2), change]));
+    turn(engine, log, () => log.skip([entry(2, 2), change]));
     expect(engine.count).toBe(1);
     expect(open(engine)).toMatchObject({ applied: 3, lastIndex: 3 });
     expect(open(engine).configurationAt(3).voters).toEqual([1, 2]);

@@ -48,7 +48,7 @@ describe('a state that travels while puts go on', () => {
     const { cluster, transfers } = travels(1000);
     expect(transfers.size).toBeGreaterThan(1);
     const [first, second] = cluster.hosts;
-    expect(first!.store.replica(RANGE)!.statesUnderWay.size).toBeLessThan(2);
+    expect(first!.store.replica(RANGE)!.snapshotsInFlight.size).toBeLessThan(2);
     // Once the puts end it arrives.
     cluster.until(() => second!.store.replica(RANGE)?.raft.configuration.voters.length === 2);
     cluster.run(2000);

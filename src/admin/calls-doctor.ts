@@ -1,73 +1,75 @@
 import type { RpcResult } from '../rpc/failure.js';
 import type { Address, HostId } from '../underlay/message.js';
-import { clean, type Finding, NAMES_MAX, nameOf, note, tcpWords, wrong } from './finding.js';
+import { clean, type Finding, NAMES_MAX, nameOf, note, tcpText, wrong } from './finding.js';
 import type { Reached } from './io/reach.js';
 import type { MemberRow, MembersReport } from './members.js';
 import type { NodeReport } from './node-service.js';
 
-/** What the doctor says of calls between nodes, and what other nodes say of themselves. */
+/** Produces the doctor's findings about RPC between nodes, and relays the findings of other nodes. */
 
-/** Another host as one that calls are made to. */
+/** The state of another host as a target of RPC calls. */
 export interface Peer {
-  /** Where it says that its services answer; undefined when it announces none. */
+  /** The RPC address that the host announces, or undefined if it announces no services. */
   readonly address: Address | undefined;
-  /** It says that it is going. */
+  /** True if the host has announced that it is shutting down. */
   readonly isDraining: boolean;
-  /** The last connection broke, or could not be made. */
+  /** True if the last connection to the host broke or could not be opened. */
   readonly isBroken: boolean;
-  /** What came of asking it just now; undefined when it was not asked. */
+  /** The result of the report request that was just sent, or undefined if the host was not asked. */
   readonly answer: RpcResult<NodeReport> | undefined;
 }
 
 export type Peers = ReadonlyMap<HostId, Peer>;
 
-interface Patient {
+interface DoctorInput {
   readonly report: MembersReport;
   readonly reached: ReadonlyMap<Address, Reached>;
   readonly peers: Peers;
 }
 
-/** Before a host without services is told of: its news comes a moment later than itself. */
+/**
+ * A host without services is reported only after this time, because its announcements arrive shortly after it joins.
+ */
 const GRACE_MS = 5_000;
 
-/** Findings of other nodes in one answer. */
+/** The most findings of other nodes that one answer includes. */
 const ELSEWHERE_MAX = 32;
 
-/** Whether calls go there; the ports of those are worth a look. */
+/** Returns whether calls to a host fail although it announces services. The doctor probes the ports of such hosts. */
 export function isUnreachable({ address, isDraining, isBroken, answer }: Peer): boolean {
   if (address === undefined || isDraining) return false;
   return answer === undefined ? isBroken : answer.kind !== 'ok';
 }
 
-/** Of hosts that gossip says are alive. */
-export function callFindings({ report, reached, peers }: Patient): Finding[] {
+/** Reports the hosts that are alive according to gossip but cannot be called. */
+export function callFindings({ report, reached, peers }: DoctorInput): Finding[] {
   return report.members
     .filter(({ isSelf, state }) => !isSelf && state === 'alive')
     .flatMap(member => {
       const peer = peers.get(member.id);
       if (peer === undefined) return [];
-      if (peer.address !== undefined) return isDeaf(peer) ? [deaf(member, peer, reached)] : [];
+      if (peer.address !== undefined) return isUnreachable(peer) ? [unreachable(member, peer, reached)] : [];
       return report.atMs - member.sinceMs > GRACE_MS ? [silent(member)] : [];
     });
 }
 
 function silent(member: MemberRow): Finding {
   return note(
-    `${nameOf(member)} announces no services, so nothing can be asked of it.`,
+    `${nameOf(member)} announces no services, so it cannot be called.`,
     'It runs an older version, or is shutting down. Otherwise look at its log.',
   );
 }
 
-function deaf(member: MemberRow, peer: Peer, reached: ReadonlyMap<Address, Reached>): Finding {
+function unreachable(member: MemberRow, peer: Peer, reached: ReadonlyMap<Address, Reached>): Finding {
   const tcp = reached.get(peer.address!);
   const { answer } = peer;
   const why =
     answer === undefined || answer.kind === 'ok' ? '' : ` (${answer.kind}: ${clean(answer.detail)})`;
-  const what = `Gossip reaches ${nameOf(member)}, but its RPC port ${clean(peer.address!)} does not answer${why}. ${tcpWords(tcp)}`;
-  return wrong(what.trim(), deafRemedy(tcp));
+  const what = `Gossip reaches ${nameOf(member)}, but its RPC port ${clean(peer.address!)} does not answer${why}. ${tcpText(tcp)}`;
+  return wrong(what.trim(), unreachableRemedy(tcp));
 }
 
-function deafRemedy(tcp: Reached | undefined): string {
+function unreachableRemedy(tcp: Reached | undefined): string {
   if (tcp === 'refused')
     return 'Compare its rpc.host and rpc.port with the address: with cluster.advertise, RPC has to be reachable at the same host.';
   if (tcp === 'open')
@@ -75,8 +77,8 @@ function deafRemedy(tcp: Reached | undefined): string {
   return 'Let TCP through to that port from all hosts of the cluster, and check its rpc.host, rpc.port and cluster.advertise.';
 }
 
-/** What other nodes find wrong, each thing once, without what was found here. */
-export function elsewhere({ report, peers }: Patient, own: readonly Finding[]): Finding[] {
+/** Returns the findings of other nodes, without duplicates and without the findings in `own`. */
+export function elsewhere({ report, peers }: DoctorInput, own: readonly Finding[]): Finding[] {
   const known = new Set(own.map(({ what }) => keyOf(what)));
   const found = new Map<string, { readonly what: string; readonly names: string[] }>();
   for (const member of report.members) {
@@ -100,7 +102,7 @@ export function elsewhere({ report, peers }: Patient, own: readonly Finding[]): 
   });
 }
 
-/** Times, counts, and what more was found out, differ from look to look and from host to host. */
+/** Reduces a finding to a key for deduplication by dropping times, counts and details, which vary between hosts. */
 function keyOf(what: string): string {
   return what.split(/\.(?: |$)| \([a-z-]+: /, 1)[0]!.replace(/\d+ (s|min|h|in all)\b/g, '');
 }

@@ -1,16 +1,16 @@
 import type { Reached } from './io/reach.js';
 import type { LostRow } from './members.js';
 
-/** What the doctor says, and the words that all of its findings share. */
+/** Defines the findings of `shoalmq cluster doctor`, and the formatting helpers that they share. */
 
-/** One thing that looks wrong (or, a `note`, that is worth knowing), in plain words, and what to do about it. */
+/** A problem (`wrong`) or a fact worth knowing (`note`), described in plain words, with its remedy. */
 export interface Finding {
   readonly severity: 'wrong' | 'note';
   readonly what: string;
   readonly remedy: string;
 }
 
-/** Names in one sentence. */
+/** The most names that one sentence of a finding lists. */
 export const NAMES_MAX = 8;
 
 export function wrong(what: string, remedy: string): Finding {
@@ -21,9 +21,9 @@ export function note(what: string, remedy: string): Finding {
   return { severity: 'note', what, remedy };
 }
 
-export function tcpWords(reached: Reached | undefined): string {
+export function tcpText(reached: Reached | undefined): string {
   if (reached === 'open') return 'TCP gets through to it right now.';
-  if (reached === 'refused') return 'Its machine answers, but nobody listens on that port.';
+  if (reached === 'refused') return 'Its machine answers, but nothing listens on that port.';
   if (reached === 'silent') return 'TCP does not get through to it either: no answer.';
   if (reached === 'no-way') return 'TCP does not get through to it either: no route, or no such name.';
   return '';
@@ -38,7 +38,7 @@ export function list(words: readonly string[]): string {
   return more > 0 ? `${words.slice(0, NAMES_MAX).join(', ')} and ${more} more` : words.join(', ');
 }
 
-/** What came from another machine must not steer a terminal. */
+/** Replaces control characters, so that text from another machine cannot control the terminal. */
 export function clean(text: string): string {
   return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, '?');
 }

@@ -2,42 +2,42 @@ import { isWithoutLinks } from '../contract/host-ports.js';
 import { clean, type Finding, list, note, since, wrong } from './finding.js';
 import type { MembersReport } from './members.js';
 
-/** A thread of this node that does not reach another node, which the underlay sees. */
+/** A link from a local thread to another node that is down, although the membership protocol sees that node. */
 export interface BrokenLink {
-  /** The thread, by its name in the log. */
+  /** The name of the local thread, as the log shows it. */
   readonly from: string;
-  /** The other node's name. */
+  /** The name of the other node. */
   readonly host: string;
-  /** Wall clock, milliseconds. */
+  /** The wall-clock time at which the link went down, in milliseconds. */
   readonly sinceMs: number;
-  /** In the words of the system; '' when no connection was tried yet. */
+  /** The system's error message, or '' if no connection has been attempted yet. */
   readonly why: string;
 }
 
-/** A thread that starts again, or a node that has just come, is reached within this time. */
+/** Younger problems are not reported, because a restarted thread or a new node needs this long to connect. */
 const GRACE_MS = 4_000;
 
-/** Another node that has not confirmed subscriptions of this one. */
+/** Another node that has not confirmed some of this node's subscriptions. */
 export interface LateHost {
   readonly host: string;
-  /** Wall clock, milliseconds: since it confirmed something last. */
+  /** The wall-clock time of the node's last confirmation, in milliseconds. */
   readonly sinceMs: number;
-  /** SUBACKs wait for it now. */
+  /** True while SUBACKs are waiting for the node. */
   readonly isWaitedFor: boolean;
 }
 
-/** How this node stands with those that its threads speak with. */
+/** The state of the message links between this node's threads and other nodes. */
 export interface LinkHealth {
   readonly links: readonly BrokenLink[];
   readonly laggards: readonly LateHost[];
 }
 
-interface Patient {
+interface DoctorInput {
   readonly report: MembersReport;
 }
 
-/** One finding for each host that threads of this node do not reach: its clients miss messages of this node's clients. */
-export function linkFindings({ report, links }: Patient & Pick<Reaching, 'links'>): Finding[] {
+/** Reports each host that local threads cannot reach. Its clients miss the messages that are published here. */
+export function linkFindings({ report, links }: DoctorInput & Pick<LinkHealth, 'links'>): Finding[] {
   const byHost = new Map<string, BrokenLink[]>();
   for (const link of links) {
     if (report.atMs - link.sinceMs < GRACE_MS) continue;
@@ -51,13 +51,13 @@ export function linkFindings({ report, links }: Patient & Pick<Reaching, 'links'
     const threads = list(broken.map(({ from }) => from));
     return wrong(
       `Messages for clients of ${clean(host)} do not leave this node${since(sinceMs, report.atMs)}: ${threads} cannot connect to it${whys.length > 0 ? ` (${list(whys)})` : ''}.`,
-      'Nodes send each other messages by TCP ports of their own, from 4802 up: open them in the firewall between the two. Both need the same cluster.key, and certificates of one authority.',
+      'Nodes exchange messages on separate TCP ports, from 4802 up: open them in the firewall between the two nodes. Both need the same cluster.key, and certificates from the same authority.',
     );
   });
 }
 
-/** Who holds up subscriptions of this node's clients. */
-export function lateFindings({ report, laggards }: Patient & Pick<Reaching, 'laggards'>): Finding[] {
+/** Reports the nodes that delay the subscriptions of this node's clients. */
+export function lateFindings({ report, laggards }: DoctorInput & Pick<LinkHealth, 'laggards'>): Finding[] {
   return laggards
     .filter(({ isWaitedFor, sinceMs }) => isWaitedFor || report.atMs - sinceMs >= GRACE_MS)
     .map(({ host, sinceMs, isWaitedFor }) =>
@@ -68,21 +68,21 @@ export function lateFindings({ report, laggards }: Patient & Pick<Reaching, 'lag
     );
 }
 
-/** Nodes of the release whose clusters passed no messages on. */
-export function formerFindings({ report }: Patient): Finding[] {
-  const former = report.members.filter(
+/** Reports the nodes of old releases that do not forward messages between nodes. */
+export function oldReleaseFindings({ report }: DoctorInput): Finding[] {
+  const outdated = report.members.filter(
     ({ agents, sinceMs }) => isWithoutLinks(agents) && report.atMs - sinceMs >= GRACE_MS,
   );
-  if (former.length === 0) return [];
-  const names = list(former.map(({ name }) => clean(name)));
+  if (outdated.length === 0) return [];
+  const names = list(outdated.map(({ name }) => clean(name)));
   const words =
-    former.length === 1
+    outdated.length === 1
       ? 'runs an older release of ShoalMQ. It is'
       : 'run an older release of ShoalMQ. Each is';
   return [
     note(
-      `${names} ${words} a broker for itself within the cluster, with its own sessions and retained messages.`,
-      'Upgrade one after another, on the data directories that they have: what they have stored becomes the cluster’s.',
+      `${names} ${words} a separate broker within the cluster, with its own sessions and retained messages.`,
+      'Upgrade the nodes one at a time and keep their data directories. Their stored data is then imported into the cluster.',
     ),
   ];
 }

@@ -8,13 +8,13 @@ import type { MaintenanceReport } from './maintenance-service.js';
 import { NO_CLUSTER } from './members-routes.js';
 import { serviceWords } from './ranges.js';
 
-/** What the routes need of this node and its cluster (node/cluster/maintenance.ts). */
+/** The interface through which the maintenance routes reach the cluster. node/cluster/maintenance.ts implements it. */
 export interface MaintenanceSource {
-  /** Undefined in a node that is in no cluster. */
+  /** The id of this host, or undefined if it is in no cluster. */
   readonly self: HostId | undefined;
-  /** All in the view, this one among them. */
+  /** Returns all nodes of the membership view, including this one. */
   nodes(): readonly NodeName[];
-  /** What becomes of ranges when these stores are emptied. */
+  /** Predicts what happens to the ranges when these stores are drained. */
   departure(stores: readonly number[], isForGood: boolean): Departure;
   ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>>;
 }
@@ -24,34 +24,34 @@ export interface NodeName {
   readonly name: string;
 }
 
-/** As `GET /node/maintenance` has it. */
+/** The response of `GET /node/maintenance`. */
 export interface NodesReport {
-  /** By name. */
+  /** The nodes, sorted by name. */
   readonly nodes: readonly NodeRow[];
 }
 
 export interface NodeRow extends NodeName {
-  /** Null for one that did not answer, or is of a release that cannot be drained. */
+  /** The drain phase, or null if the node did not answer or runs a release that cannot be drained. */
   readonly phase: Phase | null;
   readonly takesClients: boolean;
   readonly clients: number;
-  /** It gives clients away to even their numbers. */
+  /** True while the node is disconnecting clients for a rebalance. */
   readonly shedding: boolean;
-  /** Ranges that it leads, and others could. */
+  /** The number of ranges that the node leads and that another node could lead. */
   readonly leads: number;
-  /** Votes that other nodes can take over, and those that nobody else can. */
+  /** `votes` counts the node's voters that can move to other nodes, and `votesKept` counts the ones that cannot. */
   readonly votes: number;
   readonly votesKept: number;
-  /** Votes that stay, because an operator has stopped the balancer that moves them. */
+  /** The number of voters that stay on the node because an operator has stopped the balancer that moves them. */
   readonly votesHeld: number;
-  /** Services that can be neither read nor written in part while it is away. */
+  /** The services that have ranges without a majority while the node is down. */
   readonly missedBy: readonly string[];
   readonly isSelf: boolean;
 }
 
-/** As `POST /node/rebalance` has it. */
+/** The response of `POST /node/rebalance`. */
 export interface RebalanceReport {
-  /** Clients that each node would have. */
+  /** The number of clients that each node would have in an even distribution. */
   readonly share: number;
   readonly giving: readonly { readonly name: string; readonly clients: number; readonly away: number }[];
 }
@@ -59,7 +59,7 @@ export interface RebalanceReport {
 const SECONDS_MAX = 3_600;
 const RATE_MAX = 1_000_000;
 
-/** What the administration port serves for the time when nodes come and go; `source` is undefined on a node in no cluster. */
+/** Returns the routes for draining and rebalancing nodes. `source` is undefined on a node without a cluster. */
 export function maintenanceRoutes(source: MaintenanceSource | undefined): Routes {
   const withNodes = (route: (source: MaintenanceSource, body: Fields) => Answer | Promise<Answer>): Route => {
     return body =>
@@ -68,7 +68,7 @@ export function maintenanceRoutes(source: MaintenanceSource | undefined): Routes
         : route(source, typeof body === 'object' && body !== null ? (body as Fields) : {});
   };
   return new Map<string, Route>([
-    ['GET /node/maintenance', withNodes(async found => ({ status: 200, body: await look(found) }))],
+    ['GET /node/maintenance', withNodes(async found => ({ status: 200, body: await nodesReport(found) }))],
     ['POST /node/drain', withNodes(drain)],
     ['POST /node/undrain', withNodes(undrain)],
     ['POST /node/rebalance', withNodes(rebalance)],
@@ -77,7 +77,7 @@ export function maintenanceRoutes(source: MaintenanceSource | undefined): Routes
 
 type Fields = Readonly<Record<string, unknown>>;
 
-async function look(source: MaintenanceSource): Promise<NodesReport> {
+async function nodesReport(source: MaintenanceSource): Promise<NodesReport> {
   const names = [...source.nodes()].sort((one, other) => (one.name < other.name ? -1 : 1));
   const answers = await Promise.all(names.map(({ id }) => source.ask(id, { kind: 'look' })));
   return { nodes: names.map((name, at) => rowOf(source, name, answers[at]!)) };
@@ -99,7 +99,10 @@ function rowOf(source: MaintenanceSource, node: NodeName, answer: RpcResult<Main
 
 // -- Drain ---------------------------------------------------------------------------------------------------
 
-/** Takes `{"node": "b", "noticeSeconds": 10, "clientsPerSecond": 500, "forGood": false, "forced": false}`, all but the rate optional. */
+/**
+ * Drains a node. The body is `{"node": "b", "noticeSeconds": 10, "clientsPerSecond": 500, "forGood": false, "forced":
+ * false}`, and only the rate is required.
+ */
 async function drain(source: MaintenanceSource, body: Fields): Promise<Answer> {
   const { noticeSeconds = 0, clientsPerSecond, forGood = false, forced = false } = body;
   if (
@@ -119,10 +122,10 @@ async function drain(source: MaintenanceSource, body: Fields): Promise<Answer> {
     if (why !== undefined) return refusal(409, why);
   }
   const noticeMs = Math.round(noticeSeconds * 1_000);
-  return told(source, node, { kind: 'drain', noticeMs, clientsPerSecond, isForGood: forGood });
+  return sendOrder(source, node, { kind: 'drain', noticeMs, clientsPerSecond, isForGood: forGood });
 }
 
-/** Who would be missed, in words that say what to do instead. */
+/** Returns why the cluster cannot spare the node and what to do instead, or undefined if the node can be drained. */
 async function whyNot(
   source: MaintenanceSource,
   { id, name }: NodeName,
@@ -132,30 +135,30 @@ async function whyNot(
   const [answer, ...answers] = await Promise.all(
     [id, ...others.map(other => other.id)].map(host => source.ask(host, { kind: 'look' })),
   );
-  // What it says to the order itself tells more.
+  // If the node does not answer, the drain order itself produces the more useful error.
   if (answer?.kind !== 'ok') return undefined;
   if (answer.value.takesClients && !answers.some(mayTakeClients))
     return `${clean(name)} is the last node that serves, and nobody could take its clients: start another one, or undrain one, first. With --force clients are refused until it serves again`;
   const { held, stranded } = source.departure(answer.value.stores, isForGood);
   if (held > 0 && (isForGood || stranded.size > 0))
-    return `${clean(name)} has votes that others have to take first, and an operator has stopped the balancer that moves them: start it with "shoalmq kv balancers start ${MOVES_VOTES}", then drain ${clean(name)} again. With --force its clients go all the same, and the votes stay`;
+    return `${clean(name)} has votes that others have to take first, and an operator has stopped the balancer that moves them: start it with "shoalmq kv balancers start ${MOVES_VOTES}", then drain ${clean(name)} again. With --force its clients are moved anyway, and the votes stay`;
   if (stranded.size === 0) return undefined;
   const services = [...stranded].map(serviceWords).join(', ');
-  return `${clean(name)} is needed: without it there is no majority for ranges of ${services}, which could be neither read nor written. Start the nodes that are away, and undrain those that are drained, first ("shoalmq kv stores" shows them); with --force it is drained all the same`;
+  return `${clean(name)} is needed: without it there is no majority for ranges of ${services}, which could be neither read nor written. First start the nodes that are down and undrain the drained ones ("shoalmq kv stores" shows them). With --force it is drained anyway`;
 }
 
 function mayTakeClients(answer: RpcResult<MaintenanceReport>): boolean {
-  // One of an older release does.
+  // A node of an older release has no maintenance service, but it does accept clients.
   if (answer.kind !== 'ok') return answer.kind === 'server-not-found';
   return answer.value.takesClients && answer.value.phase === 'serving';
 }
 
 function undrain(source: MaintenanceSource, body: Fields): Answer | Promise<Answer> {
   const node = nodeOf(source, body.node);
-  return 'status' in node ? node : told(source, node, { kind: 'undrain' });
+  return 'status' in node ? node : sendOrder(source, node, { kind: 'undrain' });
 }
 
-/** By its name, or its id where several have the name; the asked one itself if none is named. */
+/** Finds a node by name or id, or returns a refusal. Returns this node if `wanted` is undefined. */
 function nodeOf(source: MaintenanceSource, wanted: unknown): NodeName | Answer {
   const nodes = source.nodes();
   const found = nodes.filter(({ id, name }) =>
@@ -171,7 +174,11 @@ function nodeOf(source: MaintenanceSource, wanted: unknown): NodeName | Answer {
   return refusal(404, `no node of the cluster is called ${shown}; there are ${names}`);
 }
 
-async function told(source: MaintenanceSource, node: NodeName, order: MaintenanceOrder): Promise<Answer> {
+async function sendOrder(
+  source: MaintenanceSource,
+  node: NodeName,
+  order: MaintenanceOrder,
+): Promise<Answer> {
   const answer = await source.ask(node.id, order);
   if (answer.kind === 'ok') return { status: 200, body: rowOf(source, node, answer) };
   const name = clean(node.name);
@@ -185,19 +192,20 @@ async function told(source: MaintenanceSource, node: NodeName, order: Maintenanc
 
 // -- Rebalance -----------------------------------------------------------------------------------------------
 
-/** Takes `{"clientsPerSecond": 100}`: of each node that has more than its share. */
+/** Rebalances clients. The body is `{"clientsPerSecond": 100}`, and the rate applies to each overloaded node. */
 async function rebalance(source: MaintenanceSource, { clientsPerSecond }: Fields): Promise<Answer> {
   if (!isRate(clientsPerSecond))
     return refusal(400, `the body has to be {"clientsPerSecond": 1 to ${RATE_MAX}}`);
-  const serving = (await look(source)).nodes.filter(
+  const serving = (await nodesReport(source)).nodes.filter(
     ({ phase, takesClients }) => takesClients && phase === 'serving',
   );
   if (serving.length < 2)
-    return refusal(409, 'fewer than two nodes serve and answer: there is nobody to give clients to');
+    return refusal(409, 'fewer than two nodes serve and answer: there is no other node to move clients to');
   const all = excesses(serving);
   const giving = await Promise.all(
     all.map(async ({ of, downTo, away }) => {
-      // A load balancer that knows nothing of numbers sends as many to each, so some are back at once.
+      // A round-robin load balancer sends some clients straight back, so more than the excess may have to be
+      // disconnected.
       const countMax = away * serving.length;
       const answer = await source.ask(of.id, { kind: 'shed', downTo, countMax, clientsPerSecond });
       return answer.kind === 'ok' ? [{ name: of.name, clients: of.clients, away }] : [];

@@ -3,18 +3,18 @@ import type { HostId } from '../underlay/message.js';
 import { type MaintenanceOrder, PHASES, type Phase } from './maintenance.js';
 import { serverIdOf } from './node-service.js';
 
-/** How far a node is with what it was told. */
+/** A node's progress with a drain or a rebalance. */
 export interface MaintenanceReport {
   readonly phase: Phase;
-  /** It is to go and not to come back. */
+  /** True if the node is being drained for permanent removal. */
   readonly isForGood: boolean;
-  /** It gives clients away to even their numbers. */
+  /** True while the node is disconnecting clients for a rebalance. */
   readonly isShedding: boolean;
-  /** False for a node that has other modules only. */
+  /** False if the node does not run the mqtt module. */
   readonly takesClients: boolean;
-  /** Clients that are connected. */
+  /** The number of connected clients. */
   readonly clients: number;
-  /** Its own, by their ids. */
+  /** The ids of the node's stores. */
   readonly stores: readonly number[];
 }
 
@@ -27,7 +27,9 @@ const BYTES_MAX = 16_384;
 const ASK_MS = 1_500;
 const STORES_MAX = 256;
 
-/** JSON: what nodes say rarely, and what a node of an older release passes over where it does not know it. */
+/**
+ * Returns a JSON codec. These messages are rare, and JSON lets an older release ignore fields that it does not know.
+ */
 function json<T>(read: (found: Fields) => T | undefined): Codec<T> {
   return {
     encode: value => Buffer.from(JSON.stringify(value)),
@@ -44,7 +46,7 @@ function json<T>(read: (found: Fields) => T | undefined): Codec<T> {
 
 type Fields = Readonly<Record<string, unknown>>;
 
-/** Served by every node of a cluster: an operator's word comes from whichever he asked. */
+/** Every node of a cluster serves this, so that an operator can send a maintenance order through any node. */
 export const maintenanceService = defineService('maintenance', {
   order: unary({
     request: json<MaintenanceRequest>(({ host, order }) => {

@@ -2,32 +2,35 @@ import { TIMINGS } from '../base/timings.js';
 import type { DrainMode } from '../kv/balance/order-codec.js';
 
 /**
- * How a node is emptied, so that it can be stopped without anybody missing it, and how it gives clients away that others
- * have too few of. A pure machine: `tick` says what is to be done now.
+ * The phases of draining a node, so that it can be stopped without disruption. `Maintenance` also sheds clients for a
+ * rebalance. It is a pure state machine: `tick` returns the actions that are due.
  *
- * | phase | the probe | clients | ranges |
+ * | phase | readiness probe | clients | ranges |
  * | --- | --- | --- | --- |
- * | serving | answers | come | |
- * | announced | fails, so that load balancers send nobody new | come still | |
- * | clients | fails | are sent to other nodes at a rate; newcomers are refused | |
- * | ranges | fails | are refused | are led by others, votes move |
- * | drained | fails | are refused | as before, should anything come back |
+ * | serving | succeeds | are accepted | |
+ * | announced | fails, so load balancers send no new clients | are still accepted | |
+ * | clients | fails | are redirected at a set rate; new ones are refused | |
+ * | ranges | fails | are refused | leaders and voters move to other nodes |
+ * | drained | fails | are refused | any that come back are moved again |
  *
- * Nothing of it is kept: a node that starts again serves.
+ * The phase is not stored, so a restarted node serves again.
  */
 export const PHASES = ['serving', 'announced', 'clients', 'ranges', 'drained'] as const;
 export type Phase = (typeof PHASES)[number];
 
 export interface Drain {
   readonly kind: 'drain';
-  /** Between the failing probe and the first client that is sent away. */
+  /** The time between the first failing readiness probe and the first redirected client. */
   readonly noticeMs: number;
   readonly clientsPerSecond: number;
-  /** It will not come back. */
+  /** True if the node is being removed permanently. */
   readonly isForGood: boolean;
 }
 
-/** Clients are sent away until this node has `downTo`, or `countMax` have gone: some come back to where they were. */
+/**
+ * An order to disconnect clients until `downTo` remain. It ends after `countMax` disconnects, because some clients
+ * reconnect to the same node.
+ */
 export interface Shed {
   readonly kind: 'shed';
   readonly downTo: number;
@@ -37,23 +40,23 @@ export interface Shed {
 
 export type MaintenanceOrder = Drain | Shed | { readonly kind: 'undrain' } | { readonly kind: 'look' };
 
-export interface Sight {
+export interface NodeState {
   readonly nowMs: number;
-  /** Clients that are connected. */
+  /** The number of connected clients. */
   readonly clients: number;
-  /** The stores have nothing left that others can take. */
+  /** True if the node's stores have no leader or voter left that another node can take over. */
   readonly isEmpty: boolean;
 }
 
-/** What is to be so now. */
+/** The actions that the node must take after a tick. */
 export interface Steps {
-  /** Clients to be sent away now. */
+  /** The number of clients to redirect now. */
   readonly clients: number;
   readonly refusesNewcomers: boolean;
   readonly stores: DrainMode;
 }
 
-/** What a late tick makes good at the most. */
+/** A late tick catches up on at most this much time. */
 const LATE_MS_MAX = 1_000;
 
 export class Maintenance {
@@ -62,21 +65,21 @@ export class Maintenance {
   private shed: Shed | undefined;
   private announcedMs = 0;
   private calmMs = 0;
-  /** How many clients may go, with the fraction that is left of the last time. */
+  /** The number of clients that the rate allows to redirect, including the fraction left from the last tick. */
   private credit = 0;
   private lastMs = 0;
 
-  /** Something is under way that wants `tick`. */
+  /** True while a drain or a rebalance needs calls of `tick`. */
   get isBusy(): boolean {
     return this.drain !== undefined || this.shed !== undefined;
   }
 
-  /** It is drained and will not come back. */
+  /** True if the node is being drained for permanent removal. */
   get isForGood(): boolean {
     return this.drain?.isForGood === true;
   }
 
-  /** Clients are given away to even their numbers. */
+  /** True while the node is disconnecting clients for a rebalance. */
   get isShedding(): boolean {
     return this.shed !== undefined;
   }
@@ -96,20 +99,21 @@ export class Maintenance {
       return;
     }
     this.drain = order;
-    // Said again, it may be with another rate, it goes on where it was; for good, there is more that others can take.
+    // A repeated drain order continues where it was, possibly at a new rate. A drained node checks its ranges again,
+    // because a permanent removal moves more voters.
     if (this.phase === 'drained') this.phase = 'ranges';
     if (this.phase !== 'serving') return;
     this.phase = 'announced';
     this.announcedMs = nowMs;
   }
 
-  tick(sight: Sight): Steps {
+  tick(state: NodeState): Steps {
     const { drain, shed } = this;
     if (drain === undefined) {
-      const clients = shed === undefined ? 0 : this.given(shed, sight);
+      const clients = shed === undefined ? 0 : this.shedNow(shed, state);
       return { clients, refusesNewcomers: false, stores: 'no' };
     }
-    const { nowMs, clients: left, isEmpty } = sight;
+    const { nowMs, clients: left, isEmpty } = state;
     if (this.phase === 'announced') {
       this.lastMs = nowMs;
       if (nowMs - this.announcedMs >= drain.noticeMs) this.phase = 'clients';
@@ -122,7 +126,7 @@ export class Maintenance {
     return { clients, refusesNewcomers: this.phase !== 'announced', stores: isLeft ? emptiness : 'no' };
   }
 
-  private given(shed: Shed, { nowMs, clients }: Sight): number {
+  private shedNow(shed: Shed, { nowMs, clients }: NodeState): number {
     const excess = Math.min(clients - shed.downTo, shed.countMax);
     if (excess > 0) this.calmMs = nowMs;
     if (shed.countMax === 0 || nowMs - this.calmMs >= TIMINGS.drainSettleMs) this.shed = undefined;
@@ -140,22 +144,22 @@ export class Maintenance {
   }
 }
 
-/** `count` clients, taken from threads in proportion to what they have. */
+/** Distributes `count` disconnects over the threads in proportion to their numbers of clients. */
 export function distribute(count: number, clients: readonly number[]): readonly number[] {
   const total = clients.reduce((sum, has) => sum + has, 0);
   let before = 0;
-  let given = 0;
+  let shedNow = 0;
   return clients.map(has => {
     before += has;
-    const share = total === 0 ? 0 : Math.round((count * before) / total) - given;
-    given += share;
-    return share;
+    const part = total === 0 ? 0 : Math.round((count * before) / total) - shedNow;
+    shedNow += part;
+    return part;
   });
 }
 
-// -- Clients that are spread unevenly ------------------------------------------------------------------------
+// -- Rebalancing ---------------------------------------------------------------------------------------------
 
-/** Below this share above the mean nobody is troubled for it. */
+/** A node sheds clients only if it exceeds the mean by more than this fraction. */
 const SLACK = 0.05;
 
 export interface Excess<T> {
@@ -164,10 +168,10 @@ export interface Excess<T> {
   readonly away: number;
 }
 
-/** Who of `nodes` has more clients than its share, and how many. */
+/** Returns the nodes that have too many clients, each with its excess over the mean. */
 export function excesses<T extends { readonly clients: number }>(nodes: readonly T[]): readonly Excess<T>[] {
-  const share = Math.ceil(nodes.reduce((sum, { clients }) => sum + clients, 0) / nodes.length);
+  const part = Math.ceil(nodes.reduce((sum, { clients }) => sum + clients, 0) / nodes.length);
   return nodes
-    .filter(({ clients }) => clients > share * (1 + SLACK))
-    .map(of => ({ of, downTo: share, away: of.clients - share }));
+    .filter(({ clients }) => clients > part * (1 + SLACK))
+    .map(of => ({ of, downTo: part, away: of.clients - part }));
 }

@@ -14,9 +14,9 @@ import {
 import { MapListing } from '../kv/map/map-listing.js';
 import { type Answer, type Route, refusal } from './admin.js';
 
-/** The cluster's map, as the administration port serves it. */
+/** Serves the cluster's key-value map on the administration port. */
 
-/** What became of a change. `unknown`: it may have been done, or be done yet. */
+/** The outcome of a put or delete. `unknown` means that the change may have been applied, or may still be. */
 export type MapOutcome =
   | { readonly outcome: 'done'; readonly revision: number | null }
   | { readonly outcome: 'not-done'; readonly why: string }
@@ -27,7 +27,7 @@ export type MapFound =
       readonly outcome: 'found';
       readonly revision: number;
       readonly modifiedAtMs: number;
-      /** Base64. */
+      /** The value in Base64. */
       readonly value: string;
     }
   | { readonly outcome: 'absent' }
@@ -37,7 +37,7 @@ export type MapListed =
   | {
       readonly outcome: 'listed';
       readonly entries: readonly MapListedEntry[];
-      /** There are more behind the last one. */
+      /** True if more entries follow the last one. */
       readonly more: boolean;
     }
   | { readonly outcome: 'not-done'; readonly why: string };
@@ -56,9 +56,9 @@ const PAGES_MAX = 1_000;
 const NO_MAP =
   'the map is kept by a cluster, and this node is in none: start it with cluster.seeds, or cluster.enabled: true';
 
-/** Where calls go. */
+/** The client that sends calls to the ranges of the map. */
 export interface MapAccess {
-  /** False when there is no room for one more. */
+  /** Starts a call. Returns false if too many calls are in flight. */
   call(ask: number, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
 }
 
@@ -97,7 +97,10 @@ interface Body {
 
 // -- Requests ------------------------------------------------------------------------------------------------
 
-/** Takes `{"key": TEXT, "value": BASE64}`, and `"expected": REVISION` (0: the key must not be there). */
+/**
+ * Stores a value. The body is `{"key": TEXT, "value": BASE64}`, optionally with `"expected": REVISION`, where 0 means
+ * that the key must not exist.
+ */
 async function put(access: MapAccess, body: Body, clock: WallClock): Promise<Answer> {
   const { key, value, expected, timeoutMs = TIMEOUT_MS } = body;
   const fault = keyFault(key) ?? expectedFault(expected) ?? timeoutFault(timeoutMs);
@@ -125,16 +128,16 @@ async function get(access: MapAccess, { key, timeoutMs = TIMEOUT_MS }: Body): Pr
   if (fault !== undefined) return refusal(400, fault);
   const text = key as string;
   const end = await call(access, ASK.QUERY, mapKey(text), encodeGet(text), timeoutMs as number);
-  if (end.kind !== 'answer') return told<MapFound>({ outcome: 'not-done', why: end.why });
+  if (end.kind !== 'answer') return ok<MapFound>({ outcome: 'not-done', why: end.why });
   const { answer } = end;
-  if (answer?.kind === 'absent') return told<MapFound>({ outcome: 'absent' });
-  if (answer?.kind !== 'found') return told<MapFound>({ outcome: 'not-done', why: faultOf(answer) });
+  if (answer?.kind === 'absent') return ok<MapFound>({ outcome: 'absent' });
+  if (answer?.kind !== 'found') return ok<MapFound>({ outcome: 'not-done', why: faultOf(answer) });
   const { revision, modifiedAtMs, value } = answer;
   const found = { revision, modifiedAtMs, value: Buffer.from(value).toString('base64') };
-  return told<MapFound>({ outcome: 'found', ...found });
+  return ok<MapFound>({ outcome: 'found', ...found });
 }
 
-/** Takes `{"prefix": TEXT, "after": TEXT, "entriesMax": NUMBER}`, all of them optional. */
+/** Lists keys. The body is `{"prefix": TEXT, "after": TEXT, "entriesMax": NUMBER}`, and every field is optional. */
 async function list(access: MapAccess, body: Body): Promise<Answer> {
   const { prefix = '', after, entriesMax = LISTED_MAX, timeoutMs = TIMEOUT_MS } = body;
   const fault =
@@ -146,29 +149,29 @@ async function list(access: MapAccess, body: Body): Promise<Answer> {
     !Number.isSafeInteger(entriesMax) ||
     !((entriesMax as number) >= 1 && (entriesMax as number) <= LISTED_MAX)
   )
-    return refusal(400, `entriesMax wants a whole number from 1 to ${LISTED_MAX}`);
+    return refusal(400, `entriesMax has to be a whole number from 1 to ${LISTED_MAX}`);
   const options = { prefix: prefix as string, entriesMax: entriesMax as number };
   const listing = new MapListing(after === undefined ? options : { ...options, after: after as string });
   const entries: MapListedEntry[] = [];
   for (let pages = 0; !listing.isDone; pages++) {
     const end = await call(access, ASK.QUERY, listing.key, listing.request(), timeoutMs as number);
-    if (end.kind !== 'answer') return told<MapListed>({ outcome: 'not-done', why: end.why });
+    if (end.kind !== 'answer') return ok<MapListed>({ outcome: 'not-done', why: end.why });
     const step = end.output === undefined ? undefined : listing.take(end.output);
     if (step?.kind !== 'page' || pages >= PAGES_MAX)
-      return told<MapListed>({
+      return ok<MapListed>({
         outcome: 'not-done',
         why: faultOf(step?.kind === 'failed' ? step.answer : undefined),
       });
     for (const { key, revision, modifiedAtMs, bytes } of step.entries)
       entries.push({ key, revision, modifiedAtMs, bytes });
   }
-  return told<MapListed>({ outcome: 'listed', entries, more: listing.more });
+  return ok<MapListed>({ outcome: 'listed', entries, more: listing.more });
 }
 
 // -- Calls ---------------------------------------------------------------------------------------------------
 
 export type CallEnd =
-  /** Without output: an earlier attempt did it, and what it said is lost. */
+  /** `output` is undefined if an earlier attempt applied the command and its result was lost. */
   | {
       readonly kind: 'answer';
       readonly answer: MapAnswer | undefined;
@@ -176,7 +179,7 @@ export type CallEnd =
     }
   | { readonly kind: 'not-done' | 'unknown'; readonly why: string };
 
-/** One call to the range of a key, and its end in words. */
+/** Calls the range that has the key, and resolves to its answer or to a readable reason for the failure. */
 export function call(
   access: MapAccess,
   ask: number,
@@ -187,7 +190,7 @@ export function call(
   return new Promise(resolve => {
     const isTaken = access.call(ask, key, body, timeoutMs, {
       done: output => {
-        // It is the wire's, and listings keep parts of it.
+        // The output is copied, because the transport owns the buffer and listings keep views of it.
         const own = output === undefined ? undefined : new Uint8Array(output);
         resolve({ kind: 'answer', output: own, answer: own && decodeMapAnswer(own) });
       },
@@ -199,24 +202,24 @@ export function call(
 }
 
 const NOT_DONE = {
-  refused: 'the range cannot do it',
+  refused: 'the range refused the request',
   deadline:
-    'no store that has the key answered in time; "shoalmq cluster doctor" says why (a new cluster begins its map within some ten seconds)',
+    'no store that has the key answered in time; "shoalmq cluster doctor" says why (a new cluster needs about ten seconds to create its map)',
 } as const;
 
 const UNKNOWN =
-  'it was sent, and no answer came: it may have been done, or be done yet; ask again when "kv ranges" shows a leader';
+  'the request was sent, but no answer came: it may have been applied, or may still be; ask again when "kv ranges" shows a leader';
 
 function changed(end: CallEnd): Answer {
-  if (end.kind !== 'answer') return told<MapOutcome>({ outcome: end.kind, why: end.why });
+  if (end.kind !== 'answer') return ok<MapOutcome>({ outcome: end.kind, why: end.why });
   const { answer } = end;
-  if (answer === undefined) return told<MapOutcome>({ outcome: 'done', revision: null });
+  if (answer === undefined) return ok<MapOutcome>({ outcome: 'done', revision: null });
   if (answer.kind === 'put' || answer.kind === 'deleted')
-    return told<MapOutcome>({ outcome: 'done', revision: answer.revision });
-  return told<MapOutcome>({ outcome: 'not-done', why: faultOf(answer) });
+    return ok<MapOutcome>({ outcome: 'done', revision: answer.revision });
+  return ok<MapOutcome>({ outcome: 'not-done', why: faultOf(answer) });
 }
 
-function told<T extends object>(body: T): Answer {
+function ok<T extends object>(body: T): Answer {
   return { status: 200, body };
 }
 
@@ -224,14 +227,14 @@ function faultOf(answer: MapAnswer | undefined): string {
   if (answer?.kind === 'conflict')
     return answer.revision === 0
       ? 'the key is not there'
-      : `the key has revision ${answer.revision} now, which is not the one that was named`;
+      : `the key has revision ${answer.revision} now, which is not the expected one`;
   if (answer?.kind === 'full') return 'the map is full: delete something first';
   if (answer?.kind === 'unsupported')
-    return 'the store that has the key runs another version, which cannot do it';
-  return 'the store that has the key gave an answer that makes no sense; compare the versions of the nodes';
+    return 'the store that has the key runs another version, which does not support this request';
+  return 'the store that has the key sent an invalid answer; compare the versions of the nodes';
 }
 
-// -- What was given ------------------------------------------------------------------------------------------
+// -- Validation ----------------------------------------------------------------------------------------------
 
 function keyFault(key: unknown): string | undefined {
   return typeof key === 'string' ? mapKeyFault(key) : 'the key has to be a text';
@@ -239,12 +242,14 @@ function keyFault(key: unknown): string | undefined {
 
 function expectedFault(expected: unknown): string | undefined {
   const isRevision = expected === undefined || (Number.isSafeInteger(expected) && (expected as number) >= 0);
-  return isRevision ? undefined : 'the expected revision has to be a whole number, 0 if there must be none';
+  return isRevision
+    ? undefined
+    : 'the expected revision has to be a whole number, or 0 if the key must not exist';
 }
 
 function timeoutFault(timeoutMs: unknown): string | undefined {
   const isTime = typeof timeoutMs === 'number' && timeoutMs >= 1 && timeoutMs <= TIMEOUT_MS_MAX;
-  return isTime ? undefined : `timeoutMs wants a number from 1 to ${TIMEOUT_MS_MAX}`;
+  return isTime ? undefined : `timeoutMs has to be a number from 1 to ${TIMEOUT_MS_MAX}`;
 }
 
 function only(expected: unknown): { readonly expected?: number } {

@@ -11,65 +11,65 @@ import {
   nameOf,
   note,
   since,
-  tcpWords,
+  tcpText,
   wrong,
 } from './finding.js';
 import type { Reached } from './io/reach.js';
-import { formerFindings, lateFindings, linkFindings, type Reaching } from './links-doctor.js';
+import { type LinkHealth, lateFindings, linkFindings, oldReleaseFindings } from './links-doctor.js';
 import type { MemberRow, MembersReport } from './members.js';
 
-/** What one node knows. It sees its own links only: its neighbours may have other troubles, so ask them as well. */
+/** One node's knowledge of the cluster. It covers only that node's own links, so the doctor also asks the others. */
 export interface LocalKnowledge extends LinkHealth {
   readonly report: MembersReport;
   readonly probeIntervalMs: number;
   readonly seeds: readonly SeedResolution[];
   readonly seedStates: readonly SeedState[];
   readonly refusals: readonly Refusal[];
-  /** Packets refused since the start because their clock was too far from ours. */
+  /** The number of packets refused since the start because their timestamp was too far from the local clock. */
   readonly staleRefused: number;
 }
 
-export interface Patient extends Known {
-  /** TCP connections tried just now. */
+export interface DoctorInput extends LocalKnowledge {
+  /** The results of the TCP connections that were just attempted, by address. */
   readonly reached: ReadonlyMap<Address, Reached>;
   readonly peers: Peers;
 }
 
-/** Clocks that differ by more are told of, milliseconds. */
+/** The doctor reports clocks that differ by more than this. */
 const SKEW_MS_MAX = 2_000;
 
-/** Refusals that are older are history: who was refused asks again twice a minute. */
+/** Older refusals are not reported. A refused host retries twice a minute, so a lasting problem stays visible. */
 const REFUSAL_AGE_MS_MAX = 120_000;
 
-/** A score of 1 comes and goes with a single lost packet. */
-const HEALTH_ILL = 2;
+/** The lowest health score that is reported. A single lost packet can cause a score of 1. */
+const UNHEALTHY_SCORE = 2;
 
-/** Before a host without a round-trip time is called unreachable: three turns of the probe list and this. */
+/** A host without a round-trip time is reported as unreachable after three probe rounds plus this time. */
 const GRACE_MS = 5_000;
 
-/** Never empty-handed on purpose: no finding means that all that can be seen from here is well. */
-export function diagnose(patient: Patient): Finding[] {
-  if (patient.report.standing !== 'member') return [outOfCluster(patient.report)];
-  const own = ownFindings(patient);
-  return [...own, ...elsewhere(patient, own)];
+/** Returns the findings about membership and links. An empty list means that no problem is visible from this node. */
+export function diagnose(input: DoctorInput): Finding[] {
+  if (input.report.standing !== 'member') return [outOfCluster(input.report)];
+  const own = ownFindings(input);
+  return [...own, ...elsewhere(input, own)];
 }
 
-function ownFindings(patient: Patient): Finding[] {
+function ownFindings(input: DoctorInput): Finding[] {
   return [
-    ...ownHealth(patient),
-    ...seeds(patient),
-    ...patient.report.members.flatMap(member => link(member, patient)),
-    ...callFindings(patient),
-    ...linkFindings(patient),
-    ...lateFindings(patient),
-    ...formerFindings(patient),
-    ...lost(patient),
-    ...refused(patient),
-    ...clocks(patient),
-    ...names(patient.report),
-    ...versions(patient.report),
-    ...solitude(patient),
-    ...modules(patient.report),
+    ...ownHealth(input),
+    ...seeds(input),
+    ...input.report.members.flatMap(member => link(member, input)),
+    ...callFindings(input),
+    ...linkFindings(input),
+    ...lateFindings(input),
+    ...oldReleaseFindings(input),
+    ...lost(input),
+    ...refused(input),
+    ...clocks(input),
+    ...names(input.report),
+    ...versions(input.report),
+    ...alone(input),
+    ...modules(input.report),
   ];
 }
 
@@ -77,7 +77,7 @@ function outOfCluster({ standing }: MembersReport): Finding {
   return standing === 'evicted'
     ? wrong(
         'This node was evicted by an operator. It serves its own clients alone, and the others refuse it.',
-        'Restart it to let it join again; it then is a new host to the others.',
+        'Restart it to let it join again. The others then see it as a new host.',
       )
     : wrong(
         'This node has left the cluster and serves its own clients alone.',
@@ -85,12 +85,12 @@ function outOfCluster({ standing }: MembersReport): Finding {
       );
 }
 
-function ownHealth({ report }: Patient): Finding[] {
+function ownHealth({ report }: DoctorInput): Finding[] {
   const health = report.members.find(({ isSelf }) => isSelf)?.health ?? 0;
-  if (health < HEALTH_ILL) return [];
+  if (health < UNHEALTHY_SCORE) return [];
   return [
     wrong(
-      `This node is not well: its health score is ${health}, where 0 is well. Its probes go unanswered or its timers come late, so it waits longer before it suspects anybody.`,
+      `This node is unhealthy: its health score is ${health}, where 0 is healthy. Its probes go unanswered or its timers fire late, so it waits longer before it suspects other nodes.`,
       'Look for too little CPU (shoalmq_event_loop_delay in /metrics, the load of the machine), for swapping, and for packet loss on its network.',
     ),
   ];
@@ -98,16 +98,16 @@ function ownHealth({ report }: Patient): Finding[] {
 
 // -- Modules -----------------------------------------------------------------------------------------------
 
-const NOBODY_HAS: Readonly<Record<string, string>> = {
+const MISSING_MODULE_TEXTS: Readonly<Record<string, string>> = {
   mqtt: 'No node serves MQTT clients.',
   inbox: 'No node keeps persistent sessions: clients that want one are refused.',
   retain: 'No node keeps retained messages: nothing is retained, and publishers wait for it in vain.',
 };
 
-/** What every cluster needs some node for. A node that has just come has not said yet what it does. */
+/** Reports the essential modules that no node runs. Reports nothing until every node has announced its modules. */
 function modules({ members }: MembersReport): Finding[] {
   if (members.some(member => member.modules.length === 0)) return [];
-  return Object.entries(NOBODY_HAS)
+  return Object.entries(MISSING_MODULE_TEXTS)
     .filter(([name]) => !members.some(member => member.modules.includes(name)))
     .map(([name, what]) =>
       wrong(what, `Start a node with services.${name}.enabled: true, which is the default.`),
@@ -116,8 +116,8 @@ function modules({ members }: MembersReport): Finding[] {
 
 // -- Seeds -------------------------------------------------------------------------------------------------
 
-function seeds({ report, seeds: resolutions, seedStates, refusals, reached }: Patient): Finding[] {
-  // Of those that refuse us for their environment is told below.
+function seeds({ report, seeds: resolutions, seedStates, refusals, reached }: DoctorInput): Finding[] {
+  // Seeds that refuse this node because of cluster.env are reported by `refused`.
   const refusing = refusals.filter(({ why }) => why === 'environment');
   const answered = seedStates.filter(({ answeredMs }) => answeredMs > 0);
   const known = new Set([...report.members, ...refusing, ...answered].map(({ address }) => address));
@@ -136,25 +136,30 @@ function seeds({ report, seeds: resolutions, seedStates, refusals, reached }: Pa
       if (tcp === 'open' && report.members.length > 1) return aliasOrStranger(address);
       const named = resolutions.find(({ addresses }) => addresses.length > 1 && addresses.includes(address));
       if (named?.addresses.some(other => known.has(other))) return oneOfMany(named.seed, address, tcp);
-      const what = `The seed ${address} has never answered (${tries} tries). ${tcpWords(tcp)}`;
+      const what = `The seed ${address} has never answered (${tries} tries). ${tcpText(tcp)}`;
       return wrong(what, seedRemedy(tcp));
     });
   return [...unresolved, ...silent];
 }
 
-/** Whoever answers from another address than it was asked at, as behind a load balancer, is not known to be the seed. */
+/**
+ * Reports a seed that may be an alias. A host that answers from another address, as it does behind a load balancer,
+ * cannot be recognized as the seed.
+ */
 function aliasOrStranger(address: Address): Finding {
   return note(
     `The seed ${address} can be reached by TCP, but no host of the cluster is known by that address.`,
-    'That is as it should be when it is a second address, or a load balancer, of hosts that are in the cluster. Otherwise a node there has another cluster.env or cluster.key, or UDP does not get through to it.',
+    'This is normal if the address is a load balancer, or a second address of a host in the cluster. Otherwise a node there has another cluster.env or cluster.key, or UDP does not get through to it.',
   );
 }
 
-/** A name often has addresses of a family that its host does not bind, or of hosts that are gone. */
+/**
+ * Reports one silent address of a seed's name. Names often have addresses of departed hosts or of an unbound IP family.
+ */
 function oneOfMany(seed: string, address: Address, tcp: Reached | undefined): Finding {
   return note(
-    `Of the addresses of the seed ${seed}, ${address} has never answered. ${tcpWords(tcp)}`.trim(),
-    'Nothing is missing if no node is meant to be there: another address of the name leads to the cluster.',
+    `The address ${address} of the seed ${seed} has never answered. ${tcpText(tcp)}`.trim(),
+    'This is harmless if no node should run there: another address of the name leads to the cluster.',
   );
 }
 
@@ -167,7 +172,7 @@ function seedRemedy(reached: Reached | undefined): string {
 
 // -- Links -------------------------------------------------------------------------------------------------
 
-function link(member: MemberRow, { report, probeIntervalMs, reached }: Patient): Finding[] {
+function link(member: MemberRow, { report, probeIntervalMs, reached }: DoctorInput): Finding[] {
   if (member.isSelf) return [];
   const host = nameOf(member);
   const tcp = reached.get(member.address);
@@ -175,8 +180,8 @@ function link(member: MemberRow, { report, probeIntervalMs, reached }: Patient):
   if (member.state === 'suspect')
     return [
       wrong(
-        `${host} does not answer probes and is suspected${since(member.sinceMs, report.atMs)}. ${tcpWords(tcp)}`.trim(),
-        'If it is only slow it will say so within seconds; otherwise it will be lost. Look at its log and its machine.',
+        `${host} does not answer probes and is suspected${since(member.sinceMs, report.atMs)}. ${tcpText(tcp)}`.trim(),
+        'If it is only slow, it recovers within seconds. Otherwise it will be declared lost. Look at its log and its machine.',
       ),
     ];
   if (member.oneWay)
@@ -202,15 +207,15 @@ function link(member: MemberRow, { report, probeIntervalMs, reached }: Patient):
   return [
     wrong(
       `UDP reaches ${host}, TCP does not (${tcp === 'refused' ? 'refused' : 'no answer'}).`,
-      'Let TCP through on the same port as UDP: all that does not fit a datagram goes by it.',
+      'Let TCP through on the same port as UDP: messages that do not fit into a datagram use TCP.',
     ),
   ];
 }
 
-function lost({ report, reached }: Patient): Finding[] {
+function lost({ report, reached }: DoctorInput): Finding[] {
   const rows = report.lost.slice(0, NAMES_MAX).map(host => {
     const tcp = reached.get(host.address);
-    const words = tcp === 'open' ? 'Something answers by TCP at its address, though.' : tcpWords(tcp);
+    const words = tcp === 'open' ? 'Something answers by TCP at its address, though.' : tcpText(tcp);
     return wrong(
       `${nameOf(host)} is lost${since(host.sinceMs, report.atMs)}. ${words}`.trim(),
       'It comes back by itself once it can be reached. If it is gone for good, nothing has to be done; a new host at its address takes its place.',
@@ -222,7 +227,7 @@ function lost({ report, reached }: Patient): Finding[] {
 
 // -- Refusals ----------------------------------------------------------------------------------------------
 
-const REFUSAL_WORDS: Readonly<Record<Refusal['why'], readonly [Finding['severity'], string, string]>> = {
+const REFUSAL_TEXTS: Readonly<Record<Refusal['why'], readonly [Finding['severity'], string, string]>> = {
   environment: [
     'wrong',
     'Hosts with another cluster.env tried to join and were refused',
@@ -231,16 +236,16 @@ const REFUSAL_WORDS: Readonly<Record<Refusal['why'], readonly [Finding['severity
   key: [
     'wrong',
     'Packets sealed with another key, or with none, were dropped; they came from',
-    'If these hosts belong here, give all hosts the same cluster.keyFile (previousKeyFile holds a second one during a rotation); if not, somebody reaches this port who should not.',
+    'If these hosts belong here, give all hosts the same cluster.keyFile (previousKeyFile holds a second one during a rotation); if not, close this port to them.',
   ],
   replay: [
     'wrong',
     'Packets were dropped because they came twice or too late; they came from',
-    'Set the clocks of all hosts by NTP. With right clocks it is a network that doubles packets, or somebody who replays them.',
+    'Set the clocks of all hosts by NTP. If the clocks are right, the network duplicates packets or somebody replays them.',
   ],
   malformed: [
     'wrong',
-    'Bytes that are no packets of this cluster were dropped; they came from',
+    'Data that is not a valid packet of this cluster was dropped; they came from',
     'Close the port to strangers. If these hosts belong here, compare cluster.keyFile, cluster.tls and the versions.',
   ],
   evicted: [
@@ -250,11 +255,11 @@ const REFUSAL_WORDS: Readonly<Record<Refusal['why'], readonly [Finding['severity
   ],
 };
 
-function refused({ report, refusals, staleRefused }: Patient): Finding[] {
+function refused({ report, refusals, staleRefused }: DoctorInput): Finding[] {
   const recent = refusals.filter(({ lastMs }) => report.atMs - lastMs < REFUSAL_AGE_MS_MAX);
   const inWords = recent.filter(isRefusalOfUs);
   const others = recent.filter(row => !isRefusalOfUs(row));
-  const found = Object.entries(REFUSAL_WORDS).flatMap(([why, [severity, what, remedy]]) => {
+  const found = Object.entries(REFUSAL_TEXTS).flatMap(([why, [severity, what, remedy]]) => {
     const rows = others.filter(row => row.why === why);
     if (rows.length === 0) return [];
     const stale =
@@ -269,7 +274,10 @@ function refused({ report, refusals, staleRefused }: Patient): Finding[] {
   return [wrong(what, remedy), ...found];
 }
 
-/** The name of an environment has no spaces; words have, and come from a host that refused this one. */
+/**
+ * Returns whether another host refused this node. Then `detail` is a sentence with spaces, and otherwise it is the name
+ * of an environment, which has none.
+ */
 function isRefusalOfUs({ why, detail }: Refusal): boolean {
   return why === 'environment' && detail.includes(' ');
 }
@@ -283,9 +291,9 @@ function senders(rows: readonly Refusal[], atMs: number): string {
   return `${list(from)}; ${total} in all, the last ${duration(atMs - lastMs)} ago`;
 }
 
-// -- What hosts say of themselves --------------------------------------------------------------------------
+// -- Clocks, names and versions ----------------------------------------------------------------------------
 
-function clocks({ report }: Patient): Finding[] {
+function clocks({ report }: DoctorInput): Finding[] {
   const others = report.members.filter(({ isSelf }) => !isSelf);
   const off = others.filter(({ clockSkewMs }) => Math.abs(clockSkewMs) > SKEW_MS_MAX);
   if (off.length === 0) return [];
@@ -298,8 +306,8 @@ function clocks({ report }: Patient): Finding[] {
   const isOurs = others.length > 1 && off.length === others.length;
   return [
     wrong(
-      `Clocks differ by more than ${SKEW_MS_MAX / 1_000} s from this node's: ${words}.${isOurs ? " All others differ, so this node's clock is the likely one." : ''}`,
-      'Set the clocks by NTP (chrony, systemd-timesyncd). With a cluster.key, packets of a clock that is too far off are dropped.',
+      `Clocks differ by more than ${SKEW_MS_MAX / 1_000} s from this node's: ${words}.${isOurs ? " All others differ, so this node's clock is probably the wrong one." : ''}`,
+      'Set the clocks by NTP (chrony, systemd-timesyncd). With a cluster.key, packets from a host whose clock is too far off are dropped.',
     ),
   ];
 }
@@ -324,7 +332,7 @@ function versions({ members }: MembersReport): Finding[] {
   return [
     note(
       `The hosts run different versions: ${words.slice(0, NAMES_MAX).join('; ')}.`,
-      'That is right during an upgrade. Bring all to the same version afterwards.',
+      'This is normal during an upgrade. Bring all to the same version afterwards.',
     ),
   ];
 }
@@ -338,7 +346,7 @@ function grouped(
   return groups;
 }
 
-function solitude({ report, seeds: resolutions }: Patient): Finding[] {
+function alone({ report, seeds: resolutions }: DoctorInput): Finding[] {
   if (report.members.length > 1 || resolutions.length > 0) return [];
   return [
     note(

@@ -2,11 +2,11 @@ import { type Answer, type Route, type Routes, refusal } from './admin.js';
 import { clean, type Finding } from './finding.js';
 import type { Evicted, MembersReport, WantedHost } from './members.js';
 
-/** This node as a host of its cluster, for its operator. */
+/** The membership operations that a node offers to its operator. */
 export interface Membership {
-  /** What it knows by itself. */
+  /** Returns the members as this node knows them, without asking other nodes. */
   view(): MembersReport;
-  /** The same with what the others say of themselves. */
+  /** Returns the members with the health and load that each of them reports. */
   members(): Promise<MembersReport>;
   doctor(): Promise<readonly Finding[]>;
   evict(wanted: WantedHost): Evicted;
@@ -16,8 +16,8 @@ export interface Membership {
 export const NO_CLUSTER = 'this node is in no cluster: start it with cluster.seeds, or cluster.enabled: true';
 
 /**
- * What the administration port serves; `cluster` is undefined on a node that is in none. `examine`: what the doctor is to
- * say besides, of the replicated storage.
+ * Returns the membership routes. `cluster` is undefined on a node without a cluster. `examine` supplies the doctor's
+ * additional findings about the replicated storage.
  */
 export function clusterRoutes(
   cluster: Membership | undefined,
@@ -48,7 +48,7 @@ export function clusterRoutes(
   ]);
 }
 
-/** Takes `{"name": "b"}`, or `{"id": 123}` where the name is not clear. */
+/** Evicts a host. The body is `{"name": "b"}`, or `{"id": 123}` if the name is ambiguous. */
 function evict(cluster: Membership, body: unknown): Answer {
   const wanted = wantedHost(body);
   if (wanted === undefined) return refusal(400, 'the body has to be {"name": TEXT} or {"id": NUMBER}');

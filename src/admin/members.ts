@@ -3,23 +3,23 @@ import type { HostView, UnderlayMachine } from '../underlay/underlay.js';
 import type { Answers } from './io/peers.js';
 import type { NodeReport } from './node-service.js';
 
-/** What a node knows of its cluster, as `GET /cluster/members` has it. All times are milliseconds since 1970. */
+/** The response of `GET /cluster/members`: one node's view of its cluster. Timestamps are milliseconds since 1970. */
 export interface MembersReport {
-  /** The asked node. */
+  /** The queried node. */
   readonly self: { readonly id: HostId; readonly name: string; readonly address: string };
   readonly env: string;
   readonly standing: MembershipStatus;
-  /** When this was true, by the asked node's clock. */
+  /** The time of the report, on the queried node's clock. */
   readonly atMs: number;
-  /** The same number on all hosts that have the same hosts in their view. */
+  /** A hash of the view. It is equal on all hosts that see the same set of hosts. */
   readonly fingerprint: number;
-  /** By name. A node that has left, or was evicted, shows itself alone. */
+  /** The members, sorted by name. A node that has left or was evicted lists only itself. */
   readonly members: readonly MemberRow[];
-  /** Hosts that failed, and are looked for. */
+  /** The hosts that failed and that the node still tries to reach. */
   readonly lost: readonly LostRow[];
 }
 
-/** `left` and `evicted` last until the process starts again. */
+/** A node's membership status. `left` and `evicted` last until the process restarts. */
 export type MembershipStatus = 'member' | 'left' | 'evicted';
 
 export interface MemberRow {
@@ -30,25 +30,27 @@ export interface MemberRow {
   readonly incarnation: number;
   readonly version: string;
   readonly agents: readonly string[];
-  /** What it does for the cluster, as `services.*` calls it; none while that is not known. */
+  /** The modules that the node runs, named as in `services.*`. The list is empty until they are known. */
   readonly modules: readonly string[];
-  /** Local health multiplier: 0 is healthy, 8 the worst. Each knows its own; null when it was not asked, or did not answer. */
+  /**
+   * The node's local health multiplier, from 0 (healthy) to 8. It is null if the node was not asked or did not answer.
+   */
   readonly health: number | null;
-  /** Null for the same reasons. */
+  /** The node's load, or null if the node was not asked or did not answer. */
   readonly load: LoadRow | null;
-  /** Smoothed, of direct probes by datagram; null when none was measured. */
+  /** The smoothed round-trip time of direct UDP probes, or null if none was measured. */
   readonly roundTripMs: number | null;
-  /** Its clock minus that of the asked node, network delay included. */
+  /** The member's clock minus the queried node's clock, including network delay. */
   readonly clockSkewMs: number;
-  /** Packets pass in one direction only. */
+  /** True if packets pass between the two nodes in one direction only. */
   readonly oneWay: boolean;
   readonly startedMs: number;
-  /** Since when it is in this state. */
+  /** The time at which the member entered its current state. */
   readonly sinceMs: number;
   readonly isSelf: boolean;
 }
 
-/** As the node said when it was asked. */
+/** The load that a node reported when it was asked. */
 export type LoadRow = Pick<
   NodeReport,
   'connections' | 'utilization' | 'loopDelayMs' | 'heapBytes' | 'residentBytes' | 'uptimeMs'
@@ -61,14 +63,14 @@ export interface LostRow {
   readonly sinceMs: number;
 }
 
-/** A host by its name, or by its id where several have the name. */
+/** Selects a host by name, or by id if several hosts have the same name. */
 export type WantedHost = { readonly name: string } | { readonly id: HostId };
 
 export type Evicted =
   | { readonly kind: 'evicted'; readonly host: HostName }
   | { readonly kind: 'ambiguous'; readonly hosts: readonly HostName[] }
   | { readonly kind: 'unknown' }
-  /** This node is in no cluster any more. */
+  /** The queried node is no longer in a cluster. */
   | { readonly kind: 'out'; readonly standing: MembershipStatus };
 
 export interface HostName {
@@ -77,7 +79,7 @@ export interface HostName {
   readonly address: string;
 }
 
-/** By host. */
+/** The names of the modules that each host runs. */
 export type Modules = ReadonlyMap<HostId, readonly string[]>;
 
 export function membersReport(
@@ -101,13 +103,13 @@ export function membersReport(
   };
 }
 
-/** What the machine has of the others goes stale when this host is out of the cluster. */
+/** Returns the hosts in the view. A host that is out of the cluster returns only itself, because the rest is stale. */
 export function hostsInView(machine: UnderlayMachine, standing: MembershipStatus): readonly HostView[] {
   const all = machine.hosts();
   return standing === 'member' ? all : all.filter(({ record }) => record.id === machine.self.id);
 }
 
-/** The same with what the members have said of themselves. */
+/** Returns the report with the health and load that the members have reported. */
 export function withAnswers(report: MembersReport, answers: Answers): MembersReport {
   const members = report.members.map(member => {
     const answer = answers.get(member.id);
@@ -152,7 +154,7 @@ function byName(left: LostRow, right: LostRow): number {
   return left.id - right.id;
 }
 
-/** 32 bits over the ids in their order; not a proof, but two views that differ are told apart at a glance. */
+/** Hashes the sorted host ids to 32 bits. Collisions are possible, but differing views are easy to spot. */
 export function fingerprint(ids: readonly HostId[]): number {
   let hash = 0x811c9dc5;
   for (const id of ids.toSorted((left, right) => left - right)) {

@@ -1,8 +1,8 @@
 import { NO_BYTES } from '../base/bytes.js';
 import { comparePlacement, PHASE, type Placement } from '../contract/placement.js';
 import {
-  type ImportStatus,
   encodeStateRequest,
+  type ImportStatus,
   RecordReader,
   readImportStatus,
   readPlacements,
@@ -13,29 +13,30 @@ import {
 import { SERVICE } from '../kv/keys.js';
 import { askStores, PIECE_BYTES_MAX, type Stores } from './state-routes.js';
 
-/** A move does not go on now, for the reason that `message` gives to people. It may be taken up again. */
+/** Thrown when a tenant's move cannot continue now. The message tells the operator why, and the move can be resumed. */
 export class MoveStalled extends Error {}
 
 export type Sleep = (ms: number) => Promise<void>;
 
 const PAUSE_MS = 20;
-/** In a row, without progress. */
+/** A move stalls after this many consecutive pauses without progress. */
 const PAUSES_MAX = 250;
-/** Sessions come last in each phase: their range tells where the tenant is. */
+/** Sessions come last in each phase, because nodes read a tenant's placement from the session range. */
 const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
 
 /**
- * Moves the sessions and retained messages of a tenant from the stores of one group to those of another:
+ * Moves a tenant's sessions and retained messages from one store group to another:
  *
  * | step | old group | new group | meanwhile |
  * | --- | --- | --- | --- |
- * | `begin` | LEAVING | | of rival orders the range of sessions takes the first |
- * | `finish` | LEAVING | COMING | nobody serves the tenant; its records are copied |
- * | | LEAVING | HERE | nodes find it at its new place; the old records are deleted |
+ * | `begin` | LEAVING | | The session range accepts the first of several competing orders. |
+ * | `finish` | LEAVING | COMING | Nobody serves the tenant, and its records are copied. |
+ * | | LEAVING | HERE | Nodes find the tenant in its new group, and the old records are deleted. |
  * | | GONE | HERE | |
  *
- * All that is known of a move is in those ranges, and they take each step once and in order (kv/coprocessor/placements.ts). So any node
- * may finish a move, several at once, and one that wakes up when the tenant has long gone on changes nothing.
+ * The ranges hold the whole state of a move, and apply each step once and in order (kv/coprocessor/placements.ts). Any
+ * node can therefore finish a move, even concurrently with others, and a node that resumes an old move after a long
+ * pause changes nothing.
  */
 export class TenantMove {
   private readonly plan: Omit<Placement, 'phase'>;
@@ -52,7 +53,8 @@ export class TenantMove {
   }
 
   /**
-   * False if an order to move it elsewhere came first.
+   * Marks the tenant as LEAVING in the old group. Returns false if an order to move it elsewhere came first.
+   *
    * @throws MoveStalled
    */
   async begin(): Promise<boolean> {
@@ -61,22 +63,23 @@ export class TenantMove {
   }
 
   /**
-   * Of a plan that the old group has as LEAVING.
+   * Completes a move that the old group has already marked as LEAVING.
+   *
    * @throws MoveStalled
    */
   async finish(): Promise<void> {
     const { from, to, plan } = this;
     for (const service of SERVICES) {
-      const giver = await this.reach(from, service, PHASE.LEAVING);
-      const taker = await this.reach(to, service, PHASE.COMING);
-      if (comparePlacement(taker.found, { ...plan, phase: PHASE.COMING }) === 0)
-        await this.copy(service, giver.store, taker.store);
+      const sourceSide = await this.reach(from, service, PHASE.LEAVING);
+      const targetSide = await this.reach(to, service, PHASE.COMING);
+      if (comparePlacement(targetSide.found, { ...plan, phase: PHASE.COMING }) === 0)
+        await this.copy(service, sourceSide.store, targetSide.store);
     }
     for (const service of SERVICES) await this.reach(to, service, PHASE.HERE);
     for (const service of SERVICES) await this.reach(from, service, PHASE.GONE);
   }
 
-  /** Asks until some store has come so far, or further. */
+  /** Repeats the placement request until a store reports this phase or a later one. */
   private async reach(stores: Stores, service: number, phase: number) {
     const placement = { ...this.plan, phase };
     const ask = encodeStateRequest({ kind: STATE_REQUEST.PLACE, service, placement });
@@ -88,19 +91,19 @@ export class TenantMove {
     }
   }
 
-  private async copy(service: number, giver: number, taker: number): Promise<void> {
+  private async copy(service: number, sourceSide: number, targetSide: number): Promise<void> {
     const reader = new RecordReader();
     let records = 0;
     let at = 0;
-    for await (const piece of this.read(service, giver)) {
+    for await (const piece of this.read(service, sourceSide)) {
       records += [...reader.take(piece)].length;
       for (let from = 0; from < piece.length; from += PIECE_BYTES_MAX) {
         const part = piece.subarray(from, from + PIECE_BYTES_MAX);
-        await this.give(service, taker, at, part, ({ state }) => state === STATE.OK);
+        await this.importPiece(service, targetSide, at, part, ({ state }) => state === STATE.OK);
         at += part.length;
       }
     }
-    await this.give(service, taker, at, NO_BYTES, ({ steps }) => steps >= records);
+    await this.importPiece(service, targetSide, at, NO_BYTES, ({ steps }) => steps >= records);
   }
 
   private async *read(service: number, store: number): AsyncGenerator<Uint8Array> {
@@ -115,14 +118,20 @@ export class TenantMove {
     }
   }
 
-  private async give(
+  private async importPiece(
     service: number,
     store: number,
     at: number,
     piece: Uint8Array,
     isDone: (answer: ImportStatus) => boolean,
   ): Promise<void> {
-    const ask = encodeStateRequest({ kind: STATE_REQUEST.IMPORT, service, source: this.plan.source, at, piece });
+    const ask = encodeStateRequest({
+      kind: STATE_REQUEST.IMPORT,
+      service,
+      source: this.plan.source,
+      at,
+      piece,
+    });
     for (this.pauses = 0; ; await this.pause()) {
       const asked = await askStores(this.to, store, ask);
       const answer = asked.kind === 'answer' ? readImportStatus(asked.reader) : undefined;
@@ -137,4 +146,4 @@ export class TenantMove {
   }
 }
 
-const INTERRUPTED = 'a store broke off the copy';
+const INTERRUPTED = 'a store interrupted the copy';

@@ -6,34 +6,34 @@ import { NodeReportRequest as RequestTable } from '../schema/gen/node-report-req
 import type { MessageBuilder } from '../schema/schema.js';
 import type { HostId } from '../underlay/message.js';
 
-/** What a node says of itself when another one asks. */
+/** The report that a node gives about itself when another node asks. */
 export interface NodeReport {
   readonly host: HostId;
   readonly name: string;
   readonly version: string;
   readonly uptimeMs: number;
-  /** MQTT connections. */
+  /** The number of open MQTT connections. */
   readonly connections: number;
-  /** How late a timer of its main thread came, at the most in the last ten seconds. */
+  /** The longest event-loop delay of the main thread in the last ten seconds. */
   readonly loopDelayMs: number;
-  /** Of its busiest thread, 0 to 1. */
+  /** The utilization of the node's busiest thread, from 0 to 1. */
   readonly utilization: number;
   readonly heapBytes: number;
   readonly residentBytes: number;
-  /** Local health multiplier: 0 is healthy, 8 the worst. */
+  /** The node's local health multiplier, from 0 (healthy) to 8. */
   readonly health: number;
-  /** What looks wrong from there, `FINDINGS_MAX` at the most. */
+  /** The problems that the node's own doctor finds, limited to `FINDINGS_MAX`. */
   readonly findings: readonly string[];
-  /** How many there are. */
+  /** The number of findings before the list was truncated. */
   readonly findingsTotal: number;
 }
 
 export interface NodeReportRequest {
-  /** The node that is asked; its server has this as its id. */
+  /** The id of the queried host, which is also the id of its RPC server. */
   readonly host: HostId;
 }
 
-/** What a report carries; longer ones are cut. */
+/** These limit the number and length of the findings in a report. Anything beyond is truncated. */
 export const FINDINGS_MAX = 16;
 export const FINDING_LENGTH_MAX = 500;
 const NAME_LENGTH_MAX = 255;
@@ -54,7 +54,9 @@ const response = table<NodeReport>({
   read: buffer => readReport(ReportTable.getRootAsNodeReport(buffer)),
 });
 
-/** Served by every node of a cluster: how it is, for members, doctor, and whoever wants to know. */
+/**
+ * Every node of a cluster serves this. It reports the node's state for `cluster members`, the doctor and `services`.
+ */
 export const nodeService = defineService('node', {
   report: unary({
     request,
@@ -67,7 +69,7 @@ export const nodeService = defineService('node', {
   }),
 });
 
-/** A host id belongs to one run of a process, and so does its server. */
+/** Returns the id of a host's RPC server. Like the host id, it changes with every start of the process. */
 export function serverIdOf(host: HostId): string {
   return String(host);
 }

@@ -1,7 +1,7 @@
 import { clean, type Finding, list, note, wrong } from './finding.js';
 import { groupWords, type PlacesReport } from './places.js';
 
-/** Of the groups of stores and their tenants. `hindrance`: why not all nodes could use a group. */
+/** Reports problems of store groups and their tenants. `hindrance` returns why some node cannot use a group. */
 export function placeFindings(
   { groups, places }: PlacesReport,
   hindrance: (group: string) => string | undefined,
@@ -31,7 +31,7 @@ export function placeFindings(
   return findings;
 }
 
-/** What was found of the stores of one group, said so that nobody takes it for those of another. */
+/** Labels a finding with its store group, so that the reader does not apply it to another group. */
 export function findingOfGroup(group: string, finding: Finding): Finding {
   if (group === '') return finding;
   const remedy = `${finding.remedy} Give "shoalmq kv" commands --group ${group}.`;

@@ -3,7 +3,7 @@ import { type Answer, type Route, type Routes, refusal } from './admin.js';
 import { clean } from './finding.js';
 import type { Places } from './places.js';
 
-const WORDS = `the body has to be {"tenant": TEXT of 1 to ${TENANT_PREFIX_LENGTH_MAX}, "group": NAME}, with "" for the default group`;
+const USAGE = `the body has to be {"tenant": TEXT of 1 to ${TENANT_PREFIX_LENGTH_MAX}, "group": NAME}, with "" for the default group`;
 
 export function placeRoutes(places: Places): Routes {
   return new Map<string, Route>([
@@ -12,9 +12,9 @@ export function placeRoutes(places: Places): Routes {
   ]);
 }
 
-/** Answers when the move has begun. */
+/** Starts moving a tenant, and answers as soon as the move has begun. */
 async function place(places: Places, { tenant, group }: Readonly<Record<string, unknown>>): Promise<Answer> {
-  if (!isTenant(tenant) || typeof group !== 'string') return refusal(400, WORDS);
+  if (!isTenant(tenant) || typeof group !== 'string') return refusal(400, USAGE);
   const { groups } = places;
   if (group !== '' && !groups.includes(group)) {
     const known = groups.length === 0 ? 'is empty' : `has ${groups.join(', ')}`;

@@ -18,49 +18,49 @@ import type { Directive } from '../rpc/traffic.js';
 import { MoveStalled, type Sleep, TenantMove } from './moving.js';
 import { askStores, type Stores } from './state-routes.js';
 
-/** Where the sessions and retained messages of a tenant are that has been moved. Groups by name, '' for the default one. */
+/** The store group that has a moved tenant's sessions and retained messages. '' names the default group. */
 export interface TenantPlace {
   readonly tenant: string;
   readonly group: string;
-  /** How many moves have brought it there. */
+  /** The number of moves that the tenant has completed. */
   readonly moves: number;
-  /** The group that it is on its way to. */
+  /** The destination group, while the tenant is being moved. */
   readonly to?: string;
-  /** Records that have arrived there. */
+  /** The number of records that have reached the destination group so far. */
   readonly copied?: number;
 }
 
-/** As `GET /traffic/places` has it. */
+/** The response of `GET /traffic/places`. */
 export interface PlacesReport {
-  /** `storage.groups` of the asked node. */
+  /** The value of `storage.groups` on the queried node. */
   readonly groups: readonly string[];
   readonly places: readonly TenantPlace[];
 }
 
 export interface PlacesOptions {
   readonly env: Pick<Env, 'log' | 'random'>;
-  /** By name, the default one among them. */
+  /** The stores of each group by group name, including the default group. */
   readonly groups: ReadonlyMap<string, Stores>;
   readonly sleep: Sleep;
-  /** Why not all nodes could use the group, in words. */
+  /** Returns the reason why some node cannot use the group, or undefined if all can. */
   readonly hindrance: (group: string) => string | undefined;
-  /** Of `shoalmq traffic set`. */
+  /** Returns the directive of `shoalmq traffic set` that applies to a tenant. */
   readonly directiveFor: (tenant: string) => Directive | undefined;
-  /** Tenants are served by other groups than before. */
+  /** Reports that some tenants are now served by other groups. */
   readonly onChanged: (places: Iterable<TenantPlace>) => void;
 }
 
-/** Tenants that have ever been moved: each thread that serves clients has them all in memory. */
+/** Limits the tenants that have ever been moved, because every mqtt thread keeps all of them in memory. */
 const PLACES_MAX = 10_000;
 
 /**
- * Which group of stores keeps which tenant. The truth is in the groups' ranges of sessions (contract/placement.ts); this is
- * what one node has read there. It may be behind: stores refuse a tenant that they do not serve, so that harms nobody.
+ * Caches which store group has each tenant. The authoritative records are in the groups' session ranges
+ * (contract/placement.ts). A stale cache does no harm, because stores refuse a tenant that they do not serve.
  */
 export class Places {
   private readonly options: PlacesOptions;
   private readonly known = new Map<string, TenantPlace>();
-  /** By group: up to which change it was read, and who leaves it. */
+  /** For each group, the number of the last change that was read and the tenants that are moving out. */
   private readonly read = new Map<string, { change: number; readonly leaving: Map<string, Placement> }>();
 
   constructor(options: PlacesOptions) {
@@ -70,17 +70,17 @@ export class Places {
 
   // -- Where tenants are ---------------------------------------------------------------------------------------
 
-  /** Reads what has changed, from the groups that answer. */
+  /** Reads the changed placements from every group that answers. */
   async refresh(): Promise<void> {
-    await Promise.all([...this.read.keys()].map(group => this.lookAt(group)));
+    await Promise.all([...this.read.keys()].map(group => this.refreshGroup(group)));
   }
 
-  private async lookAt(group: string): Promise<void> {
+  private async refreshGroup(group: string): Promise<void> {
     const read = this.read.get(group)!;
     for (;;) {
       const page = await this.placements(group, SERVICE.SESSIONS, read.change);
       if (page === undefined || page.placements.length === 0) return;
-      // Another look may have come further meanwhile.
+      // A concurrent refresh may already have read this page.
       if (page.change <= read.change) continue;
       read.change = page.change;
       for (const placement of page.placements) {
@@ -112,7 +112,7 @@ export class Places {
     return { groups: this.groups, places };
   }
 
-  /** Without the default one. */
+  /** The names of the groups, without the default group. */
   get groups(): readonly string[] {
     return [...this.read.keys()].filter(group => group !== '');
   }
@@ -136,7 +136,10 @@ export class Places {
 
   // -- Orders --------------------------------------------------------------------------------------------------
 
-  /** Has the tenant moved, by whoever calls {@link finishMoves}. Gives the reason, in words, if it is not. */
+  /**
+   * Starts moving a tenant, or returns the reason why it cannot. The node that calls {@link finishMoves} completes the
+   * move.
+   */
   async place(tenant: string, group: string): Promise<string | undefined> {
     await this.refresh();
     const place = this.placeOf(tenant);
@@ -150,7 +153,7 @@ export class Places {
       if (!(await this.moveOf(place.group, plan).begin())) return BUSY;
     } catch (error) {
       if (!(error instanceof MoveStalled)) throw error;
-      return `${error.message}; "shoalmq traffic places" shows whether the move begins all the same`;
+      return `${error.message}; "shoalmq traffic places" shows whether the move has started anyway`;
     }
     log.info({ tenant, from: groupWords(place.group), to: groupWords(group) }, 'a tenant is being moved');
     await this.refresh();
@@ -167,21 +170,24 @@ export class Places {
     return this.options.hindrance(group);
   }
 
-  /** A tenant that leaves is served by nobody until it has arrived, so no move begins that is known to get stuck. */
+  /**
+   * Returns why a group cannot take part in a move now. Nobody serves a tenant during its move, so a move that would
+   * get stuck must not start.
+   */
   private async unfit(group: string): Promise<string | undefined> {
     for (const service of FULLY_REPLICATED) {
       const state = (await this.placements(group, service, Number.MAX_SAFE_INTEGER))?.state;
       if (state === STATE.OLD)
-        return `the stores of ${groupWords(group)} cannot move tenants yet: they can some seconds after all nodes run this release`;
+        return `the stores of ${groupWords(group)} cannot move tenants yet: upgrade all nodes to this release, and wait a few seconds`;
       if (state !== STATE.OK)
         return `no majority of the stores of ${groupWords(group)} answers: see storage.keeps and "shoalmq cluster doctor"`;
     }
     return undefined;
   }
 
-  // -- What one node does for all ------------------------------------------------------------------------------
+  // -- Work that one node does for the cluster -----------------------------------------------------------------
 
-  /** One after the other; what stalls is left for the next time. */
+  /** Completes the pending moves one at a time. A move that stalls is resumed by the next call. */
   async finishMoves(): Promise<void> {
     const { log } = this.options.env;
     for (const [group, { leaving }] of this.read)
@@ -199,7 +205,7 @@ export class Places {
       }
   }
 
-  /** Moves those that have stored something elsewhere than a directive wants, one at a time. */
+  /** Moves the tenants whose data is not in the group that their directive selects, one at a time. */
   async followDirectives(): Promise<void> {
     for (const group of this.read.keys())
       for (const service of FULLY_REPLICATED)
@@ -212,7 +218,10 @@ export class Places {
         }
   }
 
-  /** Undefined without a directive, and for one that names a group which is not one of stores. */
+  /**
+   * Returns the group that a directive selects for the tenant. Returns undefined if there is no directive, or if it
+   * names a group that is not a store group.
+   */
   private directedTo(tenant: string): string | undefined {
     const weights = this.options.directiveFor(tenant)?.weights ?? {};
     const groups = Object.keys(weights);
@@ -225,7 +234,7 @@ export class Places {
     return new TenantMove(plan, groups.get(group)!, groups.get(plan.to)!, sleep);
   }
 
-  // -- Questions to a group ------------------------------------------------------------------------------------
+  // -- Requests to a group -------------------------------------------------------------------------------------
 
   private async *tenants(group: string, service: number): AsyncGenerator<string> {
     for (let after: string | undefined = ''; after !== undefined; ) {

@@ -12,48 +12,48 @@ import { overlap } from '../kv/kv.js';
 import { duration, type Finding, list, NAMES_MAX, note, wrong } from './finding.js';
 import { type RangeRow, rangesReport, serviceWords, storeName } from './ranges.js';
 
-/** What the doctor says of the replicated storage: what cannot be read or written, what is in danger, what to do. */
-export interface KvPatient {
-  readonly picture: ClusterView;
+/** The input from which the doctor finds the ranges that are unavailable or at risk. */
+export interface KvDoctorInput {
+  readonly view: ClusterView;
   readonly rules: Rules;
   readonly stopped: readonly string[];
-  /** Services of which the asked node has ever seen a range with something in it (node/cluster/bootstrap-marker.ts). */
-  readonly begun: ReadonlySet<number>;
-  /** By the clock of the picture. */
+  /** The services of which this node has ever seen a range with data (node/cluster/bootstrap-marker.ts). */
+  readonly bootstrapped: ReadonlySet<number>;
+  /** The current time, on the same clock as the times in the cluster view. */
   readonly nowMs: number;
-  /** Ranges of the map that were asked to take a write just now, and what came of it. */
+  /** The results of the test writes that were just sent to the ranges of the map. */
   readonly probes: readonly Probe[];
 }
 
 export interface Probe {
-  /** As commands name it. */
+  /** The id of the range, as commands take it. */
   readonly range: string;
-  /** Why it took none, in words; undefined if it did. */
+  /** The reason why the write failed, or undefined if it succeeded. */
   readonly why: string | undefined;
   readonly tookMs: number;
 }
 
-/** A write that takes longer is told of. */
+/** The doctor reports a test write that takes at least this long. */
 const SLOW_MS = 1_000;
 
-export function kvFindings(patient: KvPatient): Finding[] {
-  const { ranges } = rangesReport(patient.picture);
+export function kvFindings(input: KvDoctorInput): Finding[] {
+  const { ranges } = rangesReport(input.view);
   return [
     ...unavailable(ranges),
-    ...probed(patient, ranges),
-    ...twins(patient),
-    ...lostStores(patient, ranges),
-    ...forgotten(patient, ranges),
-    ...fewVoters(patient),
-    ...missing(patient),
-    ...stopped(patient),
-    ...drained(patient),
+    ...probed(input, ranges),
+    ...duplicateKeySpaces(input),
+    ...lostStores(input, ranges),
+    ...forgotten(input, ranges),
+    ...fewVoters(input),
+    ...missing(input),
+    ...stopped(input),
+    ...drained(input),
   ];
 }
 
-// -- What cannot be read or written --------------------------------------------------------------------------
+// -- Unavailable ranges --------------------------------------------------------------------------------------
 
-/** Ranges of the same voters fare alike. */
+/** Reports the ranges without a leader or a majority. Ranges with the same members share one finding. */
 function unavailable(ranges: readonly RangeRow[]): Finding[] {
   const groups = new Map<string, RangeRow[]>();
   for (const row of ranges) {
@@ -63,11 +63,11 @@ function unavailable(ranges: readonly RangeRow[]): Finding[] {
     if (group === undefined) groups.set(key, [row]);
     else group.push(row);
   }
-  const ill = [...groups.values()];
-  const found = ill
+  const unhealthy = [...groups.values()];
+  const found = unhealthy
     .slice(0, NAMES_MAX)
     .map(rows => (rows[0]!.state === 'no-quorum' ? noQuorum(rows) : noLeader(rows)));
-  if (ill.length > NAMES_MAX)
+  if (unhealthy.length > NAMES_MAX)
     found.push(wrong('More ranges have no leader or no majority.', 'See "shoalmq kv ranges".'));
   return found;
 }
@@ -78,26 +78,26 @@ function noQuorum(rows: readonly RangeRow[]): Finding {
   const named = (isAlive: boolean) => voters.filter(({ alive }) => alive === isAlive).map(({ name }) => name);
   const [alive, lost] = [named(true), named(false)];
   const [survivor] = alive;
-  const living =
+  const aliveVoters =
     survivor === undefined
-      ? `none of ${their(rows)} ${voters.length} voters lives`
-      : `of ${their(rows)} ${voters.length} voters only ${list(alive)} ${alive.length === 1 ? 'lives' : 'live'}`;
+      ? `none of ${their(rows)} ${voters.length} voters is alive`
+      : `of ${their(rows)} ${voters.length} voters only ${list(alive)} ${alive.length === 1 ? 'is' : 'are'} alive`;
   const recover =
     survivor === undefined
       ? ''
       : ` Only if their disks are gone for good: "shoalmq kv recover ${row!.id} ${survivor}", which LOSES everything that ${survivor} does not have.`;
   return wrong(
-    `${words(rows)} can be neither read nor written: ${living}; lost: ${list(lost)}.`,
-    `Start the nodes of ${list(lost)} again, or let them reach the others: it continues by itself then, and nothing is lost.${recover}`,
+    `${words(rows)} can be neither read nor written: ${aliveVoters}; lost: ${list(lost)}.`,
+    `Start the nodes of ${list(lost)} again, or let them reach the others: service then resumes by itself, and nothing is lost.${recover}`,
   );
 }
 
 function noLeader(rows: readonly RangeRow[]): Finding {
   const voters = rows[0]!.members.filter(({ role, alive }) => role === 'voter' && alive);
-  const living = list(voters.map(({ name }) => name));
+  const aliveVoters = list(voters.map(({ name }) => name));
   return wrong(
-    `${words(rows)} ${rows.length === 1 ? 'has' : 'have'} no leader now, though ${living} live, which are a majority.`,
-    'They elect one within some seconds. If this stays: their nodes have to reach each other by RPC (rpc.port), and their disks have to work; look at their logs.',
+    `${words(rows)} ${rows.length === 1 ? 'has' : 'have'} no leader now, although a majority of the voters is alive: ${aliveVoters}.`,
+    'They normally elect one within seconds. If not, check that their nodes reach each other by RPC (rpc.port) and that their disks work, and look at their logs.',
   );
 }
 
@@ -109,7 +109,7 @@ function isServed({ state }: RangeRow): boolean {
   return state !== 'no-quorum' && state !== 'no-leader';
 }
 
-/** With its keys, where it is one and does not have all of its service. */
+/** Names the ranges for a finding. A single range that covers only part of its service is shown with its boundaries. */
 function words(rows: readonly RangeRow[]): string {
   const { id, service, from, to } = rows[0]!;
   if (rows.length > 1) return `${rows.length} ranges of ${service} (${list(rows.map(row => row.id))})`;
@@ -118,11 +118,11 @@ function words(rows: readonly RangeRow[]): string {
   return `Range ${id} (${service}, ${begins} ${to === '' ? 'to the last' : `to ${to}`})`;
 }
 
-function probed({ probes }: KvPatient, ranges: readonly RangeRow[]): Finding[] {
+function probed({ probes }: KvDoctorInput, ranges: readonly RangeRow[]): Finding[] {
   const byId = new Map(ranges.map(row => [row.id, row]));
   return probes.flatMap(({ range, why, tookMs }) => {
     const row = byId.get(range);
-    // Of those without a leader is told already.
+    // Ranges without a leader are already reported by `unavailable`.
     if (row === undefined || !isServed(row)) return [];
     const name = words([row]);
     if (why !== undefined)
@@ -136,40 +136,40 @@ function probed({ probes }: KvPatient, ranges: readonly RangeRow[]): Finding[] {
     return [
       note(
         `A write to ${name} took ${Math.round(tookMs)} ms.`,
-        'It has to be on the disks of a majority: look for slow disks, busy machines, and a slow network between them.',
+        'A write has to reach the disks of a majority: look for slow disks, busy machines, and a slow network between them.',
       ),
     ];
   });
 }
 
-// -- What is in danger ---------------------------------------------------------------------------------------
+// -- Ranges at risk ------------------------------------------------------------------------------------------
 
-/** Two beginnings of one key space that both hold data: neither is ever removed by itself. */
-function twins({ picture }: KvPatient): Finding[] {
-  const holders = new Map<number, { readonly replica: ReplicaStatus; readonly stores: Set<number> }>();
-  for (const { store, replicas } of picture.stores)
+/** Reports a key space that was bootstrapped twice and has data in both copies. Neither is removed automatically. */
+function duplicateKeySpaces({ view }: KvDoctorInput): Finding[] {
+  const byGenesis = new Map<number, { readonly replica: ReplicaStatus; readonly stores: Set<number> }>();
+  for (const { store, replicas } of view.stores)
     for (const replica of replicas) {
       if (replica.pristine) continue;
-      const known = holders.get(replica.genesis);
-      if (known === undefined) holders.set(replica.genesis, { replica, stores: new Set([store]) });
+      const known = byGenesis.get(replica.genesis);
+      if (known === undefined) byGenesis.set(replica.genesis, { replica, stores: new Set([store]) });
       else known.stores.add(store);
     }
-  const spaces = [...holders].sort(([one], [other]) => one - other);
+  const spaces = [...byGenesis].sort(([one], [other]) => one - other);
   const found = new Map<number, Finding>();
   for (const [genesis, { replica, stores }] of spaces) {
     const service = serviceOf(replica);
-    const twin = spaces.find(
+    const duplicate = spaces.find(
       ([other, space]) =>
-        other > genesis && serviceOf(space.replica) === service && doOverlap(picture, genesis, other),
+        other > genesis && serviceOf(space.replica) === service && doOverlap(view, genesis, other),
     );
-    if (twin === undefined || found.has(service)) continue;
-    const names = (of: Set<number>) => list([...of].map(store => storeName(picture, store).name).sort());
+    if (duplicate === undefined || found.has(service)) continue;
+    const names = (of: Set<number>) => list([...of].map(store => storeName(view, store).name).sort());
     const what = serviceWords(service);
     found.set(
       service,
       wrong(
-        `${what} exists twice, and both hold data: one on ${names(stores)} (genesis ${genesis.toString(36)}), one on ${names(twin[1].stores)} (genesis ${twin[0].toString(36)}). Nodes that did not find each other when they first started have each begun one. The first is in use wherever it can be reached.`,
-        `Nothing is deleted by itself. Decide which is to stay; save what you need of the other while only its nodes run ("shoalmq kv list", "kv get"), stop them, move the folder "ranges" of their data directories away (sessions and retained messages of these nodes are in it as well), and start them again.`,
+        `${what} exists twice, and both hold data: one on ${names(stores)} (genesis ${genesis.toString(36)}), one on ${names(duplicate[1].stores)} (genesis ${duplicate[0].toString(36)}). Nodes that did not find each other at their first start have each created a copy. The first copy is used wherever it can be reached.`,
+        `Neither copy is deleted automatically. Decide which one to keep. Run only the nodes of the other copy, and save what you need ("shoalmq kv list", "kv get"). Then stop those nodes, move the folder "ranges" out of their data directories (it also holds their sessions and retained messages), and start them again.`,
       ),
     );
   }
@@ -182,29 +182,27 @@ function doOverlap({ stores }: ClusterView, one: number, other: number): boolean
   return of(one).some(left => of(other).some(right => overlap(left.boundary, right.boundary)));
 }
 
-function lostStores({ picture, rules, nowMs }: KvPatient, ranges: readonly RangeRow[]): Finding[] {
-  const lost = picture.stores.filter(
+function lostStores({ view, rules, nowMs }: KvDoctorInput, ranges: readonly RangeRow[]): Finding[] {
+  const lost = view.stores.filter(
     ({ alive, services, replicas }) => !alive && services.length + replicas.length > 0,
   );
-  const found = lost
-    .slice(0, NAMES_MAX)
-    .flatMap(account => lostStore({ picture, account, rules, nowMs }, ranges));
+  const found = lost.slice(0, NAMES_MAX).flatMap(status => lostStore({ view, status, rules, nowMs }, ranges));
   if (lost.length > NAMES_MAX)
     found.push(wrong(`${lost.length - NAMES_MAX} more stores are lost.`, 'See "shoalmq kv stores".'));
   return found;
 }
 
 interface Lost {
-  readonly picture: ClusterView;
-  readonly account: StoreStatus;
+  readonly view: ClusterView;
+  readonly status: StoreStatus;
   readonly rules: Rules;
   readonly nowMs: number;
 }
 
-function lostStore({ picture, account, rules, nowMs }: Lost, ranges: readonly RangeRow[]): Finding[] {
-  const { id, name } = storeName(picture, account.store);
+function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeRow[]): Finding[] {
+  const { id, name } = storeName(view, status.store);
   const naming = ranges.filter(({ members }) => members.some(member => member.id === id));
-  const since = duration(nowMs - account.sinceMs);
+  const since = duration(nowMs - status.sinceMs);
   if (naming.length === 0)
     return [
       note(
@@ -212,11 +210,11 @@ function lostStore({ picture, account, rules, nowMs }: Lost, ranges: readonly Ra
         `It comes back with its node. If it is gone for good, "shoalmq kv forget ${name}" removes it from the lists.`,
       ),
     ];
-  // Of those that cannot do without it is told above.
+  // Ranges that are unavailable without this store are already reported by `unavailable`.
   const counting = naming.filter(isServed);
   if (counting.length === 0) return [];
   const canBeReplaced = counting.some(({ members, start }) =>
-    eligible(picture, Number.parseInt(start.slice(0, 2), 16)).some(
+    eligible(view, Number.parseInt(start.slice(0, 2), 16)).some(
       ({ store }) => !members.some(member => member.id === store.toString(36)),
     ),
   );
@@ -226,15 +224,15 @@ function lostStore({ picture, account, rules, nowMs }: Lost, ranges: readonly Ra
   const counted = counting.length === 1 ? 'one range counts' : `${counting.length} ranges count`;
   return [
     wrong(
-      `The store ${name} has been lost for ${since}, and ${counted} it as a member. What they hold can be read and written as before, but one more loss may end that.`,
+      `The store ${name} has been lost for ${since}, and ${counted} it as a member. The data can still be read and written, but one more failure may make it unavailable.`,
       `If it comes back, nothing has to be done. ${replaced}`,
     ),
   ];
 }
 
-/** Members whose stores an operator has had forgotten, and that nobody could replace. */
-function forgotten({ picture }: KvPatient, ranges: readonly RangeRow[]): Finding[] {
-  const known = new Set(picture.stores.map(({ store }) => store.toString(36)));
+/** Reports the range members whose store an operator has forgotten and that could not be replaced. */
+function forgotten({ view }: KvDoctorInput, ranges: readonly RangeRow[]): Finding[] {
+  const known = new Set(view.stores.map(({ store }) => store.toString(36)));
   const rows = ranges.filter(isServed);
   const naming = rows.filter(({ members }) => members.some(({ id }) => !known.has(id)));
   if (naming.length === 0) return [];
@@ -244,17 +242,17 @@ function forgotten({ picture }: KvPatient, ranges: readonly RangeRow[]): Finding
   const counted = naming.length === 1 ? 'One range counts' : `${naming.length} ranges count`;
   return [
     wrong(
-      `${counted} stores as members that no node knows (any more): ${list([...ids])}.`,
+      `${counted} unknown or forgotten stores as members: ${list([...ids])}.`,
       'They are replaced as soon as there is another store to take their place: start another node.',
     ),
   ];
 }
 
-/** Once for a service: what it is for has to be said. */
-function fewVoters({ picture, rules }: KvPatient): Finding[] {
-  const leaders = leadersOf(picture);
+/** Reports ranges with too few voters, once per service, and explains the risk. */
+function fewVoters({ view, rules }: KvDoctorInput): Finding[] {
+  const leaders = leadersOf(view);
   const byService = new Map<number, number>();
-  for (const { replicas } of picture.stores)
+  for (const { replicas } of view.stores)
     for (const replica of replicas) {
       if (!replica.leads || leaders.of(replica.range)?.replica !== replica || replica.changing) continue;
       const voters = replica.members.filter(({ role }) => role === MEMBER.VOTER).length;
@@ -262,43 +260,41 @@ function fewVoters({ picture, rules }: KvPatient): Finding[] {
       if (voters < rules.voters) byService.set(service, Math.min(voters, byService.get(service) ?? voters));
     }
   return [...byService].flatMap(([service, voters]) => {
-    const stores = eligible(picture, service).length;
-    // Otherwise they are on their way.
+    const stores = eligible(view, service).length;
+    // With enough stores, the balancers are already adding the missing voters.
     if (stores >= rules.voters) return [];
     const have = `Ranges of ${serviceWords(service)} have ${voters === 1 ? 'one voter' : `${voters} voters`} instead of ${rules.voters}`;
     const there = stores === 1 ? 'one store takes' : `${stores} stores take`;
     const means =
       voters === 1
-        ? 'What one disk holds is lost with it, and while its node is away nobody can read or write it. Two voters would be no better: both would be needed.'
+        ? 'The data is on a single disk: it is lost if that disk fails, and unavailable while its node is down. Two voters would be no more available, because both would be needed.'
         : `They survive the loss of ${Math.floor((voters - 1) / 2)} of them.`;
     const nodes = rules.voters - stores === 1 ? 'one more node' : `${rules.voters - stores} more nodes`;
-    const others = picture.stores.filter(({ alive, draining }) => alive && !draining).length > stores;
+    const others = view.stores.filter(({ alive, draining }) => alive && !draining).length > stores;
     return [
       note(
         `${have}, as only ${there} them. ${means}`,
-        `Start ${nodes}${others ? ', or upgrade those of an older release' : ''}: they are taken up by themselves. If that is what you want: "shoalmq kv rules set voters=${voters}".`,
+        `Start ${nodes}${others ? ', or upgrade those of an older release' : ''}: the balancers add voters automatically. To keep the present number: "shoalmq kv rules set voters=${voters}".`,
       ),
     ];
   });
 }
 
-// -- What is not there, or stands still ----------------------------------------------------------------------
+// -- Missing ranges, stopped balancers, drained nodes --------------------------------------------------------
 
-function missing({ picture, rules, begun }: KvPatient): Finding[] {
-  const services = new Set(picture.stores.flatMap(store => (store.alive ? store.services : [])));
+function missing({ view, rules, bootstrapped }: KvDoctorInput): Finding[] {
+  const services = new Set(view.stores.flatMap(store => (store.alive ? store.services : [])));
   return [...services]
-    .filter(
-      service => !picture.stores.some(({ replicas }) => replicas.some(one => serviceOf(one) === service)),
-    )
+    .filter(service => !view.stores.some(({ replicas }) => replicas.some(one => serviceOf(one) === service)))
     .map(service =>
-      begun.has(service)
+      bootstrapped.has(service)
         ? wrong(
-            `No store that is known here has any range of ${serviceWords(service)}, though there were some: those that have them are all away.`,
-            `Start their nodes. Nothing new is created before, so that existing data is not taken for lost. If their disks are gone for good, what they had is lost: remove the file begun-${hex(service)} from the data directory of one node while it is stopped, and start that again.`,
+            `No known store has any range of ${serviceWords(service)}, although such ranges existed: all nodes that have them are down.`,
+            `Start their nodes. No new range is created until then, so that it cannot hide the existing data. If their disks are gone for good, that data is lost: remove the file begun-${hex(service)} from the data directory of one node while it is stopped, and start that node again.`,
           )
         : note(
             `No store has any range of ${serviceWords(service)} yet, so it cannot be used.`,
-            `It begins by itself, at most ${duration(2 * rules.bootstrapAfterMs)} after the nodes have found each other. If it does not, a node of its seeds may never have answered: none begins anything before.`,
+            `The first range is created automatically, at most ${duration(2 * rules.bootstrapAfterMs)} after the nodes have found each other. If that does not happen, check the seeds: a node whose seeds do not answer waits a minute longer.`,
           ),
     );
 }
@@ -307,7 +303,7 @@ function hex(service: number): string {
   return service.toString(16).padStart(2, '0');
 }
 
-function stopped({ stopped: names }: KvPatient): Finding[] {
+function stopped({ stopped: names }: KvDoctorInput): Finding[] {
   if (names.length === 0) return [];
   const what = names.length === 1 ? `The balancer ${names[0]} was` : `The balancers ${list(names)} were`;
   return [
@@ -315,10 +311,10 @@ function stopped({ stopped: names }: KvPatient): Finding[] {
   ];
 }
 
-/** Whoever drained it may have forgotten it. */
-function drained({ picture }: KvPatient): Finding[] {
+/** Reports drained nodes, in case the operator has forgotten to undrain them. */
+function drained({ view }: KvDoctorInput): Finding[] {
   const nodes = new Set(
-    picture.stores
+    view.stores
       .filter(({ alive, draining }) => alive && draining)
       .map(({ name }) => name.slice(name.indexOf('@') + 1)),
   );
@@ -326,8 +322,8 @@ function drained({ picture }: KvPatient): Finding[] {
   const names = [...nodes].sort();
   return [
     note(
-      `${list(names)} ${nodes.size === 1 ? 'is' : 'are'} drained: no clients are taken there, and nothing is led.`,
-      `That is as it should be before a stop. Otherwise: "shoalmq node undrain ${names[0]}".`,
+      `${list(names)} ${nodes.size === 1 ? 'is' : 'are'} drained: a drained node accepts no clients and leads no ranges.`,
+      `This is normal before a stop. Otherwise: "shoalmq node undrain ${names[0]}".`,
     ),
   ];
 }

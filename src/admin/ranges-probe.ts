@@ -10,37 +10,38 @@ import { type RangeRow, rangesReport, serviceWords } from './ranges.js';
 import { kvFindings, type Probe } from './ranges-doctor.js';
 import type { KvSource } from './ranges-routes.js';
 
-/** Ranges of the map that the doctor tries at once. */
+/** The most ranges of the map that the doctor probes. */
 const PROBES_MAX = 16;
-/** Before a range is said to take no write. */
+/** A range that does not answer a probe within this time is reported as not accepting writes. */
 const PROBE_MS_MAX = 4_000;
 
-/** What the doctor finds of the replicated storage; asks ranges of the map to take a write, so it may take seconds. */
+/** Returns the findings about the replicated storage. It sends test writes to the map, so it may take seconds. */
 export async function examineKv(
   kv: KvSource,
   clock: Pick<Clock, 'monotonicMs' | 'wallMs'>,
 ): Promise<Finding[]> {
-  const { access, accounts } = kv;
-  // Of a node that is in no cluster there is nothing to be said that its own log would not say.
+  const { access, statuses } = kv;
+  // Without a cluster, the node's own log already reports every storage problem.
   if (access === undefined) return [];
-  const { ranges } = rangesReport(accounts.view());
+  const { ranges } = rangesReport(statuses.view());
   const map = serviceWords(SERVICE.MAP);
   const tried = ranges.filter(({ service }) => service === map).slice(0, PROBES_MAX);
   const probes = await Promise.all(tried.map(row => probe(access, row, clock)));
-  const { overrides } = accounts;
+  const { overrides } = statuses;
   return kvFindings({
-    picture: accounts.view(),
+    view: statuses.view(),
     rules: rulesOf(overrides),
     stopped: overrides.stopped,
-    begun: kv.begunServices,
+    bootstrapped: kv.bootstrappedServices,
     nowMs: clock.monotonicMs(),
     probes,
   });
 }
 
 /**
- * A real write that leaves nothing behind: to delete a key only if it has a revision that none has. Where nothing was ever
- * written it is a question instead: an empty twin of a key space has to stay known as empty, to go by itself.
+ * Probes a range with a real write that changes nothing: a conditional delete with a revision that no key has. A range
+ * that was never written to gets a read instead, because a duplicate key space is removed automatically only while it
+ * is pristine.
  */
 async function probe(
   access: MapAccess,
@@ -60,6 +61,6 @@ async function probe(
         PROBE_MS_MAX,
       );
   const isAnswered = end.kind === 'answer';
-  const why = isAnswered ? undefined : `no answer to one within ${PROBE_MS_MAX / 1_000} s`;
+  const why = isAnswered ? undefined : `a test write got no answer within ${PROBE_MS_MAX / 1_000} s`;
   return { range: id, why, tookMs: clock.monotonicMs() - beganMs };
 }

@@ -1,64 +1,65 @@
 import {
-  statusOf,
   type ClusterView,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
+  statusOf,
 } from '../kv/balance/cluster-view.js';
 import { formatRange } from '../kv/balance/orders.js';
 import { KIND_CLIENT, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
 
-/** What a node knows of the replicated storage: what all stores say of themselves, put together. */
+/** Builds the reports on ranges and stores from the statuses that all stores publish. */
 
-/** As `GET /kv/ranges` has it. */
+/** The response of `GET /kv/ranges`. */
 export interface RangesReport {
-  /** In the order of their keys. */
+  /** The ranges in key order. */
   readonly ranges: readonly RangeRow[];
 }
 
 export interface RangeRow {
-  /** As commands take it. */
+  /** The id of the range, as commands take it. */
   readonly id: string;
   readonly service: string;
-  /** Always false; once there were ranges that a node had for itself. */
+  /** Always false. Earlier releases had ranges that belonged to a single node, and scripts may still read the field. */
   readonly sole: false;
   readonly state: RangeState;
-  /** In words; empty where the service begins or ends. */
+  /** The range's boundaries in readable form. A boundary is empty at the start or end of the service's key space. */
   readonly from: string;
   readonly to: string;
-  /** The same in full, as hexadecimal digits. */
+  /** The range's complete boundary keys in hexadecimal. */
   readonly start: string;
   readonly end: string;
   readonly epoch: number;
-  /** What all its replicas can follow: a release that cannot is refused (kv/replicated/records.ts). */
+  /** The format version that all replicas support. A release that does not support it refuses to open the range. */
   readonly level: number;
-  /** Which beginning of the key space it descends from: all ranges of a service should have the same one. */
+  /** Identifies the bootstrap from which the range descends. All ranges of a service should have the same genesis. */
   readonly genesis: string;
-  /** Nothing was ever written to it. */
+  /** True if nothing was ever written to the range. */
   readonly pristine: boolean;
-  /** Store that leads it; null while none is known. */
+  /** The store that leads the range, or null while no leader is known. */
   readonly leader: StoreName | null;
   readonly members: readonly MemberRow[];
   readonly bytes: number;
   readonly writesPerSecond: number;
   readonly queriesPerSecond: number;
-  /** Where its service would divide it; empty if nowhere. */
+  /** The key at which the service would split the range, or empty if there is none. */
   readonly splitAt: string;
 }
 
 /**
- * `degraded`: a voter's store is lost, and a majority lives. `no-leader`: one lives, and none leads (yet). `no-quorum`: no
- * majority lives, so nothing can be read or written.
+ * A range is `degraded` if a voter's store is lost but a majority is alive. It has `no-leader` if a majority is alive
+ * but has not elected a leader yet. It has `no-quorum` if no majority is alive, and can then be neither read nor
+ * written.
  */
 export const RANGE_STATES = ['well', 'changing', 'degraded', 'no-leader', 'no-quorum'] as const;
 export type RangeState = (typeof RANGE_STATES)[number];
 
 export interface StoreName {
   readonly id: string;
-  /** `apply-0@a`; its id while its name is not known. */
+  /** The store's name, such as `apply-0@a`, or its id while the name is unknown. */
   readonly name: string;
 }
 
@@ -67,23 +68,25 @@ export interface MemberRow extends StoreName {
   readonly alive: boolean;
 }
 
-/** As `GET /kv/stores` has it. */
+/** The response of `GET /kv/stores`. */
 export interface StoresReport {
   readonly stores: readonly StoreRow[];
 }
 
 export interface StoreRow extends StoreName {
   readonly state: StoreState;
-  /** For how long it is there, or lost, as far as the asked node knows; milliseconds. */
+  /** The milliseconds for which the store has been alive or lost, as far as the queried node knows. */
   readonly sinceMs: number;
-  /** Of the asked node itself. */
+  /** True if the store belongs to the queried node. */
   readonly isOwn: boolean;
   readonly cores: number;
-  /** Of which it takes ranges. */
+  /** The services whose ranges the store accepts. */
   readonly services: readonly string[];
   readonly leads: number;
   readonly replicas: number;
-  /** Always 0, likewise. */
+  /**
+   * Always 0. Earlier releases counted the ranges that belonged to a single node, and scripts may still read the field.
+   */
   readonly sole: 0;
   readonly bytes: number;
 }
@@ -91,30 +94,30 @@ export interface StoreRow extends StoreName {
 export const STORE_STATES = ['alive', 'draining', 'lost'] as const;
 export type StoreState = (typeof STORE_STATES)[number];
 
-const SERVICE_WORDS: Readonly<Record<number, string>> = {
+const SERVICE_NAMES: Readonly<Record<number, string>> = {
   [SERVICE.SESSIONS]: 'sessions',
   [SERVICE.RETAINED]: 'retained',
   [SERVICE.MAP]: 'map',
 };
 
 export function serviceWords(service: number): string {
-  return SERVICE_WORDS[service] ?? `0x${service.toString(16).padStart(2, '0')}`;
+  return SERVICE_NAMES[service] ?? `0x${service.toString(16).padStart(2, '0')}`;
 }
 
 // -- Ranges --------------------------------------------------------------------------------------------------
 
-export function rangesReport(picture: ClusterView): RangesReport {
-  const ranges = [...accountsOf(picture).values()].map(accounts => rowOf(picture, accounts));
+export function rangesReport(view: ClusterView): RangesReport {
+  const ranges = [...replicasByRange(view).values()].map(replicas => rowOf(view, replicas));
   return { ranges: ranges.sort(byKey) };
 }
 
-interface Held {
+interface StoredReplica {
   readonly store: StoreStatus;
   readonly replica: ReplicaStatus;
 }
 
-function accountsOf({ stores }: ClusterView): Map<number, Held[]> {
-  const byRange = new Map<number, Held[]>();
+function replicasByRange({ stores }: ClusterView): Map<number, StoredReplica[]> {
+  const byRange = new Map<number, StoredReplica[]>();
   for (const store of stores)
     for (const replica of store.replicas) {
       const held = byRange.get(replica.range);
@@ -124,35 +127,35 @@ function accountsOf({ stores }: ClusterView): Map<number, Held[]> {
   return byRange;
 }
 
-function rowOf(picture: ClusterView, accounts: readonly Held[]): RangeRow {
-  // Whoever leads knows best; otherwise the newest that is known, of the living if there are any.
-  const newest = [...accounts].sort(
+function rowOf(view: ClusterView, replicas: readonly StoredReplica[]): RangeRow {
+  // The leader's status is preferred. Without a leader the newest status is used, from a live store if possible.
+  const newest = [...replicas].sort(
     (one, other) =>
       Number(other.store.alive) - Number(one.store.alive) ||
       other.replica.epoch - one.replica.epoch ||
       other.replica.membersAt - one.replica.membersAt ||
       other.replica.term - one.replica.term,
   )[0]!.replica;
-  const leadership = leadersOf(picture).of(newest.range);
+  const leadership = leadersOf(view).of(newest.range);
   const replica = leadership?.replica ?? newest;
   const members = replica.members
     .map(({ store, role }): MemberRow => {
-      const alive = statusOf(picture, store)?.alive === true;
-      return { ...storeName(picture, store), role: role === MEMBER.VOTER ? 'voter' : 'learner', alive };
+      const alive = statusOf(view, store)?.alive === true;
+      return { ...storeName(view, store), role: role === MEMBER.VOTER ? 'voter' : 'learner', alive };
     })
-    .sort((one, other) => (placeOf(one) < placeOf(other) ? -1 : 1));
+    .sort((one, other) => (sortKeyOf(one) < sortKeyOf(other) ? -1 : 1));
   const state = stateOf(replica, members, leadership !== undefined);
-  const leader = leadership === undefined ? null : storeName(picture, leadership.account.store);
+  const leader = leadership === undefined ? null : storeName(view, leadership.status.store);
   return { ...partsOf(replica), state, leader, members };
 }
 
 function stateOf({ changing }: ReplicaStatus, members: readonly MemberRow[], isLed: boolean): RangeState {
   const voters = members.filter(({ role }) => role === 'voter');
-  const living = voters.filter(({ alive }) => alive).length;
-  if (living * 2 <= voters.length) return 'no-quorum';
+  const aliveVoters = voters.filter(({ alive }) => alive).length;
+  if (aliveVoters * 2 <= voters.length) return 'no-quorum';
   if (!isLed) return 'no-leader';
   if (changing) return 'changing';
-  return living < voters.length ? 'degraded' : 'well';
+  return aliveVoters < voters.length ? 'degraded' : 'well';
 }
 
 function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {
@@ -187,7 +190,10 @@ const NAMED_KINDS: Readonly<Record<number, number>> = {
   [SERVICE.RETAINED]: KIND_TOPIC,
 };
 
-/** A key without its service: a key of the map, TENANT, TENANT/CLIENT or TENANT/TOPIC; all else as hexadecimal digits. */
+/**
+ * Formats a key without its service byte, as a map key, TENANT, TENANT/CLIENT or TENANT/TOPIC. Any other key is shown
+ * in hexadecimal.
+ */
 export function keyWords(key: Uint8Array): string {
   const rest = Buffer.from(key.subarray(1));
   const end = rest.indexOf(0);
@@ -205,7 +211,7 @@ function printable(bytes: Uint8Array): string | undefined {
   return Buffer.from(text).equals(bytes) && !/\p{C}/u.test(text) ? text : undefined;
 }
 
-/** What an operator gives as the key to divide a range of `service` at: such a text, or `0x` and hexadecimal digits. */
+/** Parses the split key that an operator typed: the format of `keyWords`, or `0x` and hexadecimal digits. */
 export function keyOf(service: number, words: string): Uint8Array {
   if (/^0x(?:[0-9a-f]{2})+$/i.test(words))
     return new Uint8Array([service, ...Buffer.from(words.slice(2), 'hex')]);
@@ -223,15 +229,11 @@ function byKey(one: RangeRow, other: RangeRow): number {
 
 // -- Stores --------------------------------------------------------------------------------------------------
 
-export function storesReport(
-  picture: ClusterView,
-  ownStores: readonly number[],
-  nowMs: number,
-): StoresReport {
-  const stores = picture.stores.map((account): StoreRow => {
-    const { store, alive, draining, sinceMs, cores, services, replicas } = account;
+export function storesReport(view: ClusterView, ownStores: readonly number[], nowMs: number): StoresReport {
+  const stores = view.stores.map((status): StoreRow => {
+    const { store, alive, draining, sinceMs, cores, services, replicas } = status;
     return {
-      ...nameOf(account),
+      ...nameOf(status),
       state: !alive ? 'lost' : draining ? 'draining' : 'alive',
       sinceMs: Math.max(0, Math.round(nowMs - sinceMs)),
       isOwn: ownStores.includes(store),
@@ -243,11 +245,11 @@ export function storesReport(
       bytes: replicas.reduce((sum, { load }) => sum + load.bytes, 0),
     };
   });
-  return { stores: stores.sort((one, other) => (placeOf(one) < placeOf(other) ? -1 : 1)) };
+  return { stores: stores.sort((one, other) => (sortKeyOf(one) < sortKeyOf(other) ? -1 : 1)) };
 }
 
-/** By node, then thread. */
-function placeOf({ name, id }: StoreName): string {
+/** Returns a key that sorts stores by node and then by thread. */
+function sortKeyOf({ name, id }: StoreName): string {
   const [thread, node = ''] = name.split('@', 2);
   return `${node}\0${thread}\0${id}`;
 }
@@ -257,22 +259,24 @@ function nameOf({ store, name }: StoreStatus): StoreName {
   return { id, name: name === '' ? id : name };
 }
 
-export function storeName(picture: ClusterView, store: number): StoreName {
-  const account = statusOf(picture, store);
+export function storeName(view: ClusterView, store: number): StoreName {
+  const status = statusOf(view, store);
   const id = store.toString(36);
-  return account === undefined ? { id, name: id } : nameOf(account);
+  return status === undefined ? { id, name: id } : nameOf(status);
 }
 
-// -- What operators name -------------------------------------------------------------------------------------
+// -- Lookup by name ------------------------------------------------------------------------------------------
 
 export type Named<T> =
   | { readonly kind: 'found'; readonly value: T }
-  /** In words. */
+  /** `why` is a message for the operator. */
   | { readonly kind: 'unknown'; readonly why: string };
 
-/** A store by its id or name. A name that several have, as after a data directory was made anew, names none. */
-export function namedStore(picture: ClusterView, words: string): Named<StoreStatus> {
-  const { stores } = picture;
+/**
+ * Finds a store by id or name. A name is refused if several stores have it, as after a data directory was recreated.
+ */
+export function namedStore(view: ClusterView, words: string): Named<StoreStatus> {
+  const { stores } = view;
   const byId = stores.find(({ store }) => store.toString(36) === words);
   if (byId !== undefined) return { kind: 'found', value: byId };
   const named = stores.filter(({ name }) => name === words);
@@ -286,12 +290,12 @@ export function namedStore(picture: ClusterView, words: string): Named<StoreStat
   };
 }
 
-/** A range that stores share, by its id: one of the accounts of it. */
-export function namedRange(picture: ClusterView, words: string): Named<ReplicaStatus> {
-  const found = picture.stores
+/** Finds a range by its id, and returns the status of one of its replicas, preferably the leader. */
+export function namedRange(view: ClusterView, words: string): Named<ReplicaStatus> {
+  const found = view.stores
     .flatMap(({ replicas }) => replicas)
     .find(({ range }) => formatRange(range) === words);
   if (found === undefined)
     return { kind: 'unknown', why: `there is no range ${words}; "kv ranges" lists them` };
-  return { kind: 'found', value: leadersOf(picture).of(found.range)?.replica ?? found };
+  return { kind: 'found', value: leadersOf(view).of(found.range)?.replica ?? found };
 }

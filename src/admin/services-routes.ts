@@ -5,11 +5,11 @@ import { type Membership, NO_CLUSTER } from './members-routes.js';
 import type { ServicesReport } from './services.js';
 import type { TrafficChange, TrafficReport } from './traffic.js';
 
-/** The services of a cluster and their traffic, as the asked node knows them. */
+/** The operations on services and traffic directives that a node offers to its operator. */
 export interface ServiceControl extends Pick<Membership, 'view'> {
   servicesReport(): Promise<ServicesReport>;
   traffic(): TrafficReport;
-  /** To be asked of a member only. */
+  /** Sets or removes a directive. It may be called only while this node is a member of the cluster. */
   changeTraffic(
     service: string | undefined,
     prefix: string,
@@ -17,7 +17,7 @@ export interface ServiceControl extends Pick<Membership, 'view'> {
   ): TrafficChange;
 }
 
-/** What the administration port serves of services; `cluster` is undefined on a node that is in none. */
+/** Returns the routes for services and traffic directives. `cluster` is undefined on a node without a cluster. */
 export function serviceRoutes(cluster: ServiceControl | undefined): Routes {
   if (cluster === undefined) {
     const none = () => refusal(409, NO_CLUSTER);
@@ -33,7 +33,10 @@ export function serviceRoutes(cluster: ServiceControl | undefined): Routes {
 
 const PATHS = ['GET /services', 'GET /traffic', 'POST /traffic/set', 'POST /traffic/unset'];
 
-/** Takes `{"prefix": "acme", "weights": {"canary": 10, "": 1}}`, and `"service"` where not all are meant. */
+/**
+ * Sets a directive. The body is `{"prefix": "acme", "weights": {"canary": 10, "": 1}}`, and an optional `"service"`
+ * limits it to one service.
+ */
 function setTraffic(cluster: ServiceControl, body: unknown): Answer {
   const target = targetOf(body);
   const { weights } = (body ?? {}) as { weights?: unknown };

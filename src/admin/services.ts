@@ -5,20 +5,20 @@ import type { HostView } from '../underlay/underlay.js';
 import type { Answers } from './io/peers.js';
 import { type LoadRow, loadRow, type MembersReport } from './members.js';
 
-/** What a node knows of the services in its cluster, as `GET /services` has it. */
+/** The response of `GET /services`: the RPC services of the cluster, as one node knows them. */
 export interface ServicesReport extends Pick<MembersReport, 'self' | 'standing' | 'atMs'> {
-  /** By name. */
+  /** The services, sorted by name. */
   readonly services: readonly ServiceRow[];
 }
 
 export interface ServiceRow {
   readonly name: string;
   /**
-   * The asked node serves or calls it, and so knows its servers and directives. Of others it knows only the hosts that
-   * do: ask one of them.
+   * True if the queried node serves or calls the service, and so knows its servers and directives. Otherwise it knows
+   * only `hosts`, and one of those hosts must be asked for the details.
    */
   readonly isFollowed: boolean;
-  /** Names of the hosts that serve or call it. */
+  /** The names of the hosts that serve or call the service. */
   readonly hosts: readonly string[];
   readonly servers: readonly ServiceServer[];
   readonly traffic: readonly Directive[];
@@ -26,27 +26,27 @@ export interface ServiceRow {
 
 export interface ServiceServer {
   readonly id: string;
-  /** Name of its host. */
+  /** The name of the server's host. */
   readonly host: string;
   readonly address: string;
-  /** Empty: it is in the untagged group. */
+  /** The server's groups. An empty list means the untagged group. */
   readonly groups: readonly string[];
   readonly attributes: Readonly<Record<string, string>>;
   readonly version: string;
-  /** As the asked node sees it. */
+  /** The server's state, as the queried node sees it. */
   readonly state: ServerState;
-  /** In the asked process itself. */
+  /** True if the server runs in the queried process. */
   readonly isLocal: boolean;
-  /** The asked node's calls and streams there: under way, and begun and failed since it is known. */
+  /** The queried node's calls and streams to this server: in flight now, and begun and failed since it became known. */
   readonly underWay: number;
   readonly begun: number;
   readonly failed: number;
-  /** Of the whole node; null when it did not answer. */
+  /** The health score of the server's node, or null if that node did not answer. */
   readonly health: number | null;
   readonly load: LoadRow | null;
 }
 
-/** `disconnected`: the last connection there broke, or could not be made. */
+/** A server is `disconnected` if the last connection to it broke or could not be opened. */
 export const SERVER_STATES = ['serving', 'draining', 'disconnected'] as const;
 export type ServerState = (typeof SERVER_STATES)[number];
 
@@ -54,16 +54,16 @@ export function serverState({ announcement, brokenForMs }: ServerRow): ServerSta
   return announcement.draining ? 'draining' : brokenForMs >= 0 ? 'disconnected' : 'serving';
 }
 
-/** What it is made of; `hosts` are those in the view. */
+/** The inputs of a services report. `hosts` are the hosts in the membership view. */
 export interface ServicesSources {
   readonly report: MembersReport;
   readonly hosts: readonly HostView[];
-  /** Undefined when this node serves and calls nobody any more. */
+  /** The node's RPC layer, or undefined once the node has stopped serving and calling. */
   readonly rpc: Rpc | undefined;
   readonly answers: Answers;
 }
 
-/** The agents of services are called so (`rpc.ts`). */
+/** The prefix of the overlay agent of every service. It must match rpc/rpc.ts. */
 const AGENT_PREFIX = 'rpc.';
 
 export function servicesReport(sources: ServicesSources): ServicesReport {

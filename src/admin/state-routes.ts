@@ -18,41 +18,41 @@ import { call, type MapAccess } from './map-routes.js';
 import { storeName } from './ranges.js';
 
 /**
- * What the cluster keeps, for backups, and into it again: in pieces of a stream of records (contract/state.ts), each asked
- * for by a request of its own. `later` is answered by whoever has to be asked again in a moment.
+ * Serves the routes that read the cluster's stored state for a backup, and import it again. The state is a stream of
+ * records (contract/state.ts), and each request carries one piece of it. The state `later` asks the caller to retry.
  */
 
-/** Of `POST /kv/state/read`. */
+/** The response of `POST /kv/state/read`. */
 export interface StateRead {
   readonly state: 'page' | 'later';
-  /** To be named in the next request, all three. */
+  /** The caller repeats `store`, `reader` and `after` in its next request. */
   readonly store: number;
   readonly reader: number;
   readonly after: string;
-  /** Base64. */
+  /** The next piece of the record stream, in Base64. */
   readonly piece: string;
   readonly last: boolean;
 }
 
-/** Of `POST /kv/state/adopt`. */
-export interface StateAdopted {
+/** The response of `POST /kv/state/adopt`, which imports records. */
+export interface StateImported {
   readonly state: 'taken' | 'later';
-  /** To be named in the next request. */
+  /** The store that answered. The caller names it in its next request. */
   readonly store: number;
-  /** What the cluster has of the service. */
+  /** The number of sessions or retained messages that the cluster holds. */
   readonly held: number;
-  /** Records of the source that are the cluster's now. */
+  /** The number of records from this source that have been imported. */
   readonly steps: number;
-  /** Where the stream goes on. */
+  /** The byte offset at which the caller continues the stream. */
   readonly taken: number;
 }
 
-/** Bytes of a piece that a request can bring. */
+/** The largest piece that one import request can carry, in bytes. */
 export const PIECE_BYTES_MAX = 88 * 1024;
 
-/** Stores that have the same ranges, as node/relay/relay.ts knows them. */
+/** The stores of one group, as node/relay/relay.ts provides them. */
 interface StateSource {
-  readonly accounts: StoreStatuses;
+  readonly statuses: StoreStatuses;
   readonly ownStores: readonly number[];
   readonly access: MapAccess | undefined;
   state(store: number, ask: Uint8Array): Promise<RpcResult<Uint8Array>>;
@@ -62,16 +62,16 @@ const SERVICES: Readonly<Record<string, number>> = {
   sessions: SERVICE.SESSIONS,
   retained: SERVICE.RETAINED,
 };
-const READ_WORDS =
-  'the body has to be {"service": "sessions", "retained" or "map"}, and what the last answer said';
-const ADOPT_WORDS =
+const READ_USAGE =
+  'the body has to be {"service": "sessions", "retained" or "map"}, with "store", "reader" and "after" from the previous answer';
+const IMPORT_USAGE =
   'the body has to be {"service": "sessions" or "retained", "source": NUMBER, "at": NUMBER, "piece": BASE64}';
 const MAP_MS = 5_000;
 
 export function stateRoutes(kv: StateSource): readonly (readonly [string, Route])[] {
   return [
     ['POST /kv/state/read', body => read(kv, (body ?? {}) as Body)],
-    ['POST /kv/state/adopt', body => adopt(kv, (body ?? {}) as Body)],
+    ['POST /kv/state/adopt', body => importState(kv, (body ?? {}) as Body)],
   ];
 }
 
@@ -86,18 +86,22 @@ interface Body {
 }
 
 async function read(kv: StateSource, { service, store, reader = 0, after = '' }: Body): Promise<Answer> {
-  if (service === 'map') return typeof after === 'string' ? readMap(kv, after) : refusal(400, READ_WORDS);
+  if (service === 'map') return typeof after === 'string' ? readMap(kv, after) : refusal(400, READ_USAGE);
   const known = SERVICES[String(service)];
-  if (known === undefined || !isNumber(reader) || !isStore(store)) return refusal(400, READ_WORDS);
-  const asked = await askStores(kv, store, encodeStateRequest({ kind: STATE_REQUEST.READ, service: known, reader }));
+  if (known === undefined || !isNumber(reader) || !isStore(store)) return refusal(400, READ_USAGE);
+  const asked = await askStores(
+    kv,
+    store,
+    encodeStateRequest({ kind: STATE_REQUEST.READ, service: known, reader }),
+  );
   if (asked.kind === 'refused') return asked.answer;
   const page = asked.kind === 'none' ? undefined : readStatePage(asked.reader);
   if (page?.state === STATE.LOST)
     return refusal(
       409,
-      'the store began anew meanwhile, or nobody asked it for a minute: make the backup again',
+      'the store has restarted, or the backup was idle for a minute: make the backup again',
     );
-  return told<StateRead>({
+  return ok<StateRead>({
     state: page?.state === STATE.OK ? 'page' : 'later',
     store: asked.store,
     reader: page?.reader ?? 0,
@@ -107,54 +111,67 @@ async function read(kv: StateSource, { service, store, reader = 0, after = '' }:
   });
 }
 
-/** A page of the map; a node that is in no cluster has none. */
+/** Reads one page of the map. A node without a cluster has no map, and returns an empty last page. */
 async function readMap({ access }: StateSource, after: string): Promise<Answer> {
   const end = { state: 'page' as const, store: 0, reader: 0, after: '', piece: '', last: true };
-  if (access === undefined) return told<StateRead>(end);
+  if (access === undefined) return ok<StateRead>(end);
   const listing = new MapListing({ withValues: true, ...(after === '' ? {} : { after }) });
   const piece = new ByteWriter();
-  // A range may have nothing, while the next one has.
+  // An empty range does not end the listing, because the next range may have entries.
   while (!listing.isDone && piece.length === 0) {
     const answer = await call(access, ASK.QUERY, listing.key, listing.request(), MAP_MS);
     if (answer.kind !== 'answer') return refusal(504, `the map cannot be read: ${answer.why}`);
     const step = answer.output === undefined ? undefined : listing.take(answer.output);
-    if (step?.kind !== 'page') return refusal(504, 'the map cannot be read: its answer makes no sense');
+    if (step?.kind !== 'page')
+      return refusal(504, 'the map cannot be read: the store sent an invalid answer');
     for (const { key, value } of step.entries)
       writeRecord(piece, { kind: RECORD.ENTRY, body: new ByteWriter().text(key).blob(value!).view() });
     end.after = step.last ?? after;
   }
-  return told<StateRead>({ ...end, piece: piece.view().toString('base64'), last: listing.isDone });
+  return ok<StateRead>({ ...end, piece: piece.view().toString('base64'), last: listing.isDone });
 }
 
-async function adopt(kv: StateSource, { service, store, source, at = 0, piece = '' }: Body): Promise<Answer> {
+async function importState(
+  kv: StateSource,
+  { service, store, source, at = 0, piece = '' }: Body,
+): Promise<Answer> {
   const known = SERVICES[String(service)];
   const isWhole = known !== undefined && isNumber(source) && isNumber(at) && typeof piece === 'string';
-  if (!isWhole || !isStore(store)) return refusal(400, ADOPT_WORDS);
-  const given = { kind: STATE_REQUEST.IMPORT, service: known, source, at, piece: Buffer.from(piece, 'base64') };
+  if (!isWhole || !isStore(store)) return refusal(400, IMPORT_USAGE);
+  const given = {
+    kind: STATE_REQUEST.IMPORT,
+    service: known,
+    source,
+    at,
+    piece: Buffer.from(piece, 'base64'),
+  };
   const asked = await askStores(kv, store, encodeStateRequest(given));
   if (asked.kind === 'refused') return asked.answer;
-  const adopting = asked.kind === 'none' ? undefined : readImportStatus(asked.reader);
-  if (adopting?.state === STATE.LOST)
-    return refusal(409, 'the store began anew meanwhile: run the command again, it goes on where it was');
-  if (adopting?.state === STATE.MALFORMED)
-    return refusal(400, 'that is no record that this release knows; nothing of it was taken in');
-  const { held = 0, steps = 0, taken = at } = adopting ?? {};
-  const state = adopting?.state === STATE.OK ? 'taken' : 'later';
-  return told<StateAdopted>({ state, store: asked.store, held, steps, taken });
+  const status = asked.kind === 'none' ? undefined : readImportStatus(asked.reader);
+  if (status?.state === STATE.LOST)
+    return refusal(409, 'the store has restarted: run the command again, and it resumes where it stopped');
+  if (status?.state === STATE.MALFORMED)
+    return refusal(400, 'the data has a record that this release cannot read; that record was not imported');
+  const { held = 0, steps = 0, taken = at } = status ?? {};
+  const state = status?.state === STATE.OK ? 'taken' : 'later';
+  return ok<StateImported>({ state, store: asked.store, held, steps, taken });
 }
 
 export type Stores = Omit<StateSource, 'access'>;
 
 type Asked =
   | { readonly kind: 'answer'; readonly store: number; readonly reader: ByteReader }
-  /** Nobody has all of it, or has time. */
+  /** No store has the whole service, or the store is too busy. */
   | { readonly kind: 'none'; readonly store: number }
   | { readonly kind: 'refused'; readonly answer: Answer };
 
-/** The store that was asked before, or the first that has all of the service, this node's own before others. */
+/**
+ * Sends a request to `store`. If that is undefined, it uses the first store that has the whole service, and tries this
+ * node's own stores first.
+ */
 export async function askStores(kv: Stores, store: number | undefined, bytes: Uint8Array): Promise<Asked> {
-  const picture = kv.accounts.view();
-  const others = picture.stores.filter(({ alive }) => alive).map(account => account.store);
+  const view = kv.statuses.view();
+  const others = view.stores.filter(({ alive }) => alive).map(status => status.store);
   const all = store === undefined ? new Set([...kv.ownStores, ...others]) : [store];
   for (const one of all) {
     const result = await kv.state(one, bytes);
@@ -164,7 +181,7 @@ export async function askStores(kv: Stores, store: number | undefined, bytes: Ui
       if (answer[0] !== STATE.ELSEWHERE)
         return { kind: 'answer', store: one, reader: new ByteReader(answer) };
     } else if (store !== undefined) {
-      const { name } = storeName(picture, one);
+      const { name } = storeName(view, one);
       return { kind: 'refused', answer: refusal(504, `${name} does not answer any more (${result.kind})`) };
     }
   }
@@ -179,6 +196,6 @@ function isStore(value: unknown): value is number | undefined {
   return value === undefined || (isNumber(value) && value > 0);
 }
 
-function told<T extends object>(body: T): Answer {
+function ok<T extends object>(body: T): Answer {
   return { status: 200, body };
 }

@@ -1,9 +1,9 @@
 import type { Rpc } from '../rpc/rpc.js';
 import { DIRECTIVES_MAX, type Directive } from '../rpc/traffic.js';
 
-/** The traffic directives of services, from the operator's side. */
+/** Reads and changes the traffic directives of services on behalf of an operator. */
 
-/** As `GET /traffic` has it: of each service that the asked node serves or calls, by name. */
+/** The response of `GET /traffic`. It lists every service that the queried node serves or calls, sorted by name. */
 export interface TrafficReport {
   readonly services: readonly { readonly name: string; readonly directives: readonly Directive[] }[];
 }
@@ -11,7 +11,7 @@ export interface TrafficReport {
 export type TrafficChange =
   | { readonly kind: 'changed'; readonly services: readonly string[] }
   | { readonly kind: 'unknown-service'; readonly known: readonly string[] }
-  /** These have `max` directives already; the others were changed. */
+  /** The listed services already have `max` directives. All other services were changed. */
   | { readonly kind: 'full'; readonly services: readonly string[]; readonly max: number };
 
 export function trafficReport(rpc: Rpc): TrafficReport {
@@ -20,7 +20,10 @@ export function trafficReport(rpc: Rpc): TrafficReport {
   };
 }
 
-/** For one service, or for all that this node serves or calls. `weights` undefined: the directive goes. */
+/**
+ * Sets a directive, or removes it if `weights` is undefined. Without `service`, the change applies to every service
+ * that this node serves or calls.
+ */
 export function changeTraffic(
   rpc: Rpc,
   service: string | undefined,

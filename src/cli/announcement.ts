@@ -5,18 +5,18 @@ import { isPretty } from '../node/process/log.js';
 import { packageVersion } from '../node/process/version.js';
 import { print } from './asking.js';
 
-/** Says where the node serves: on standard output always, and in a log that programs read. */
+/** Prints the node's listeners to standard output. If the log is JSON, it logs them too. */
 export function announce(config: Config, node: RunningNode, log: Log): void {
-  if (!isPretty(config.log)) tellLog(config, node, log);
-  tellPeople(config, node);
+  if (!isPretty(config.log)) logStart(config, node, log);
+  printStart(config, node);
 }
 
-function tellLog(config: Config, { listeners, clusterAddress }: RunningNode, log: Log): void {
+function logStart(config: Config, { listeners, clusterAddress }: RunningNode, log: Log): void {
   for (const { kind, host, port } of listeners) log.info({ listener: kind, host, port }, 'listening');
   log.info({ version: packageVersion(), node: config.node.name, clusterAddress }, 'started');
 }
 
-/** Those of this node, and those that it leaves to others. */
+/** Returns the modules that this node runs, and the modules that it leaves to other nodes. */
 function modulesOf({ services }: Config): [own: string[], others: string[]] {
   const names = Object.entries(services);
   return [
@@ -25,7 +25,7 @@ function modulesOf({ services }: Config): [own: string[], others: string[]] {
   ];
 }
 
-function tellPeople(config: Config, { listeners, clusterAddress }: RunningNode): void {
+function printStart(config: Config, { listeners, clusterAddress }: RunningNode): void {
   const { name, dataDir } = config.node;
   const place = config.storage.kind === 'memory' ? 'memory alone' : dataDir;
   print(`ShoalMQ ${packageVersion()}, node ${name}, data in ${place}`);

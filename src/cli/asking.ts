@@ -6,7 +6,7 @@ import { findAdmin } from '../admin/io/client.js';
 import type { Config } from '../config/config.js';
 import { DEFAULT_GROUP } from '../config/services.js';
 
-/** What all commands have in common that ask a running node. */
+/** Holds the options and helpers that are shared by all commands that query a running node. */
 
 export interface AskingOptions {
   config?: string;
@@ -16,32 +16,32 @@ export interface AskingOptions {
   group?: string;
 }
 
-/** How `cli.ts` reads the configuration. */
+/** The functions with which `command-line.ts` adds the configuration options and loads the configuration. */
 export interface ConfigReader {
   readonly withConfig: (command: Command) => Command;
   readonly configOf: (options: AskingOptions) => Config;
 }
 
-/** Gives the command the options that name a node. */
+/** Adds the options that select a node to a command. */
 export function asking(command: Command, { withConfig }: ConfigReader): Command {
   return withConfig(command)
     .option('--url <url>', 'administration port of the node; default: found in its data directory')
     .option('--token-file <file>', 'its token; default: admin.token in the data directory');
 }
 
-/** The node that they name. */
+/** Returns the administration port that the options select. */
 export function portOf(options: AskingOptions, { configOf }: ConfigReader): AdminPort {
   const port = findAdmin(configOf(options), options);
   return options.group === undefined ? port : ofGroup(port, options.group);
 }
 
-/** The same, asked of the stores of a group of tenants. */
+/** Scopes an administration port to the stores of one group. */
 export function ofGroup(port: AdminPort, group: string): AdminPort {
   if (group === '' || group === DEFAULT_GROUP) return port;
   return { ...port, scope: `/groups/${encodeURIComponent(group)}` };
 }
 
-/** Gives a command that is about stores the option that names those of a group. */
+/** Adds the options that select a node and a store group to a command. */
 export function askingStores(command: Command, reader: ConfigReader): Command {
   return asking(command, reader).option(
     '--group <name>',
@@ -53,7 +53,7 @@ export function print(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
-/** False also when the input ends; Ctrl-C ends the command. */
+/** Asks a yes/no question on the terminal. The end of input counts as no, and Ctrl-C ends the command. */
 export async function agrees(question: string): Promise<boolean> {
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   terminal.on('SIGINT', () => process.exit(130));

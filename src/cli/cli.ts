@@ -2,28 +2,31 @@ import { commandLine } from './command-line.js';
 import { report } from './report.js';
 
 /**
- * Room `cli`: the `shoalmq` command. This file runs it when it is imported.
+ * Component `cli` is the `shoalmq` command. Importing this file runs it.
  *
- *   command-line.ts   all commands, and those that are short
- *   commands/    one file a subject: what is asked of a running node, in which words
- *   tables/      how answers are shown to people; `--json` gives scripts the same as the node said it
- *   state/       the file of a backup, and how it comes out of a cluster and into one
- *   asking.ts    what such commands have in common: how they find the node, and ask back
- *   announcement.ts, meant.ts   what `start` says when it serves, and to those who gave it something else than it takes
- *   prompt.ts, report.ts, signals.ts, words.ts   passwords, errors, the end of a process, arguments
+ * | files | contents |
+ * | --- | --- |
+ * | command-line.ts | assembles all commands, and implements the short ones |
+ * | commands/ | the commands that query a running node, one file per subject |
+ * | tables/ | formats reports for people; `--json` prints the node's answer instead |
+ * | state/ | the backup file, and the transfer of stored state out of and into a cluster |
+ * | asking.ts | finds the node's administration port, and asks for confirmation |
+ * | announcement.ts | the lines that `start` prints when the node is ready |
+ * | suggestions.ts | "did you mean" hints for wrong arguments |
+ * | prompt.ts, report.ts, signals.ts, arguments.ts | password input, error output, shutdown signals, argument parsers |
  *
- * What a command was asked for goes to standard output, the log and everything else to standard error. Exit codes: 0 done,
- * 1 refused or failed (one line says why and what to do), 130 and 143 stopped at once by a second SIGINT or SIGTERM, 137
- * not stopped in time.
+ * A command's result goes to standard output. The log and everything else go to standard error. The exit code is 0 for
+ * success, 1 for a refusal or failure (one line gives the reason and the remedy), 130 or 143 after a second SIGINT or
+ * SIGTERM, and 137 if the node did not stop in time.
  *
  * Invariants
- * - Names, options and exit codes of commands are promises: scripts use them.
- * - A command that asks a node speaks to its administration port alone, as anybody with the token could. It opens no
- *   database but that of a node that does not run, to import it, and never needs the node's own machine unless it is to find
- *   the token there.
- * - The broker itself is loaded by `start` only, so that every other command answers at once.
- * - No command writes to a node's data directory but `start`; `passwd` writes to the file that it is given.
- * - A reader that has seen enough (`| head`) ends the command without a complaint.
+ * - The names, options and exit codes of commands are stable, because scripts use them.
+ * - A command that queries a node uses only its administration port, as any holder of the token could. It opens no
+ *   database except that of a stopped node for an import, and needs the node's machine only to read the token.
+ * - Only `start` loads the broker itself, so every other command starts quickly.
+ * - Only `start` writes to a running node's data directory. `import` fills a new one, and `passwd` writes the given
+ *   file.
+ * - A command ends quietly when the reader of its output closes the pipe (`| head`).
  */
 
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {

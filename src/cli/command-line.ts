@@ -20,9 +20,9 @@ import { addImportCommand } from './commands/import.js';
 import { addKvCommands } from './commands/kv.js';
 import { addNodeCommands } from './commands/node.js';
 import { addServiceCommands } from './commands/services.js';
-import { meantBy } from './meant.js';
 import { promptHidden, readLine } from './prompt.js';
 import { stopOnSignal } from './signals.js';
+import { suggestionFor } from './suggestions.js';
 
 const CONFIG_HELP = `
 Keys come from a YAML file, then from the environment, then from --set; the later one wins:
@@ -61,9 +61,9 @@ function withConfig(command: Command): Command {
     );
 }
 
-/** Adds to commander's complaint what was meant. */
-function withMeaning(complaint: string, write: (text: string) => void): void {
-  const meant = meantBy(complaint, process.argv.slice(2));
+/** Appends a "did you mean" hint to an error message of commander. */
+function withSuggestion(complaint: string, write: (text: string) => void): void {
+  const meant = suggestionFor(complaint, process.argv.slice(2));
   write(meant === undefined ? complaint : `${complaint.replace(/\.?\n$/, '')}; did you mean ${meant}?\n`);
 }
 
@@ -171,25 +171,25 @@ async function askTwice(user: string): Promise<string> {
 
 // -- the command -------------------------------------------------------------------------------------------
 
-/** The whole command with all that is below it. */
+/** Builds the `shoalmq` command with all its subcommands. */
 export function commandLine(): Command {
   const program = new Command('shoalmq')
     .description('A decentralised, multi-tenant MQTT 3.1, 3.1.1 and 5 broker.')
     .version(packageVersion(), '-V, --version')
-    // Some commands show something and have others below them that change it, with the same options.
+    // Commands such as `kv rules` have both an action and subcommands, and these take the same options.
     .enablePositionalOptions()
     .showHelpAfterError('("shoalmq --help" shows how it is used)')
     .addHelpText('after', CONFIG_HELP);
   withConfig(program.command('start').description('run a broker until SIGINT or SIGTERM'))
     .addHelpText('after', CONFIG_HELP)
-    .configureOutput({ outputError: withMeaning })
+    .configureOutput({ outputError: withSuggestion })
     .action(start);
   withConfig(program.command('check-config').description('check the configuration and print it as YAML'))
     .addHelpText(
       'after',
       '\nPrints every key in effect, including defaults. If "start" would refuse it, says why and exits with 1.',
     )
-    .configureOutput({ outputError: withMeaning })
+    .configureOutput({ outputError: withSuggestion })
     .action(checkConfig);
   program
     .command('config-keys')

@@ -2,20 +2,20 @@ import { StringDecoder } from 'node:string_decoder';
 import type { ReadStream } from 'node:tty';
 import { ShoalError } from '../base/errors.js';
 
-/** Room for the longest password that a CONNECT can carry, and its line end. */
+/** The size of the longest password that a CONNECT can carry, plus a line end. */
 const INPUT_BYTES_MAX = 65_535 + 2;
 
 const CONTROL_C = '\u0003';
 const CONTROL_D = '\u0004';
 const BACKSPACES = ['\u007f', '\b'];
 
-/** What is typed at a terminal up to the line end, shown by nothing; undefined when the user gives up (^C, ^D). */
+/** Reads a line from the terminal without echoing it. Resolves to undefined if the user cancels with ^C or ^D. */
 export function promptHidden(
   question: string,
   input: ReadStream,
   output: NodeJS.WritableStream,
 ): Promise<string | undefined> {
-  // Before the question, so that whoever answers quickly is not shown.
+  // Echo is turned off before the prompt appears, so that even a very quick answer stays hidden.
   input.setRawMode(true);
   input.resume();
   output.write(question);

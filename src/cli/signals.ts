@@ -4,12 +4,12 @@ import { dieBy } from '../node/process/die.js';
 import { complain, report } from './report.js';
 
 /**
- * The first SIGINT or SIGTERM calls `stop` and ends the process: with code 0 when it is done within `timeoutMs`, with 1
- * when it failed. When it is not done by then, the process says so and kills itself (SIGKILL, 137 to a shell), as a
- * supervisor would next. A second signal kills it at once, as that signal would without a handler (130 or 143).
+ * Makes the first SIGINT or SIGTERM call `stop` and end the process, with code 0 on success and 1 on failure. If `stop`
+ * takes longer than `timeoutMs`, the process reports that and kills itself (SIGKILL, 137 in a shell), as a supervisor
+ * would. A second signal kills it at once, as that signal would without a handler (130 or 143).
  *
- * `process.exit` will not do while threads live: it ends them and waits, for ever where one is in native code that does
- * not come back, and where one has WebSockets open uWebSockets.js aborts the process with a native trace.
+ * `process.exit` cannot be used while threads are running, because it terminates them and waits. It hangs if a thread
+ * is stuck in native code, and uWebSockets.js aborts with a native trace if a thread has open WebSockets.
  */
 export function stopOnSignal(stop: () => Promise<void>, timeoutMs: number, log: Log): void {
   let stopping = false;

@@ -10,19 +10,19 @@ import type { StreamTls } from '../underlay/io/stream-tls.js';
 import type { Config } from './config.js';
 import { isLoopback } from './security.js';
 
-/** The rules of `cluster.*`, `rpc.*` and `admin.*` that no single key can tell. */
+/** Resolves and checks the rules that involve several keys of `cluster.*`, `rpc.*` and `admin.*`. */
 
 type ClusterKeyName = `cluster.${'key' | 'previousKey' | 'keyFile' | 'previousKeyFile'}`;
 
-/** Any of these says that the node is meant for a cluster. */
+/** Setting any of these keys of `cluster.*` turns `cluster.enabled: auto` into true. */
 const SIGNS = ['seeds', 'key', 'keyFile', 'host', 'port', 'advertise'];
 
-/** A file of more than two lines of text is not the one that was meant. */
+/** A key file has at most two lines, so a larger file must be the wrong one. */
 const KEY_FILE_BYTES_MAX = 4_096;
 
 const SEED_FORMS = 'host:port, a DNS name, or an SRV name such as _shoalmq._udp.example.org';
 
-/** Replaces `auto` by what it means, in place, and checks the section. `sourceOf` is undefined for defaults. */
+/** Resolves the `auto` values in place, and checks the section. `sourceOf` returns undefined for a default. */
 export function resolveCluster(
   config: Config,
   sourceOf: (key: string) => string | undefined,
@@ -62,7 +62,7 @@ export function resolveCluster(
       (certFile === undefined) !== (keyFile === undefined) ||
       (caFile !== undefined && certFile === undefined)
     )
-      faults.push(`${section}.tls wants certFile and keyFile together, and caFile only with them`);
+      faults.push(`${section}.tls needs certFile and keyFile together, and caFile only with them`);
   }
   if (cluster.probeTimeoutMs >= cluster.probeIntervalMs) {
     faults.push(
@@ -71,20 +71,20 @@ export function resolveCluster(
   }
 }
 
-/** Calls go where gossip goes, and under the same certificates, unless something else is said. */
+/** RPC uses the address and the certificates of gossip unless it is configured separately. */
 function resolveRpc({ cluster, rpc }: Config): void {
   if (rpc.host === 'auto') rpc.host = cluster.host;
   if (Object.values(rpc.tls).every(file => file === undefined)) rpc.tls = { ...cluster.tls };
 }
 
-/** What `cluster.advertise` says; undefined when it is no address, or one that means another thing elsewhere. */
+/** Parses `cluster.advertise`. Returns undefined for a malformed address or a wildcard address. */
 export function advertised(text: string, port: number): HostPort | undefined {
   const bare = isIP(text) !== 0 || !/[:\s[\]]/.test(text);
   const target = parseAddress(bare ? formatAddress(text, port) : text);
   return target === undefined || isWildcard(target.host) ? undefined : target;
 }
 
-/** Addresses that stand for all of this machine's. */
+/** Returns whether the address stands for all interfaces of the machine. */
 export function isWildcard(host: string): boolean {
   return host === '0.0.0.0' || host === '::' || host === '::0';
 }
@@ -112,7 +112,7 @@ export function assertSecureCluster(config: Config): void {
 }
 
 /**
- * The same for calls between nodes: `cluster.key` does not cover them, only an authority keeps strangers out.
+ * Refuses to open RPC to strangers by accident. `cluster.key` does not protect RPC; only a certificate authority does.
  *
  * @throws ShoalError SHOAL_INSECURE_RPC.
  */
@@ -126,9 +126,10 @@ export function assertSecureRpc(config: Config): void {
 }
 
 /**
- * The keys, the sealing one first; none when packets travel in the clear. A file may hold two, one in a line.
+ * Returns the cluster keys, starting with the one that seals outgoing packets. The list is empty if packets are not
+ * sealed. A file may hold two keys, one per line.
  *
- * @throws ShoalError SHOAL_CLUSTER_KEY naming the key or file, never what is in it.
+ * @throws ShoalError SHOAL_CLUSTER_KEY, which names the configuration key or the file but never its content.
  */
 export function readClusterKeys({ cluster }: Config): string[] {
   const keys = [
@@ -145,7 +146,7 @@ export function readClusterKeys({ cluster }: Config): string[] {
   const where = [keyFile, ...(previousKeyFile === undefined ? [] : [previousKeyFile])].join(' and ');
   throw new ShoalError(
     'SHOAL_CLUSTER_KEY',
-    `${where}: ${keys.length} secrets, one in a line; allowed are two`,
+    `${where}: ${keys.length} secrets, one per line; at most two are allowed`,
   );
 }
 

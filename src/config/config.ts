@@ -12,26 +12,30 @@ import { resolveServices } from './services.js';
 import { type Given, readAssignments, readEnvironment, readValues, readYaml } from './sources.js';
 
 /**
- * Room `config`: what a node is told to be, checked before anything is opened.
+ * Component `config` loads a node's configuration, and validates it before anything is opened.
  *
- *   schema.ts     every key with its type, default and meaning: the one place where a key is added
- *   keys.ts       the same by the dotted name that people write, and how a key and what it takes are shown
- *   sources.ts    the YAML file, the environment and assignments, each as (key, value, where from)
- *   security.ts   where listeners are bound, and that none is open to other machines by accident
- *   contradictions.ts  settings of which one makes another pointless
- *   services.ts   which modules this node has, and what follows
- *   cluster.ts    what concerns other nodes: addresses, keys, certificates, and the same care
+ * | file | contents |
+ * | --- | --- |
+ * | schema.ts | every key with its type, default and meaning; the only place where a key is added |
+ * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
+ * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
+ * | security.ts | the listeners' addresses, and the check that none is opened to other machines by accident |
+ * | contradictions.ts | warnings about settings that defeat each other |
+ * | services.ts | the modules that this node runs, and their effect on other keys |
+ * | cluster.ts | the cluster's addresses, keys and certificates, with their security checks |
+ * | mosquitto.ts | translates a mosquitto.conf into keys |
  *
- * A value goes file, environment, assignment; the later one wins, and each is checked, also one that is overridden. All
- * faults are named at once, with their source. What one key alone cannot tell (TLS without a certificate, nobody who could
- * connect) is checked last, on the whole.
+ * Values come from the file, then the environment, then assignments. A later value wins, but overridden values are
+ * validated too. All faults are reported at once, each with its source. Rules that involve several keys (TLS without a
+ * certificate, a broker that nobody could connect to) are checked last.
  *
  * Invariants
- * - A `Config` is plain data that structured clone carries to threads; nothing in it is `auto` any more.
- * - A secret is never shown: neither in errors nor by `withoutSecrets`.
- * - What a user wrote for an older version goes on working: a key is never renamed or given another meaning.
- * - A key that nothing reads is a lie, and test/tidy.test.ts finds it.
- * - What is refused names the key, the value, where it came from and what is allowed, so that nobody has to look it up.
+ * - A `Config` is plain data that structured clone can carry to threads. Except under `threads`, no value is still
+ *   `auto`.
+ * - Neither errors nor `withoutSecrets` ever show a secret.
+ * - A configuration for an older version keeps working: a key is never renamed or given another meaning.
+ * - Every key is read somewhere, which test/tidy.test.ts checks.
+ * - An error names the key, the value, its source and the allowed values, so that nobody has to look them up.
  */
 
 /** The effective configuration: complete, valid and structured-cloneable. */
@@ -43,13 +47,13 @@ export interface ConfigInput {
   /** `key=value` assignments, the last one for a key wins. */
   readonly set: readonly string[];
   readonly env: NodeJS.ProcessEnv;
-  /** By key, from a program that has the broker within itself. */
+  /** Values by key, from a program that embeds the broker. */
   readonly values?: Readonly<Record<string, unknown>>;
 }
 
 const FILE_BYTES_MAX = 1024 * 1024;
 
-/** The same with `(not shown)` in place of secrets: for printing. */
+/** Returns the configuration for printing, with `(not shown)` in place of each secret. */
 export function withoutSecrets(config: Config): Config {
   const { key, previousKey, ...cluster } = config.cluster;
   const hidden = {
@@ -59,7 +63,7 @@ export function withoutSecrets(config: Config): Config {
   return { ...config, cluster: { ...cluster, ...hidden } };
 }
 
-/** Everything at its default; `auto` is not yet replaced. */
+/** Returns the default configuration, in which `auto` values are not resolved yet. */
 export function defaultConfig(): Config {
   return configSchema.parse({});
 }
@@ -119,7 +123,7 @@ function readConfigFile(file: string): string {
 
 type Outcome = { kind: 'value'; value: unknown } | { kind: 'fault'; text: string };
 
-/** Text from the environment or an assignment is taken for the first reading of it that the key allows. */
+/** Validates a value. Text can be read in several ways, and the first reading that the key accepts is used. */
 function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   for (const reading of readings) {
     const parsed = leaf.schema.safeParse(reading);
@@ -133,12 +137,12 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   return { kind: 'fault', text: `${leaf.key} is ${shown} (from ${source}), allowed is ${allowedText(leaf)}` };
 }
 
-/** Keys that name a file or folder. */
+/** Returns whether the key names a file or directory. */
 function isPath(key: string): boolean {
   return /(File|\.dataDir|\.plugin)$/.test(key);
 }
 
-/** No shell looks at what stands in a file, behind `--set key=` or in the environment. */
+/** Strips quotes and expands `~`, which no shell does for a YAML file, `--set key=` or the environment. */
 function pathOf(text: string): string {
   return withHome(unquoted(text));
 }
@@ -155,7 +159,7 @@ export function nest(effective: ReadonlyMap<string, { value: unknown }>): Record
   return root;
 }
 
-/** What no single key can tell. */
+/** Checks the rules that involve several keys. */
 function crossCheck(config: Config, sourceOf: (key: string) => string, faults: string[]): void {
   const { listeners, auth, limits, features } = config;
   for (const kind of ['tls', 'wss'] as const) {

@@ -1,17 +1,14 @@
 import type { Config } from './config.js';
 
-/** What a queued message takes beside its packet at most: subscription identifiers, times. Bytes. */
+/** The most bytes that a queued message needs beyond its packet, for subscription identifiers and timestamps. */
 const QUEUED_OVERHEAD_BYTES = 4096;
 
-/** What `limits.queueBytesMax` has to be for a session to be able to keep a message of any size. */
+/** Returns the smallest `limits.queueBytesMax` with which a session can queue a message of any allowed size. */
 export function queueBytesFor(packetBytesMax: number): number {
   return packetBytesMax + QUEUED_OVERHEAD_BYTES;
 }
 
-/**
- * Settings that are served as they are, but of which one makes the other pointless for some messages: a line for each,
- * with what comes of it.
- */
+/** Returns a warning for each pair of valid settings of which one defeats the other, and names the consequence. */
 export function contradictions({ limits }: Config): string[] {
   const found: string[] = [];
   const { packetBytesMax, queueBytesMax, retainedBytesMax, keepAliveSecondsDefault, keepAliveSecondsMax } =
@@ -19,7 +16,7 @@ export function contradictions({ limits }: Config): string[] {
   const packets = `limits.packetBytesMax (${packetBytesMax})`;
   if (queueBytesMax < queueBytesFor(packetBytesMax))
     found.push(
-      `limits.queueBytesMax (${queueBytesMax}) has no room for a message of ${packets}: a session that is not online cannot get it, and its publisher is refused (0x97)`,
+      `limits.queueBytesMax (${queueBytesMax}) is too small for a message of ${packets}: a session that is not online cannot get it, and its publisher is refused (0x97)`,
     );
   if (retainedBytesMax < packetBytesMax)
     found.push(
@@ -27,7 +24,7 @@ export function contradictions({ limits }: Config): string[] {
     );
   if (keepAliveSecondsDefault > keepAliveSecondsMax)
     found.push(
-      `limits.keepAliveSecondsDefault (${keepAliveSecondsDefault}) is above limits.keepAliveSecondsMax (${keepAliveSecondsMax}), which counts`,
+      `limits.keepAliveSecondsDefault (${keepAliveSecondsDefault}) is above limits.keepAliveSecondsMax (${keepAliveSecondsMax}), so the maximum applies`,
     );
   return found;
 }

@@ -16,7 +16,7 @@ export interface ConfigLeaf {
 export interface Row {
   readonly key: string;
   readonly type: string;
-  /** As it would be written in YAML; empty when there is none. */
+  /** The default as it would be written in YAML, or empty if there is none. */
   readonly default: string;
   readonly meaning: string;
 }
@@ -37,7 +37,7 @@ interface JsonType {
 
 let cached: ReadonlyMap<string, ConfigLeaf> | undefined;
 
-/** Every key, in the order of declaration. */
+/** Returns every key, in the order of declaration. */
 export function configLeaves(): ReadonlyMap<string, ConfigLeaf> {
   cached ??= new Map(walk('', configSchema).map(leaf => [leaf.key, leaf]));
   return cached;
@@ -64,7 +64,7 @@ export function configTable(): Row[] {
   });
 }
 
-/** What the key takes, in words. */
+/** Describes the values that a key accepts. */
 export function allowedText(leaf: ConfigLeaf): string {
   return typeText(jsonType(leaf));
 }
@@ -93,7 +93,10 @@ export function unknownKeyText(key: string, source: string): string {
   return `${key} (from ${source}) is not a key${near === undefined ? '' : `, did you mean ${near}?`}`;
 }
 
-/** The candidate with the fewest edits, when they are few for its length; or one that only lacks its section. */
+/**
+ * Returns the candidate with the smallest edit distance if that is small for the key's length, or a candidate that the
+ * key matches apart from a missing section prefix.
+ */
 function nearest(key: string, candidates: readonly string[]): string | undefined {
   const wanted = key.toLowerCase().slice(0, 100);
   let best: string | undefined;

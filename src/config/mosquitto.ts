@@ -2,31 +2,30 @@ import { ShoalError } from '../base/errors.js';
 import { unquoted } from '../base/written-text.js';
 
 /**
- * A mosquitto.conf in this broker's words (mosquitto.conf(5) of 2.0 and 2.1): the keys that have the same effect, and in
- * words each line that has no match. Where mosquitto's default is another than ours and somebody could miss it, its
- * default is written out.
+ * The translation of a mosquitto.conf (mosquitto.conf(5) of 2.0 and 2.1): the keys that have the same effect, and a
+ * note for each line without an equivalent. A default of mosquitto that differs noticeably from ours is set explicitly.
  */
 export interface Translation {
-  /** Dotted key → value. */
+  /** The values by dotted key. */
   readonly settings: ReadonlyMap<string, unknown>;
-  /** What is different from here on, each with its line. */
+  /** The differences in behaviour, each with the line that it concerns. */
   readonly notes: readonly string[];
-  /** Where the broker keeps its database; undefined when it keeps none. */
+  /** The path of mosquitto's database, or undefined if persistence is off. */
   readonly database: string | undefined;
 }
 
-/** One line. */
+/** One line of a mosquitto.conf. */
 export interface Directive {
   readonly name: string;
   readonly value: string;
-  /** "mosquitto.conf line 3" */
+  /** The line's origin, such as "mosquitto.conf line 3". */
   readonly source: string;
 }
 
 /** Files of an `include_dir`, in the order in which mosquitto reads them. */
 export type ReadFolder = (folder: string) => readonly { readonly file: string; readonly text: string }[];
 
-/** The lines that say something, those of included files in their place. */
+/** Parses the lines that are neither blank nor comments, and inserts the lines of included files in place. */
 export function readDirectives(file: string, text: string, readFolder: ReadFolder): Directive[] {
   return text.split('\n').flatMap((raw, index) => {
     const line = raw.trim();
@@ -51,7 +50,7 @@ interface ListenerLines {
   readonly options: Map<string, Directive>;
 }
 
-/** Keys with one value that only needs another name; the function gives it, or undefined for what has no match. */
+/** The directives that map to a single key, each with the function that converts its value. */
 const GLOBAL: Readonly<Record<string, readonly [key: string, value: (text: string) => unknown]>> = {
   password_file: ['auth.passwordFile', text => text],
   acl_file: ['auth.aclFile', text => text],
@@ -59,7 +58,7 @@ const GLOBAL: Readonly<Record<string, readonly [key: string, value: (text: strin
   max_queued_messages: ['limits.queueMessagesMax', text => limit(text, 10_000_000)],
   max_queued_bytes: ['limits.queueBytesMax', text => Math.max(1024, limit(text, 64 * 1024 ** 3))],
   max_packet_size: ['limits.packetBytesMax', text => Math.max(128, limit(text, PACKET_BYTES_MAX))],
-  // That of the payload alone; topic and properties come on top.
+  // mosquitto limits only the payload, so the packet limit adds space for the topic and properties.
   message_size_limit: ['limits.packetBytesMax', text => limit(text, PACKET_BYTES_MAX - 65_536) + 65_536],
   max_keepalive: ['limits.keepAliveSecondsMax', text => limit(text, 65_535)],
   retain_available: ['features.retain', isTrue],
@@ -72,7 +71,10 @@ const GLOBAL: Readonly<Record<string, readonly [key: string, value: (text: strin
 const PACKET_BYTES_MAX = 268_435_460;
 const FOREVER_SECONDS = 0xffff_ffff;
 
-/** Lines that need no match: what they ask for is always so here, or is nobody's business but mosquitto's. */
+/**
+ * The directives that need no note: they are handled elsewhere, always hold here, or concern only mosquitto's
+ * internals.
+ */
 const NEEDLESS: ReadonlySet<string> = new Set(
   (
     'allow_duplicate_messages autosave_interval autosave_on_changes connection_messages log_timestamp persistence_file ' +
@@ -81,16 +83,16 @@ const NEEDLESS: ReadonlySet<string> = new Set(
   ).split(' '),
 );
 
-/** Lines without a match, and what to do instead. */
+/** The directives without an equivalent, each with advice on what to do instead. */
 const INSTEAD: Readonly<Record<string, string>> = {
   log_dest: 'the log goes to standard error: let the service manager or the shell send it on',
   log_facility: 'the log goes to standard error',
   pid_file: 'the service manager knows the process',
   user: 'start it as that user',
-  queue_qos0_messages: 'messages of QoS 0 wait for nobody: publish with QoS 1',
+  queue_qos0_messages: 'QoS 0 messages are not queued for offline clients: publish with QoS 1',
   upgrade_outgoing_qos: 'a message never has a higher QoS than it was published with',
   allow_zero_length_clientid: 'clients without an id are given one',
-  auto_id_prefix: 'ids that are given begin with shoal-',
+  auto_id_prefix: 'assigned client ids begin with shoal-',
   memory_limit: 'memory is bounded by limits.*',
   max_inflight_bytes: 'see limits.inflightOutboundMax',
   clientid_prefixes: 'name clients in the ACL file: pattern ... %c',
@@ -100,23 +102,23 @@ const INSTEAD: Readonly<Record<string, string>> = {
   plugin: 'auth.plugin takes a JavaScript module',
   auth_plugin: 'auth.plugin takes a JavaScript module',
   global_plugin: 'auth.plugin takes a JavaScript module',
-  psk_file: 'TLS wants certificates',
+  psk_file: 'pre-shared keys are not supported: use certificates',
   http_dir: 'let a web server serve files',
   capath: 'put the authorities into one file: listeners.tls.caFile',
-  crlfile: 'revoked certificates are not looked up',
+  crlfile: 'certificate revocation is not checked',
   ciphers: 'TLS 1.2 and 1.3 with the ciphers of Node.js',
   tls_version: 'TLS 1.2 and 1.3',
   bind_interface: 'bind to an address: listeners.*.host',
 };
 
-/** Puts the lines of one file, with those that it includes, into our words. */
+/** Translates the directives of a mosquitto.conf, including those of its included files. */
 export function translate(directives: readonly Directive[]): Translation {
   const settings = new Map<string, unknown>();
   const notes: string[] = [];
   const { general, listeners, bridges } = sectionsOf(directives);
-  const said = (name: string) => general.findLast(line => line.name === name)?.value;
+  const valueFor = (name: string) => general.findLast(line => line.name === name)?.value;
   const isOpen = listeners.length > 0;
-  settings.set('auth.anonymous', isTrue(said('allow_anonymous') ?? String(!isOpen)));
+  settings.set('auth.anonymous', isTrue(valueFor('allow_anonymous') ?? String(!isOpen)));
   settings.set('limits.sessionExpirySecondsMax', FOREVER_SECONDS);
   translateListeners(listeners, general, settings, notes);
   const given = new Set<string>();
@@ -129,10 +131,10 @@ export function translate(directives: readonly Directive[]): Translation {
       `${source}: the bridge ${value} has no match: let the broker at its other end, or a mosquitto beside this one, connect to here`,
     );
   if (!settings.has('limits.packetBytesMax'))
-    notes.push('packets may have 1 MiB, where mosquitto takes up to 256: see limits.packetBytesMax');
+    notes.push('packets may have 1 MiB, where mosquitto takes up to 256 MiB: see limits.packetBytesMax');
   const level = levelOf(general);
   if (level !== undefined) settings.set('log.level', level);
-  return { settings, notes, database: databaseOf(said) };
+  return { settings, notes, database: databaseOf(valueFor) };
 }
 
 function translateLine(
@@ -150,7 +152,7 @@ function translateLine(
       notes.push(`${source}: "${name} ${value}" is not understood`);
     else {
       if (settings.get(key) !== found && given.has(key))
-        notes.push(`${source}: ${name} is one for the whole broker: this one is taken`);
+        notes.push(`${source}: ${name} applies to the whole broker: this value is used`);
       given.add(key);
       settings.set(key, found);
     }
@@ -161,7 +163,9 @@ function translateLine(
   notes.push(`${source}: ${name} has no match${instead === undefined ? '' : `: ${instead}`}`);
 }
 
-/** Options belong to the listener or bridge above them, others to the whole wherever they stand. */
+/**
+ * Groups the directives. Listener and bridge options belong to the section above them, and global ones may be anywhere.
+ */
 function sectionsOf(directives: readonly Directive[]) {
   const general: Directive[] = [];
   const listeners: ListenerLines[] = [];
@@ -175,7 +179,7 @@ function sectionsOf(directives: readonly Directive[]) {
       listeners.push({ port: Number(port), address: address.join(' ') || undefined, source, options });
     } else if (name === 'connection') {
       bridges.push(line);
-      options = new Map(); // of the bridge: they go with it
+      options = new Map(); // A bridge's options are discarded with the bridge.
     } else if (options !== undefined && (LISTENER_OPTIONS.has(name) || !isGeneral(name)))
       options.set(name, line);
     else general.push(line);
@@ -199,8 +203,14 @@ function isGeneral(name: string): boolean {
 }
 
 const LISTENER_OPTIONS: ReadonlySet<string> = new Set([
-  ...['protocol', 'certfile', 'keyfile', 'cafile', 'require_certificate', 'use_identity_as_username'],
-  ...['max_connections', 'enable_proxy_protocol'],
+  'protocol',
+  'certfile',
+  'keyfile',
+  'cafile',
+  'require_certificate',
+  'use_identity_as_username',
+  'max_connections',
+  'enable_proxy_protocol',
 ]);
 
 function translateListeners(
@@ -213,10 +223,10 @@ function translateListeners(
   if (listeners.length > 0) settings.set('listeners.tcp.enabled', false);
   const taken = new Set<Kind>();
   for (const { port, address, source, options } of listeners) {
-    const said = (name: string) => options.get(name)?.value;
-    const isSecure = said('certfile') !== undefined;
+    const valueFor = (name: string) => options.get(name)?.value;
+    const isSecure = valueFor('certfile') !== undefined;
     const kind: Kind =
-      said('protocol') === 'websockets' ? (isSecure ? 'wss' : 'ws') : isSecure ? 'tls' : 'tcp';
+      valueFor('protocol') === 'websockets' ? (isSecure ? 'wss' : 'ws') : isSecure ? 'tls' : 'tcp';
     const fault = address?.startsWith('/')
       ? 'a socket file has no match'
       : taken.has(kind)
@@ -232,17 +242,17 @@ function translateListeners(
     set('port', port);
     set('host', address ?? '0.0.0.0');
     if (isSecure) {
-      set('certFile', said('certfile'));
-      set('keyFile', said('keyfile'));
+      set('certFile', valueFor('certfile'));
+      set('keyFile', valueFor('keyfile'));
     }
     translateClientCertificates(kind, options, set, notes);
-    const connectionsMax = Number(said('max_connections') ?? -1);
+    const connectionsMax = Number(valueFor('max_connections') ?? -1);
     if (connectionsMax > 0)
       settings.set(
         'limits.connectionsMax',
         connectionsMax + Number(settings.get('limits.connectionsMax') ?? 0),
       );
-    if (isTrue(said('enable_proxy_protocol') ?? 'false')) set('proxyProtocol', true);
+    if (isTrue(valueFor('enable_proxy_protocol') ?? 'false')) set('proxyProtocol', true);
   }
   if (
     listeners.length > 0 &&
@@ -265,7 +275,7 @@ function translateClientCertificates(
   } else notes.push(`${required.source}: clients show certificates to listeners.tls only`);
 }
 
-/** The most talkative type that is asked for. */
+/** Returns the log level for the most verbose `log_type` in the file. */
 function levelOf(general: readonly Directive[]): string | undefined {
   const types = general.filter(({ name }) => name === 'log_type').map(({ value }) => value);
   if (types.length === 0) return undefined;
@@ -274,11 +284,11 @@ function levelOf(general: readonly Directive[]): string | undefined {
   return types.includes('warning') ? 'warn' : types.includes('error') ? 'error' : 'silent';
 }
 
-function databaseOf(said: (name: string) => string | undefined): string | undefined {
-  if (!isTrue(said('persistence') ?? 'false')) return undefined;
-  const folder = said('persistence_location') ?? '';
+function databaseOf(valueFor: (name: string) => string | undefined): string | undefined {
+  if (!isTrue(valueFor('persistence') ?? 'false')) return undefined;
+  const folder = valueFor('persistence_location') ?? '';
   const separator = folder === '' || folder.endsWith('/') ? '' : '/';
-  return `${folder}${separator}${said('persistence_file') ?? 'mosquitto.db'}`;
+  return `${folder}${separator}${valueFor('persistence_file') ?? 'mosquitto.db'}`;
 }
 
 function isTrue(text: string): boolean {
@@ -293,7 +303,7 @@ function isTrue(text: string): boolean {
   );
 }
 
-/** 0 is no limit to mosquitto. */
+/** Parses a limit and caps it at `most`. In mosquitto, 0 means unlimited. */
 function limit(text: string, most: number): number {
   const value = Number(text);
   return value === 0 ? most : Math.min(value, most);

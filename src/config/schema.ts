@@ -2,12 +2,11 @@ import { z } from 'zod';
 import { TIMINGS } from '../base/timings.js';
 
 /**
- * Every configuration key with its type, default and meaning: the only declaration. The `Config` type, the
- * validation, the table of docs/configuration.md and `shoalmq config-keys` are derived from it. Units stand last in a
- * name. A value of `auto` is replaced by what it means when the configuration is loaded (`config.ts`),
- * except under `threads`, where the node decides when it has looked at the machine.
+ * Declares every configuration key with its type, default and meaning. The `Config` type, the validation, the table in
+ * docs/configuration.md and `shoalmq config-keys` are all derived from it. A key's unit comes at the end of its name.
+ * `config.ts` resolves `auto` values at load time, except under `threads`, which the node resolves for its machine.
  *
- * Only plain data, so that a whole `Config` can be handed to a worker thread by structured clone.
+ * The schema holds only plain data, so that structured clone can pass a whole `Config` to a worker thread.
  */
 
 const flag = (initial: boolean, meaning: string) => z.boolean().default(initial).describe(meaning);
@@ -32,7 +31,7 @@ const groupNames = z
   .max(16)
   .default([]);
 
-/** Keys whose values are shown by no message and no command. */
+/** The keys whose values no message or command may show. */
 export const SECRET_KEYS: ReadonlySet<string> = new Set(['cluster.key', 'cluster.previousKey']);
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -114,7 +113,7 @@ const cluster = z.strictObject({
   port: whole(4800, 1, 65_535, 'port, UDP and TCP'),
   advertise: text
     .optional()
-    .describe('host or host:port at which other hosts reach this one; found out if not set'),
+    .describe('host or host:port at which other hosts reach this one; detected if not set'),
   seeds: z
     .array(text)
     .max(256)
@@ -123,7 +122,7 @@ const cluster = z.strictObject({
   keyFile: text
     .optional()
     .describe(
-      'file holding the secret that all hosts share, which seals every packet; a second line holds one that is accepted too; reread when it changes',
+      'file holding the secret that all hosts share, which seals every packet; a second line may hold another secret that is also accepted; reread when it changes',
     ),
   previousKeyFile: text.optional().describe('file of a second secret that is accepted, for a rotation'),
   key: text.optional().describe('the secret itself; better in keyFile, or in the environment'),
@@ -138,7 +137,9 @@ const cluster = z.strictObject({
       keyFile: text.optional().describe('private key, PEM'),
       caFile: text
         .optional()
-        .describe("the cluster's own authority, PEM; both sides must show what it signed"),
+        .describe(
+          "the cluster's certificate authority, PEM; both sides must present a certificate that it signed",
+        ),
     })
     .prefault({}),
   probeIntervalMs: whole(
@@ -151,9 +152,14 @@ const cluster = z.strictObject({
     TIMINGS.probeTimeoutMs,
     20,
     30_000,
-    'wait for a direct answer before other hosts are asked to probe',
+    'time to wait for a direct answer before other hosts are asked to probe',
   ),
-  seedRetryMsMax: whole(30_000, 100, 600_000, 'longest pause between two joins to a seed that is away'),
+  seedRetryMsMax: whole(
+    30_000,
+    100,
+    600_000,
+    'longest pause between two attempts to join a seed that does not answer',
+  ),
 });
 
 const rpc = z.strictObject({
@@ -162,37 +168,42 @@ const rpc = z.strictObject({
     .describe('address to bind; auto is cluster.host; anything but loopback needs rpc.tls with caFile'),
   port: port(4801),
   groups: groupNames.describe(
-    'groups that the services of this node are in, for "shoalmq traffic"; none: untagged',
+    'labels of this node that "shoalmq services" shows; they steer no calls and place no tenants (see storage.groups)',
   ),
   tls: z
     .strictObject({
       certFile: text
         .optional()
-        .describe(
-          'certificate chain of this host, PEM; with none of the three, those of cluster.tls are taken',
-        ),
+        .describe('certificate chain of this host, PEM; if no key of rpc.tls is set, cluster.tls is used'),
       keyFile: text.optional().describe('private key, PEM'),
       caFile: text
         .optional()
-        .describe("the cluster's own authority, PEM; both sides must show what it signed"),
+        .describe(
+          "the cluster's certificate authority, PEM; both sides must present a certificate that it signed",
+        ),
     })
     .prefault({}),
 });
 
 const module = (meaning: string) => z.strictObject({ enabled: flag(true, meaning) }).prefault({});
 
-/** What a node does for its cluster: all of it, unless others do a part. */
+/** The modules that a node runs. All are on by default, and a node in a cluster may leave some to other nodes. */
 const services = z.strictObject({
   mqtt: module('serve MQTT clients; false: open no listener, in a cluster whose other nodes serve them'),
   inbox: module('keep persistent sessions; false: those of other nodes of the cluster are used'),
   retain: module('keep retained messages; false: those of other nodes of the cluster are used'),
-  api: module('serve the administration port, as far as admin.enabled says; false: never'),
+  api: module('serve the administration port if admin.enabled is true; false: never serve it'),
 });
 
 const limits = z.strictObject({
   packetBytesMax: whole(MIB, 128, 268_435_460, 'largest MQTT packet, sent or received'),
-  connectBytesMax: whole(128 * KIB, 128, 268_435_460, 'largest CONNECT packet (it comes before any trust)'),
-  connectTimeoutMs: whole(20_000, 100, 600_000, 'from the opened socket to a complete CONNECT'),
+  connectBytesMax: whole(
+    128 * KIB,
+    128,
+    268_435_460,
+    'largest CONNECT packet, which is read before the client is authenticated',
+  ),
+  connectTimeoutMs: whole(20_000, 100, 600_000, 'time allowed from the opened socket to a complete CONNECT'),
   connectRatePerSecondMax: whole(20_000, 1, 1_000_000, 'new connections per second, whole node'),
   connectionsMax: whole(
     1_000_000,
@@ -204,13 +215,13 @@ const limits = z.strictObject({
     65_535,
     1,
     65_535,
-    'longest keep-alive; MQTT 5 clients are told, others held to it',
+    'longest keep-alive of MQTT 5 clients, sent to them as Server Keep Alive; MQTT 3 clients keep the one that they ask for',
   ),
   keepAliveSecondsDefault: whole(
     0,
     0,
     65_535,
-    'keep-alive given to clients that ask for none; 0 leaves it off',
+    'keep-alive given to MQTT 5 clients that ask for none; 0 leaves it off',
   ),
   clientIdBytesMax: whole(
     1024,
@@ -232,15 +243,20 @@ const limits = z.strictObject({
   inflightOutboundMax: whole(256, 1, 65_535, 'unacknowledged QoS 1 and 2 to one client'),
   topicAliasMax: whole(32, 0, 65_535, 'topic aliases per connection and direction'),
   qosMax: whole(2, 0, 2, 'highest QoS served (Maximum QoS)'),
-  sessionExpirySecondsMax: whole(604_800, 0, UINT32_MAX, 'longest life of a session without a connection'),
+  sessionExpirySecondsMax: whole(
+    604_800,
+    0,
+    UINT32_MAX,
+    'longest time for which a session is kept without a connection',
+  ),
   queueMessagesMax: whole(1000, 1, 10_000_000, 'messages queued for one session'),
   queueBytesMax: whole(
     16 * MIB,
     KIB,
     64 * GIB,
-    'bytes queued for one session; at least a packet of the largest size, unless set',
+    'bytes queued for one session; the default grows to fit a packet of the largest size',
   ),
-  queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'which message goes when a queue is full'),
+  queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'which message is dropped when a queue is full'),
   connectionBufferBytesMax: whole(
     MIB,
     16 * KIB,
@@ -248,7 +264,12 @@ const limits = z.strictObject({
     'bytes waiting for a slow socket before QoS 0 is dropped',
   ),
   pendingPublishMax: whole(1024, 1, 1_000_000, 'messages of one publisher being routed before reading stops'),
-  pendingPublishBytesMax: whole(4 * MIB, KIB, 4 * GIB, 'bytes of these messages'),
+  pendingPublishBytesMax: whole(
+    4 * MIB,
+    KIB,
+    4 * GIB,
+    'bytes of one publisher being routed before reading stops',
+  ),
   retainedMessagesMax: whole(10_000_000, 0, 1_000_000_000, 'retained messages, whole cluster'),
   retainedBytesMax: whole(4 * GIB, 0, 1024 * GIB, 'bytes of retained messages, whole cluster'),
   willBytesMax: whole(65_535, 0, 65_535, 'largest will payload'),
@@ -258,7 +279,7 @@ const limits = z.strictObject({
     16_777_216,
     'topics whose receivers are remembered, per mqtt thread',
   ),
-  topicCacheBytesMax: whole(64 * MIB, MIB, 64 * GIB, 'memory for these topics and lists of receivers'),
+  topicCacheBytesMax: whole(64 * MIB, MIB, 64 * GIB, 'memory for the remembered topics and their receivers'),
   sharedGroupMembersMax: whole(10_000, 1, 1_000_000, 'members of one shared subscription'),
   authVerificationsMax: whole(2, 1, 64, 'passwords verified at the same time, per mqtt thread'),
   authQueueMax: whole(
@@ -271,9 +292,9 @@ const limits = z.strictObject({
     16_384,
     0,
     1_000_000,
-    'users whose right password is remembered, per mqtt thread',
+    'users whose verified password is remembered, per mqtt thread',
   ),
-  authCacheSeconds: whole(60, 0, 3600, 'how long it is remembered'),
+  authCacheSeconds: whole(60, 0, 3600, 'how long a verified password is remembered'),
 });
 
 const features = z.strictObject({
@@ -318,7 +339,7 @@ export const configSchema = z.strictObject({
       widerSubscriptions: choice(
         ['refuse', 'filter'],
         'refuse',
-        'a subscription of which the client may not read everything: refuse it, or deliver what it may read, as mosquitto does',
+        'if a filter covers topics that the client may not read: refuse the subscription, or deliver only the allowed topics, as mosquitto does',
       ),
       plugin: text.optional().describe('JavaScript module with an authenticator or authorizer of your own'),
     })
@@ -383,7 +404,7 @@ export const configSchema = z.strictObject({
       serverReference: text
         .optional()
         .describe(
-          'where MQTT 5 clients are told to go when a stop, a drain or a rebalance sends them away: host:port, several with a space between',
+          'where MQTT 5 clients are told to go when a stop, a drain or a rebalance sends them away: host:port, or several separated by spaces',
         ),
     })
     .prefault({}),

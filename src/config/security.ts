@@ -2,8 +2,8 @@ import { ShoalError } from '../base/errors.js';
 import type { Config } from './config.js';
 
 /**
- * Safe by default: a broker that lets everybody in is reachable from its own machine only, unless somebody
- * said outright that it shall be open.
+ * Keeps the broker safe by default: without authentication it is reachable only from its own machine, unless the
+ * operator explicitly opens it.
  */
 
 export type ListenerKind = keyof Config['listeners'];
@@ -44,7 +44,7 @@ export function assertSecure(config: Config): void {
   }
 }
 
-/** True for addresses that only this machine can reach. A name other than localhost may be anything: false. */
+/** Returns whether only this machine can reach the address. Any name other than localhost counts as reachable. */
 export function isLoopback(host: string): boolean {
   const bare = host.replace(/^\[(.*)\]$/, '$1').toLowerCase();
   if (bare === 'localhost' || bare === '::1') return true;

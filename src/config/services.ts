@@ -1,12 +1,12 @@
 import type { Config } from './config.js';
 import { LISTENER_KINDS } from './security.js';
 
-/** Modules that a broker is none without, unless other nodes have them. */
+/** The modules that a node must run itself unless it is in a cluster. */
 const NEEDED = ['mqtt', 'inbox', 'retain'] as const;
 
 /**
- * What `services.*` says goes before `listeners.*` and `admin.*`, so that nodes with other modules can share a file. In place.
- * To be called when `cluster.enabled` and `admin.enabled` are known.
+ * Applies `services.*` in place. It overrides `listeners.*` and `admin.*`, so that nodes with different modules can
+ * share one file. `cluster.enabled` and `admin.enabled` must already be resolved.
  */
 export function resolveServices(
   config: Config,
@@ -22,12 +22,12 @@ export function resolveServices(
     if (services[name].enabled) continue;
     const key = `services.${name}.enabled`;
     faults.push(
-      `${key} is false (from ${sourceOf(key) ?? 'the default'}), allowed in a cluster alone, whose other nodes have it: name one of them in cluster.seeds`,
+      `${key} is false (from ${sourceOf(key) ?? 'the default'}), which is allowed only in a cluster where other nodes run this module: name one of them in cluster.seeds`,
     );
   }
 }
 
-/** How `storage.keeps` calls the stores of tenants that are in no group. */
+/** The name that `storage.keeps` and commands use for the stores of tenants that are in no group. */
 export const DEFAULT_GROUP = 'default';
 
 function checkGroups(
@@ -38,12 +38,12 @@ function checkGroups(
   const from = (key: string) => `(from ${sourceOf(key) ?? 'the default'})`;
   if (groups.includes(DEFAULT_GROUP) || new Set(groups).size < groups.length)
     faults.push(
-      `storage.groups is ${JSON.stringify(groups)} ${from('storage.groups')}, allowed are different names, and none is "${DEFAULT_GROUP}"`,
+      `storage.groups is ${JSON.stringify(groups)} ${from('storage.groups')}, allowed are distinct names other than "${DEFAULT_GROUP}"`,
     );
   const known = [DEFAULT_GROUP, ...groups];
   for (const name of keeps)
     if (!known.includes(name))
       faults.push(
-        `storage.keeps has "${name}" ${from('storage.keeps')}, allowed is what storage.groups has, and "${DEFAULT_GROUP}"`,
+        `storage.keeps has "${name}" ${from('storage.keeps')}, allowed are the names in storage.groups and "${DEFAULT_GROUP}"`,
       );
 }

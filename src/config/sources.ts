@@ -7,17 +7,17 @@ import { SECRET_KEYS } from './schema.js';
 
 /** A value that somebody gave for a key, not yet checked. */
 export interface Given {
-  /** Dotted key; it may not exist. */
+  /** The dotted key as it was given, which may not be a valid key. */
   readonly key: string;
-  /** As written, for messages. */
+  /** The value as it was written, for error messages. */
   readonly value: unknown;
-  /** What it may stand for, likeliest first. */
+  /** The possible interpretations of the value, most likely first. */
   readonly readings: readonly unknown[];
-  /** For messages: "shoalmq.yaml line 3", "SHOALMQ_NODE__NAME", "--set". */
+  /** The value's origin for error messages, such as "shoalmq.yaml line 3", "SHOALMQ_NODE__NAME" or "--set". */
   readonly source: string;
 }
 
-/** Loaded when there is text to read or write: who has none starts sooner. */
+/** Loads the YAML library on first use, so that a command that needs no YAML starts faster. */
 export const yaml = (): typeof import('yaml') => createRequire(import.meta.url)('yaml');
 
 const ENV_PREFIX = 'SHOALMQ_';
@@ -66,12 +66,17 @@ export function readYaml(file: string, text: string, faults: string[]): Given[] 
   return given;
 }
 
-/** A no-break space, as text copied from a web page has it, is no blank to YAML, and makes one word of key and value. */
+/**
+ * Replaces no-break spaces in indentation and after keys. Text copied from a web page has them, and YAML would read the
+ * key and its value as one word.
+ */
 function withPlainBlanks(text: string): string {
   return text.replace(/^[ \u00a0]*(?:[\w.]+:\u00a0+)?/gm, start => start.replaceAll('\u00a0', ' '));
 }
 
-/** What a value in the file may stand for: `port: "1884"`, `enabled: yes`, one seed where a list is due. */
+/**
+ * Returns the interpretations of a YAML value, to accept `port: "1884"`, `enabled: yes`, or one seed instead of a list.
+ */
 function yamlReadings(node: Node, value: unknown): unknown[] {
   if (Array.isArray(value)) {
     const parts = value.map(part => (typeof part === 'string' ? scalar(part) : part));
@@ -87,9 +92,9 @@ function isSection(key: string): boolean {
 }
 
 /**
- * Values of the environment: `SHOALMQ_LISTENERS__TCP__PORT` is `listeners.tcp.port`, letters of either case.
- * A variable without `__` is not ours (container platforms make `SHOALMQ_PORT` and the like for a service of
- * this name), unless it is a key of ours with an underscore forgotten.
+ * Reads values from the environment: `SHOALMQ_LISTENERS__TCP__PORT` sets `listeners.tcp.port`, in either letter case.
+ * Variables without `__` are ignored, because container platforms define `SHOALMQ_PORT` and the like for a service of
+ * this name. A valid key with a missing underscore is reported as a fault.
  */
 export function readEnvironment(env: NodeJS.ProcessEnv, faults: string[]): Given[] {
   const byFlatName = new Map([...configLeaves().keys()].map(key => [key.toLowerCase(), key]));
@@ -101,7 +106,8 @@ export function readEnvironment(env: NodeJS.ProcessEnv, faults: string[]): Given
     const flat = rest.replaceAll('__', '.');
     const key = byFlatName.get(flat);
     if (key !== undefined) {
-      // An environment file with Windows' line ends; what a secret ends with is part of it.
+      // Environment files from Windows leave a carriage return. A secret keeps it, because it may be part of the
+      // secret.
       const text = SECRET_KEYS.has(key) ? value : value.replace(/\r$/, '');
       given.push({ key, value: text, readings: readingsOf(text), source: variable });
     } else {
@@ -133,7 +139,7 @@ export function readAssignments(assignments: readonly string[], faults: string[]
   return given;
 }
 
-/** Values that a program gives as they are. */
+/** Wraps the values of an embedding program, which are used without interpretation. */
 export function readValues(values: Readonly<Record<string, unknown>>): Given[] {
   return Object.entries(values).map(([key, value]) => ({
     key,
@@ -143,23 +149,24 @@ export function readValues(values: Readonly<Record<string, unknown>>): Given[] {
   }));
 }
 
-/** What people write for true and false. */
-const SPOKEN: ReadonlyMap<string, boolean> = new Map([
+/** The words that are accepted for true and false. */
+const BOOLEAN_WORDS: ReadonlyMap<string, boolean> = new Map([
   ...['yes', 'y', 'on', 'true', '1'].map(word => [word, true] as const),
   ...['no', 'n', 'off', 'false', '0'].map(word => [word, false] as const),
 ]);
 
 /**
- * Text as it stands, as a YAML value, and as a list separated by commas, of values or of texts; then as a word in any case
- * and width. The first that the key takes counts, so what needs no goodwill is never changed by it.
+ * Returns the interpretations of a text in order: literally, as a YAML value, as a comma-separated list of values or of
+ * strings, and as a word with case and width normalized. The first one that the key accepts wins, so a value that is
+ * valid as written is never altered.
  */
 function readingsOf(written: string): unknown[] {
   const bare = unquoted(written.trim());
   const parts = bare.split(',').map(part => part.trim());
   const word = bare.normalize('NFKC').toLowerCase();
   const readings = [written, scalar(bare), parts.map(scalar), parts, word];
-  const spoken = SPOKEN.get(word);
-  return spoken === undefined ? readings : [...readings, spoken];
+  const flag = BOOLEAN_WORDS.get(word);
+  return flag === undefined ? readings : [...readings, flag];
 }
 
 function scalar(text: string): unknown {

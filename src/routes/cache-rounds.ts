@@ -7,8 +7,8 @@ import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 export type ChangedFilters = ReadonlyMap<string, readonly string[]>;
 
 /**
- * Tells the mqtt threads of this node which filters have changed, so that they drop the topics that these match, and knows
- * when all have done so. A thread answers in the order in which it was told.
+ * Sends changed filters to this node's mqtt threads, which drop the matching topics from their caches, and tracks when
+ * all have done so. Each thread replies in the order of the requests.
  */
 export class CacheRounds {
   private readonly peers: readonly number[];
@@ -24,10 +24,11 @@ export class CacheRounds {
   }
 
   /**
-   * `done` is called when all threads have dropped those topics, at once if there is nobody to wait for; null if nobody
-   * wants to know. `alone` is not waited for, since what it is sent next comes behind this; -1 for nobody.
+   * Starts an invalidation. `done`, unless null, is called when all threads have dropped the topics, or at once if
+   * there is nobody to wait for. The peer `alone` is not waited for, because its next frame follows the invalidation.
+   * Pass -1 to wait for every peer.
    */
-  tell(changed: ChangedFilters, alone: number, done: (() => void) | null): void {
+  invalidate(changed: ChangedFilters, alone: number, done: (() => void) | null): void {
     if (changed.size === 0) return done?.();
     const id = done === null ? 0 : (this.lastId = (this.lastId % 0x7fff_ffff) + 1);
     const waiting = new Map<number, number>();
@@ -48,14 +49,14 @@ export class CacheRounds {
     else this.rounds.set(id, { waiting, done });
   }
 
-  /** Has them drop all topics of all tenants. Nobody waits for that. */
-  tellAll(): void {
+  /** Makes all threads drop their whole cache, without waiting for them. */
+  invalidateAll(): void {
     this.frame.reset().u8(OP.ROUTES_INVALIDATE).u32(0);
     writeInvalidation(this.frame, '', ALL);
     for (const peer of this.peers) this.send(peer, this.frame.bytes, 0, this.frame.length);
   }
 
-  /** A thread's answer; false if it is none to this. */
+  /** Handles a thread's reply. Returns false if it belongs to no open round. */
   answered(peer: number, id: number): boolean {
     const round = this.rounds.get(id);
     if (round === undefined) return false;
@@ -65,7 +66,7 @@ export class CacheRounds {
     return true;
   }
 
-  /** A thread died, and its cache with it. */
+  /** Stops waiting for a thread that died, since its cache died with it. */
   peerLost(peer: number): void {
     for (const [id, round] of [...this.rounds]) this.settle(id, round, peer);
   }
@@ -78,11 +79,11 @@ export class CacheRounds {
   }
 }
 
-/** Of no tenant: it is about every one. */
+/** With the empty tenant, an empty list of filters invalidates the topics of all tenants. */
 const ALL: readonly string[] = [];
 
 interface Round {
-  /** Answers that are still to come, by thread. */
+  /** The number of outstanding replies of each thread. */
   readonly waiting: Map<number, number>;
   readonly done: () => void;
 }

@@ -4,7 +4,7 @@ import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { TopicTrie } from '../topic/trie.js';
 
-/** What the members of a shared group on a node want. */
+/** The interest of a shared group's members on one node. */
 class GroupWant {
   readonly filter: string;
   readonly group: string;
@@ -22,9 +22,9 @@ class GroupWant {
 }
 
 /**
- * The filters that one other node has announced, by tenant. What an ordinary filter wants is a small number, so a
- * million of them cost no object, but 70 to 110 bytes each in the pages of a trie (test/topic/memory.test.ts).
- * A set of its own for each node: it goes in one piece with the node, and what a topic finds in ten sets takes ten short walks.
+ * The filters that one other node has announced, by tenant. The interest of an ordinary filter is a small number, so it
+ * needs no object and costs 70 to 110 bytes in the pages of a trie (test/topic/memory.test.ts). Each node has its own
+ * set, which is dropped as a whole when the node leaves. Matching a topic against ten nodes takes ten short walks.
  */
 export class HostFilters {
   private readonly keys: HashKeys;
@@ -34,37 +34,37 @@ export class HostFilters {
     this.keys = keys;
   }
 
-  /** Filters of all tenants. */
+  /** The number of filters of all tenants. */
   get size(): number {
     let size = 0;
     for (const { sizeFilters } of this.tenants.values()) size += sizeFilters;
     return size;
   }
 
-  /** Whether exactly this is wanted already. */
+  /** Returns whether exactly this interest is already recorded. */
   has(tenant: string, want: Want): boolean {
     const trie = this.tenants.get(tenant);
-    const held = trie === undefined ? undefined : heldOf(trie, want);
-    if (held === undefined) return want.wants === 0;
-    return isSame(held, want);
+    const existing = trie === undefined ? undefined : existingOf(trie, want);
+    if (existing === undefined) return want.wants === 0;
+    return isSame(existing, want);
   }
 
-  /** Takes in what is wanted of a filter now; false if exactly this was wanted already. */
+  /** Records the current interest in a filter. Returns false if nothing changed. */
   put(tenant: string, want: Want): boolean {
     let trie = this.tenants.get(tenant);
     if (trie === undefined) {
       if (want.wants === 0) return false;
       this.tenants.set(tenant, (trie = new TopicTrie(this.keys)));
     }
-    const held = heldOf(trie, want);
-    if (held === undefined ? want.wants === 0 : isSame(held, want)) return false;
-    if (held !== undefined) trie.remove(want.filter, held);
+    const existing = existingOf(trie, want);
+    if (existing === undefined ? want.wants === 0 : isSame(existing, want)) return false;
+    if (existing !== undefined) trie.remove(want.filter, existing);
     if (want.wants !== 0) trie.add(want.filter, want.group === '' ? want.wants : new GroupWant(want));
     else if (trie.sizeFilters === 0) this.tenants.delete(tenant);
     return true;
   }
 
-  /** Appends what the host wants of a topic; what is in `out` of it already is put together with it. */
+  /** Appends the host's interest in a topic to `out`, merging it with any entry that the host already has there. */
   match(
     tenant: string,
     topic: string,
@@ -90,19 +90,21 @@ export class HostFilters {
 
 const MATCHED: (number | GroupWant)[] = [];
 
-function heldOf(trie: TopicTrie<number | GroupWant>, want: Want): number | GroupWant | undefined {
-  for (const held of trie.get(want.filter)) {
-    if (typeof held === 'number' ? want.group === '' : isOfGroup(held, want)) return held;
+function existingOf(trie: TopicTrie<number | GroupWant>, want: Want): number | GroupWant | undefined {
+  for (const existing of trie.get(want.filter)) {
+    if (typeof existing === 'number' ? want.group === '' : isOfGroup(existing, want)) return existing;
   }
   return undefined;
 }
 
-function isOfGroup(held: GroupWant, { group, ordered }: Want): boolean {
-  return held.group === group && held.ordered === ordered;
+function isOfGroup(existing: GroupWant, { group, ordered }: Want): boolean {
+  return existing.group === group && existing.ordered === ordered;
 }
 
-function isSame(held: number | GroupWant, { wants, weight }: Want): boolean {
-  return typeof held === 'number' ? held === wants : held.wants === wants && held.weight === weight;
+function isSame(existing: number | GroupWant, { wants, weight }: Want): boolean {
+  return typeof existing === 'number'
+    ? existing === wants
+    : existing.wants === wants && existing.weight === weight;
 }
 
 function putGroup(out: HostRoute[], route: HostRoute): void {

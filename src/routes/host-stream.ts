@@ -5,72 +5,72 @@ import type { HashKeys } from '../topic/hash.js';
 import { HostFilters } from './host-filters.js';
 import type { Announced } from './origin.js';
 
-/** A frame of another node whose changes are in the index, and perhaps not yet in all caches. */
+/** A frame from another node whose changes are in the index, but may not have reached all topic caches yet. */
 interface Arrival {
-  /** Up to where that node's changes are in effect with this one; 0 while its set is not whole. */
+  /** The last announcement of that node that is in effect with this frame, or 0 while its filter set is incomplete. */
   readonly seq: number;
   readonly part: number;
   isClean: boolean;
 }
 
-/** A second. */
+/** A host's missing filter set is requested again after this many ticks, which is one second. */
 const LACKING_TICKS = 4;
 
-/** A host that lacks announcements of this one. */
+/** A host that has not confirmed some of this node's announcements. */
 export interface Laggard {
-  /** Its name. */
+  /** The name of the host. */
   readonly host: string;
-  /** Since it confirmed something last. */
+  /** The milliseconds since the host's last confirmation. */
   readonly forMs: number;
-  /** SUBACKs of this node wait for it. */
+  /** True while SUBACKs of this node are waiting for the host. */
   readonly isWaitedFor: boolean;
 }
 
-/** What is known of one other node, and what it knows of this one. */
+/** The state of the filter exchange with one other node, in both directions. */
 export class HostStream {
   readonly peer: number;
   host: RemoteHost;
   private readonly keys: HashKeys;
 
-  /** Its set; while it says it anew, both that and the new one count. */
+  /** The host's filter set. While the host resends its set, both this one and `next` are matched. */
   filters: HostFilters;
   private next: HostFilters | null = null;
-  /** All of its set is here. */
-  isWhole = false;
+  /** True once the host's whole filter set has arrived. */
+  hasFullSet = false;
   private arrivals: Arrival[] = [];
 
-  /** What is still to be said of our set; null before the first time, and when it is done. */
+  /** The part of our filter set that is still to be sent. It is null before sending starts and after it ends. */
   entries: Iterator<Announced> | null = null;
-  /** It gets our changes. */
-  isTold = false;
-  /** It was sent the last part of our set. */
-  isSaid = false;
-  /** It lacks changes, since its link was full: it is told the whole set once there is room. */
+  /** True once we have started sending our set, from which point the host is also sent every change. */
+  getsChanges = false;
+  /** True once the last part of our set has been sent to the host. */
+  isSetSent = false;
+  /** True if changes were skipped because the link was full. The host is sent the whole set when the link drains. */
   isBehind = false;
   parts = 0;
-  partsTaken = 0;
-  /** Our last announcement that is in effect there; -1 before any. */
+  partsConfirmed = 0;
+  /** Our last announcement that is in effect on the host, or -1 if there is none yet. */
   seen = -1;
-  /** Since when it has not confirmed something new that it was told; -1 when it has confirmed all. Milliseconds. */
+  /** The time in milliseconds since which the host has owed a confirmation, or -1 if it has confirmed everything. */
   behindSinceMs = -1;
 
   /**
-   * Something has come from it since its thread was replaced. A greeting need not follow: of a replacement one hears twice,
-   * by the link of each side, and the greeting may come between.
+   * True if any frame has arrived since the host's thread was replaced. It need not be a HELLO: each side's link
+   * reports the replacement, and the HELLO may arrive between the two reports.
    */
-  hasSpoken = false;
-  /** It has greeted in its present life, and which hosts it knew then. */
+  hasSentFrame = false;
+  /** True if the host's current incarnation has sent HELLO. `ids` are the hosts that it listed there. */
   isGreeted = false;
   ids: readonly number[] = [];
-  /** It hands on nobody's messages until it has our set, as it said. */
+  /** True if the host has announced that it routes no messages until it has our set. */
   isHolding = false;
-  /** Ticks since something came from it. */
+  /** The number of ticks since the last frame from the host. */
   quietTicks = 0;
-  /** Ticks for which it has spoken, and not said its set. */
+  /** The number of ticks for which the host has been active without sending its set. */
   private lackingTicks = 0;
-  /** Its clock in a question that is not answered yet; -1 for none. */
-  askedMs = -1;
-  /** Our clock when we asked a question that it has answered. */
+  /** The timestamp of the host's unanswered BEAT, or -1 if there is none. */
+  pendingBeatMs = -1;
+  /** The timestamp of our latest BEAT that the host has answered. */
   confirmedMs = Number.NEGATIVE_INFINITY;
 
   constructor(peer: number, host: RemoteHost, keys: HashKeys) {
@@ -80,50 +80,53 @@ export class HostStream {
     this.filters = new HostFilters(keys);
   }
 
-  /** The thread there was replaced. What the former one had announced counts until the new one has said all. */
+  /**
+   * Handles the replacement of the host's match thread. The old filter set stays in use until the new one is complete.
+   */
   reset(): void {
     this.next = null;
-    this.isWhole = false;
+    this.hasFullSet = false;
     this.arrivals = [];
-    this.hasSpoken = this.isGreeted = false;
+    this.hasSentFrame = this.isGreeted = false;
     this.isHolding = false;
     this.seen = -1;
-    this.askedMs = -1;
+    this.pendingBeatMs = -1;
     this.confirmedMs = Number.NEGATIVE_INFINITY;
   }
 
-  /** All that there is to say has been sent to it. */
+  /** True if the host has been sent our whole set and every later change. */
   get hasAll(): boolean {
-    return this.isSaid && !this.isBehind;
+    return this.isSetSent && !this.isBehind;
   }
 
-  /** A set begins. */
+  /** Starts receiving a new filter set from the host. */
   begin(): void {
     this.next = new HostFilters(this.keys);
   }
 
-  /** The set that began has ended. */
+  /** Replaces the host's filter set with the one that has just been completed. */
   complete(): void {
     if (this.next !== null) this.filters = this.next;
     this.next = null;
-    this.isWhole = true;
+    this.hasFullSet = true;
   }
 
-  get isBeginning(): boolean {
+  get isReceivingSet(): boolean {
     return this.next !== null;
   }
 
   /**
-   * Once each tick: it speaks, and says nothing of its set. A host that was held for dead meets the others anew, each side hears
-   * that at its own time, and what had come by then was thrown away as that of a former life.
+   * Must be called once per tick. Returns true once a second while the host is active but does not send its set. That
+   * happens when a host that was declared dead rejoins: the two sides learn of it at different times, and frames that
+   * arrive too early are discarded as those of the previous incarnation.
    */
   hasLostSet(): boolean {
-    if (this.isWhole || this.isBeginning || !this.hasSpoken) this.lackingTicks = 0;
+    if (this.hasFullSet || this.isReceivingSet || !this.hasSentFrame) this.lackingTicks = 0;
     else this.lackingTicks++;
     return this.lackingTicks > 0 && this.lackingTicks % LACKING_TICKS === 0;
   }
 
-  /** Takes in one want; true if topics that it matches may have other receivers now. */
+  /** Applies one announced filter. Returns true if the topics that it matches may have other receivers now. */
   put(tenant: string, want: Want): boolean {
     const { next, filters } = this;
     if (next === null) return filters.put(tenant, want);
@@ -141,7 +144,7 @@ export class HostStream {
     return arrival;
   }
 
-  /** The last arrival up to which all caches are clean, if there are new ones; they are forgotten. */
+  /** Removes the leading arrivals for which all caches are clean, and returns the last of them, if any. */
   takeClean(): Arrival | undefined {
     let last: Arrival | undefined;
     let count = 0;
@@ -155,9 +158,9 @@ export class HostStream {
   }
 }
 
-/** The version of frames that all hosts understand. */
-export function commonLevel(streams: ReadonlyMap<number, HostStream>): number {
-  let level = FRAME_VERSION;
-  for (const { host } of streams.values()) if (host.frameVersion < level) level = host.frameVersion;
-  return level;
+/** Returns the newest frame version that all hosts understand. */
+export function commonVersion(streams: ReadonlyMap<number, HostStream>): number {
+  let version = FRAME_VERSION;
+  for (const { host } of streams.values()) if (host.frameVersion < version) version = host.frameVersion;
+  return version;
 }

@@ -15,66 +15,73 @@ import {
 import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isReserved } from '../topic/topic.js';
-import { commonLevel, HostStream, type Laggard } from './host-stream.js';
+import { commonVersion, HostStream, type Laggard } from './host-stream.js';
 import type { Origin } from './origin.js';
 
 /**
- * Which topics other nodes have subscribers for, and when a subscription is in effect on all of them. A pure machine in
- * the match thread of each node; it speaks with those of all others, over links that keep order and lose nothing while
- * both threads live.
+ * Tracks which topics have subscribers on other nodes, and when a subscription is in effect on all of them. It is a
+ * pure state machine in each node's match thread. It talks to the other match threads over links that keep order and
+ * lose nothing while both threads are alive.
  *
- * Each node is the origin of one set of filters: those of its live subscriptions and of the sessions stored on it. It says
- * the whole set to each other node once, in parts, and every change from the moment the set has begun, so a part that
- * is late does no harm: what is said last of a filter is true. What is announced may be too much, never too little,
- * because the receiver of a message matches again.
+ * Each node is the origin of one filter set: the filters of its live subscriptions (origin.ts). It sends the whole set
+ * to each other node once, in parts, and every change from the moment at which it starts sending. A late part does no
+ * harm, because the last statement about a filter is always the current one. A node may announce too much but never too
+ * little, because the receiver of a message matches it again.
  *
- * | message | sent | effect |
+ * | message | is sent | effect |
  * | --- | --- | --- |
- * | HELLO | first, to a host that is new in the list or whose match thread was replaced; each second to one that speaks and whose set is not here | who greets twice has lost our set, and gets it again |
- * | SET | 32 KiB each, 8 under way | the set of a former life counts until the last part is here |
- * | CHANGE | one a turn, the same to all | in the index at once; the mqtt threads drop the topics that it matches |
- * | SEEN | when they all have said so | for each SET and CHANGE, in order |
- * | BEAT, BEATEN | every 250 ms, and at once by who stood still | answered when the asker has been sent all changes |
+ * | HELLO | first, to a new host or a replaced match thread; every second to an active host whose set is missing | A second HELLO means that the sender has lost our set, which is then resent. |
+ * | SET | in parts of 32 KiB, with 8 in flight | The previous incarnation's set stays in use until the last part arrives. |
+ * | CHANGE | once per turn, the same to all | It enters the index at once, and the mqtt threads drop the topics that it matches. |
+ * | SEEN | when all mqtt threads have done that | It confirms each SET and CHANGE, in order. |
+ * | BEAT, BEAT_ACK | every 250 ms, and at once after a stall | A BEAT is acknowledged once its sender has been sent all changes. |
  *
- * Barrier of a SUBACK: it goes when every host of the list has SEEN the announcement; at once if they had seen that filter
- * before. Not waited for is
- * - a host from which nothing has come for 1.5 s of this thread's own running time (a thread that stood still counts
- *   one tick, however long), or for 5 s if this thread has not heard of it before, or has still to send it something: what
- *   was sent is there when the host goes on, even if this one stands still by then;
- * - a host that has said that it holds all messages until it has the sets of all, until it is sent the end of ours;
- * - anybody for longer than 5 s. That is counted and logged.
+ * A SUBACK is sent when every listed host has confirmed the announcement with SEEN, or at once if all had seen the
+ * filter before. It does not wait
+ * - for a host that has been silent for 1.5 s of this thread's own running time (a stall counts as one tick, however
+ *   long). The limit is 5 s if the host has never sent a frame, or has not been sent everything yet: frames that were
+ *   sent reach the host when it resumes, even if this thread is stalled by then;
+ * - for a host that has announced that it holds all messages until it has all sets, until it is sent the end of ours;
+ * - longer than 5 s for any host. That case is counted and logged.
  *
- * What makes it safe to leave a silent host: its match thread has stood still for over a second then, and
- * - its mqtt threads trust their caches for 750 ms from the last time they asked it whether it lives (ROUTES_CONFIRM);
- * - when it goes on, it sees by its clock that it stood still, asks all hosts at once, and answers none of its mqtt threads
- *   before these have answered. Who is silent for 1.5 s is not waited for, and nobody for longer than 5 s.
- * So nobody's messages are held because another node is slow or gone; a node holds its own after it stood still itself.
+ * Skipping a silent host is safe, because its match thread has then been stalled for over a second, and
+ * - its mqtt threads trust their caches for only 750 ms after they last checked that it is alive (ROUTES_CONFIRM);
+ * - when it resumes, its clock reveals the stall. It sends BEAT to all hosts, and answers none of its mqtt threads
+ *   until they have acknowledged. It skips hosts that are silent for 1.5 s, and waits 5 s at most.
  *
- * A thread that begins (with its node, or in place of one that died) answers nobody until its own mqtt threads have told it
- * their routes and it has the sets of all hosts in the list, and of those that these know; 10 s at most. `isOpen` says when.
+ * A node therefore never holds messages because another node is slow or gone. It holds them only after its own stall.
  *
- * Left out are subscriptions younger than a cut between two nodes, while it lasts, and those of nodes that lag by more than
- * 5 s. test/sim/interest plays all this, and breaks each rule in turn to see that it is needed. Not shown for one: that an
- * answer to BEAT waits until the asker has been sent all changes (`answers-behind`).
+ * A new thread, at a node's start or after a thread died, answers no query until its own mqtt threads have reported
+ * their routes and it has the sets of all listed hosts and of the hosts that those know. It waits 10 s at most.
+ * `isOpen` tells when it is ready.
  *
- * Limits: a link that is full gets no changes, and the whole set again when it has room. Each node's set costs 70 to 110
- * bytes a filter here and 8 at its origin. Filters whose last subscriber went are taken back 30 s later.
+ * The guarantee excludes subscriptions made during a partition between two nodes, while the partition lasts, and those
+ * of nodes that lag by more than 5 s. test/sim/interest simulates all this, and breaks each rule in turn to show that
+ * it is needed. That is not shown for one rule: that BEAT_ACK waits until all changes have been sent
+ * (`answers-behind`).
  *
- * Difference from BifroMQ: there routes are in a replicated store, where a SUBACK says nothing about caches of other nodes.
+ * Limits: a full link is sent no changes, and gets the whole set again when it drains. Each node's set costs 70 to 110
+ * bytes per filter here, and 8 at its origin. A filter is withdrawn 30 s after its last subscriber has left.
+ *
+ * Difference from BifroMQ: its routes are in a replicated store, and a SUBACK says nothing about the caches of other
+ * nodes.
  */
 export class Interest {
   readonly streams = new Map<number, HostStream>();
-  /** SUBACKs that went without the word of a host that lagged for 5 s. */
+  /** The number of SUBACKs that were sent without the confirmation of a host that lagged for 5 s. */
   overdue = 0;
-  /** All that the own mqtt threads have to say has been said. */
-  private isTold = false;
+  /** True once this node's mqtt threads have reported all their routes. */
+  private isSynced = false;
   private isListed = false;
   private open = false;
   private ids = new Set<number>();
   private ticks = 0;
   private listedTick = 0;
-  private lookedMs: number;
-  /** When this thread went on after it had stood still; until the others have answered a question of after that. */
+  private checkedMs: number;
+  /**
+   * The time at which this thread resumed after a stall. It is cleared when the other hosts have acknowledged a later
+   * BEAT.
+   */
   private resumedMs = Number.NEGATIVE_INFINITY;
   private resumedTick = 0;
   private readonly env: Env;
@@ -82,8 +89,11 @@ export class Interest {
   private readonly origin: Origin;
   private readonly wire: InterestWire;
   private readonly caches: InterestCaches;
-  /** SUBACKs that wait until all have seen the announcement `need`, and the tick in which each began to. */
-  private readonly barrier = new Fifo<{ need: number; tick: number; go: () => void }>();
+  /**
+   * The SUBACKs that wait until all hosts have seen announcement `requiredSeq`, each with the tick at which it began to
+   * wait.
+   */
+  private readonly barrier = new Fifo<{ requiredSeq: number; tick: number; go: () => void }>();
   private readonly frame = new ByteWriter(4096);
   private readonly changes = new ChangesWriter(this.frame);
   private readonly reader = new ByteReader();
@@ -94,12 +104,15 @@ export class Interest {
     this.origin = origin;
     this.wire = wire;
     this.caches = caches;
-    this.lookedMs = env.clock.monotonicMs();
+    this.checkedMs = env.clock.monotonicMs();
   }
 
-  // -- who there is ------------------------------------------------------------------------------------------
+  // -- hosts -------------------------------------------------------------------------------------------------
 
-  /** The list of hosts, whole; the first one when this node has found the others, or there are none. */
+  /**
+   * Sets the whole list of hosts. The first call comes when this node has found the others, or knows that there are
+   * none.
+   */
   hosts({ hosts }: HostList): void {
     this.ids = new Set(hosts.map(({ id }) => id));
     const peers = new Set(hosts.map(({ number }) => HOST_PEER + number));
@@ -117,33 +130,33 @@ export class Interest {
     }
     if (!this.isListed) this.listedTick = this.ticks;
     this.isListed = true;
-    this.consider();
+    this.updateReadiness();
   }
 
-  /** The match thread of a host was replaced. */
+  /** Restarts the exchange with a host whose match thread was replaced. */
   reset(peer: number): void {
     const stream = this.streams.get(peer);
     if (stream === undefined) return;
     stream.reset();
     this.greet(stream);
-    this.consider();
+    this.updateReadiness();
   }
 
-  /** The own mqtt threads have told all their routes. */
-  told(): void {
-    if (this.isTold) return;
-    this.isTold = true;
-    for (const stream of this.streams.values()) this.tell(stream);
-    this.consider();
+  /** Records that this node's mqtt threads have reported all their routes, and starts sending the filter set. */
+  onRoutesSynced(): void {
+    if (this.isSynced) return;
+    this.isSynced = true;
+    for (const stream of this.streams.values()) this.sendSet(stream);
+    this.updateReadiness();
   }
 
   private greet(stream: HostStream): void {
-    this.hail(stream);
+    this.sendHello(stream);
     this.beat(stream);
-    if (this.isTold) this.tell(stream);
+    if (this.isSynced) this.sendSet(stream);
   }
 
-  private hail(stream: HostStream): void {
+  private sendHello(stream: HostStream): void {
     writeHello(this.frame, { isHolding: !this.open, ids: [...this.ids] });
     this.send(stream);
   }
@@ -152,30 +165,32 @@ export class Interest {
     return this.wire.send(peer, this.frame.bytes, 0, this.frame.length);
   }
 
-  // -- what this node announces ------------------------------------------------------------------------------
+  // -- outgoing announcements --------------------------------------------------------------------------------
 
-  /** Says the whole set, from its beginning. */
-  private tell(stream: HostStream): void {
+  /** Starts sending the whole filter set to a host. */
+  private sendSet(stream: HostStream): void {
     stream.entries = this.origin.entries();
-    stream.isTold = true;
-    stream.isSaid = false;
+    stream.getsChanges = true;
+    stream.isSetSent = false;
     stream.isBehind = false;
     stream.seen = -1;
-    stream.partsTaken = stream.parts;
-    if (stream.behindSinceMs < 0) stream.behindSinceMs = this.lookedMs;
+    stream.partsConfirmed = stream.parts;
+    if (stream.behindSinceMs < 0) stream.behindSinceMs = this.checkedMs;
     this.sendPart(stream, PLACE.FIRST);
     this.pump(stream);
   }
 
   private pump(stream: HostStream): void {
-    while (stream.entries !== null && stream.parts - stream.partsTaken < PARTS_MAX) {
+    while (stream.entries !== null && stream.parts - stream.partsConfirmed < PARTS_MAX) {
       if (this.wire.congested(stream.peer)) return;
       this.sendPart(stream, 0);
     }
   }
 
   private sendPart(stream: HostStream, place: number): void {
-    const frame = beginInterest(this.frame, OP.INTEREST_SET, commonLevel(this.streams)).u53(this.origin.seq);
+    const frame = beginInterest(this.frame, OP.INTEREST_SET, commonVersion(this.streams)).u53(
+      this.origin.seq,
+    );
     frame.u32(++stream.parts);
     const placeAt = frame.length;
     frame.u8(place);
@@ -184,7 +199,7 @@ export class Interest {
       const next = stream.entries!.next();
       if (next.done === true) {
         stream.entries = null;
-        stream.isSaid = true;
+        stream.isSetSent = true;
         stream.isHolding = false;
         frame.bytes[placeAt] = place | PLACE.LAST;
         break;
@@ -193,35 +208,35 @@ export class Interest {
     }
     this.changes.end();
     if (!this.send(stream)) stream.isBehind = true;
-    else if (stream.isSaid) this.answer(stream);
+    else if (stream.isSetSent) this.acknowledgeBeat(stream);
   }
 
-  /** Announces what has changed in this turn. */
+  /** Announces the changes of this turn. */
   flush(): void {
     if (!this.origin.hasChanges) return;
     const seq = ++this.origin.seq;
-    beginInterest(this.frame, OP.INTEREST_CHANGE, commonLevel(this.streams)).u53(seq);
+    beginInterest(this.frame, OP.INTEREST_CHANGE, commonVersion(this.streams)).u53(seq);
     this.changes.begin();
     this.origin.takeChanges((tenant, want) => this.changes.add(tenant, want));
     this.changes.end();
     for (const stream of this.streams.values()) {
-      if (!stream.isTold || stream.isBehind) continue;
-      if (stream.behindSinceMs < 0) stream.behindSinceMs = this.lookedMs;
+      if (!stream.getsChanges || stream.isBehind) continue;
+      if (stream.behindSinceMs < 0) stream.behindSinceMs = this.checkedMs;
       if (this.wire.congested(stream.peer) || !this.send(stream)) stream.isBehind = true;
     }
   }
 
-  /** The link to a host has room again. */
+  /** Resumes sending to a host whose link is no longer congested. */
   drained(peer: number): void {
     const stream = this.streams.get(peer);
-    if (stream === undefined || !stream.isTold) return;
-    if (stream.isBehind) this.tell(stream);
+    if (stream === undefined || !stream.getsChanges) return;
+    if (stream.isBehind) this.sendSet(stream);
     else this.pump(stream);
   }
 
   // -- the barrier -------------------------------------------------------------------------------------------
 
-  /** Whether all have seen the announcement `seq`, or are not waited for. */
+  /** Returns whether every host has seen announcement `seq` or need not be waited for. */
   hasSeen(seq: number): boolean {
     for (const stream of this.streams.values()) if (this.isLacking(stream, seq)) return false;
     return true;
@@ -232,21 +247,21 @@ export class Interest {
     return stream.hasAll ? !this.isSilent(stream) : stream.quietTicks < OVERDUE_TICKS;
   }
 
-  /** Whose first word is still to come may be far away: two round trips and more lie before it. */
-  private isSilent({ quietTicks, hasSpoken }: HostStream): boolean {
-    return quietTicks >= (hasSpoken ? SILENT_TICKS : OVERDUE_TICKS);
+  /** A host that has sent nothing yet gets more time, because its first frame takes two or more round trips. */
+  private isSilent({ quietTicks, hasSentFrame }: HostStream): boolean {
+    return quietTicks >= (hasSentFrame ? SILENT_TICKS : OVERDUE_TICKS);
   }
 
-  /** Calls `go` when all hosts have seen what has been announced up to now, or when nobody may be waited for longer. */
+  /** Calls `go` when all hosts have seen every announcement so far, or when the time limit for waiting has passed. */
   whenSeen(go: () => void): void {
-    this.barrier.push({ need: this.origin.seq, tick: this.ticks, go });
+    this.barrier.push({ requiredSeq: this.origin.seq, tick: this.ticks, go });
     this.release();
   }
 
   private release(): void {
     const { barrier } = this;
     for (let first = barrier.at(0); first !== undefined; first = barrier.at(0)) {
-      if (!this.hasSeen(first.need)) {
+      if (!this.hasSeen(first.requiredSeq)) {
         if (this.ticks - first.tick < OVERDUE_TICKS) return;
         this.overdue++;
         const hosts = this.laggards().map(({ host }) => host);
@@ -257,28 +272,28 @@ export class Interest {
     }
   }
 
-  /** Hosts that have not confirmed what they were told, for longer than a word there and back takes. */
+  /** Returns the hosts that have owed a confirmation for longer than a round trip should take. */
   laggards(): Laggard[] {
     const first = this.barrier.at(0);
     const out: Laggard[] = [];
     for (const stream of this.streams.values()) {
-      const forMs = stream.behindSinceMs < 0 ? 0 : this.lookedMs - stream.behindSinceMs;
+      const forMs = stream.behindSinceMs < 0 ? 0 : this.checkedMs - stream.behindSinceMs;
       if (forMs < LAG_MS_MIN) continue;
-      const isWaitedFor = first !== undefined && this.isLacking(stream, first.need);
+      const isWaitedFor = first !== undefined && this.isLacking(stream, first.requiredSeq);
       out.push({ host: stream.host.name, forMs, isWaitedFor });
     }
     return out;
   }
 
-  // -- what others announce ----------------------------------------------------------------------------------
+  // -- incoming announcements --------------------------------------------------------------------------------
 
-  /** A frame of another match thread. */
+  /** Handles a frame from another node's match thread. */
   onFrame(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const stream = this.streams.get(peer);
     if (stream === undefined) return;
-    this.look();
+    this.checkClock();
     stream.quietTicks = 0;
-    stream.hasSpoken = true;
+    stream.hasSentFrame = true;
     const reader = this.reader.over(bytes, start, end);
     const op = reader.u8();
     reader.position += HEADER_BYTES - 1;
@@ -289,36 +304,40 @@ export class Interest {
         return this.onSet(stream, reader);
       case OP.INTEREST_CHANGE: {
         const seq = reader.u53();
-        if (stream.isWhole || stream.isBeginning) this.takeIn(stream, reader, stream.isWhole ? seq : 0, 0);
+        if (stream.hasFullSet || stream.isReceivingSet)
+          this.apply(stream, reader, stream.hasFullSet ? seq : 0, 0);
         return;
       }
       case OP.INTEREST_SEEN:
         return this.onSeen(stream, reader.u53(), reader.u32());
       case OP.INTEREST_BEAT:
-        stream.askedMs = reader.f64();
-        this.answer(stream);
+        stream.pendingBeatMs = reader.f64();
+        this.acknowledgeBeat(stream);
         return;
       case OP.INTEREST_BEAT_ACK:
         stream.confirmedMs = Math.max(stream.confirmedMs, reader.f64());
-        this.consider();
+        this.updateReadiness();
     }
   }
 
-  /** Whoever asks has all changes behind the answer, so it waits until they are sent. */
-  private answer(stream: HostStream): void {
-    if (!stream.hasAll || stream.askedMs < 0) return;
-    beginInterest(this.frame, OP.INTEREST_BEAT_ACK).f64(stream.askedMs);
-    stream.askedMs = -1;
+  /**
+   * Acknowledges a BEAT. The acknowledgement implies that all changes precede it, so it waits until they have been
+   * sent.
+   */
+  private acknowledgeBeat(stream: HostStream): void {
+    if (!stream.hasAll || stream.pendingBeatMs < 0) return;
+    beginInterest(this.frame, OP.INTEREST_BEAT_ACK).f64(stream.pendingBeatMs);
+    stream.pendingBeatMs = -1;
     this.send(stream);
   }
 
   private onHello(stream: HostStream, reader: ByteReader): void {
     const { isHolding, ids } = readHello(reader);
-    const isAgain = stream.isGreeted;
+    const isRepeated = stream.isGreeted;
     stream.isGreeted = true;
     stream.ids = ids;
-    stream.isHolding = isHolding && !stream.isSaid;
-    if (isAgain && this.isTold) this.tell(stream);
+    stream.isHolding = isHolding && !stream.isSetSent;
+    if (isRepeated && this.isSynced) this.sendSet(stream);
     this.release();
   }
 
@@ -327,18 +346,18 @@ export class Interest {
     const part = reader.u32();
     const place = reader.u8();
     if ((place & PLACE.FIRST) !== 0) {
-      stream.isWhole = false;
+      stream.hasFullSet = false;
       stream.begin();
-    } else if (!stream.isBeginning) return;
+    } else if (!stream.isReceivingSet) return;
     const isLast = (place & PLACE.LAST) !== 0;
-    this.takeIn(stream, reader, isLast ? seq : 0, part);
+    this.apply(stream, reader, isLast ? seq : 0, part);
     if (!isLast) return;
     stream.complete();
-    this.consider();
+    this.updateReadiness();
   }
 
-  /** Takes changes into the index, and says SEEN when no cache holds anything that they concern. */
-  private takeIn(stream: HostStream, reader: ByteReader, seq: number, part: number): void {
+  /** Applies a host's changes to the index, and replies SEEN when the caches have dropped all affected topics. */
+  private apply(stream: HostStream, reader: ByteReader, seq: number, part: number): void {
     const changed = new Map<string, string[]>();
     readChanges(reader, (tenant, want) => {
       if (!stream.put(tenant, want)) return;
@@ -357,9 +376,9 @@ export class Interest {
   }
 
   private onSeen(stream: HostStream, seq: number, part: number): void {
-    if (part > stream.partsTaken) stream.partsTaken = part;
+    if (part > stream.partsConfirmed) stream.partsConfirmed = part;
     if (seq > stream.seen) stream.seen = seq;
-    stream.behindSinceMs = stream.seen >= this.origin.seq ? -1 : this.lookedMs;
+    stream.behindSinceMs = stream.seen >= this.origin.seq ? -1 : this.checkedMs;
     this.pump(stream);
     this.release();
   }
@@ -374,30 +393,30 @@ export class Interest {
 
   /** To be called four times a second. */
   tick(): void {
-    this.look();
+    this.checkClock();
     this.ticks++;
     this.origin.tick();
     for (const stream of this.streams.values()) {
       stream.quietTicks++;
       this.beat(stream);
-      if (stream.isBehind && !this.wire.congested(stream.peer)) this.tell(stream);
-      if (stream.hasLostSet()) this.hail(stream);
+      if (stream.isBehind && !this.wire.congested(stream.peer)) this.sendSet(stream);
+      if (stream.hasLostSet()) this.sendHello(stream);
     }
     this.release();
-    this.consider();
+    this.updateReadiness();
   }
 
   private beat(stream: HostStream): void {
-    beginInterest(this.frame, OP.INTEREST_BEAT).f64(this.lookedMs);
+    beginInterest(this.frame, OP.INTEREST_BEAT).f64(this.checkedMs);
     this.send(stream);
   }
 
-  /** Looks at the clock: whoever stood still asks the others what has happened. */
-  private look(): void {
+  /** Reads the clock. If this thread was stalled, it sends BEAT to all hosts in order to catch up. */
+  private checkClock(): void {
     const nowMs = this.env.clock.monotonicMs();
-    const gapMs = nowMs - this.lookedMs;
-    this.lookedMs = nowMs;
-    if (gapMs <= STANDSTILL_MS) return;
+    const gapMs = nowMs - this.checkedMs;
+    this.checkedMs = nowMs;
+    if (gapMs <= STALL_MS) return;
     this.resumedMs = nowMs;
     this.resumedTick = this.ticks;
     for (const stream of this.streams.values()) {
@@ -407,15 +426,15 @@ export class Interest {
   }
 
   /**
-   * Whether questions for receivers may be answered now: this thread has the sets of all, and has not missed anything. To be
-   * asked for each question; `InterestCaches.onCurrent` follows a no.
+   * True if queries for receivers may be answered now: this thread has all hosts' sets and has missed nothing. The
+   * caller must check it for every query. After a false, `InterestCaches.onCurrent` is called when it becomes true.
    */
   get isCurrent(): boolean {
-    this.look();
+    this.checkClock();
     return this.open && this.hasCaughtUp;
   }
 
-  /** It has begun to answer: the node may open its listeners. */
+  /** True once this thread answers queries, so that the node may open its listeners. */
   get isOpen(): boolean {
     return this.open;
   }
@@ -431,19 +450,22 @@ export class Interest {
     return true;
   }
 
-  /** Hosts whose sets are not here yet, by name; the silent too, since what they were told of is not known here either. */
+  /**
+   * Returns the names of the hosts whose sets have not arrived. Silent hosts are included, because this thread does not
+   * know their subscriptions either.
+   */
   missing(): string[] {
     const out: string[] = [];
     for (const stream of this.streams.values()) {
-      if (!stream.isWhole) out.push(stream.host.name);
+      if (!stream.hasFullSet) out.push(stream.host.name);
       else if (this.ticks - this.listedTick < UNKNOWN_TICKS)
         for (const id of stream.ids) if (!this.ids.has(id) && id !== this.origin.hostId) out.push(`${id}`);
     }
     return out;
   }
 
-  private consider(): void {
-    if (!this.open && this.isTold && this.isListed) {
+  private updateReadiness(): void {
+    if (!this.open && this.isSynced && this.isListed) {
       const missing = this.missing();
       const isLate = this.ticks - this.listedTick >= OPEN_TICKS;
       if (missing.length > 0 && !isLate) return;
@@ -457,16 +479,19 @@ export class Interest {
 
 /** The links to the match threads of other nodes. */
 export interface InterestWire {
-  /** False: it was not taken. */
+  /** Sends a frame. Returns false if the link did not accept it. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean;
   congested(peer: number): boolean;
 }
 
 /** The mqtt threads of this node. */
 export interface InterestCaches {
-  /** Has them drop the topics that the filters (by tenant) match; `done` when all have. In order. */
+  /**
+   * Makes the threads drop the cached topics that match the filters, given by tenant. Calls `done` when all have, in
+   * order.
+   */
   drop(changed: ReadonlyMap<string, readonly string[]>, done: () => void): void;
-  /** Questions may be answered. */
+  /** Reports that parked queries may be answered now. */
   onCurrent(): void;
 }
 
@@ -482,16 +507,16 @@ export interface InterestOptions {
 /** Milliseconds between two ticks. */
 export const INTEREST_TICK_MS = 250;
 
-/** Who was not asked for anything for so long has stood still. */
-const STANDSTILL_MS = 750;
-/** Nothing has come for 1.5 s, and for a part of a tick more. */
+/** A thread that has not run for this long counts as stalled. */
+const STALL_MS = 750;
+/** A host counts as silent after this many ticks without a frame, which is 1.5 s plus part of a tick. */
 const SILENT_TICKS = 7;
 const OVERDUE_TICKS = 20;
 const OPEN_TICKS = 40;
-/** How long a host is waited for that others know and this node does not. */
+/** A starting thread waits this many ticks for a host that other nodes know and this node does not. */
 const UNKNOWN_TICKS = 6;
 const LAG_MS_MIN = 500;
 const PART_BYTES = 32 * 1024;
 const PARTS_MAX = 8;
-/** Op, call id, level. */
+/** The size of a frame's header: op, call id and frame version. */
 const HEADER_BYTES = 6;

@@ -1,24 +1,24 @@
 import { WANTS, Want } from '../contract/interest.js';
 import type { Route } from '../contract/routes.js';
 
-/** A filter's place among the routes, as others know it. */
-export interface Standing {
-  /** Bits of WANTS that have been announced; none is taken back before the filter goes. */
+/** The state of one filter as it has been announced to other nodes. */
+export interface FilterState {
+  /** The WANTS bits that have been announced. No bit is withdrawn until the whole filter is. */
   wants: number;
-  /** The announcement with which the last of them was added; 0: before all others were met. */
+  /** The sequence number of the announcement that added the last bit, or 0 if none has. */
   announced: number;
   readonly isEmpty: boolean;
 }
 
 /** The routes of this node. */
 export interface OwnRoutes {
-  /** All filters that are wanted. Goes on while routes change: what is there all the time comes once. */
-  standings(): Iterable<readonly [tenant: string, filter: string, standing: Standing]>;
-  /** Drops a filter that has no routes any more; false if it has some. */
+  /** Iterates over all filters. Routes may change meanwhile, and a filter that exists throughout is yielded once. */
+  filterStates(): Iterable<readonly [tenant: string, filter: string, state: FilterState]>;
+  /** Drops a filter that has no routes left. Returns false if it still has some. */
   forget(tenant: string, filter: string): boolean;
 }
 
-/** One want, as it is said to others; filled anew for each. */
+/** One entry of the announced filter set. The iterator reuses the object for every entry. */
 export interface Announced {
   tenant: string;
   readonly want: Want;
@@ -31,7 +31,7 @@ class OwnGroup {
   readonly group: string;
   readonly ordered: boolean;
   live = 0;
-  /** As last announced. */
+  /** The group's WANTS bits and weight as they were last announced. */
   wants = 0;
   weight = 0;
   announced = 0;
@@ -49,23 +49,26 @@ class OwnGroup {
 }
 
 /**
- * What this node announces to others. Ordinary filters are kept with their routes, so this holds only what has changed
- * since the last announcement, the filters that wait to be taken back, and the shared groups.
+ * Produces this node's announcements for other nodes. The state of an ordinary filter is kept with its routes, so this
+ * class holds only the changes since the last announcement, the filters that await withdrawal, and the shared groups.
  */
 export class Origin {
   readonly hostId: number;
-  /** Of the last announcement. */
+  /** The sequence number of the last announcement. */
   seq = 0;
-  /** The announcement that the routes added since this was 0 stand on. */
-  need = 0;
+  /** The newest announcement on which any route depends that was added since the caller reset this field to 0. */
+  requiredSeq = 0;
   private routes: OwnRoutes | null = null;
   private changes = new Map<string, Map<string, number>>();
   private readonly changedGroups = new Set<OwnGroup>();
-  /** Groups whose weight has changed: by more than a tenth it is said at the next tick, else once a second. */
+  /**
+   * The groups whose weight has changed. A change of over a tenth is announced at the next tick, others within a
+   * second.
+   */
   private readonly shiftedGroups = new Set<OwnGroup>();
   private readonly groups = new Map<string, OwnGroup>();
   /** Filters without subscribers, oldest first, and the second in which each became so. */
-  private leaving: { readonly tenant: string; readonly filter: string; readonly second: number }[] = [];
+  private unused: { readonly tenant: string; readonly filter: string; readonly second: number }[] = [];
   private seconds = 0;
   private readonly announced: Announced = { tenant: '', want: new Want() };
 
@@ -73,7 +76,7 @@ export class Origin {
     this.hostId = hostId;
   }
 
-  /** The routes begin anew, and will all be `loaded`. */
+  /** Attaches an empty route table, to which all routes will be added. */
   begin(routes: OwnRoutes): void {
     this.routes = routes;
     for (const group of this.groups.values()) {
@@ -84,23 +87,26 @@ export class Origin {
 
   // -- changes -----------------------------------------------------------------------------------------------
 
-  /** A route was added; `formerMembers` are those of the one in its place, -1 if there was none. */
-  added(tenant: string, route: Route, formerMembers: number, standing: Standing): void {
-    if (route.group !== '') return this.joined(tenant, route, formerMembers);
+  /**
+   * Records an added route. `previousMembers` is the member count of the route that it replaces, or -1 if there was
+   * none.
+   */
+  added(tenant: string, route: Route, previousMembers: number, state: FilterState): void {
+    if (route.group !== '') return this.joined(tenant, route, previousMembers);
     const { wants } = route;
-    if ((standing.wants & wants) !== wants) {
-      standing.wants |= wants;
-      standing.announced = this.seq + 1;
-      this.change(tenant, route.filter, standing.wants);
+    if ((state.wants & wants) !== wants) {
+      state.wants |= wants;
+      state.announced = this.seq + 1;
+      this.change(tenant, route.filter, state.wants);
     }
-    if (standing.announced > this.need) this.need = standing.announced;
+    if (state.announced > this.requiredSeq) this.requiredSeq = state.announced;
   }
 
-  removed(tenant: string, route: Route, formerMembers: number, standing: Standing): void {
-    if (route.group !== '') this.left(tenant, route, formerMembers);
-    if (!standing.isEmpty) return;
-    this.leaving.push({ tenant, filter: route.filter, second: this.seconds });
-    if (this.leaving.length > LEAVING_MAX) this.takeBack(LEAVING_MAX / 2);
+  removed(tenant: string, route: Route, previousMembers: number, state: FilterState): void {
+    if (route.group !== '') this.left(tenant, route, previousMembers);
+    if (!state.isEmpty) return;
+    this.unused.push({ tenant, filter: route.filter, second: this.seconds });
+    if (this.unused.length > UNUSED_MAX) this.withdraw(UNUSED_MAX / 2);
   }
 
   private change(tenant: string, filter: string, wants: number): void {
@@ -109,23 +115,23 @@ export class Origin {
     filters.set(filter, wants);
   }
 
-  private joined(tenant: string, route: Route, formerMembers: number): void {
+  private joined(tenant: string, route: Route, previousMembers: number): void {
     const key = keyOf(tenant, route);
     let group = this.groups.get(key);
     if (group === undefined) this.groups.set(key, (group = new OwnGroup(tenant, route)));
-    group.live += route.members - Math.max(formerMembers, 0);
+    group.live += route.members - Math.max(previousMembers, 0);
     this.weigh(group);
-    if (group.announced > this.need) this.need = group.announced;
+    if (group.announced > this.requiredSeq) this.requiredSeq = group.announced;
   }
 
-  private left(tenant: string, route: Route, formerMembers: number): void {
+  private left(tenant: string, route: Route, previousMembers: number): void {
     const group = this.groups.get(keyOf(tenant, route));
     if (group === undefined) return;
-    group.live -= formerMembers;
+    group.live -= previousMembers;
     this.weigh(group);
   }
 
-  /** The first member and the last are said at once. */
+  /** Schedules a group's announcement: at once for its first and last member, and later for a change of weight. */
   private weigh(group: OwnGroup): void {
     if (group.wantsNow !== group.wants) {
       this.changedGroups.add(group);
@@ -140,20 +146,22 @@ export class Origin {
     return this.changes.size > 0 || this.changedGroups.size > 0;
   }
 
-  /** Says all that has changed, and forgets that it has. */
-  takeChanges(say: (tenant: string, want: Want) => void): void {
+  /** Passes every pending change to `emit`, and clears the changes. */
+  takeChanges(emit: (tenant: string, want: Want) => void): void {
     const { want } = this.announced;
     for (const [tenant, filters] of this.changes)
-      for (const [filter, wants] of filters) say(tenant, plain(want, filter, wants));
+      for (const [filter, wants] of filters) emit(tenant, plain(want, filter, wants));
     this.changes = new Map();
     for (const group of this.changedGroups) {
-      say(group.tenant, this.weighed(want, group));
+      emit(group.tenant, this.weighed(want, group));
       if (group.wants === 0) this.groups.delete(keyOf(group.tenant, group));
     }
     this.changedGroups.clear();
   }
 
-  /** All that is wanted. Goes on while routes change; what changes meanwhile is said as a change besides. */
+  /**
+   * Iterates over the whole filter set. Routes may change meanwhile, and those changes are also announced separately.
+   */
   *entries(): Generator<Announced> {
     const announced: Announced = { tenant: '', want: new Want() };
     for (const group of this.groups.values()) {
@@ -162,7 +170,7 @@ export class Origin {
       this.weighed(announced.want, group);
       yield announced;
     }
-    for (const [tenant, filter, { wants }] of this.routes?.standings() ?? []) {
+    for (const [tenant, filter, { wants }] of this.routes?.filterStates() ?? []) {
       if (wants === 0) continue;
       announced.tenant = tenant;
       plain(announced.want, filter, wants);
@@ -181,10 +189,10 @@ export class Origin {
 
   /** To be called four times a second. */
   tick(): void {
-    this.sayShifted(({ live, weight }) => Math.abs(live - weight) * 10 > weight);
+    this.announceShifted(({ live, weight }) => Math.abs(live - weight) * 10 > weight);
   }
 
-  private sayShifted(isDue: (group: OwnGroup) => boolean): void {
+  private announceShifted(isDue: (group: OwnGroup) => boolean): void {
     for (const group of this.shiftedGroups) {
       if (!isDue(group)) continue;
       group.wants = group.wantsNow;
@@ -196,13 +204,13 @@ export class Origin {
   /** To be called once a second. */
   second(): void {
     this.seconds++;
-    this.sayShifted(() => true);
-    const stays = this.leaving.findIndex(({ second }) => this.seconds - second < LEAVING_SECONDS);
-    this.takeBack(stays < 0 ? this.leaving.length : stays);
+    this.announceShifted(() => true);
+    const firstKept = this.unused.findIndex(({ second }) => this.seconds - second < UNUSED_SECONDS);
+    this.withdraw(firstKept < 0 ? this.unused.length : firstKept);
   }
 
-  private takeBack(count: number): void {
-    for (const { tenant, filter } of this.leaving.splice(0, count))
+  private withdraw(count: number): void {
+    for (const { tenant, filter } of this.unused.splice(0, count))
       if (this.routes?.forget(tenant, filter) !== false) this.change(tenant, filter, 0);
   }
 }
@@ -216,7 +224,7 @@ function plain(want: Want, filter: string, wants: number): Want {
   return want;
 }
 
-/** Texts hold no U+0000, so it separates. */
+/** MQTT strings cannot contain U+0000, so it is a safe separator. */
 function keyOf(
   tenant: string,
   { filter, group, ordered }: Pick<Route, 'filter' | 'group' | 'ordered'>,
@@ -224,6 +232,6 @@ function keyOf(
   return `${tenant}\0${ordered ? 'o' : 's'}${group}\0${filter}`;
 }
 
-/** Whoever comes back within this time finds the filter announced. */
-const LEAVING_SECONDS = 30;
-const LEAVING_MAX = 65_536;
+/** A filter stays announced this long after its last subscriber left, so that a returning client need not wait. */
+const UNUSED_SECONDS = 30;
+const UNUSED_MAX = 65_536;

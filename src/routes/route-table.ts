@@ -1,16 +1,16 @@
 import { ROUTE_RESULT, type Route } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { TopicTrie } from '../topic/trie.js';
-import type { Standing } from './origin.js';
+import type { FilterState } from './origin.js';
 
-/** The routes of one tenant in memory: found by topic, and each by its key. */
+/** Holds the routes of one tenant, and finds them by topic or by key. */
 export class RouteTable {
   private readonly trie: TopicTrie<FilterRoutes>;
   size = 0;
   /** The filter of the last `add` or `remove` that changed something. */
   touched!: FilterRoutes;
-  /** Members of the route that the last `add` replaced, or `remove` removed; -1 if there was none. */
-  formerMembers = -1;
+  /** The member count of the route that the last `add` replaced or `remove` removed, or -1 if there was none. */
+  previousMembers = -1;
 
   constructor(keys: HashKeys) {
     this.trie = new TopicTrie(keys);
@@ -19,17 +19,17 @@ export class RouteTable {
   /** Adds a route or replaces its options. */
   add(route: Route, groupMembersMax: number): AddOutcome {
     let at = this.trie.get(route.filter)[0];
-    const former = at?.find(route);
-    this.formerMembers = former?.members ?? -1;
+    const previous = at?.find(route);
+    this.previousMembers = previous?.members ?? -1;
     if (route.group !== '' && at !== undefined) {
-      const members = at.members(route) - (former?.members ?? 0) + route.members;
+      const members = at.members(route) - (previous?.members ?? 0) + route.members;
       if (members > groupMembersMax) return { result: ROUTE_RESULT.GROUP_FULL, changed: false };
     }
-    if (former !== undefined) {
+    if (previous !== undefined) {
       this.touched = at!;
-      const same = former.wants === route.wants && former.members === route.members;
+      const same = previous.wants === route.wants && previous.members === route.members;
       if (same) return UNCHANGED;
-      at!.replace(former, route);
+      at!.replace(previous, route);
       return CHANGED;
     }
     this.size++;
@@ -39,10 +39,12 @@ export class RouteTable {
     return CHANGED;
   }
 
-  /** False when there is no such route. A filter without routes stays if `keepsFilter`, until it is forgotten. */
+  /**
+   * Removes a route, or returns false if it does not exist. With `keepsFilter`, an empty filter stays until `forget`.
+   */
   remove(route: Route, keepsFilter = false): boolean {
     const at = this.trie.get(route.filter)[0];
-    this.formerMembers = at?.find(route)?.members ?? -1;
+    this.previousMembers = at?.find(route)?.members ?? -1;
     if (!at?.remove(route)) return false;
     this.touched = at;
     this.size--;
@@ -50,7 +52,7 @@ export class RouteTable {
     return true;
   }
 
-  /** Drops a filter that has no routes; false if it has some. */
+  /** Drops a filter that has no routes. Returns false if it still has some. */
   forget(filter: string): boolean {
     const at = this.trie.get(filter)[0];
     if (at?.isEmpty === false) return false;
@@ -58,13 +60,13 @@ export class RouteTable {
     return true;
   }
 
-  /** Nothing is kept here, not even a filter without routes. */
+  /** True if the table has no filter at all, not even one without routes. */
   get isEmpty(): boolean {
     return this.trie.sizeFilters === 0;
   }
 
-  /** Every filter. May go on while routes change: what is there all the time comes once. */
-  standings(): Iterable<readonly [filter: string, standing: Standing]> {
+  /** Iterates over all filters. Routes may change meanwhile, and a filter that exists throughout is yielded once. */
+  filterStates(): Iterable<readonly [filter: string, state: FilterState]> {
     return this.trie.entries();
   }
 
@@ -76,7 +78,7 @@ export class RouteTable {
     MATCHED.length = 0;
   }
 
-  /** All routes that `wanted` says yes to. */
+  /** Returns all routes for which `wanted` returns true. */
   select(wanted: (route: Route) => boolean): Route[] {
     const out: Route[] = [];
     for (const [, routes] of this.trie.entries()) {
@@ -90,7 +92,7 @@ export class RouteTable {
 
 export interface AddOutcome {
   readonly result: number;
-  /** Whether any topic now matches otherwise. */
+  /** True if the receivers of some topic have changed. */
   readonly changed: boolean;
 }
 
@@ -98,11 +100,14 @@ const CHANGED: AddOutcome = { result: ROUTE_RESULT.OK, changed: true };
 const UNCHANGED: AddOutcome = { result: ROUTE_RESULT.OK, changed: false };
 const MATCHED: FilterRoutes[] = [];
 
-/** The routes of one filter. Most filters have one route, so it stands alone until there is a second. */
-class FilterRoutes implements Standing {
+/** The routes of one filter. Most filters have a single route, so the map is created only for a second one. */
+class FilterRoutes implements FilterState {
   private one: Route | null;
   private many: Map<string, Route> | null = null;
-  /** Members of each group, so that its limit costs no walk. Only for filters with many routes. */
+  /**
+   * The member count of each group, so that checking its limit needs no scan. It exists only for filters with several
+   * routes.
+   */
   private groups: Map<string, number> | null = null;
   wants = 0;
   announced = 0;
@@ -155,10 +160,10 @@ class FilterRoutes implements Standing {
     this.count(route, route.members);
   }
 
-  replace(former: Route, by: Route): void {
-    this.count(former, by.members - former.members);
-    former.wants = by.wants;
-    former.members = by.members;
+  replace(previous: Route, by: Route): void {
+    this.count(previous, by.members - previous.members);
+    previous.wants = by.wants;
+    previous.members = by.members;
   }
 
   remove(route: Route): boolean {
@@ -168,10 +173,10 @@ class FilterRoutes implements Standing {
       return true;
     }
     const key = keyOf(route);
-    const former = this.many.get(key);
-    if (former === undefined) return false;
+    const previous = this.many.get(key);
+    if (previous === undefined) return false;
     this.many.delete(key);
-    this.count(former, -former.members);
+    this.count(previous, -previous.members);
     if (this.many.size === 1) {
       for (const last of this.many.values()) this.one = last;
       this.many = null;
@@ -198,7 +203,7 @@ function groupOf(route: Route): string {
   return route.ordered ? `o${route.group}` : `s${route.group}`;
 }
 
-/** Texts hold no U+0000, so it separates. */
+/** MQTT strings cannot contain U+0000, so it is a safe separator. */
 function keyOf(route: Route): string {
   return route.group === '' ? `${route.shard}` : `${route.shard}\0${groupOf(route)}`;
 }

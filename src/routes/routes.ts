@@ -10,38 +10,44 @@ import {
   writeMatchedRoutes,
 } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import type { Origin, OwnRoutes, Standing } from './origin.js';
+import type { FilterState, Origin, OwnRoutes } from './origin.js';
 import { RouteTable } from './route-table.js';
 
 /**
- * Room `routes`: who receives a topic. Everything here is in the memory of the match thread, and is told to its successor.
+ * Component `routes` knows who receives a topic. All its state is in the match thread's memory, and is sent again to a
+ * replacement thread.
  *
- *   routes.ts, route-table.ts   which threads of this node have live subscribers
- *   interest.ts                 which other nodes have; origin.ts: what this one tells them; host-*.ts: what is known of each
- *   service.ts                  questions and changes of the mqtt threads, and when a SUBACK may go
- *   cache-rounds.ts             topics that the mqtt threads remember are dropped when something changes
+ * | files | contents |
+ * | --- | --- |
+ * | routes.ts, route-table.ts | the threads of this node that have live subscribers |
+ * | interest.ts | the protocol by which nodes exchange their filters |
+ * | origin.ts | the filters that this node announces |
+ * | host-stream.ts, host-filters.ts | the protocol state and the filters of each other node |
+ * | stored.ts | the filters of the cluster's stored sessions |
+ * | service.ts | queries and changes from the mqtt threads, and the barrier before a SUBACK |
+ * | cache-rounds.ts | invalidation of the mqtt threads' topic caches |
  *
- * What the stored sessions of the cluster subscribe to is told by the store of this node, which has a replica of them
- * (inbox/service/stored-filters.ts). While it has not told all of it, every topic may be wanted.
+ * This node's store has a replica of the stored sessions and reports their filters (inbox/service/stored-filters.ts).
+ * Until that report is complete, every topic is assumed to have a stored subscriber.
  *
  * Invariants
- * - Memory holds exactly the routes that the living mqtt threads have told.
- * - Every change that lets any topic match otherwise is reported, so that no thread remembers what is not so any more.
+ * - The tables hold exactly the routes that the live mqtt threads have reported.
+ * - Every change to the receivers of any topic is reported, so that no thread keeps a stale cache entry.
  *
- * Limits: `limits.sharedGroupMembersMax` live members in a group of one filter. An add takes 4 µs, a match 3 µs with its
- * frame (perf/micro/store.bench.ts).
+ * Limits: a shared group has at most `limits.sharedGroupMembersMax` live members per filter. An add takes 4 µs, and a
+ * match 3 µs including its frame (perf/micro/store.bench.ts).
  *
- * Difference from BifroMQ: its dist workers match against a replicated store with caches before it and let a SUBACK go
- * while caches are stale; here a SUBACK waits for all caches of all nodes.
+ * Difference from BifroMQ: its dist workers match against a replicated store through caches, and send a SUBACK while
+ * those caches are stale. Here a SUBACK waits for all caches of all nodes.
  */
 export class Routes implements OwnRoutes {
   private readonly tables = new Map<string, RouteTable>();
   private readonly hashKeys: HashKeys;
   private readonly groupMembersMax: number;
   private readonly matched: Route[] = [];
-  /** Filters of the last change for which any topic matches otherwise now. */
+  /** The filters whose receivers were changed by the last call of `change`. */
   changed: string[] = [];
-  /** Hears of every route; null where there are no other nodes. */
+  /** Announces the routes to other nodes. It is null without a cluster. */
   private readonly origin: Origin | null;
 
   constructor(hashKeys: HashKeys, groupMembersMax: number, origin: Origin | null = null) {
@@ -51,7 +57,7 @@ export class Routes implements OwnRoutes {
     origin?.begin(this);
   }
 
-  /** How many there are. */
+  /** The number of routes of all tenants. */
   get size(): number {
     let size = 0;
     for (const table of this.tables.values()) size += table.size;
@@ -67,7 +73,7 @@ export class Routes implements OwnRoutes {
     matched.length = 0;
   }
 
-  /** ROUTES_ADD or ROUTES_REMOVE: writes the answer; `changed` says what is otherwise now. Gives the tenant. */
+  /** Applies ROUTES_ADD or ROUTES_REMOVE, writes the reply, and sets `changed`. Returns the tenant. */
   change(isAdding: boolean, input: ByteReader, output: ByteWriter): string {
     const tenant = readRouteTenant(input);
     const count = readRouteCount(input);
@@ -84,32 +90,32 @@ export class Routes implements OwnRoutes {
     let table = this.tables.get(tenant);
     if (table === undefined) this.tables.set(tenant, (table = new RouteTable(this.hashKeys)));
     const { result, changed } = table.add(route, this.groupMembersMax);
-    if (result === ROUTE_RESULT.OK) this.origin?.added(tenant, route, table.formerMembers, table.touched);
+    if (result === ROUTE_RESULT.OK) this.origin?.added(tenant, route, table.previousMembers, table.touched);
     if (changed) this.changed.push(route.filter);
     return result;
   }
 
   private remove(tenant: string, route: Route): number {
     const table = this.tables.get(tenant);
-    if (table === undefined || !this.takeOut(tenant, table, route)) return ROUTE_RESULT.NONE;
+    if (table === undefined || !this.removeRoute(tenant, table, route)) return ROUTE_RESULT.NONE;
     this.changed.push(route.filter);
     return ROUTE_RESULT.OK;
   }
 
-  private takeOut(tenant: string, table: RouteTable, route: Route): boolean {
+  private removeRoute(tenant: string, table: RouteTable, route: Route): boolean {
     const { origin } = this;
     if (!table.remove(route, origin !== null)) return false;
-    origin?.removed(tenant, route, table.formerMembers, table.touched);
+    origin?.removed(tenant, route, table.previousMembers, table.touched);
     if (table.isEmpty) this.tables.delete(tenant);
     return true;
   }
 
-  /** An mqtt thread died: gives what is otherwise now, by tenant. */
+  /** Removes the routes of an mqtt thread that died, and returns the affected filters by tenant. */
   purge(shard: number): Map<string, string[]> {
     const changed = new Map<string, string[]>();
     for (const [tenant, table] of [...this.tables]) {
       const gone = table.select(route => route.shard === shard);
-      for (const route of gone) this.takeOut(tenant, table, route);
+      for (const route of gone) this.removeRoute(tenant, table, route);
       if (gone.length > 0)
         changed.set(
           tenant,
@@ -126,8 +132,8 @@ export class Routes implements OwnRoutes {
     return true;
   }
 
-  *standings(): Generator<readonly [tenant: string, filter: string, standing: Standing]> {
+  *filterStates(): Generator<readonly [tenant: string, filter: string, state: FilterState]> {
     for (const [tenant, table] of this.tables)
-      for (const [filter, standing] of table.standings()) yield [tenant, filter, standing];
+      for (const [filter, state] of table.filterStates()) yield [tenant, filter, state];
   }
 }

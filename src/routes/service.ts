@@ -15,19 +15,21 @@ export interface RoutesOptions {
   readonly groupMembersMax: number;
   /** Mesh index of each mqtt shard, by shard number. */
   readonly shardPeers: readonly number[];
-  /** Threads that tell what stored sessions subscribe to. */
+  /** The mesh peers of the store threads, which report the filters of stored sessions. */
   readonly storePeers: readonly number[];
   readonly send: FrameSender;
-  /** A random unsigned 32-bit number, so that no answer to a former life of this thread names a round. */
+  /**
+   * A random unsigned 32-bit start for call ids, so that replies to this thread's previous incarnation match no round.
+   */
   readonly callIdSeed: number;
-  /** Where there are other nodes. */
+  /** The options for exchanging filters with other nodes. They are absent without a cluster. */
   readonly cluster?: RoutesCluster | undefined;
 }
 
 export type RoutesCluster = Omit<InterestOptions, 'caches' | 'keys'>;
 
-/** A ROUTES_MATCH or ROUTES_CONFIRM that waits. */
-interface Question {
+/** A ROUTES_MATCH or ROUTES_CONFIRM that cannot be answered yet. */
+interface Query {
   readonly peer: number;
   readonly op: number;
   readonly callId: number;
@@ -35,28 +37,29 @@ interface Question {
 }
 
 /**
- * Frames before the routes of a node.
+ * Handles the frames that this node's threads send to the match thread.
  *
- * The SUBACK promise: each mqtt shard is told the filters that a turn has changed, and the other nodes are told those that
- * are new (interest.ts). The replies go when all shards have said that their caches are clean, and when the other nodes have
- * it. A requester that is alone in its turn is told without being waited for: on its port the invalidation comes before the
- * reply.
+ * It enforces the SUBACK barrier. Every mqtt shard is sent the filters that changed in a turn, and the other nodes are
+ * sent the new ones (interest.ts). The replies go out when all shards have confirmed that their caches are clean and
+ * the other nodes have applied the filters. A shard that made all requests of a turn is not waited for, because the
+ * invalidation precedes the reply on its port.
  *
- * Questions for the receivers of a topic wait while this thread cannot know them: at its start, and after it stood still.
+ * Queries for the receivers of a topic are parked while this thread's knowledge may be stale: at its start, and after a
+ * stall.
  */
 export class RoutesService implements InterestCaches {
-  /** Null where there are no other nodes. */
+  /** The exchange of filters with other nodes, or null without a cluster. */
   readonly interest: Interest | null;
   private readonly options: RoutesOptions;
   private readonly routes: Routes;
   private readonly stored: StoredSubscriptions;
   private changes = new Map<string, string[]>();
-  /** Of this turn; null when it has none. */
+  /** The change requests of the current turn, or null if there are none. */
   private adds: Adds | null = null;
   private readonly caches: CacheRounds;
-  /** Mqtt threads that have told all their routes. */
-  private readonly told = new Set<number>();
-  private parked: Question[] = [];
+  /** The mqtt threads that have reported all their routes. */
+  private readonly syncedShards = new Set<number>();
+  private parked: Query[] = [];
   private readonly matched: HostRoute[] = [];
   private readonly outcome = new ByteWriter(1024);
   private readonly reader = new ByteReader();
@@ -71,12 +74,12 @@ export class RoutesService implements InterestCaches {
     this.interest = cluster === undefined ? null : new Interest({ ...cluster, keys, caches: this });
   }
 
-  /** Routes of this node's threads. */
+  /** The number of routes of this node's threads. */
   get size(): number {
     return this.routes.size;
   }
 
-  /** A frame of another thread of this node; what is kept of it is copied. */
+  /** Handles a frame from another thread of this node, and copies any bytes that it keeps. */
   handleFrame(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const body = this.reader.over(bytes, start, end);
     const op = body.u8();
@@ -92,7 +95,7 @@ export class RoutesService implements InterestCaches {
       case OP.ROUTES_REMOVE:
         return this.change(peer, op === OP.ROUTES_ADD, callId, body);
       case OP.ROUTES_SYNCED:
-        return this.hasTold(peer);
+        return this.onShardSynced(peer);
       case OP.ROUTES_STORED:
         return this.onStored(peer, body);
       case OP.BACKEND_LOST:
@@ -100,7 +103,7 @@ export class RoutesService implements InterestCaches {
     }
   }
 
-  // -- Questions -----------------------------------------------------------------------------------------------
+  // -- Queries -------------------------------------------------------------------------------------------------
 
   private ask(peer: number, op: number, callId: number, body: ByteReader): void {
     if (this.interest?.isCurrent === false)
@@ -133,23 +136,23 @@ export class RoutesService implements InterestCaches {
     this.out.sendAll(this.options.send);
   }
 
-  /** Before this thread has answered anybody, no cache holds anything of it. */
+  /** Invalidates the cached topics that match the filters. Until this thread has answered a query, no cache has any. */
   drop(changed: ChangedFilters, done: () => void): void {
     if (this.interest?.isOpen === false) done();
-    else this.caches.tell(changed, -1, done);
+    else this.caches.invalidate(changed, -1, done);
   }
 
   // -- Changes -------------------------------------------------------------------------------------------------
 
   private change(peer: number, isAdding: boolean, callId: number, body: ByteReader): void {
     const origin = this.options.cluster?.origin;
-    if (origin !== undefined) origin.need = 0;
+    if (origin !== undefined) origin.requiredSeq = 0;
     const tenant = this.routes.change(isAdding, body, this.outcome.reset());
     this.noteChanges(tenant, this.routes.changed);
     if (callId === 0) return;
     this.adds ??= new Adds(this.options.cluster?.env.clock.monotonicMs() ?? 0);
     const reply = this.outcome.copy();
-    this.adds.requests.push({ peer, callId, reply, need: isAdding ? (origin?.need ?? 0) : 0 });
+    this.adds.requests.push({ peer, callId, reply, requiredSeq: isAdding ? (origin?.requiredSeq ?? 0) : 0 });
   }
 
   private noteChanges(tenant: string, filters: readonly string[]): void {
@@ -159,37 +162,42 @@ export class RoutesService implements InterestCaches {
     else for (const filter of filters) known.push(filter);
   }
 
-  /** What stored sessions subscribe to: whoever waits for it waits for the routes of their own thread. */
+  /**
+   * Applies changes to the filters of stored sessions. A subscriber waits for them through its own thread's route
+   * change.
+   */
   private onStored(store: number, body: ByteReader): void {
     const changed = this.stored.take(store, body);
-    if (changed === undefined) this.caches.tellAll();
+    if (changed === undefined) this.caches.invalidateAll();
     else for (const [tenant, filters] of changed) this.noteChanges(tenant, filters);
   }
 
-  /** A mqtt thread has told all its routes, or is gone with them. */
-  private hasTold(peer: number): void {
-    this.told.add(peer);
-    if (this.options.shardPeers.every(shard => this.told.has(shard))) this.interest?.told();
+  /** Records that an mqtt thread has reported all its routes, or has died. */
+  private onShardSynced(peer: number): void {
+    this.syncedShards.add(peer);
+    if (this.options.shardPeers.every(shard => this.syncedShards.has(shard))) this.interest?.onRoutesSynced();
   }
 
-  /** The turn has brought all that it will. */
+  /** Ends a turn: announces its changes to other nodes, and invalidates the local caches. */
   endTurn(): void {
     this.interest?.flush();
     const { adds, changes } = this;
     if (adds === null && changes.size === 0) return;
     this.changes = new Map();
     this.adds = null;
-    if (adds === null) this.caches.tell(changes, -1, null);
-    else this.caches.tell(changes, adds.onlyRequester, () => this.settle(adds));
+    if (adds === null) this.caches.invalidate(changes, -1, null);
+    else this.caches.invalidate(changes, adds.onlyRequester, () => this.settle(adds));
   }
 
-  /** Replies where all nodes know, and the rest as soon as they do. All shards of this one do. */
+  /**
+   * Runs when the local caches are clean. Replies to each request now or when the other nodes have applied its filters.
+   */
   private settle(adds: Adds): void {
     const { interest, out } = this;
     const { send } = this.options;
     const waiting: Add[] = [];
     for (const add of adds.requests) {
-      if (interest === null || interest.hasSeen(add.need)) out.reply(add.peer, add.callId, add.reply);
+      if (interest === null || interest.hasSeen(add.requiredSeq)) out.reply(add.peer, add.callId, add.reply);
       else waiting.push(add);
     }
     out.sendAll(send);
@@ -209,33 +217,38 @@ export class RoutesService implements InterestCaches {
     counters.observe(SUBSCRIBE_SECONDS, (env.clock.monotonicMs() - sinceMs) / 1000);
   }
 
-  /** The other nodes. One that has gone is to have no share in any shared group that a thread remembers. */
+  /**
+   * Sets the list of other nodes. If one has left, all caches are dropped so that no shared group still includes it.
+   */
   hosts(list: HostList): void {
     const { interest } = this;
     if (interest === null) return;
     const before = [...interest.streams.keys()];
     interest.hosts(list);
-    if (before.some(peer => !interest.streams.has(peer))) this.caches.tellAll();
+    if (before.some(peer => !interest.streams.has(peer))) this.caches.invalidateAll();
   }
 
-  /** About once a second. */
+  /** Runs periodic work. The caller invokes it about once a second. */
   tick(): void {
     this.options.cluster?.origin.second();
   }
 
-  /** What stored sessions subscribe to is not told any more: it will be, all of it, by another store. */
+  /** Marks the filters of a lost store as incomplete until its replacement has reported them all again. */
   private storeLost(store: number): void {
-    if (this.stored.lost(store)) this.caches.tellAll();
+    if (this.stored.lost(store)) this.caches.invalidateAll();
   }
 
-  /** An mqtt thread died: its routes go, before what its successor tells. */
+  /**
+   * Removes the routes of an mqtt thread that died, before its replacement reports any. Also handles a dead store
+   * thread.
+   */
   peerLost(peer: number): void {
     const shard = this.options.shardPeers.indexOf(peer);
     if (shard < 0) return this.storeLost(peer);
     this.caches.peerLost(peer);
-    this.parked = this.parked.filter(question => question.peer !== peer);
+    this.parked = this.parked.filter(query => query.peer !== peer);
     for (const [tenant, filters] of this.routes.purge(shard)) this.noteChanges(tenant, filters);
-    this.hasTold(peer);
+    this.onShardSynced(peer);
   }
 }
 
@@ -243,13 +256,13 @@ interface Add {
   readonly peer: number;
   readonly callId: number;
   readonly reply: Buffer;
-  /** The announcement that the other nodes must have seen. */
-  readonly need: number;
+  /** The sequence number of the announcement that the other nodes must have applied before the reply. */
+  readonly requiredSeq: number;
 }
 
-/** Changes of one turn, which wait for the same invalidations. */
+/** The change requests of one turn, which all wait for the same cache invalidation. */
 class Adds {
-  /** Monotonic milliseconds, where there are other nodes. */
+  /** The monotonic time of the first request in milliseconds, or 0 without a cluster. */
   readonly sinceMs: number;
   readonly requests: Add[] = [];
 
@@ -257,7 +270,7 @@ class Adds {
     this.sinceMs = sinceMs;
   }
 
-  /** The peer that asked for everything in this turn; -1 if there are several. */
+  /** The peer that made all requests of this turn, or -1 if there were several peers. */
   get onlyRequester(): number {
     const first = this.requests[0]!.peer;
     return this.requests.every(({ peer }) => peer === first) ? first : -1;

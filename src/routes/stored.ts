@@ -8,23 +8,26 @@ import { HostFilters } from './host-filters.js';
 
 const STORE = { number: STORE_HOST, name: '' };
 
-/** What one store thread has told. */
-interface Told {
+/** The filters that one store thread has reported. */
+interface StoreFilters {
   filters: HostFilters;
-  /** What was whole last, until `filters` is: a shared group gets only what is known to be for it. */
-  former?: HostFilters | undefined;
-  /** Nothing is missing. */
+  /**
+   * The previous filter set, which is matched until `filters` is complete. A shared group gets only the messages that
+   * are known to match it.
+   */
+  previous?: HostFilters | undefined;
+  /** True once the store has reported all its filters. */
   isComplete: boolean;
-  /** Of tenants that have been moved: whether it serves them. */
+  /** For each tenant that has been moved, whether this store serves it. */
   readonly serves: Map<string, boolean>;
 }
 
-/** What the stored sessions of the cluster subscribe to, as the store threads of this node tell it. */
+/** Holds the filters of the cluster's stored sessions, as this node's store threads report them. */
 export class StoredSubscriptions {
   private readonly keys: HashKeys;
-  private readonly byStore: ReadonlyMap<number, Told>;
+  private readonly byStore: ReadonlyMap<number, StoreFilters>;
 
-  /** `stores`: peers of the threads. */
+  /** `stores` are the mesh peers of the store threads. */
   constructor(keys: HashKeys, stores: readonly number[]) {
     this.keys = keys;
     this.byStore = new Map(
@@ -32,44 +35,50 @@ export class StoredSubscriptions {
     );
   }
 
-  /** ROUTES_STORED. Gives the filters whose topics have other receivers now, by tenant; undefined: all topics. */
+  /** Applies ROUTES_STORED. Returns the changed filters by tenant, or undefined if any topic may be affected. */
   take(store: number, body: ByteReader): Map<string, string[]> | undefined {
-    const told = this.byStore.get(store)!;
+    const reported = this.byStore.get(store)!;
     const part = body.u8();
     const isFirst = (part & STORED_PART.FIRST) !== 0;
     if (isFirst) {
-      told.former ??= told.filters;
-      told.filters = new HostFilters(this.keys);
-      told.isComplete = false;
-      told.serves.clear();
+      reported.previous ??= reported.filters;
+      reported.filters = new HostFilters(this.keys);
+      reported.isComplete = false;
+      reported.serves.clear();
     }
     const changed = new Map<string, string[]>();
     let isMoved = false;
     readChanges(body, (tenant, want) => {
       if (want.filter === PLACEMENT_FILTER) {
-        told.serves.set(tenant, want.wants !== 0);
+        reported.serves.set(tenant, want.wants !== 0);
         isMoved = true;
         return;
       }
-      if (!told.filters.put(tenant, want)) return;
+      if (!reported.filters.put(tenant, want)) return;
       const filters = changed.get(tenant);
       if (filters === undefined) changed.set(tenant, [want.filter]);
       else filters.push(want.filter);
     });
-    const completes = (part & STORED_PART.COMPLETE) !== 0 && !told.isComplete;
-    if (completes) Object.assign(told, { isComplete: true, former: undefined });
+    const completes = (part & STORED_PART.COMPLETE) !== 0 && !reported.isComplete;
+    if (completes) Object.assign(reported, { isComplete: true, previous: undefined });
     return isFirst || completes || isMoved ? undefined : changed;
   }
 
-  /** The store died: its successor tells all again. False if it is none. */
+  /**
+   * Marks a dead store's filters as incomplete until its replacement reports them. Returns false if the peer is no
+   * store.
+   */
   lost(store: number): boolean {
-    const told = this.byStore.get(store);
-    if (told !== undefined) told.isComplete = false;
-    return told !== undefined;
+    const reported = this.byStore.get(store);
+    if (reported !== undefined) reported.isComplete = false;
+    return reported !== undefined;
   }
 
-  /** It has left one store, and the replica here of the next has not all of it yet: nobody can tell its subscriptions. */
-  private isUnderWay(tenant: string): boolean {
+  /**
+   * Returns whether a tenant has left one store and not fully arrived in the next, so that its subscriptions are
+   * unknown.
+   */
+  private isBeingMoved(tenant: string): boolean {
     let hasLeft = false;
     for (const { serves } of this.byStore.values()) {
       const isServed = serves.get(tenant);
@@ -81,11 +90,11 @@ export class StoredSubscriptions {
 
   match(tenant: string, topic: string, out: HostRoute[]): void {
     if (isReserved(topic)) return;
-    let isComplete = !this.isUnderWay(tenant);
-    for (const told of this.byStore.values()) {
-      told.former?.match(tenant, topic, STORE, out);
-      told.filters.match(tenant, topic, STORE, out);
-      if (!told.isComplete) isComplete = false;
+    let isComplete = !this.isBeingMoved(tenant);
+    for (const reported of this.byStore.values()) {
+      reported.previous?.match(tenant, topic, STORE, out);
+      reported.filters.match(tenant, topic, STORE, out);
+      if (!reported.isComplete) isComplete = false;
     }
     if (isComplete || out.some(({ host, group }) => host === STORE_HOST && group === '')) return;
     const { STORED: wants } = WANTS;

@@ -23,7 +23,7 @@ import { WillQuota } from './will-quota.js';
  * | registrars.ts | picks the registrar of an id, and routes messages to it |
  * | registrar.ts | the ids for which this host is the registrar |
  * | links.ts, messages.ts | messages between hosts, delivered once and in order |
- * | service.ts | the RPC service that carries those messages |
+ * | service.ts, streams.ts | the RPC service and the streams that carry those messages |
  * | own-wills.ts, will-backup.ts | wills without a stored session: this node's own, and copies from other nodes |
  * | pending-wills.ts, will-quota.ts | wills of dead nodes that are being published; the memory limit for wills |
  *

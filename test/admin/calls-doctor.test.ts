@@ -1,5 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { callFindings, elsewhere, isUnreachable, type Peer, type Peers } from '../../src/admin/calls-doctor.js';
+import {
+  callFindings,
+  elsewhere,
+  isUnreachable,
+  type Peer,
+  type Peers,
+} from '../../src/admin/calls-doctor.js';
 import { peersOf } from '../../src/admin/io/peers.js';
 import type { Reached } from '../../src/admin/io/reach.js';
 import type { NodeReport } from '../../src/admin/node-service.js';
@@ -35,19 +41,19 @@ function findings(of: Peer, change: Parameters<typeof member>[1] = {}, tcp?: Rea
 }
 
 describe('a host that calls do not reach', () => {
-  it('is told of with its port, and with what TCP says of that', () => {
+  it('is reported with its port and the result of a TCP probe', () => {
     const [found, ...others] = findings(peer({ answer: FAILURE }), {}, 'refused');
     expect(others).toEqual([]);
     expect(found).toEqual({
       severity: 'wrong',
-      what: `Gossip reaches b (${B.address}), but its RPC port ${PORT} does not answer (unavailable: no connection to server 98). Its machine answers, but nobody listens on that port.`,
+      what: `Gossip reaches b (${B.address}), but its RPC port ${PORT} does not answer (unavailable: no connection to server 98). Its machine answers, but nothing listens on that port.`,
       remedy: expect.stringContaining('rpc.port'),
     });
     expect(findings(peer({ answer: FAILURE }), {}, 'open')[0]!.remedy).toContain('rpc.tls');
     expect(findings(peer({ answer: FAILURE }), {}, 'silent')[0]!.remedy).toContain('Let TCP through');
   });
 
-  it('is told of by what is known when nobody was asked', () => {
+  it('is reported from the connection state when no host was asked', () => {
     expect(findings(peer({ isBroken: true }))).toMatchObject([
       {
         severity: 'wrong',
@@ -57,14 +63,14 @@ describe('a host that calls do not reach', () => {
     expect(findings(peer())).toEqual([]);
   });
 
-  it('is left to others when gossip does not reach it either, when it is going, and when it answers', () => {
+  it('is not reported when gossip fails too, when it is shutting down, or when it answers', () => {
     expect(findings(peer({ answer: FAILURE }), { state: 'suspect' })).toEqual([]);
     expect(findings(peer({ answer: FAILURE, isDraining: true }))).toEqual([]);
     // It answers again, whatever became of an earlier connection.
     expect(findings({ ...answering(B.id), isBroken: true })).toEqual([]);
   });
 
-  it('is noted when it announces nothing, unless it has just come', () => {
+  it('gets a note if it announces no services, unless it has just joined', () => {
     const silent = peer({ address: undefined, answer: { kind: 'server-not-found', detail: '' } });
     expect(findings(silent)).toMatchObject([
       { severity: 'note', what: expect.stringContaining('no services') },
@@ -74,12 +80,12 @@ describe('a host that calls do not reach', () => {
   });
 });
 
-describe('what others find', () => {
+describe('a finding of other nodes', () => {
   const c = member('c');
   const lostWords = 'd (10.0.0.100:4800) is lost for 12 s.';
   const asked = (peers: Peers) => ({ report: report([B, c]), reached: new Map(), peers });
 
-  it('is told once, with the names of those who see it', () => {
+  it('is reported once, with the names of the nodes that made it', () => {
     const peers = new Map([
       [B.id, answering(B.id, lostWords, 'Other.')],
       [c.id, answering(c.id, lostWords.replace('12 s', '2 min'))],
@@ -94,7 +100,7 @@ describe('what others find', () => {
     ]);
   });
 
-  it('is not repeated when it was found here too, with more words', () => {
+  it('is not repeated when this node made it too, with more detail', () => {
     const own = [
       { what: 'd (10.0.0.100:4800) is lost for 3 h. Something answers by TCP.', remedy: '' },
       {
@@ -106,7 +112,7 @@ describe('what others find', () => {
     expect(elsewhere(asked(new Map([[B.id, answering(B.id, ...told)]])), own)).toEqual([]);
   });
 
-  it('steers no terminal and has a bound', () => {
+  it('is stripped of control characters, and their number is bounded', () => {
     const many = Array.from({ length: 100 }, (_, at) => `Thing number ${at}.`);
     expect(elsewhere(asked(new Map([[B.id, answering(B.id, ...many)]])), [])).toHaveLength(32);
     const [bad] = elsewhere(asked(new Map([[B.id, answering(B.id, 'a\u001b[31m')]])), []);
@@ -115,7 +121,7 @@ describe('what others find', () => {
 });
 
 describe('peersOf', () => {
-  it('puts together who is there, what they announce, and what they say', () => {
+  it('combines the hosts, their announcements and their reports', () => {
     const announcement = {
       id: '98',
       address: PORT,

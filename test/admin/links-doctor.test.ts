@@ -4,8 +4,8 @@ import type { MembersReport } from '../../src/admin/members.js';
 
 const report = { atMs: 100_000 } as MembersReport;
 
-describe('links that do not stand', () => {
-  it('are told of once for each host, with who does not reach it, since when and why', () => {
+describe('broken links', () => {
+  it('are reported once per host, with the threads, the duration and the reason', () => {
     const links = [
       { from: 'mqtt-0', host: 'b', sinceMs: 88_000, why: 'ECONNREFUSED' },
       { from: 'match-0', host: 'b', sinceMs: 40_000, why: 'no answer' },
@@ -26,7 +26,7 @@ describe('links that do not stand', () => {
 });
 
 describe('nodes that are late with confirming subscriptions', () => {
-  it('are named with how long, and whether somebody waits for them', () => {
+  it('are reported with the delay, and with whether SUBACKs wait for them', () => {
     const found = lateFindings({
       report,
       laggards: [
@@ -43,7 +43,7 @@ describe('nodes that are late with confirming subscriptions', () => {
 });
 
 describe('nodes of a release that passed no messages on', () => {
-  it('are named, once they had time to say what they are part of', () => {
+  it('are reported once they have had time to announce their agents', () => {
     const member = (name: string, agents: string[], sinceMs = 50_000) => ({ name, agents, sinceMs });
     const members = [
       member('a', ['kv', 'links']),
@@ -53,7 +53,7 @@ describe('nodes of a release that passed no messages on', () => {
       member('e', []),
     ];
     const [found, ...others] = formerFindings({ report: { ...report, members } as MembersReport });
-    expect(found!.what).toContain('b, c run an older release of ShoalMQ. Each is a broker for itself');
+    expect(found!.what).toContain('b, c run an older release of ShoalMQ. Each is a separate broker');
     expect(others).toEqual([]);
   });
 });

@@ -64,7 +64,7 @@ async function refused(path: string, body: object): Promise<string> {
 const RATE = { clientsPerSecond: 100 };
 
 describe('a drain', () => {
-  it('is carried out by the node that is named, or the asked one', async () => {
+  it('is carried out by the named node, or else by the queried node', async () => {
     const answer = await post('/node/drain', { node: 'b', noticeSeconds: 2, ...RATE });
     expect(answer).toMatchObject({
       status: 200,
@@ -86,7 +86,7 @@ describe('a drain', () => {
     expect(await post('/node/drain', { node: 'c', forced: true, ...RATE })).toMatchObject({ status: 200 });
   });
 
-  it('of a node that takes no clients needs nobody who does, and such a one is nobody to take them', async () => {
+  it('of a node without the mqtt module needs no other mqtt node, and such a node cannot take over clients', async () => {
     nodes.keeper = 3;
     await post('/node/drain', { node: 'a', ...RATE });
     expect(await refused('/node/drain', { node: 'b', ...RATE })).toMatch(/^b is the last node that serves/);
@@ -103,7 +103,7 @@ describe('a drain', () => {
     expect(forced.body).toMatchObject({ phase: 'announced', missedBy: ['map'] });
   });
 
-  it('for good is refused while the balancer is stopped that moves votes, unless it is forced', async () => {
+  it('for permanent removal is refused while the balancer that moves voters is stopped, unless it is forced', async () => {
     nodes.stopped = [MOVES_VOTES];
     const drain = { node: 'b', forGood: true, ...RATE };
     expect(await refused('/node/drain', drain)).toMatch(
@@ -133,7 +133,7 @@ describe('a drain', () => {
 });
 
 describe('a rebalance', () => {
-  it('has those give that have more than their share', async () => {
+  it('sheds clients from the nodes that have more than their share', async () => {
     expect((await post('/node/rebalance', RATE)).body).toEqual({
       share: 334,
       giving: [
@@ -148,11 +148,11 @@ describe('a rebalance', () => {
     await post('/node/drain', { node: 'c', ...RATE });
     expect((await post('/node/rebalance', RATE)).body).toEqual({ share: 500, giving: [] });
     await post('/node/drain', { node: 'b', forced: true, ...RATE });
-    expect(await refused('/node/rebalance', RATE)).toMatch(/nobody to give clients to/);
+    expect(await refused('/node/rebalance', RATE)).toMatch(/no other node to move clients to/);
   });
 });
 
-it('what is no order is read as none', () => {
+it('a malformed maintenance order is not decoded', () => {
   const { request, response } = maintenanceService.methods.order;
   const bad = [
     {},

@@ -28,7 +28,7 @@ class Node {
 }
 
 describe('a node that is drained', () => {
-  it('has its probe fail before clients go, at a rate, and gives up ranges when they have gone', () => {
+  it('fails its probe, then redirects clients at a set rate, and then gives up its ranges', () => {
     const node = new Node(100);
     node.machine.apply(DRAIN, node.nowMs);
     expect(node.machine.phase).toBe('announced');
@@ -49,7 +49,7 @@ describe('a node that is drained', () => {
     expect(node.pass(TICK_MS)).toEqual({ clients: 0, refusesNewcomers: false, stores: 'no' });
   });
 
-  it('goes on where it was when it is told again, at the new rate', () => {
+  it('continues at the new rate when the order is repeated', () => {
     const node = new Node(1_000);
     node.machine.apply(DRAIN, node.nowMs);
     node.pass(2_000);
@@ -57,7 +57,7 @@ describe('a node that is drained', () => {
     expect(node.pass(300)).toMatchObject({ stores: 'for-good' });
   });
 
-  it('is not drained yet when it is to go for good after all, and has votes', () => {
+  it('resumes draining when the order changes to permanent removal and it still has voters', () => {
     const node = new Node(0);
     node.isEmpty = true;
     node.machine.apply({ ...DRAIN, noticeMs: 0 }, node.nowMs);
@@ -72,7 +72,7 @@ describe('a node that is drained', () => {
     expect(node.machine.phase).toBe('drained');
   });
 
-  it('does not make good for long what a busy main thread has missed', () => {
+  it('catches up only a limited time after a late tick', () => {
     const node = new Node(10_000);
     node.machine.apply({ ...DRAIN, noticeMs: 0 }, node.nowMs);
     node.nowMs += 60_000;
@@ -83,7 +83,7 @@ describe('a node that is drained', () => {
 describe('a node that has more clients than its share', () => {
   const shed = { kind: 'shed', downTo: 60, countMax: 200, clientsPerSecond: 20 } as const;
 
-  it('sends some away, again if they come back, and then lets it be', () => {
+  it('sheds clients, sheds again if they return, and then stops', () => {
     const node = new Node(100);
     node.returning = 0.5;
     node.machine.apply(shed, node.nowMs);
@@ -110,7 +110,7 @@ it('clients are taken from threads in proportion', () => {
   expect(distribute(0, [0, 0])).toEqual([0, 0]);
 });
 
-it('a share is that of all nodes, and a little more is nobody’s trouble', () => {
+it('a node sheds clients only if it clearly exceeds the mean of all nodes', () => {
   const nodes = [{ clients: 500 }, { clients: 500 }, { clients: 0 }];
   expect(excesses(nodes)).toMatchObject([{ downTo: 334, away: 166 }, { away: 166 }]);
   expect(excesses([{ clients: 104 }, { clients: 96 }])).toEqual([]);

@@ -46,7 +46,7 @@ async function ask(word: string, body: object): Promise<readonly [number, Record
 const value = Buffer.from('näher').toString('base64');
 
 describe('the map, at the administration port', () => {
-  it('keeps, gives and removes values', async () => {
+  it('stores, returns and removes values', async () => {
     expect(await ask('get', { key: 'a' })).toEqual([200, { outcome: 'absent' }]);
     expect(await ask('put', { key: 'a', value })).toEqual([200, { outcome: 'done', revision: 1 }]);
     const found = { outcome: 'found', revision: 1, modifiedAtMs: 1_234, value };
@@ -55,7 +55,7 @@ describe('the map, at the administration port', () => {
     expect(await ask('delete', { key: 'a' })).toEqual([200, { outcome: 'done', revision: 0 }]);
   });
 
-  it('does what is expected of it or nothing', async () => {
+  it('applies a change only if the key has the expected revision', async () => {
     const absent = { key: 'a', value, expected: 0 };
     expect(await ask('put', absent)).toMatchObject([200, { outcome: 'done' }]);
     expect(await ask('put', absent)).toMatchObject([
@@ -77,7 +77,7 @@ describe('the map, at the administration port', () => {
     expect(await keys({ prefix: 'a/', after: 'a/2' })).toEqual(['a/3', false]);
   });
 
-  it('says what became of a call that was not answered', async () => {
+  it('reports the outcome of a call that was not answered', async () => {
     access.end = sink => sink.notDone('deadline');
     expect(await ask('put', { key: 'a', value })).toMatchObject([
       200,
@@ -88,7 +88,7 @@ describe('the map, at the administration port', () => {
     access.end = sink => sink.unknown();
     expect(await ask('delete', { key: 'a' })).toMatchObject([
       200,
-      { outcome: 'unknown', why: expect.stringContaining('may have been done') },
+      { outcome: 'unknown', why: expect.stringContaining('may have been applied') },
     ]);
     access.end = sink => sink.done(undefined);
     expect(await ask('put', { key: 'a', value })).toEqual([200, { outcome: 'done', revision: null }]);
@@ -132,19 +132,25 @@ describe('the map, at the administration port', () => {
 describe('the doctor', () => {
   const kv = (isPristine: boolean) => {
     const { stores } = pictureOf(1, [{ id: 40, stores: [1], more: { pristine: isPristine } }]);
-    const accounts = new StoreStatuses(CLOCK);
+    const statuses = new StoreStatuses(CLOCK);
     const { replicas, ...account } = stores[0]!;
-    accounts.applyEntry(storeKey(1), encodeStore({ ...account, host: 71, services: [0x6d], draining: false }));
-    for (const replica of replicas) accounts.applyEntry(replicaKey(1, replica.range), encodeReplica(replica));
-    accounts.setHosts(new Set([71]));
+    statuses.applyEntry(
+      storeKey(1),
+      encodeStore({ ...account, host: 71, services: [0x6d], draining: false }),
+    );
+    for (const replica of replicas) statuses.applyEntry(replicaKey(1, replica.range), encodeReplica(replica));
+    statuses.setHosts(new Set([71]));
     return {
-      ...{ accounts, access, ownStores: [1], begunServices: new Set<number>() },
+      statuses,
+      access,
+      ownStores: [1],
+      begunServices: new Set<number>(),
       steer: async () => rpcFailure('unavailable', ''),
       publish: () => undefined,
     };
   };
 
-  it('writes where something was written before, and leaves nothing behind', async () => {
+  it('probes a used range with a write that changes nothing', async () => {
     await ask('put', { key: 'a', value });
     access.asked.length = 0;
     const found = await examineKv(kv(false), CLOCK);
@@ -153,18 +159,18 @@ describe('the doctor', () => {
     expect((await ask('list', {}))[1]).toMatchObject({ entries: [{ key: 'a', revision: 1 }] });
   });
 
-  it('only asks where nothing was ever written: an empty twin has to go by itself', async () => {
+  it('probes a pristine range with a read, so that an empty duplicate can still be removed', async () => {
     await examineKv(kv(true), CLOCK);
     expect(access.asked).toEqual([ASK.QUERY]);
   });
 
-  it('tells that a write was not taken', async () => {
+  it('reports a write that was not accepted', async () => {
     access.end = sink => sink.unknown();
     const [first] = await examineKv(kv(false), CLOCK);
     expect(first).toMatchObject({ severity: 'wrong', what: expect.stringContaining('accepts no writes') });
   });
 
-  it('has nothing to say in a node without a cluster', async () => {
+  it('reports nothing on a node without a cluster', async () => {
     expect(await examineKv({ ...kv(false), access: undefined }, CLOCK)).toEqual([]);
   });
 });

@@ -41,13 +41,13 @@ function only(change: Partial<Patient>): Finding {
 
 const wrong = (what: string) => ({ severity: 'wrong', what: expect.stringContaining(what) });
 
-describe('a cluster that is well', () => {
+describe('a healthy cluster', () => {
   it('has no findings', () => {
     expect(findings()).toEqual([]);
     expect(findings(tcp('open'))).toEqual([]);
   });
 
-  it('is not told ill for what has just begun', () => {
+  it('gets no findings for hosts and seeds that are still new', () => {
     const young = { roundTripMs: null, sinceMs: NOW_MS - 5_000 };
     expect(findings({ report: report([member('b', young)]) })).toEqual([]);
     const seedStates = [{ address: '10.9.9.9:4800', answeredMs: 0, tries: 1 }];
@@ -56,7 +56,7 @@ describe('a cluster that is well', () => {
   });
 });
 
-describe('the asked node', () => {
+describe('the queried node', () => {
   it.each([
     ['evicted', 'was evicted by an operator'],
     ['left', 'has left the cluster'],
@@ -65,14 +65,14 @@ describe('the asked node', () => {
     expect(only({ report: report([], { standing, lost }) })).toMatchObject(wrong(words));
   });
 
-  it('that is overloaded or cut off hears its score', () => {
+  it('reports its health score when it is overloaded or cut off', () => {
     const { members } = report([B]);
     const health = (score: number) => ({ members: [{ ...members[0]!, health: score }, B] });
     expect(only({ report: report([], health(4)) })).toMatchObject(wrong('its health score is 4'));
     expect(findings({ report: report([], health(1)) })).toEqual([]);
   });
 
-  it('that is alone without seeds is told how to change that', () => {
+  it('explains how to join a cluster when it is alone and has no seeds', () => {
     const alone = { report: report([]), seeds: [], seedStates: [] };
     expect(only(alone)).toMatchObject({ severity: 'note', remedy: expect.stringContaining('cluster.seeds') });
   });
@@ -82,7 +82,7 @@ describe('seeds', () => {
   const silent = [{ address: '10.9.9.9:4800', answeredMs: 0, tries: 7 }];
 
   it.each([
-    ['refused', 'nobody listens on that port', 'Start the node there'],
+    ['refused', 'nothing listens on that port', 'Start the node there'],
     ['silent', 'TCP does not get through to it either', 'firewalls'],
     ['no-way', 'no such name', 'firewalls'],
     ['open', 'TCP gets through', 'another cluster.env or cluster.key'],
@@ -96,7 +96,7 @@ describe('seeds', () => {
     expect(findings({ seedStates: [{ ...silent[0]!, address: B.address }] })).toEqual([]);
   });
 
-  it('that answer from another address are nothing wrong', () => {
+  it('that answer from another address get only a note', () => {
     const found = only({ seedStates: silent, ...tcp('open', '10.9.9.9:4800') });
     expect(found).toMatchObject({ severity: 'note', remedy: expect.stringContaining('load balancer') });
   });
@@ -106,7 +106,7 @@ describe('seeds', () => {
     const some = only({ seedStates: silent, seeds: [{ seed: 'nodes.example', addresses, error: '' }] });
     expect(some).toMatchObject({
       severity: 'note',
-      what: expect.stringContaining('seed nodes.example, 10.9.9.9'),
+      what: expect.stringContaining('10.9.9.9:4800 of the seed nodes.example'),
     });
     const nobody = ['10.9.9.9:4800', '10.9.9.8:4800'];
     const none = only({
@@ -125,12 +125,12 @@ describe('seeds', () => {
 describe('links', () => {
   const inView = (change: Parameters<typeof member>[1]) => ({ report: report([member('b', change)]) });
 
-  it('of a suspect', () => {
+  it('to a suspected host are reported', () => {
     const suspect = inView({ state: 'suspect', sinceMs: NOW_MS - 3_000 });
     expect(only({ ...suspect, ...tcp('silent') })).toMatchObject(wrong('is suspected for 3 s. TCP does not'));
   });
 
-  it('in one direction', () => {
+  it('that work in one direction only are reported', () => {
     expect(only(inView({ oneWay: true }))).toMatchObject(wrong('works in one direction only'));
   });
 
@@ -152,7 +152,7 @@ describe('lost hosts', () => {
     sinceMs: NOW_MS - 600_000,
   });
 
-  it('are told with the time', () => {
+  it('are reported with the time since they were lost', () => {
     const lost = report([B], { lost: [row(1)] });
     const found = only({ report: lost, ...tcp('refused', row(1).address) });
     expect(found).toMatchObject(wrong('n1 (10.1.0.1:4800) is lost for 10 min. Its machine answers'));
@@ -181,22 +181,22 @@ describe('refusals', () => {
     ['environment', 'Hosts with another cluster.env'],
     ['key', 'sealed with another key, or with none'],
     ['replay', 'they came twice or too late'],
-    ['malformed', 'no packets of this cluster'],
+    ['malformed', 'not a valid packet of this cluster'],
   ] as const)('for %s', (why, words) => {
     const found = only({ refusals: [row({ why })] });
     expect(found).toMatchObject(wrong(words));
     expect(found.what).toContain('10.7.7.7:4800; 3 in all, the last 10 s ago.');
   });
 
-  it('of evicted hosts are nothing wrong', () => {
+  it('of evicted hosts get only a note', () => {
     expect(only({ refusals: [row({ why: 'evicted' })] })).toMatchObject({ severity: 'note' });
   });
 
-  it('that are old are history', () => {
+  it('that are old are not reported', () => {
     expect(findings({ refusals: [row({ lastMs: NOW_MS - 200_000 })] })).toEqual([]);
   });
 
-  it('name the other environment, and tell who was refused', () => {
+  it('name the other environment, and say which side was refused', () => {
     expect(only({ refusals: [row({ detail: 'staging' })] }).what).toContain('10.7.7.7:4800 (staging)');
     const own = only({ refusals: [row({ detail: 'cluster.env is "x" here, not "default"' })] });
     expect(own).toMatchObject(wrong('This node was refused by hosts of another cluster.env: 10.7.7.7:4800'));
@@ -212,19 +212,19 @@ describe('refusals', () => {
     expect(found).toMatchObject(wrong("12 packets had a clock too far from this node's"));
   });
 
-  it('cannot steer a terminal', () => {
+  it('are stripped of control characters', () => {
     expect(only({ refusals: [row({ detail: '\u001b[2J\u202e' })] }).what).not.toMatch(/[\p{Cc}\p{Cf}]/u);
   });
 });
 
-describe('what hosts say of themselves', () => {
+describe('differences between hosts', () => {
   it('clocks', () => {
     const ahead = member('b', { clockSkewMs: 4_200 });
     const one = only({ report: report([ahead, member('c')]) });
     expect(one).toMatchObject(wrong('b (10.0.0.98:4800) is 4.2 s ahead'));
-    expect(one.what).not.toContain('the likely one');
+    expect(one.what).not.toContain('probably the wrong one');
     const all = report([ahead, member('c', { clockSkewMs: 3_900 })]);
-    expect(only({ report: all }).what).toContain("this node's clock is the likely one");
+    expect(only({ report: all }).what).toContain("this node's clock is probably the wrong one");
   });
 
   it('names', () => {
@@ -260,7 +260,7 @@ describe('modules', () => {
 });
 
 describe('TCP ports', () => {
-  it('are tried of those first that look ill, and of a bounded number', () => {
+  it('are probed in bounded number, starting with the hosts that look unhealthy', () => {
     const others = Array.from({ length: 200 }, (_, index) =>
       member('x', { id: index, address: `x${index}:1` }),
     );
@@ -273,7 +273,7 @@ describe('TCP ports', () => {
     expect(first).not.toContain(report([]).self.address);
   });
 
-  it('are open, or refused, or there is no way', async () => {
+  it('are reported as open, refused or unreachable', async () => {
     const server = createServer();
     await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
     const open = `127.0.0.1:${(server.address() as { port: number }).port}`;

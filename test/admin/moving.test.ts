@@ -23,6 +23,7 @@ import {
 } from '../inbox/inbox-calls.js';
 import { message, NO_LOG, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, set, setRequest } from '../retain/retain-calls.js';
+import { cases, SEED } from '../seed.js';
 
 const STORE = 1;
 const PLACES = [TENANT, 'b', ...['c1', 'c3', 'r/1', 'r/3'].map(name => `${TENANT}/${name}`)];
@@ -31,7 +32,7 @@ const PLACES = [TENANT, 'b', ...['c1', 'c3', 'r/1', 'r/3'].map(name => `${TENANT
 class Group implements Stores {
   store = new StoreHarness({ inbox: { queueMessagesMax: 10_000, queueBytesMax: 2 ** 30 } });
   private desk = this.open();
-  readonly accounts = new StoreStatuses({ wallMs: () => 0, monotonicMs: () => 0 });
+  readonly statuses = new StoreStatuses({ wallMs: () => 0, monotonicMs: () => 0 });
   readonly ownStores = [STORE];
 
   private open(): TransferHandler {
@@ -106,7 +107,7 @@ function waiting({ store }: Group, clientId: string, tenant = TENANT): string[] 
 }
 
 describe('a tenant that is moved', () => {
-  it('has all of its sessions and retained messages at its new place, and nobody else has', async () => {
+  it('has all its sessions and retained messages in its new group, and in no other', async () => {
     const cluster = new Cluster();
     const { old, young } = cluster;
     for (const tenant of [TENANT, 'other']) {
@@ -124,7 +125,7 @@ describe('a tenant that is moved', () => {
   });
 
   it.each([false, true])(
-    'gets QoS 2 once that had come to one of its ranges; divided there too: %s',
+    'gets a QoS 2 message once that had reached one of its ranges; split in the new group too: %s',
     async isDivided => {
       const cluster = new Cluster();
       const { old, young } = cluster;
@@ -150,7 +151,7 @@ describe('a tenant that is moved', () => {
     },
   );
 
-  it('is refused where it was, also after a restart, until it comes back', async () => {
+  it('is refused by its old group, also after a restart, until it moves back', async () => {
     const cluster = new Cluster();
     const { old } = cluster;
     attach(old.store, { clientId: 'c' });
@@ -190,7 +191,7 @@ describe('a tenant that is moved', () => {
     expect(young.store.take(OP.INBOX_WILL)).toHaveLength(1);
   });
 
-  it('may want every topic for a node that has heard of its leaving, but not of its arrival', async () => {
+  it('matches every topic on a node that knows of its departure but not of its arrival', async () => {
     const cluster = new Cluster();
     const stores = [cluster.old.store, cluster.young.store];
     const known = new StoredSubscriptions(hashKeys(7), [0, 1]);
@@ -214,7 +215,7 @@ describe('a tenant that is moved', () => {
     expect(stored()).toEqual(['t']);
   });
 
-  it('goes to one group, when two nodes are told different ones at once', async () => {
+  it('goes to exactly one group when two nodes get different orders at once', async () => {
     const cluster = new Cluster();
     const answers = await Promise.all(['gold', 'silver'].map(group => cluster.node().place(TENANT, group)));
     expect(answers).toEqual([undefined, expect.stringContaining('moved elsewhere')]);
@@ -222,9 +223,9 @@ describe('a tenant that is moved', () => {
     expect(places).toEqual([{ tenant: TENANT, group: '', moves: 0, to: 'gold', copied: 0 }]);
   });
 
-  const seeds = Array.from({ length: Number(process.env.SHOALMQ_SEEDS ?? 12) }, (_, at) => at + 1);
+  const seeds = Array.from({ length: cases(4) }, (_, at) => SEED + at);
   it.each(seeds)(
-    'loses nothing, though stores restart, ranges divide and merge, and nodes freeze in the middle (seed %i)',
+    'loses nothing although stores restart, ranges split and merge, and nodes freeze during the move (seed %i)',
     async seed => {
       const random = seeded(seed);
       const any = <T>(all: readonly T[]) => all[Math.floor(random() * all.length)]!;
@@ -286,14 +287,16 @@ describe('a directive', () => {
     set(cluster.old.store, 'r', 'x', {}, 'other');
     const node = cluster.node(undefined, { gold: 2, silver: 1 });
     await node.followDirectives();
-    const [left, gold, silver] = [...cluster.groups.values()].map(({ store }) => store.ranges.retain.storedCount);
+    const [left, gold, silver] = [...cluster.groups.values()].map(
+      ({ store }) => store.ranges.retain.storedCount,
+    );
     expect([left, gold! + silver!]).toEqual([1, 300]);
     expect(Math.abs(gold! - 200)).toBeLessThan(25);
     expect((await cluster.node().report()).places).toHaveLength(300);
     expect(await node.place(`${TENANT}0`, '')).toContain('a directive puts the tenant in');
   });
 
-  it('moves nobody if it names a group of servers that is none of stores', async () => {
+  it('moves no tenant if it names a group that is not a store group', async () => {
     const cluster = new Cluster();
     set(cluster.old.store, 'r', 'x');
     const node = cluster.node(undefined, { gold: 10, canary: 1 });

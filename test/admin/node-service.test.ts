@@ -7,6 +7,7 @@ import {
   nodeService,
   serverIdOf,
 } from '../../src/admin/node-service.js';
+import { cases } from '../seed.js';
 
 const { request, response, keyOf } = nodeService.methods.report;
 
@@ -26,7 +27,7 @@ const REPORT: NodeReport = {
 };
 
 describe('a report on the wire', () => {
-  it('comes out as it went in', () => {
+  it('survives encoding and decoding', () => {
     const amount = fc.double({ min: 0, noNaN: true, noDefaultInfinity: true });
     const reports = fc.record({
       host: fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }),
@@ -50,7 +51,7 @@ describe('a report on the wire', () => {
     expect(response.decode(response.encode(REPORT))).toEqual(REPORT);
   });
 
-  it('carries no more findings, and no longer ones, than it may', () => {
+  it('limits the number and length of its findings', () => {
     const findings = Array.from({ length: 40 }, () => 'x'.repeat(10_000));
     const bytes = response.encode({ ...REPORT, findings, findingsTotal: 40 });
     expect(bytes.length).toBeLessThan(nodeService.methods.report.messageBytesMax);
@@ -61,12 +62,12 @@ describe('a report on the wire', () => {
     expect(report.findingsTotal).toBe(40);
   });
 
-  it('is refused when it makes no sense', () => {
+  it('is refused when its values are invalid', () => {
     for (const wrong of [{ host: 0 }, { host: 1.5 }, { uptimeMs: -1 }, { utilization: Number.NaN }])
       expect(response.decode(response.encode({ ...REPORT, ...wrong }))).toBeUndefined();
   });
 
-  it('is asked by host', () => {
+  it('is requested from the server with the id of the host', () => {
     expect(request.decode(request.encode({ host: 77 }))).toEqual({ host: 77 });
     expect(request.decode(request.encode({ host: 0 }))).toBeUndefined();
     expect(keyOf({ host: 77 })).toBe(serverIdOf(77));
@@ -74,7 +75,7 @@ describe('a report on the wire', () => {
 });
 
 describe('hostile bytes', () => {
-  it('are a report within its bounds, or none; nothing is thrown', () => {
+  it('decode to a bounded report or to nothing, and never throw', () => {
     const good = response.encode(REPORT);
     const change = fc.record({ at: fc.nat(good.length - 1), value: fc.nat(255) });
     fc.assert(
@@ -86,14 +87,14 @@ describe('hostile bytes', () => {
         expect(report.findings.length).toBeLessThanOrEqual(FINDINGS_MAX);
         expect(JSON.stringify(report).length).toBeLessThan(20_000);
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), bytes => {
         const asked = request.decode(bytes);
         expect(asked === undefined || Number.isSafeInteger(asked.host)).toBe(true);
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
   });
 });

@@ -10,7 +10,12 @@ const LOST = { alive: false, sinceMs: NOW_MS - 120_000 };
 
 function examine(picture: ClusterView, more: Partial<KvPatient> = {}): readonly Finding[] {
   return kvFindings({
-    ...{ picture, rules: DEFAULT_RULES, stopped: [], begun: new Set<number>(), nowMs: NOW_MS, probes: [] },
+    view: picture,
+    rules: DEFAULT_RULES,
+    stopped: [],
+    bootstrapped: new Set<number>(),
+    nowMs: NOW_MS,
+    probes: [],
     ...more,
   });
 }
@@ -22,24 +27,24 @@ function finding(picture: ClusterView, more?: Partial<KvPatient>): Finding {
   return found[0]!;
 }
 
-describe('the doctor, of the replicated storage', () => {
-  it('says nothing when all is well', () => {
+describe('the findings about the replicated storage', () => {
+  it('are empty for a healthy cluster', () => {
     expect(examine(pictureOf(3, [WHOLE]))).toEqual([]);
   });
 
-  it('reminds of a node that was drained', () => {
+  it('mention a drained node', () => {
     const { severity, what, remedy } = finding(pictureOf(3, [WHOLE], { 2: { draining: true } }));
     expect(severity).toBe('note');
     expect(what).toMatch(/^b is drained/);
     expect(remedy).toContain('"shoalmq node undrain b"');
   });
 
-  it('names who has to come back where a majority is gone, and what recovery costs', () => {
+  it('name the stores that must return when a majority is lost, and the cost of recovery', () => {
     const picture = pictureOf(3, [WHOLE], { 2: LOST, 3: LOST });
     const { severity, what, remedy } = finding(picture);
     expect(severity).toBe('wrong');
     expect(what).toBe(
-      'Range 14 (all of map) can be neither read nor written: of its 3 voters only apply-0@a lives; lost: apply-0@b, apply-0@c.',
+      'Range 14 (all of map) can be neither read nor written: of its 3 voters only apply-0@a is alive; lost: apply-0@b, apply-0@c.',
     );
     expect(remedy).toMatch(/^Start the nodes of apply-0@b, apply-0@c again.* nothing is lost\./);
     expect(remedy).toContain(
@@ -47,13 +52,13 @@ describe('the doctor, of the replicated storage', () => {
     );
   });
 
-  it('offers nobody for recovery who does not live', () => {
+  it('offer no lost store for recovery', () => {
     const { what, remedy } = finding(pictureOf(3, [WHOLE], { 1: LOST, 2: LOST, 3: LOST }));
-    expect(what).toContain('none of its 3 voters lives');
+    expect(what).toContain('none of its 3 voters is alive');
     expect(remedy).not.toContain('recover');
   });
 
-  it('tells ranges of the same stores once', () => {
+  it('combine the ranges that have the same stores', () => {
     const ranges = [
       { ...WHOLE, to: 'k' },
       { ...WHOLE, id: 41, from: 'k' },
@@ -70,15 +75,17 @@ describe('the doctor, of the replicated storage', () => {
     ]);
   });
 
-  it('knows a range that has no leader though it could', () => {
+  it('report a range that has a majority but no leader', () => {
     const { severity, what } = finding(pictureOf(3, [{ ...WHOLE, leader: 0 }]));
     expect([severity, what]).toEqual([
       'wrong',
-      expect.stringMatching(/has no leader now, though apply-0@a, apply-0@b, apply-0@c live/),
+      expect.stringMatching(
+        /has no leader now, although a majority of the voters is alive: apply-0@a, apply-0@b, apply-0@c/,
+      ),
     ]);
   });
 
-  it('tells of two beginnings that both hold data, and keeps quiet while one is empty', () => {
+  it('report two key spaces that both hold data, but not while one is empty', () => {
     const twin = { id: 41, stores: [3], more: { genesis: 9 } };
     const first = { ...WHOLE, stores: [1, 2] };
     const rules = { ...DEFAULT_RULES, voters: 1 };
@@ -87,7 +94,7 @@ describe('the doctor, of the replicated storage', () => {
     expect(what).toMatch(
       /^map exists twice, and both hold data: one on apply-0@a, apply-0@b \(genesis 7\), one on apply-0@c \(genesis 9\)/,
     );
-    expect(remedy).toMatch(/^Nothing is deleted by itself/);
+    expect(remedy).toMatch(/^Neither copy is deleted automatically/);
     const empty = { ...twin, more: { genesis: 9, pristine: true } };
     expect(examine(pictureOf(3, [first, empty]), { rules })).toEqual([]);
     // Of parts that do not lie across each other.
@@ -98,7 +105,7 @@ describe('the doctor, of the replicated storage', () => {
     expect(examine(pictureOf(3, parts), { rules })).toEqual([]);
   });
 
-  it('says what becomes of a lost store that ranges count on', () => {
+  it('explain what happens to a lost store that is a member of ranges', () => {
     const alone = finding(pictureOf(3, [WHOLE], { 3: LOST }));
     expect(alone.what).toMatch(
       /^The store apply-0@c has been lost for 2 min, and one range counts it as a member/,
@@ -110,24 +117,24 @@ describe('the doctor, of the replicated storage', () => {
     );
   });
 
-  it('offers to forget a lost store that nobody counts on, and one of a node that is just away', () => {
+  it('offer to forget a lost store that no range needs, and skip stores that take no ranges', () => {
     const { severity, remedy } = finding(pictureOf(4, [WHOLE], { 4: LOST }));
     expect([severity, remedy]).toEqual(['note', expect.stringContaining('"shoalmq kv forget apply-0@d"')]);
     // Stores that take no ranges come and go with their node.
     expect(examine(pictureOf(4, [WHOLE], { 4: { ...LOST, services: [] } }))).toEqual([]);
   });
 
-  it('tells of members whose stores were forgotten', () => {
+  it('report members whose stores were forgotten', () => {
     const picture = pictureOf(3, [WHOLE]);
     const { what } = finding({ stores: picture.stores.slice(0, 2) });
-    expect(what).toBe('One range counts stores as members that no node knows (any more): 3.');
+    expect(what).toBe('One range counts unknown or forgotten stores as members: 3.');
   });
 
-  it('says what too few stores mean', () => {
+  it('explain the risk of too few stores', () => {
     const two = finding(pictureOf(2, [{ id: 40, stores: [1] }]));
     expect(two.severity).toBe('note');
     expect(two.what).toMatch(
-      /^Ranges of map have one voter instead of 3, as only 2 stores take them\. What one disk holds is lost with it/,
+      /^Ranges of map have one voter instead of 3, as only 2 stores take them\. The data is on a single disk/,
     );
     expect(two.remedy).toMatch(/^Start one more node: .* "shoalmq kv rules set voters=1"/);
     const rules = { ...DEFAULT_RULES, voters: 5 };
@@ -136,10 +143,10 @@ describe('the doctor, of the replicated storage', () => {
     expect(examine(pictureOf(3, [{ id: 40, stores: [1] }]))).toEqual([]);
   });
 
-  it('knows when there is nothing yet, and what stands still', () => {
+  it('report a service without ranges, and stopped balancers', () => {
     expect(finding(pictureOf(3, [])).what).toContain('No store has any range of map yet');
-    const gone = finding(pictureOf(3, []), { begun: new Set([0x6d]) });
-    expect(gone).toMatchObject({ severity: 'wrong', what: expect.stringContaining('are all away') });
+    const gone = finding(pictureOf(3, []), { bootstrapped: new Set([0x6d]) });
+    expect(gone).toMatchObject({ severity: 'wrong', what: expect.stringContaining('are down') });
     expect(gone.remedy).toContain('the file begun-6d');
     const { what, remedy } = finding(pictureOf(3, [WHOLE]), { stopped: ['merge'] });
     expect([what, remedy]).toEqual([
@@ -148,10 +155,10 @@ describe('the doctor, of the replicated storage', () => {
     ]);
   });
 
-  it('has tried to write, and tells where it could not, once', () => {
-    const failed = { range: '14', why: 'no answer to one within 4 s', tookMs: 4000 };
+  it('report a failed test write once', () => {
+    const failed = { range: '14', why: 'a test write got no answer within 4 s', tookMs: 4000 };
     const { what, remedy } = finding(pictureOf(3, [WHOLE]), { probes: [failed] });
-    expect(what).toBe('Range 14 (all of map) accepts no writes: no answer to one within 4 s.');
+    expect(what).toBe('Range 14 (all of map) accepts no writes: a test write got no answer within 4 s.');
     expect(remedy).toContain('apply-0@a, which leads it');
     expect(finding(pictureOf(3, [{ ...WHOLE, leader: 0 }]), { probes: [failed] }).what).toContain(
       'no leader',

@@ -91,7 +91,7 @@ async function ranges(): Promise<RangesReport['ranges']> {
 const range = RANGE.toString(36);
 
 describe('orders', () => {
-  it('are given to the leader, and are done when the picture shows it', async () => {
+  it('are sent to the leader, and are done when the cluster view shows their effect', async () => {
     const [row] = await ranges();
     const heir = row!.members.find(({ name }) => name !== row!.leader!.name)!;
     expect(await ask('POST /kv/transfer', { range, to: heir.name })).toEqual({
@@ -114,7 +114,7 @@ describe('orders', () => {
     ]);
   });
 
-  it('are only begun where nothing is seen of them', async () => {
+  it('are reported as begun when their effect is not seen', async () => {
     const [row] = await ranges();
     const heir = row!.members.find(({ name }) => name !== row!.leader!.name)!;
     kv.afterwards = () => undefined;
@@ -123,14 +123,14 @@ describe('orders', () => {
     });
   });
 
-  it('have the balancers of all stores stand back first', async () => {
+  it('first pause the balancers of all stores', async () => {
     await ask('POST /kv/transfer', { range, to: (await ranges())[0]!.members[0]!.name });
     const { balancers } = (await ask('GET /kv/balancers')).body as BalancersReport;
     const resting = balancers.filter(row => row.resting.length === 4).map(({ name }) => name);
     expect(resting).toEqual(['split', 'merge', 'leader-spread', 'placement']);
   });
 
-  it('say what is wrong with them', async () => {
+  it('are refused with the reason when they are invalid', async () => {
     expect(await refusal('POST /kv/transfer', {})).toEqual([
       400,
       expect.stringContaining('{"range": TEXT, "to": STORE}'),
@@ -161,7 +161,7 @@ describe('orders', () => {
     ]);
   });
 
-  it('find nobody while a range has no leader, and recover it at the one that is named', async () => {
+  it('are refused while a range has no leader, except for recovery on the named store', async () => {
     for (const index of [1, 2, 3]) kv.world.lose(index);
     kv.pass();
     expect(await refusal('POST /kv/merge', { range })).toEqual([
@@ -178,7 +178,7 @@ describe('orders', () => {
     expect((await ranges())[0]).toMatchObject({ state: 'well', members: [{ name: 'apply-0@a' }] });
   });
 
-  it('that nobody answers are told so', async () => {
+  it('fail with an error when no store answers', async () => {
     const leader = kv.world.idOf(kv.world.leader(RANGE));
     kv.mute.add(leader);
     expect(await refusal('POST /kv/merge', { range })).toEqual([
@@ -195,7 +195,7 @@ describe('a store that is gone', () => {
     expect(await refusal('POST /kv/forget', {})).toEqual([400, expect.any(String)]);
     expect(await refusal('POST /kv/forget', { store: 'apply-0@d' })).toEqual([
       409,
-      expect.stringContaining('lives'),
+      expect.stringContaining('is alive'),
     ]);
     kv.world.lose(3);
     kv.look();
@@ -231,7 +231,7 @@ describe('balancers and rules', () => {
     expect(kv.statuses.overrides).toMatchObject({ changes: {}, stopped: [] });
   });
 
-  it('are changed together or not at all, and told by what differs', async () => {
+  it('are changed atomically, and only the differences from the defaults are published', async () => {
     expect(await refusal('POST /kv/rules', { set: { voters: 4 } })).toEqual([
       400,
       expect.stringContaining('odd number'),
@@ -259,7 +259,7 @@ describe('balancers and rules', () => {
 });
 
 describe('the map of a node without a cluster', () => {
-  it('is refused, and says what it wants', async () => {
+  it('is refused, with advice on joining a cluster', async () => {
     for (const word of ['get', 'put', 'delete', 'list'])
       expect(await refusal(`POST /kv/map/${word}`, { key: 'a' })).toEqual([
         409,

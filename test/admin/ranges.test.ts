@@ -20,7 +20,7 @@ function stateOf(range: RangeSpec, ...lost: number[]): unknown {
 }
 
 describe('ranges', () => {
-  it('are as well as their voters are', () => {
+  it('take their state from the state of their voters', () => {
     expect(stateOf(WHOLE)).toEqual(['well', 'apply-0@a']);
     expect(stateOf({ ...WHOLE, more: { changing: true } })).toEqual(['changing', 'apply-0@a']);
     expect(stateOf(WHOLE, 2)).toEqual(['degraded', 'apply-0@a']);
@@ -31,7 +31,7 @@ describe('ranges', () => {
     expect(stateOf({ ...WHOLE, learners: [4] }, 4)).toEqual(['well', 'apply-0@a']);
   });
 
-  it('are told once, as their leader has them, in the order of their keys', () => {
+  it('are listed once, in key order, with the status from their leader', () => {
     const ranges = rangesReport(
       pictureOf(3, [
         { id: 41, from: 'k', stores: [1, 2, 3], leader: 2 },
@@ -49,7 +49,7 @@ describe('ranges', () => {
     ]);
   });
 
-  it('are told as the newest replica has them, of the living if there are any, where nobody leads', () => {
+  it('without a leader are listed with the newest status, preferably from a live store', () => {
     const picture = pictureOf(3, [{ ...WHOLE, leader: 0 }], { 3: LOST });
     const epochs = [2, 5, 9];
     const stores = picture.stores.map((account, at) => ({
@@ -59,7 +59,7 @@ describe('ranges', () => {
     expect(rangesReport({ stores }).ranges.map(({ epoch }) => epoch)).toEqual([5]);
   });
 
-  it('stand in a table that lines up', () => {
+  it('are shown in an aligned table', () => {
     const more = { 3: LOST, 1: {} };
     const picture = pictureOf(
       4,
@@ -85,12 +85,17 @@ describe('ranges', () => {
 });
 
 const pictureLoad = {
-  ...{ bytes: 3 * 1024 ** 3, writesPerSecond: 12, queriesPerSecond: 1.5, queryMicros: 0, fanOut: 0 },
-  ...{ splitKey: new Uint8Array(), epochSinceMs: 0 },
+  bytes: 3 * 1024 ** 3,
+  writesPerSecond: 12,
+  queriesPerSecond: 1.5,
+  queryMicros: 0,
+  fanOut: 0,
+  splitKey: new Uint8Array(),
+  epochSinceMs: 0,
 };
 
 describe('keys', () => {
-  it('are shown as text where they are one, and read back', () => {
+  it('are shown as text if they are printable, and can be parsed back', () => {
     expect(keyWords(Buffer.from('m'))).toBe('');
     expect(keyWords(Buffer.from('morders/äß'))).toBe('orders/äß');
     expect(keyWords(Buffer.from('iacme\0\u0001ab'))).toBe('acme/0x016162');
@@ -108,7 +113,7 @@ describe('stores', () => {
     3: { alive: false, sinceMs: NOW_MS - 7_200_000 },
   });
 
-  it('tell what they hold and lead', () => {
+  it('report their replicas and leaders', () => {
     const { stores } = storesReport(picture, [1], NOW_MS);
     expect(
       stores.map(({ name, state, leads, replicas, isOwn }) => [name, state, leads, replicas, isOwn]),
@@ -122,7 +127,7 @@ describe('stores', () => {
     expect(text).toMatch(/3 stores, 1 lost; \* are those of the asked node\.$/);
   });
 
-  it('and ranges are found by what operators call them', () => {
+  it('and ranges are found by name or id', () => {
     expect(namedStore(picture, 'apply-0@b')).toMatchObject({ kind: 'found', value: { store: 2 } });
     expect(namedStore(picture, '3')).toMatchObject({ kind: 'found', value: { store: 3 } });
     expect(namedStore(picture, 'b')).toMatchObject({
@@ -141,20 +146,24 @@ describe('stores', () => {
     });
   });
 
-  it('that have said nothing yet are told so', () => {
-    expect(storesText({ stores: [] })).toContain('No store has said anything yet');
-    expect(rangesText({ ranges: [] })).toContain('No store has said anything');
+  it('that have not reported yet get a message instead of a table', () => {
+    expect(storesText({ stores: [] })).toContain('No store has reported yet');
+    expect(rangesText({ ranges: [] })).toContain('No store has reported');
   });
 });
 
 describe('tables', () => {
-  it('of balancers say which stand still, and why', () => {
+  it('of balancers show which are stopped or backing off', () => {
     const row = { commands: 0, failures: 0, last: [], resting: [] };
     const text = balancersText({
       balancers: [
         { ...row, name: 'merge', running: false },
         {
-          ...{ name: 'split', running: true, commands: 3, failures: 1, resting: ['apply-0@a'] },
+          name: 'split',
+          running: true,
+          commands: 3,
+          failures: 1,
+          resting: ['apply-0@a'],
           last: [{ store: 'apply-0@a', command: '14: split', agoMs: 5000 }],
         },
       ],
@@ -162,7 +171,7 @@ describe('tables', () => {
     });
     expect(text.split('\n').slice(1)).toEqual([
       'merge     stopped                             0       0  -',
-      'split     running, rests at apply-0@a         3       1  14: split (apply-0@a, 5 s ago)',
+      'split     running, backing off at apply-0@a         3       1  14: split (apply-0@a, 5 s ago)',
       'Did not answer, and are not counted: apply-0@c.',
     ]);
   });
@@ -178,7 +187,7 @@ describe('tables', () => {
     expect(text).toMatch(/^ {3}learners +0 +learners of a range/m);
   });
 
-  it('of keys say how to go on', () => {
+  it('of keys show how to get the next page', () => {
     expect(listedText({ outcome: 'listed', entries: [], more: false })).toBe('No keys.');
     const entries = [{ key: 'a'.repeat(100), revision: 7, modifiedAtMs: 0, bytes: 3 }];
     const text = listedText({ outcome: 'listed', entries, more: true });

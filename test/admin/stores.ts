@@ -28,7 +28,11 @@ export function pictureOf(
   const ids = Array.from({ length: stores }, (_, index) => index + 1);
   return {
     stores: ids.map(store => ({
-      ...{ store, alive: true, sinceMs: NOW_MS - 60_000, draining: false, cores: 2 },
+      store,
+      alive: true,
+      sinceMs: NOW_MS - 60_000,
+      draining: false,
+      cores: 2,
       name: `apply-0@${'abcdefgh'[store - 1]}`,
       services: [SERVICE.MAP],
       level: 2,
@@ -49,7 +53,14 @@ function replicaOf(range: RangeSpec, store: number): ReplicaStatus {
   const leads = leader === store;
   return {
     range: id,
-    ...{ epoch: 1, term: 1, membersAt: 1, genesis: 7, pristine: false, changing: false, leads, level: 2 },
+    epoch: 1,
+    term: 1,
+    membersAt: 1,
+    genesis: 7,
+    pristine: false,
+    changing: false,
+    leads,
+    level: 2,
     boundary: {
       start: mapKeyOf(from),
       end: to === undefined ? Uint8Array.of(SERVICE.MAP + 1) : mapKeyOf(to),
@@ -60,8 +71,13 @@ function replicaOf(range: RangeSpec, store: number): ReplicaStatus {
       ...learners.map(member => ({ replica: member, store: member, role: MEMBER.LEARNER })),
     ],
     load: {
-      ...{ bytes: 2048, writesPerSecond: 0, queriesPerSecond: 0, queryMicros: 0, fanOut: 0 },
-      ...{ splitKey: new Uint8Array(), epochSinceMs: 0 },
+      bytes: 2048,
+      writesPerSecond: 0,
+      queriesPerSecond: 0,
+      queryMicros: 0,
+      fanOut: 0,
+      splitKey: new Uint8Array(),
+      epochSinceMs: 0,
     },
     silent: [],
     ...more,

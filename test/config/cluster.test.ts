@@ -45,7 +45,7 @@ describe('cluster.enabled', () => {
     expect(load(set, 'cluster.enabled=false').cluster.enabled).toBe(false);
   });
 
-  it('leaves administration as it is told', () => {
+  it('does not override admin.enabled', () => {
     expect(load('cluster.enabled=true', 'admin.enabled=false').admin.enabled).toBe(false);
     expect(load('admin.enabled=true').admin.enabled).toBe(true);
   });
@@ -67,15 +67,15 @@ describe('cluster.seeds', () => {
   });
 });
 
-describe('what no single key can tell', () => {
+describe('rules that involve several keys', () => {
   it.each([
     [['cluster.advertise=0.0.0.0'], 'cluster.advertise is "0.0.0.0" (from --set), allowed is a host'],
     [['cluster.advertise=[::]:4800'], 'cluster.advertise is "[::]:4800"'],
     [['cluster.advertise=a:b:c'], 'cluster.advertise is "a:b:c"'],
     [[`cluster.key=${SECRET}`, 'cluster.keyFile=k'], 'cluster.key and cluster.keyFile are both set'],
     [['cluster.previousKeyFile=k'], 'cluster.previousKey is set without cluster.key'],
-    [['cluster.tls.certFile=c'], 'cluster.tls wants certFile and keyFile together'],
-    [['cluster.tls.caFile=c'], 'cluster.tls wants certFile and keyFile together'],
+    [['cluster.tls.certFile=c'], 'cluster.tls needs certFile and keyFile together'],
+    [['cluster.tls.caFile=c'], 'cluster.tls needs certFile and keyFile together'],
     [['cluster.probeTimeoutMs=1000'], 'cluster.probeTimeoutMs is 1000 (from --set), allowed is less than'],
     [['cluster.env=a b'], 'cluster.env is "a b" (from --set), allowed is text that matches'],
     [['cluster.env='], 'cluster.env is ""'],
@@ -104,7 +104,7 @@ describe('assertSecureCluster', () => {
     expect(() => assertSecureCluster(load(`cluster.host=${host}`, 'cluster.enabled=false'))).not.toThrow();
   });
 
-  it('lets a cluster on loopback be', () => {
+  it('accepts a cluster on loopback', () => {
     expect(() => assertSecureCluster(load('cluster.seeds=127.0.0.1:4800'))).not.toThrow();
   });
 });
@@ -124,7 +124,7 @@ describe('keys', () => {
     const both = file('both', `${SECRET}\r\n\n another long pass phrase \n`);
     expect(readClusterKeys(load(`cluster.keyFile=${both}`))).toEqual([SECRET, 'another long pass phrase']);
     const tooMany = load(`cluster.keyFile=${both}`, `cluster.previousKeyFile=${both}`);
-    expect(() => readClusterKeys(tooMany)).toThrow('4 secrets, one in a line; allowed are two');
+    expect(() => readClusterKeys(tooMany)).toThrow('4 secrets, one per line; at most two are allowed');
     const weak = file('weaker', `${SECRET}\nhunter2`);
     const run = () => readClusterKeys(load(`cluster.keyFile=${weak}`));
     expect(run).toThrow(`cluster.keyFile (${weak}) holds neither`);
@@ -180,16 +180,16 @@ describe('rpc', () => {
   ];
   const fault = expect.objectContaining({ code: 'SHOAL_INSECURE_RPC' });
 
-  it('goes where gossip goes, under the same certificates, unless something else is said', () => {
+  it('uses the address and certificates of gossip unless it is configured separately', () => {
     const { rpc, cluster } = load('cluster.host=10.0.0.1', ...identity('cluster'));
     expect(rpc).toEqual({ host: '10.0.0.1', port: 4_801, groups: [], tls: cluster.tls });
     expect(load('rpc.host=127.0.0.1', 'cluster.host=10.0.0.1').rpc.host).toBe('127.0.0.1');
     const own = load(...identity('cluster'), 'rpc.tls.certFile=x', 'rpc.tls.keyFile=y');
     expect(own.rpc.tls).toEqual({ certFile: 'x', keyFile: 'y' });
-    expect(() => load('rpc.tls.certFile=x')).toThrow('rpc.tls wants certFile and keyFile together');
+    expect(() => load('rpc.tls.certFile=x')).toThrow('rpc.tls needs certFile and keyFile together');
   });
 
-  it('serves other machines only under an authority, or when that is said outright', () => {
+  it('serves other machines only with a certificate authority, or with cluster.insecure', () => {
     const open = ['cluster.host=0.0.0.0', `cluster.key=${SECRET}`];
     const check = (...set: string[]) => assertSecureRpc(load(...set));
     expect(() => check(...open)).toThrow(fault);

@@ -176,7 +176,7 @@ describe('configTable', () => {
 });
 
 describe('limits that contradict each other', () => {
-  it('are named, with what comes of it, and served as they are', () => {
+  it('are reported with their consequence, and are not changed', () => {
     const limits = 'limits: {packetBytesMax: 50000000, queueBytesMax: 20000000, retainedBytesMax: 40000000}';
     const config = load(limits);
     expect(config.limits.queueBytesMax).toBe(20_000_000);
@@ -186,7 +186,7 @@ describe('limits that contradict each other', () => {
     expect(found[1]).toMatch(/limits.retainedBytesMax/);
   });
 
-  it('are none by default, nor where only the largest packet was raised: then a queue has room for one', () => {
+  it('do not occur by default, nor when only the packet limit is raised, because the queue limit follows it', () => {
     expect(contradictions(load(''))).toEqual([]);
     const config = load('limits: {packetBytesMax: 50000000}');
     expect(contradictions(config)).toEqual([]);

@@ -26,22 +26,24 @@ describe('services', () => {
     expect(made('mqtt', 'inbox', 'retain', 'api')).toEqual({ names: [], threads: [0, 0, 0] });
   });
 
-  it('go before what listeners and the administration port are told', () => {
+  it('override the settings of the listeners and the administration port', () => {
     const { listeners, admin } = load(
       SEEDS,
-      ...['services.mqtt.enabled=false', 'services.api.enabled=false'],
-      ...['listeners.tcp.enabled=true', 'admin.enabled=true'],
+      'services.mqtt.enabled=false',
+      'services.api.enabled=false',
+      'listeners.tcp.enabled=true',
+      'admin.enabled=true',
     );
     expect([listeners.tcp.enabled, listeners.ws.enabled, admin.enabled]).toEqual([false, false, false]);
   });
 
   it.each(['mqtt', 'inbox', 'retain'])('cannot do without %s where there are no other nodes', name => {
     expect(() => load(`services.${name}.enabled=false`)).toThrow(
-      `services.${name}.enabled is false (from --set), allowed in a cluster alone`,
+      `services.${name}.enabled is false (from --set), which is allowed only in a cluster`,
     );
   });
 
-  it('are said to other nodes with the word that their stores take guests', () => {
+  it('are announced to other nodes, with the flag that their stores serve proxy clients', () => {
     expect(modulesOf(load()) & MODULE.STORE_PROXY).toBe(MODULE.STORE_PROXY);
   });
 });

@@ -54,7 +54,7 @@ class Machine {
         onCurrent: () => undefined,
       },
     });
-    this.interest.told();
+    this.interest.onRoutesSynced();
   }
 
   /** `others` are known by their ids as numbers. */
@@ -132,7 +132,7 @@ function join(): void {
 }
 
 describe('filters of other nodes', () => {
-  it('are known from before and from now on, with what is wanted', () => {
+  it('are known whether they were added before or after the nodes met', () => {
     a.add(shardRoute('early/+', 0), shardRoute('early/#', 1, { wants: ONLINE | STORED }));
     join();
     a.add(shardRoute('late', 0, { wants: LIVE | QUEUED }));
@@ -143,13 +143,13 @@ describe('filters of other nodes', () => {
     expect(a.hosts('late')).toEqual([]);
   });
 
-  it('do not take in what a node says of itself', () => {
+  it('exclude reserved topics, which stay on their node', () => {
     a.add(shardRoute('$SYS/#', 0));
     join();
     expect(b.hosts('$SYS/version')).toEqual([]);
   });
 
-  it('are announced once, however many sessions have them, and taken back half a minute after the last', () => {
+  it('are announced once for any number of sessions, and withdrawn 30 s after the last one', () => {
     join();
     a.add(shardRoute('t', 0), shardRoute('t', 1), shardRoute('t', 3));
     carry(a, b);
@@ -189,7 +189,7 @@ describe('filters of other nodes', () => {
       expect(b.hosts(topic)).toEqual([[1, 1]]);
   });
 
-  it('are said anew to a match thread that was replaced; what it had is known until it has said all', () => {
+  it('are resent to a replaced match thread, whose old set stays in use until the new one is complete', () => {
     b.add(shardRoute('old', 0));
     join();
     const successor = new Machine(2);
@@ -215,7 +215,7 @@ describe('filters of other nodes', () => {
     expect(b.hosts('t')).toEqual([]);
   });
 
-  it('are said as a whole when a link that was full has room again', () => {
+  it('are resent as a whole when a congested link drains', () => {
     join();
     a.isFull = true;
     a.add(shardRoute('t', 0));
@@ -249,7 +249,7 @@ describe('a subscription', () => {
     expect(asked.isInEffect).toBe(true);
   });
 
-  it('does not wait for a node that is silent for 1.5 s, and says who is late', () => {
+  it('does not wait for a node that is silent for 1.5 s, and reports that node as lagging', () => {
     join();
     const asked = subscribe('t');
     pass(1500, a);
@@ -275,8 +275,8 @@ describe('a subscription', () => {
   });
 });
 
-describe('a thread that stood still', () => {
-  it('answers when the others have told it what it missed', () => {
+describe('a thread that was stalled', () => {
+  it('answers queries once the other nodes have sent what it missed', () => {
     join();
     expect(b.interest.isCurrent).toBe(true);
     nowMs += SEEN_FOR_GOOD_MS;
@@ -285,7 +285,7 @@ describe('a thread that stood still', () => {
     expect(b.interest.isCurrent).toBe(true);
   });
 
-  it('does not wait for those that are silent', () => {
+  it('does not wait for silent nodes', () => {
     join();
     nowMs += SEEN_FOR_GOOD_MS;
     pass(1500, b);
@@ -295,8 +295,8 @@ describe('a thread that stood still', () => {
   });
 });
 
-describe('a host that was held for dead', () => {
-  it('asks for a set of which it has thrown away the beginning', () => {
+describe('a host that was declared dead', () => {
+  it('asks again for a filter set whose beginning it has discarded', () => {
     join();
     const others = new Map(a.others);
     a.others.clear();

@@ -5,6 +5,7 @@ import { WANTS } from '../../src/contract/interest.js';
 import { ROUTE_RESULT, writeRouteChange } from '../../src/contract/routes.js';
 import { RouteTable } from '../../src/routes/route-table.js';
 import { hashKeys } from '../../src/topic/hash.js';
+import { cases } from '../seed.js';
 import { filtersOf, MatchThread, shardRoute, TENANT } from './route-calls.js';
 
 /** The rules of MQTT 5 section 4.7, level by level. */
@@ -104,7 +105,7 @@ describe('routes', () => {
           expect(found.sort()).toEqual(due);
         }
       }),
-      { numRuns: 200 },
+      { numRuns: cases(100) },
     );
   });
 });

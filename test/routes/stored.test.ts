@@ -23,8 +23,8 @@ const invalidated = () =>
     .filter(({ peer }) => peer === 1)
     .map(filtersOf);
 
-describe('what stored sessions subscribe to', () => {
-  it('may be every topic until the store has said all; then it is what it has said', () => {
+describe('the filters of stored sessions', () => {
+  it('match every topic until the store has reported all of them', () => {
     expect([isStored('a/x'), isStored('other'), isStored('$SYS/x')]).toEqual([true, true, false]);
     thread.store(FIRST, { filter: 'a/+' });
     expect([isStored('a/x'), isStored('other')]).toEqual([true, true]);
@@ -35,7 +35,7 @@ describe('what stored sessions subscribe to', () => {
     expect(thread.match('a/x', 'another tenant').hosts).toEqual([]);
   });
 
-  it('changes, and threads that remember such topics are told', () => {
+  it('invalidate the cached topics when they change', () => {
     thread.store(FIRST | COMPLETE, { filter: 'a' });
     invalidated();
     thread.store(0, { filter: 'b' }, { filter: 'a', wants: 0 });
@@ -45,7 +45,7 @@ describe('what stored sessions subscribe to', () => {
     expect(invalidated(), 'known before').toEqual([]);
   });
 
-  it('has shared groups besides', () => {
+  it('include shared groups', () => {
     thread.store(FIRST | COMPLETE, { filter: 'a', group: 'g', ordered: true });
     expect(thread.match('a').hosts).toMatchObject([
       { host: STORE_HOST, group: 'g', filter: 'a', ordered: true },
@@ -53,7 +53,7 @@ describe('what stored sessions subscribe to', () => {
     expect(isStored('a')).toBe(false);
   });
 
-  it('keeps its shared groups while the store says all anew', () => {
+  it('keep their shared groups while the store resends everything', () => {
     const groups = () => thread.match('a').hosts.filter(({ group }) => group !== '');
     thread.store(FIRST | COMPLETE, { filter: 'a', group: 'g' });
     thread.store(FIRST);
@@ -62,7 +62,7 @@ describe('what stored sessions subscribe to', () => {
     expect(groups()).toEqual([]);
   });
 
-  it('may be every topic again when the store died, until its successor has said all', () => {
+  it('match every topic again after the store died, until its replacement has reported', () => {
     thread.store(FIRST | COMPLETE, { filter: 'a' });
     thread.add(shardRoute('t', 0));
     invalidated();
@@ -76,7 +76,7 @@ describe('what stored sessions subscribe to', () => {
     expect([isStored('a'), isStored('b'), isStored('other')]).toEqual([false, true, false]);
   });
 
-  it('is in effect before a SUBACK that comes behind it', () => {
+  it('are in effect before a SUBACK that follows them', () => {
     thread.store(FIRST | COMPLETE);
     invalidated();
     thread.store(0, { filter: 'a' });

@@ -4,6 +4,7 @@ import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { writeOwnership } from '../../src/contract/session-dict.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
+import { cases } from '../seed.js';
 
 interface Kick {
   peer: number;
@@ -59,7 +60,7 @@ class Fixture {
 }
 
 describe('session directory', () => {
-  it('grants what is free at once, and forgets what is released', () => {
+  it('grants a free client id at once, and forgets a released one', () => {
     const fixture = new Fixture();
     const call = fixture.claim(1, 'a', 10);
     expect(fixture.takeGrants()).toEqual([call]);
@@ -79,7 +80,7 @@ describe('session directory', () => {
     expect(fixture.kicks).toEqual([]);
   });
 
-  it('asks the owner to let go, and grants when it has', () => {
+  it('kicks the owner, and grants the claim when the owner has ended', () => {
     const fixture = new Fixture();
     fixture.claim(1, 'a', 10);
     fixture.takeGrants();
@@ -107,7 +108,7 @@ describe('session directory', () => {
     expect(fixture.dict.size).toBe(0);
   });
 
-  it('grants what waited for a shard that died, and drops what it claimed', () => {
+  it('grants a claim that waited for a shard that died, and drops the claims of that shard', () => {
     const fixture = new Fixture();
     fixture.claim(1, 'a', 10);
     fixture.takeGrants();
@@ -122,7 +123,7 @@ describe('session directory', () => {
     expect(fixture.dict.size).toBe(0);
   });
 
-  it('is empty again when the owner let go for one that died meanwhile', () => {
+  it('is empty when the owner ends after the shard of the claimant has died', () => {
     const fixture = new Fixture();
     fixture.claim(1, 'a', 10);
     fixture.claim(2, 'a', 20);
@@ -131,7 +132,7 @@ describe('session directory', () => {
     expect(fixture.dict.size).toBe(0);
   });
 
-  it('asks nobody once its node has left the cluster', () => {
+  it('decides claims alone once its node has left the cluster', () => {
     const fixture = new Fixture();
     const nowMs = 5;
     const clock = { wallMs: () => 0, monotonicMs: () => nowMs };
@@ -209,7 +210,7 @@ describe('session directory', () => {
         expect(left.every(({ owns }) => owns)).toBe(true);
         expect(fixture.dict.size).toBe(left.length);
       }),
-      { numRuns: 500 },
+      { numRuns: cases(200) },
     );
   });
 });

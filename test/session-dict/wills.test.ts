@@ -143,7 +143,7 @@ class Node {
 }
 
 describe('the will of a client of this node', () => {
-  it('is told to another one, and taken back when the client has gone', () => {
+  it('is copied to another node, and deleted there when the client has gone', () => {
     const node = new Node(OTHER);
     node.claim('a', 1, 'a is off');
     node.claim('b', 2);
@@ -155,7 +155,7 @@ describe('the will of a client of this node', () => {
     expect(node.dict.counts()).toMatchObject({ wills: 0 });
   });
 
-  it('costs no word to others when the client goes at once', () => {
+  it('causes no traffic when the client disconnects at once', () => {
     const node = new Node(OTHER);
     node.claim('a', 1, 'a is off');
     node.release('a', 1);
@@ -163,7 +163,7 @@ describe('the will of a client of this node', () => {
     expect(node.wills()).toEqual([]);
   });
 
-  it('is told to the next node when the one that had it goes, and to nobody of a release that knows no wills', () => {
+  it('is copied to the next node when its backup leaves, but never to a release without will backups', () => {
     const node = new Node(OTHER, THIRD);
     for (let at = 1; at <= 20; at++) node.claim(`c${at}`, at, 'off');
     node.run(100);
@@ -178,7 +178,7 @@ describe('the will of a client of this node', () => {
     expect(node.wills()).toEqual([]);
   });
 
-  it('is out when this node was held for dead: the client is sent away, and nothing is published again', () => {
+  it('disconnects its client when another node has already published it', () => {
     const node = new Node(OTHER);
     node.claim('old', 1, 'off');
     node.run(100);
@@ -192,8 +192,8 @@ describe('the will of a client of this node', () => {
   });
 });
 
-describe('wills that other nodes have told', () => {
-  it('are published when their node dies, after a time to come back, and not when it leaves or comes back itself', () => {
+describe('copies of the wills of other nodes', () => {
+  it('are published after the grace period when their node dies, but not when it leaves or the client returns', () => {
     const node = new Node(OTHER, THIRD);
     for (const clientId of ['a', 'b', 'c', 'd']) node.backUp(OTHER, clientId, `${clientId} is off`);
     node.backUp(OTHER, 'b', '');
@@ -210,7 +210,7 @@ describe('wills that other nodes have told', () => {
     expect(node.dict.counts()).toMatchObject({ willCopies: 0, pendingWills: 0, entries: 1 });
   });
 
-  it('are void when the node is seen again in time, and it tells them anew', () => {
+  it('are dropped when their node is seen again in time', () => {
     const node = new Node(OTHER, THIRD);
     node.backUp(OTHER, 'a', 'off');
     node.loses(OTHER, [THIRD]);
@@ -235,7 +235,7 @@ describe('wills that other nodes have told', () => {
     expect(node.takePublished()).toEqual(['off']);
   });
 
-  it('are said to be out to a node that lived after all', () => {
+  it('are reported as published to a node that was wrongly declared dead', () => {
     const node = new Node(OTHER);
     node.backUp(OTHER, 'a', 'off', 7);
     node.loses(OTHER, []);
@@ -247,7 +247,7 @@ describe('wills that other nodes have told', () => {
     ]);
   });
 
-  it('hold the client id until they are out', () => {
+  it('hold the client id until they are published', () => {
     const node = new Node(OTHER);
     node.backUp(OTHER, 'a', 'off');
     node.loses(OTHER, []);
@@ -287,7 +287,7 @@ describe('wills that other nodes have told', () => {
     expect(node.takePublished()).toEqual(['off']);
   });
 
-  it('are refused when there is no room, the large ones first, and the log says so once', () => {
+  it('are refused when the quota is full, the large ones first, with one warning', () => {
     const node = new Node(OTHER);
     const large = 'x'.repeat(WILL_BYTES_MAX / 100);
     for (let at = 0; at < 100; at++) node.backUp(OTHER, `large ${at}`, large);

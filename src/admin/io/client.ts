@@ -4,24 +4,28 @@ import { ShoalError } from '../../base/errors.js';
 import type { Config } from '../../config/config.js';
 import { announcedUrl, readToken, tokenFile } from './token.js';
 
-/** The administration port of one node, from the side of the commands. */
+/** The address and token with which a command reaches a node's administration port. */
 export interface AdminPort {
   readonly url: string;
   readonly token: string;
-  /** Before all paths. */
+  /** A prefix for all request paths, which selects a store group. */
   readonly scope?: string;
 }
 
 export interface AdminOptions {
-  /** `http://127.0.0.1:9465`; found in the data directory when not given. */
+  /** The port's URL, such as `http://127.0.0.1:9465`. By default it is read from the data directory. */
   readonly url?: string | undefined;
   readonly tokenFile?: string | undefined;
 }
 
-/** A goodbye and the doctor take some seconds. */
+/** The timeout is generous, because leaving the cluster and running the doctor take several seconds. */
 const ANSWER_TIMEOUT_MS = 15_000;
 
-/** @throws ShoalError SHOAL_ADMIN_UNREACHABLE when no node has said in the data directory where it is. */
+/**
+ * Finds a node's administration port from the options or the data directory.
+ *
+ * @throws ShoalError SHOAL_ADMIN_UNREACHABLE if no node has written its URL to the data directory.
+ */
 export function findAdmin({ node }: Config, options: AdminOptions): AdminPort {
   const url = options.url ?? announcedUrl(node.dataDir);
   if (url === undefined) {
@@ -32,9 +36,9 @@ export function findAdmin({ node }: Config, options: AdminOptions): AdminPort {
 }
 
 /**
- * What the node answers.
+ * Sends a request to the administration port, and returns the parsed response.
  *
- * @throws ShoalError SHOAL_ADMIN_UNREACHABLE, or SHOAL_ADMIN_REFUSED with the node's own words.
+ * @throws ShoalError SHOAL_ADMIN_UNREACHABLE, or SHOAL_ADMIN_REFUSED with the node's error message.
  */
 export async function askAdmin<T>(
   { url, token, scope = '' }: AdminPort,
@@ -47,7 +51,8 @@ export async function askAdmin<T>(
   let text: string;
   try {
     const target = new URL(scope + path, url);
-    // Not `fetch`: it refuses ports that browsers keep away from, and loading it would be a third of a command's time.
+    // `fetch` is avoided because it refuses ports that browsers block, and loading it takes a third of a command's
+    // time.
     const { request } = await (target.protocol === 'https:' ? import('node:https') : import('node:http'));
     const options = { method, headers: { Authorization: `Bearer ${token}` }, signal };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {

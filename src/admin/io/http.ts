@@ -3,7 +3,10 @@ import type { AddressInfo } from 'node:net';
 import { listenError } from '../../base/listen-error.js';
 import type { Closable } from '../../base/scope.js';
 
-/** What the servers for metrics and for administration have in common: few connections, small requests, short waits. */
+/**
+ * The HTTP server behind the metrics and administration ports. It allows few connections, small requests and short
+ * waits.
+ */
 
 const CONNECTIONS_MAX = 64;
 const HEADER_BYTES_MAX = 8192;
@@ -16,10 +19,10 @@ export interface HttpListener extends Closable {
 }
 
 /**
- * Serves HTTP; a failure of `answer` is told to the client in words.
+ * Opens an HTTP server. If `answer` rejects, the client gets status 500 with the error message.
  *
- * @param what names the server in errors.
- * @param port 0 takes any free one.
+ * @param what The server's name in error messages.
+ * @param port The port to bind, or 0 for any free port.
  * @throws ShoalError SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED.
  */
 export async function openHttp(

@@ -7,12 +7,12 @@ import type { Address, HostId } from '../../underlay/message.js';
 import type { Peer, Peers } from '../calls-doctor.js';
 import { type NodeReport, nodeService, serverIdOf } from '../node-service.js';
 
-/** Asked at one time; what is beyond is shown without an answer. */
+/** The most hosts that are asked for a report at once. Further hosts are shown without one. */
 const ASKED_MAX = 256;
 
 export type Answers = ReadonlyMap<HostId, RpcResult<NodeReport>>;
 
-/** Asks all of them at once; takes as long as the deadline of `report` at the most. */
+/** Asks the hosts for their reports in parallel. It takes no longer than the deadline of the `report` method. */
 export async function askReports(
   client: Client<typeof nodeService.methods>,
   hosts: readonly HostId[],
@@ -22,7 +22,7 @@ export async function askReports(
   return new Map(asked.map((host, at) => [host, answers[at]!]));
 }
 
-/** The same of one, over a connection of its own: what is known of the one that calls take may be some seconds old. */
+/** Asks one host for its report over a new connection, because the known state of the shared one may be seconds old. */
 export function askOverNewConnection(
   transport: RpcTransport,
   host: HostId,
@@ -44,7 +44,7 @@ export function askOverNewConnection(
         const value = response.decode(body);
         finish(
           value === undefined
-            ? rpcFailure('unknown-outcome', 'its answer is no report')
+            ? rpcFailure('unknown-outcome', 'its answer is not a valid report')
             : { kind: 'ok', value },
         );
       },
@@ -53,7 +53,7 @@ export function askOverNewConnection(
   });
 }
 
-/** How each host stands as one to call; `answers` is empty when nobody was asked. */
+/** Returns the state of each host as an RPC target. `answers` is empty if no host was asked. */
 export function peersOf(hosts: readonly HostId[], servers: readonly ServerRow[], answers: Answers): Peers {
   const byHost = new Map(servers.map(row => [row.host, row]));
   return new Map(

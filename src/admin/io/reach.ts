@@ -3,25 +3,28 @@ import { parseAddress } from '../../underlay/io/address.js';
 import type { Address } from '../../underlay/message.js';
 import type { LocalKnowledge } from '../members-doctor.js';
 
-/** What came of a TCP connection to an address: open, nobody listens, no answer in time, no way or no such name. */
+/** The result of a TCP connection attempt. `silent` is a timeout, and `no-way` is a routing or DNS failure. */
 export type Reached = 'open' | 'refused' | 'silent' | 'no-way';
 
 const TARGETS_MAX = 64;
 const AT_ONCE_MAX = 16;
 const CONNECT_TIMEOUT_MS = 1_500;
 
-/** The addresses that tell most, those that look ill first; bounded. */
-export function worthReaching({ report, seedStates }: Pick<LocalKnowledge, 'report' | 'seedStates'>): Address[] {
-  const ill = report.members.filter(({ isSelf, state, oneWay, roundTripMs }) => {
+/** Returns up to `TARGETS_MAX` addresses for the doctor to probe, starting with the ones that look unhealthy. */
+export function worthReaching({
+  report,
+  seedStates,
+}: Pick<LocalKnowledge, 'report' | 'seedStates'>): Address[] {
+  const unhealthy = report.members.filter(({ isSelf, state, oneWay, roundTripMs }) => {
     return !isSelf && (state === 'suspect' || oneWay || roundTripMs === null);
   });
   const silent = seedStates.filter(({ answeredMs }) => answeredMs === 0);
   const others = report.members.filter(({ isSelf }) => !isSelf);
-  const all = [...ill, ...silent, ...report.lost, ...others].map(({ address }) => address);
+  const all = [...unhealthy, ...silent, ...report.lost, ...others].map(({ address }) => address);
   return [...new Set(all)].slice(0, TARGETS_MAX);
 }
 
-/** Opens a TCP connection to each, sends nothing, and closes it. */
+/** Opens a TCP connection to each address, sends nothing, and closes the connection again. */
 export async function reach(addresses: readonly Address[]): Promise<ReadonlyMap<Address, Reached>> {
   const found = new Map<Address, Reached>();
   const waiting = [...addresses];

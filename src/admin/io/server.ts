@@ -5,27 +5,27 @@ import { type HttpListener, openHttp, sendBody } from './http.js';
 import { isToken } from './token.js';
 
 /**
- * The port for administration: what `shoalmq cluster …` talks to. Whoever holds the token may do everything.
+ * The options of the administration port, which commands such as `shoalmq cluster` call. The token grants full access.
  *
- * Every request has to bring the token (`Authorization: Bearer …`), and a Host header that no page of a browser can
- * bring by pointing a name of its own at this machine (DNS rebinding): an IP address, localhost, or `admin.host`.
+ * Every request must carry the token (`Authorization: Bearer …`). To prevent DNS rebinding from a web page, its Host
+ * header must be an IP address, localhost, or `admin.host`.
  */
 export interface AdminServerOptions {
   readonly host: string;
-  /** 0 takes any free port. */
+  /** The port to bind, or 0 for any free port. */
   readonly port: number;
   readonly token: string;
   readonly routes: Routes;
 }
 
-/** A value of the map in Base64, and what is around it. */
+/** The body limit fits the largest map value in Base64, with the JSON around it. */
 const BODY_BYTES_MAX = 128 * 1024;
 
 /** @throws ShoalError SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. */
 export function openAdminServer(options: AdminServerOptions): Promise<HttpListener> {
   return openHttp('admin', options.host, options.port, async (request, response) => {
     const { status, body } = await answer(request, response, options);
-    // What was not read must not be taken for the next request.
+    // The connection is closed so that the unread rest of the body is not parsed as the next request.
     if (!request.complete) response.setHeader('Connection', 'close');
     sendBody(request, response, status, 'application/json', `${JSON.stringify(body)}\n`);
   });
@@ -41,7 +41,7 @@ async function answer(
   const given = /^Bearer (\S+)$/i.exec(request.headers.authorization ?? '')?.[1];
   if (given === undefined || !isToken(token, given)) {
     response.setHeader('WWW-Authenticate', 'Bearer');
-    return refusal(401, 'the token is missing or wrong; it stands in admin.token in the data directory');
+    return refusal(401, 'the token is missing or wrong; it is in the file admin.token in the data directory');
   }
   const path = request.url?.split('?', 1)[0] ?? '';
   const route = routes.get(`${request.method} ${path}`);
@@ -56,12 +56,12 @@ function notFound(response: ServerResponse, path: string, routes: Routes): Answe
   const [scope] = /^\/groups\/[^/]*\//.exec(path) ?? [];
   if (scope !== undefined && ![...routes.keys()].some(key => key.includes(scope)))
     return refusal(404, 'storage.groups of the asked node has no such group');
-  if (others.length === 0) return refusal(404, `there are ${[...routes.keys()].join(', ')}`);
+  if (others.length === 0) return refusal(404, `no such route; there are ${[...routes.keys()].join(', ')}`);
   response.setHeader('Allow', others.join(', '));
   return refusal(405, `${path} takes ${others.join(', ')}`);
 }
 
-/** A name may be anybody's; an address is only where it leads. */
+/** Returns whether the Host header is safe from DNS rebinding: anyone can point a name here, but not an IP address. */
 function isOwnName(header: string, ownHost: string): boolean {
   const name = /^(\[[^\]]*\]|[^:]*)(?::\d+)?$/.exec(header)?.[1]?.toLowerCase();
   if (name === undefined || name === '') return false;

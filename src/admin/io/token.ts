@@ -5,8 +5,8 @@ import { ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
 
 /**
- * What the commands need to find and to enter the administration port of a node, in its data directory:
- * `admin.token` (who can read it, may; another one at each start) and `admin.url` (there while the node runs).
+ * Manages the two files in the data directory through which commands reach the administration port. `admin.token`
+ * grants access to anyone who can read it, and changes at each start. `admin.url` exists while the node runs.
  */
 
 const TOKEN_BYTES = 32;
@@ -23,10 +23,10 @@ function urlFile(dataDir: string): string {
 }
 
 /**
- * A token for this run of the node, in its data directory, which the caller has locked. New at each start: what a
- * command sends to a port that somebody else took after a crash opens nothing.
+ * Writes a new token to the data directory, which the caller must have locked. The token changes at each start, so one
+ * that a command sends to another process on the same port after a crash is worthless.
  *
- * @throws ShoalError SHOAL_ADMIN_TOKEN when the file cannot be written.
+ * @throws ShoalError SHOAL_ADMIN_TOKEN if the file cannot be written.
  */
 export function renewToken(dataDir: string): string {
   const file = tokenFile(dataDir);
@@ -38,15 +38,15 @@ export function renewToken(dataDir: string): string {
     renameSync(own, file);
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause);
-    throw new ShoalError('SHOAL_ADMIN_TOKEN', `cannot keep a token in ${file}: ${reason}`, {
+    throw new ShoalError('SHOAL_ADMIN_TOKEN', `cannot write the token to ${file}: ${reason}`, {
       cause,
-      remedy: 'Check that this user may write in that folder, and that its disk has room.',
+      remedy: 'Check that this user may write in that folder, and that its disk has free space.',
     });
   }
   return token;
 }
 
-/** @throws ShoalError SHOAL_ADMIN_TOKEN when there is none in the file. */
+/** @throws ShoalError SHOAL_ADMIN_UNREACHABLE if the file cannot be read, or SHOAL_ADMIN_TOKEN if it holds no token. */
 export function readToken(file: string): string {
   const token = readSmall(file)?.trim();
   if (token === undefined)
@@ -55,20 +55,23 @@ export function readToken(file: string): string {
   return token;
 }
 
-/** Same length and time whatever is given. */
+/** Compares two tokens by their digests, in a time that reveals neither the token's length nor its content. */
 export function isToken(token: string, given: string): boolean {
   const digest = (text: string) => createHash('sha256').update(text).digest();
   return timingSafeEqual(digest(token), digest(given));
 }
 
-/** Tells the commands where the node is, until it is closed. */
+/** Writes the administration port's URL to the data directory. Closing the result removes the file. */
 export function announceUrl(dataDir: string, url: string): Closable {
   const file = urlFile(dataDir);
   writeFileSync(file, `${url}\n`, { mode: PRIVATE });
   return { close: () => rmSync(file, { force: true }) };
 }
 
-/** Where the node of this data directory is, or was when it died; undefined when it has none or was stopped. */
+/**
+ * Returns the administration URL of the node that runs, or crashed, on this data directory. Returns undefined if the
+ * node has no such port or was stopped.
+ */
 export function announcedUrl(dataDir: string): string | undefined {
   const url = readSmall(urlFile(dataDir))?.trim();
   return url !== undefined && /^http:\/\/\S+$/.test(url) ? url : undefined;

@@ -13,8 +13,8 @@ import {
   FILE_RECORD,
   readBackup,
 } from '../state/backup-file.js';
-import { bring, count, readRules, readState, standing } from '../state/cluster-state.js';
-import { Whereabouts } from '../state/whereabouts.js';
+import { count, importRecords, importStatus, readRules, readState } from '../state/cluster-state.js';
+import { PlacementSnapshot } from '../state/placement-snapshot.js';
 
 const HELP = `
   $ shoalmq backup shoalmq.backup                   # on any node of the cluster, or of a lone node
@@ -26,7 +26,7 @@ is restored is gone. If a restore is interrupted, run it again: it continues.
 
 Exit code 0: all is done. 1: it is not; a line says why.`;
 
-const SAY_MS = 5_000;
+const PROGRESS_INTERVAL_MS = 5_000;
 
 export function addBackupCommands(program: Command, reader: ConfigReader): void {
   asking(
@@ -48,70 +48,74 @@ export function addBackupCommands(program: Command, reader: ConfigReader): void 
 async function backup(file: string, port: AdminPort): Promise<void> {
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const writer = await BackupWriter.create(file);
-  const progress = tellProgress(counts);
+  const progress = reportProgress(counts);
   try {
-    const whereabouts = await Whereabouts.ask(port);
+    const placements = await PlacementSnapshot.ask(port);
     const kept = new ByteWriter();
     for (const service of ['retained', 'sessions', 'map'] as const)
-      for (const group of service === 'map' ? [''] : whereabouts.groups) {
+      for (const group of service === 'map' ? [''] : placements.groups) {
         const records = new RecordReader();
         for await (const piece of readState(ofGroup(port, group), service)) {
           kept.reset();
           for (const record of records.take(piece)) {
-            // What a tenant has left behind may not be deleted yet.
-            if (service !== 'map' && whereabouts.groupOf(record) !== group) continue;
+            // A moved tenant's records may not have been deleted from its old group yet.
+            if (service !== 'map' && placements.groupOf(record) !== group) continue;
             count(counts, record.kind);
             writeRecord(kept, record);
           }
           await writer.write(kept.copy());
         }
       }
-    await whereabouts.confirm();
+    await placements.confirm();
     await writer.json(FILE_RECORD.RULES, await readRules(port));
     await writer.finish(counts);
   } finally {
     clearInterval(progress);
     await writer.close();
   }
-  print(`${file} has ${wordsOf(counts)}: ${writer.bytes.toLocaleString('en')} bytes`);
+  print(`${file} has ${countsText(counts)}: ${writer.bytes.toLocaleString('en')} bytes`);
 }
 
 async function restore(file: string, port: AdminPort): Promise<void> {
   const found = await checkBackup(file);
   await refuseFilled(found, port);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
-  const progress = tellProgress(counts);
+  const progress = reportProgress(counts);
   try {
     await importRecords(port, found.head.source, readBackup(file), counts, complain);
   } finally {
     clearInterval(progress);
   }
-  print(`${wordsOf(counts)} of ${new Date(found.head.atMs).toISOString()} are restored`);
+  print(`${countsText(counts)} of ${new Date(found.head.atMs).toISOString()} are restored`);
 }
 
-/** Whoever was interrupted finds what he has brought. */
+/** Refuses to restore into a cluster that has data, unless an interrupted restore of the same backup put it there. */
 async function refuseFilled({ file, head }: Backup, port: AdminPort): Promise<void> {
-  const whereabouts = await Whereabouts.ask(port);
+  const placements = await PlacementSnapshot.ask(port);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
-  for (const group of whereabouts.groups)
+  for (const group of placements.groups)
     for (const service of ['sessions', 'retained'] as const) {
-      const { steps, held } = await standing(ofGroup(port, group), service, whereabouts.shareOf(head.source));
+      const { steps, held } = await importStatus(
+        ofGroup(port, group),
+        service,
+        placements.importIdOf(head.source),
+      );
       if (steps > 0) return;
       counts[service] += held;
     }
   if (counts.sessions + counts.retained === 0) return;
-  const held = wordsOf(counts);
+  const held = countsText(counts);
   throw new ShoalError('SHOAL_ADMIN_REFUSED', `${file} is not restored: the cluster has ${held} already`, {
     remedy: 'Restore it to nodes with new data directories (node.dataDir).',
   });
 }
 
-/** On standard error, from time to time, until it is cleared. */
-export function tellProgress(counts: Counts): NodeJS.Timeout {
-  return setInterval(() => complain(`${wordsOf(counts)} so far`), SAY_MS);
+/** Prints the counts to standard error periodically, until the returned timer is cleared. */
+export function reportProgress(counts: Counts): NodeJS.Timeout {
+  return setInterval(() => complain(`${countsText(counts)} so far`), PROGRESS_INTERVAL_MS);
 }
 
-export function wordsOf({ sessions, retained, entries }: Counts): string {
+export function countsText({ sessions, retained, entries }: Counts): string {
   const number = (value: number, one: string, more = `${one}s`) =>
     `${value.toLocaleString('en')} ${value === 1 ? one : more}`;
   const all = [number(sessions, 'session'), number(retained, 'retained message')];

@@ -63,14 +63,14 @@ export function addClusterCommands(program: Command, reader: ConfigReader): void
 type MembersOptions = AskingOptions & { watch?: true; json?: true };
 
 async function members(port: AdminPort, { watch, json }: MembersOptions): Promise<void> {
-  const look = async () => {
+  const fetchText = async () => {
     const found = await askMembers(port);
     return json ? JSON.stringify(found) : membersText(found);
   };
-  if (!watch) return print(await look());
+  if (!watch) return print(await fetchText());
   for (;;) {
     try {
-      const text = await look();
+      const text = await fetchText();
       print(process.stdout.isTTY && !json ? CLEAR_SCREEN + text : text);
     } catch (error) {
       // The node may be restarting.

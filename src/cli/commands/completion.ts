@@ -3,8 +3,8 @@ import { configLeaves } from '../../config/keys.js';
 import { print } from '../asking.js';
 
 /**
- * Completion of the command line. The shells know nothing of the commands: each asks `shoalmq complete` what may stand at
- * the cursor, so a script that was installed once goes on being right. Where nothing is known they offer files.
+ * Provides shell completion. The scripts know no commands: they ask `shoalmq complete` for the candidates at the
+ * cursor, so an installed script never goes out of date. They offer file names if there is no candidate.
  */
 
 const SCRIPTS = {
@@ -50,14 +50,14 @@ export function addCompletionCommands(program: Command): void {
   });
 }
 
-/** What may stand in the place of the last of the words that follow `shoalmq`; a key ends with `=`. */
+/** Returns the completions for the last of the words after `shoalmq`. A configuration key ends with `=`. */
 export function candidates(program: Command, words: readonly string[]): string[] {
   let command = program;
   let option: Option | undefined;
   let places = 0;
   for (const word of words.slice(0, -1)) {
     if (option?.required) {
-      option = undefined; // the word was its value
+      option = undefined; // This word is the option's value.
       continue;
     }
     option = command.options.find(one => one.long === word || one.short === word);

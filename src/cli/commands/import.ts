@@ -16,7 +16,7 @@ import { type AskingOptions, asking, type ConfigReader, portOf, print } from '..
 import { complain } from '../report.js';
 import type { Counts } from '../state/backup-file.js';
 import { importRecords } from '../state/cluster-state.js';
-import { tellProgress, wordsOf } from './backup.js';
+import { countsText, reportProgress } from './backup.js';
 
 const FILE_BYTES_MAX = 256 * 1024 * 1024;
 
@@ -34,8 +34,8 @@ From a ShoalMQ node that does not run, into a running one and its cluster:
 
   $ shoalmq import /var/lib/old-node --set node.dataDir=/var/lib/shoalmq
 
-The folder is its data directory, of this release or an older one, and stays as it is. What the cluster has already stays,
-too: its session of a client gets the messages that waited there and that it subscribes to.`;
+The folder is that node's data directory, of this release or an older one, and is not changed. The cluster keeps the data
+that it already has: an existing session only gains the imported queued messages that match its subscriptions.`;
 
 interface ImportOptions extends AskingOptions {
   output: string;
@@ -46,7 +46,9 @@ interface ImportOptions extends AskingOptions {
 export function addImportCommand(program: Command, reader: ConfigReader): void {
   const command = program
     .command('import <file>')
-    .description('import what mosquitto has, or the data directory of another ShoalMQ node');
+    .description(
+      'import the configuration and data of mosquitto, or the data directory of another ShoalMQ node',
+    );
   asking(command, reader)
     .option('-o, --output <file>', 'from mosquitto: configuration to write', 'shoalmq.yaml')
     .option('--data-dir <directory>', 'from mosquitto: node.dataDir of the new configuration', './data')
@@ -63,16 +65,16 @@ function isDirectory(path: string): boolean {
 
 async function importDirectory(path: string, port: AdminPort): Promise<void> {
   const { StoppedNodeDir } = await import('../../node/migrate/data-dir.js');
-  const former = await StoppedNodeDir.open(path);
+  const dataDir = await StoppedNodeDir.open(path);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
-  const progress = tellProgress(counts);
+  const progress = reportProgress(counts);
   try {
-    await bring(port, former.source, former.records(), counts, complain);
+    await importRecords(port, dataDir.source, dataDir.records(), counts, complain);
   } finally {
     clearInterval(progress);
-    await former.close();
+    await dataDir.close();
   }
-  print(`${wordsOf(counts)} of ${path} are taken over`);
+  print(`${countsText(counts)} of ${path} are taken over`);
 }
 
 async function importFile(file: string, options: ImportOptions): Promise<void> {
@@ -118,7 +120,7 @@ function readFolder(folder: string): { file: string; text: string }[] {
   });
 }
 
-/** What mosquitto reads in another way, or not at all, in the files that stay where they are. */
+/** Returns remarks on the entries of the password and ACL files that this broker reads differently or not at all. */
 function examineUsers(settings: Translation['settings']): string[] {
   const remarks: string[] = [];
   const examine = (key: string, read: (text: string, file: string) => Iterable<string>) => {
@@ -149,7 +151,7 @@ function yamlOf(file: string, settings: ReadonlyMap<string, unknown>, remarks: r
   return `${head.map(line => `# ${line}\n`).join('')}\n${yaml().stringify(nest(values))}`;
 }
 
-/** Undefined, and a remark, where the node would not start with it. */
+/** Loads the written configuration. If a node would refuse it, this adds a remark and returns undefined. */
 function check(file: string, remarks: string[]): Config | undefined {
   try {
     return loadConfig({ file, set: [], env: {} });

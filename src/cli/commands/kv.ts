@@ -4,12 +4,12 @@ import { type AdminPort, askAdmin } from '../../admin/io/client.js';
 import type { RangesReport, StoresReport } from '../../admin/ranges.js';
 import type { BalancersReport, OrderReport, RulesReport } from '../../admin/ranges-routes.js';
 import { ShoalError } from '../../base/errors.js';
+import { addRule } from '../arguments.js';
 import { type AskingOptions, agrees, askingStores, type ConfigReader, portOf, print } from '../asking.js';
 import { balancersText, rangesText, rulesText, storesText } from '../tables/kv.js';
-import { addRule } from '../words.js';
 import { addMapCommands } from './map.js';
 
-/** The commands `shoalmq kv …`: what the replicated storage is like, and what an operator tells it to do. */
+/** Defines the commands `shoalmq kv …`, which show and control the replicated storage. */
 
 const KV_HELP = `
 The storage of a cluster is divided into ranges of keys. Each range has replicas on several stores (a store is a thread of a
@@ -24,7 +24,7 @@ replicas has it on disk. Balancers create, move, split and merge ranges by thems
 Name ranges and stores as these tables do. You can ask any node: it passes the command on to the node that can do it.
 "shoalmq cluster doctor" explains what looks wrong.`;
 
-const STEER_HELP = `
+const ORDERS_HELP = `
   $ shoalmq kv transfer 1x7q apply-0@b                   # apply-0@b becomes the leader
   $ shoalmq kv move 1x7q apply-0@a apply-0@d             # the replica of a moves to d
   $ shoalmq kv split 1x7q                                # at the key that the range's service chooses
@@ -95,7 +95,7 @@ export function addKvCommands(program: Command, reader: ConfigReader): void {
     '/kv/stores',
     storesText,
   );
-  addSteering(kv, reader);
+  addRangeOrders(kv, reader);
   addDangerous(kv, reader);
   const balancers = kv
     .command('balancers')
@@ -135,9 +135,9 @@ function addRules(set: Command, unset: Command, reader: ConfigReader): void {
 
 // -- Orders --------------------------------------------------------------------------------------------------
 
-function addSteering(kv: Command, reader: ConfigReader): void {
+function addRangeOrders(kv: Command, reader: ConfigReader): void {
   const steer = (usage: string, description: string) =>
-    askingStores(kv.command(usage).description(description), reader).addHelpText('after', STEER_HELP);
+    askingStores(kv.command(usage).description(description), reader).addHelpText('after', ORDERS_HELP);
   const give = async (path: string, body: object, options: Options, done: string) => {
     const { state } = await askAdmin<OrderReport>(portOf(options, reader), 'POST', path, body);
     print(state === 'done' ? done : `started, not finished yet; "shoalmq kv ranges" shows the progress`);
@@ -187,7 +187,7 @@ async function recover(port: AdminPort, range: string, store: string, options: O
     'although it was acknowledged. Do this only if they are gone for good.',
     `Let ${clean(store)} continue alone? [y/N] `,
   ].join('\n');
-  if (!(await isMeant(options.yes === true, question))) return;
+  if (!(await isConfirmed(options.yes === true, question))) return;
   const body = { range, store, forced: options.force === true };
   const { state } = await askAdmin<OrderReport>(port, 'POST', '/kv/recover', body);
   print(
@@ -204,13 +204,13 @@ async function forget(port: AdminPort, store: string, isSure: boolean): Promise<
   ).length;
   const replaced = held === 0 ? '' : ` It has replicas of ${held} ranges, which are replaced where possible.`;
   const question = `Forget ${clean(store)}? Its data is then given up.${replaced} [y/N] `;
-  if (!(await isMeant(isSure, question))) return;
+  if (!(await isConfirmed(isSure, question))) return;
   await askAdmin(port, 'POST', '/kv/forget', { store });
   print(`${store} is forgotten`);
 }
 
-/** Whoever cannot be asked has to say it with the command. */
-async function isMeant(isSure: boolean, question: string): Promise<boolean> {
+/** Asks for confirmation. Without a terminal, the command must be given `--yes`. */
+async function isConfirmed(isSure: boolean, question: string): Promise<boolean> {
   if (isSure) return true;
   if (!process.stdin.isTTY)
     throw new ShoalError(

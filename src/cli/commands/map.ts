@@ -9,10 +9,10 @@ import {
   TIMEOUT_MS,
 } from '../../admin/map-routes.js';
 import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
+import { readAll, wholeNumber } from '../arguments.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import { listedText } from '../tables/kv.js';
-import { readAll, wholeNumber } from '../words.js';
 
 /** The commands for the cluster's map: `shoalmq kv get`, `put`, `delete`, `list`. */
 
@@ -31,7 +31,7 @@ done, every node reads the new value.
 Exit codes: 0 done; 1 not done (get: no such key); 2 unknown: the change may have happened or may still happen, for example
 because a node died meanwhile. Read the key, or repeat the command: with --expect a change is never made twice.`;
 
-/** Beside 0 and 1. */
+/** The exit code for a change whose outcome is unknown. */
 const EXIT_UNKNOWN = 2;
 
 type Options = AskingOptions & {
@@ -61,12 +61,14 @@ export function addMapCommands(kv: Command, reader: ConfigReader): void {
       const bytes = value === '-' ? await readAll(process.stdin, MAP_VALUE_BYTES_MAX) : Buffer.from(value);
       const body = { key, value: bytes.toString('base64'), ...expectation(options) };
       const outcome = await post<MapOutcome>('/kv/map/put', body, options);
-      tell(outcome, revision => `done, revision ${revision}`);
+      printOutcome(outcome, revision => `done, revision ${revision}`);
     },
   );
   expecting(one('delete <key>', 'remove a key')).action(async (key: string, options: Options) => {
     const outcome = await post<MapOutcome>('/kv/map/delete', { key, ...expectation(options) }, options);
-    tell(outcome, revision => (revision === 0 ? 'it was not there' : `done, it had revision ${revision}`));
+    printOutcome(outcome, revision =>
+      revision === 0 ? 'it was not there' : `done, it had revision ${revision}`,
+    );
   });
   one('get <key>', 'print the value of a key')
     .option('--json', 'as JSON with the revision; the value is in Base64')
@@ -91,7 +93,7 @@ function expectation({ expect }: Options): { readonly expected?: number } {
   return expect === undefined ? {} : { expected: expect };
 }
 
-function tell(outcome: MapOutcome, words: (revision: number) => string): void {
+function printOutcome(outcome: MapOutcome, words: (revision: number) => string): void {
   if (outcome.outcome === 'done')
     return print(outcome.revision === null ? 'done; its answer was lost' : words(outcome.revision));
   if (outcome.outcome === 'not-done') return notDone(outcome.why);
@@ -110,7 +112,7 @@ function show(found: MapFound, key: string, isJson: boolean): void {
   if (isJson) return;
   const bytes = Buffer.from(found.value, 'base64');
   process.stdout.write(bytes);
-  // A prompt behind it on the same line helps nobody; a file or a pipe gets the value as it is.
+  // A terminal gets a final newline, so that the prompt starts on its own line. A file or pipe gets the exact value.
   if (process.stdout.isTTY && bytes.at(-1) !== LINE_FEED) process.stdout.write('\n');
 }
 

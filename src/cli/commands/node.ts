@@ -4,11 +4,11 @@ import { clean } from '../../admin/finding.js';
 import { type AdminPort, askAdmin } from '../../admin/io/client.js';
 import type { NodeRow, NodesReport, RebalanceReport } from '../../admin/maintenance-routes.js';
 import { ShoalError } from '../../base/errors.js';
+import { wholeNumber } from '../arguments.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../tables/node.js';
-import { wholeNumber } from '../words.js';
 
-/** The commands `shoalmq node …`, for the time when nodes come and go. */
+/** Defines the commands `shoalmq node …`, which drain nodes and rebalance clients. */
 
 const NODE_HELP = `
 Empty a node before you stop it, and its clients hardly notice:
@@ -26,7 +26,7 @@ Clients stay where they are when a node joins. To move some of them away from no
 
   $ shoalmq node rebalance --rate 100 --config shoalmq.yaml`;
 
-const LOOK_MS = 500;
+const POLL_MS = 500;
 const RATE = 500;
 const NOTICE_SECONDS = 10;
 
@@ -49,11 +49,11 @@ export function addNodeCommands(program: Command, reader: ConfigReader): void {
   )
     .option(
       '--notice <seconds>',
-      'time between the failing probe and the first client',
+      'time from the first failing /readyz until clients are sent away',
       wholeNumber,
       NOTICE_SECONDS,
     )
-    .option('--for-good', 'it will not come back: the others vote without it from then on')
+    .option('--for-good', 'the node will not come back: remove it as a voter of all ranges')
     .option('--force', 'even if it is the last node, or needed for a majority')
     .action((name: string | undefined, options: Options) => drain(portOf(options, reader), name, options));
   ask('undrain [name]', 'let a drained node serve again').action(
@@ -71,19 +71,19 @@ async function drain(port: AdminPort, name: string | undefined, options: Options
   const { rate: clientsPerSecond, notice: noticeSeconds, forGood = false, force: forced = false } = options;
   const order = { node: name, clientsPerSecond, noticeSeconds, forGood, forced };
   let row = await askAdmin<NodeRow>(port, 'POST', '/node/drain', order);
-  for (let said = ''; row.phase !== 'drained'; row = await lookAt(port, row)) {
+  for (let printed = ''; row.phase !== 'drained'; row = await refreshRow(port, row)) {
     const text = drainingText(row);
-    if (text !== said) process.stderr.write(`${text}\n`);
-    said = text;
+    if (text !== printed) process.stderr.write(`${text}\n`);
+    printed = text;
     if (forGood && row.phase === 'ranges' && row.votesHeld > 0)
       throw new ShoalError('SHOAL_ADMIN_REFUSED', heldText(row));
-    await sleep(LOOK_MS);
+    await sleep(POLL_MS);
   }
   print(drainedText(row, forGood));
 }
 
-/** The same as it is now. */
-async function lookAt(port: AdminPort, before: NodeRow): Promise<NodeRow> {
+/** Fetches the current state of a node that is being drained. */
+async function refreshRow(port: AdminPort, before: NodeRow): Promise<NodeRow> {
   const { nodes } = await askAdmin<NodesReport>(port, 'GET', '/node/maintenance');
   const row = nodes.find(({ id }) => id === before.id);
   const name = clean(before.name);
@@ -91,7 +91,7 @@ async function lookAt(port: AdminPort, before: NodeRow): Promise<NodeRow> {
     throw new ShoalError('SHOAL_ADMIN_REFUSED', `${name} has gone before it was drained`);
   if (row.phase === 'serving')
     throw new ShoalError('SHOAL_ADMIN_REFUSED', `${name} serves again: somebody has undrained it`);
-  // One that does not answer for a moment is where it was.
+  // If the node does not answer this time, its previous state stands.
   return row.phase === null ? before : row;
 }
 
@@ -101,6 +101,6 @@ async function rebalance(port: AdminPort, { rate: clientsPerSecond }: Options): 
   for (;;) {
     const { nodes } = await askAdmin<NodesReport>(port, 'GET', '/node/maintenance');
     if (!nodes.some(({ shedding }) => shedding)) return print(spreadText(nodes));
-    await sleep(LOOK_MS);
+    await sleep(POLL_MS);
   }
 }

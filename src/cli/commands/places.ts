@@ -9,22 +9,22 @@ import { type AskingOptions, asking, type ConfigReader, portOf, print } from '..
 import { complain } from '../report.js';
 import { placesText } from '../tables/services.js';
 
-/** The commands `shoalmq traffic place` and `places`: whose stores keep what a tenant stores. */
+/** Defines the commands `shoalmq traffic place` and `places`, which assign tenants to store groups. */
 
 const HELP = `
 Sessions and retained messages of all tenants are kept together, unless a tenant is placed in a group. Each group in
 storage.groups has a thread and files of its own on every node that keeps it (storage.keeps), so that its tenants have disks
 and processors to themselves.
 
-  $ shoalmq traffic place acme gold          # what acme has stored moves there, and what it stores from now on
-  $ shoalmq traffic place acme default       # back to all others
+  $ shoalmq traffic place acme gold          # moves the data of acme to gold, where it stays from now on
+  $ shoalmq traffic place acme default       # moves it back to the default group
   $ shoalmq traffic places
 
 While a tenant is moved, its clients with persistent sessions are disconnected, none can connect, and nothing can be stored for
-it. If the command is interrupted, the nodes go on. "shoalmq traffic set" places all tenants with a prefix, future ones too.`;
+it. If the command is interrupted, the move continues. "shoalmq traffic set" places all tenants with a prefix, future ones too.`;
 
-const LOOK_MS = 100;
-const SAY_MS = 5_000;
+const POLL_MS = 100;
+const PROGRESS_INTERVAL_MS = 5_000;
 
 type Options = AskingOptions & { json?: true };
 
@@ -33,7 +33,7 @@ export function addPlaceCommands(traffic: Command, reader: ConfigReader): void {
   ask(
     traffic
       .command('place <tenant> <group>')
-      .description('have the stores of one group keep what a tenant stores'),
+      .description('move the sessions and retained messages of a tenant to a group of stores'),
   ).action((tenant: string, group: string, options: Options) =>
     place(portOf(options, reader), tenant, group === DEFAULT_GROUP ? '' : group),
   );
@@ -47,14 +47,14 @@ export function addPlaceCommands(traffic: Command, reader: ConfigReader): void {
 
 async function place(port: AdminPort, tenant: string, group: string): Promise<void> {
   await askAdmin(port, 'POST', '/traffic/place', { tenant, group });
-  for (let saidMs = performance.now(); ; await sleep(LOOK_MS)) {
+  for (let printedMs = performance.now(); ; await sleep(POLL_MS)) {
     const { places } = await askAdmin<PlacesReport>(port, 'GET', '/traffic/places');
     const { group: now = '', to, copied = 0 } = places.find(one => one.tenant === tenant) ?? {};
     if (to === undefined && now === group) break;
     if (to !== group)
       throw new ShoalError('SHOAL_ADMIN_REFUSED', `${clean(tenant)} was placed elsewhere meanwhile`);
-    if (performance.now() - saidMs < SAY_MS) continue;
-    saidMs = performance.now();
+    if (performance.now() - printedMs < PROGRESS_INTERVAL_MS) continue;
+    printedMs = performance.now();
     complain(`${copied.toLocaleString('en')} records so far`);
   }
   print(`${clean(tenant)} is kept by the stores of ${groupWords(group)}`);

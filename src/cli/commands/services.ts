@@ -15,14 +15,14 @@ const SERVICES_HELP = `
   $ shoalmq services --json --config shoalmq.yaml`;
 
 const TRAFFIC_HELP = `
-A directive says which servers get the calls for tenants whose ids begin with a prefix: a weight from 0 to 10 for each
-group (rpc.groups of a node), =WEIGHT for servers of no group. The longest prefix that fits applies. Without a directive, calls go
-to servers of no group. A change is in effect on all nodes within two seconds.
+A directive assigns the tenants whose ids begin with a prefix to groups of stores (storage.groups). It gives each group a
+weight from 0 to 10; =WEIGHT stands for the default group. The sessions and retained messages of each tenant are moved to
+one of the groups, chosen by weight. The longest matching prefix applies, and a change reaches all nodes within two seconds.
 
-A directive whose groups are all groups of stores (storage.groups; =WEIGHT for the default one) also decides where the sessions and
-retained messages of those tenants are kept: each tenant is moved to one of the groups, drawn by weight.
+Only the directives of the service kv have an effect, and only if all their groups are groups of stores. Directives do not
+steer the calls between nodes: each of those calls is addressed to one particular node.
 
-  $ shoalmq traffic set acme canary=1 =9     # a tenth of the calls for tenants acme... goes to canary
+  $ shoalmq traffic set acme gold=1 =9       # a tenth of the tenants acme... is kept in the group gold
   $ shoalmq traffic set '' eu=10             # for all tenants without a directive of their own
   $ shoalmq traffic get
   $ shoalmq traffic unset acme`;
@@ -40,9 +40,7 @@ export function addServiceCommands(program: Command, reader: ConfigReader): void
     });
   const traffic = program
     .command('traffic')
-    .description(
-      'show and change which servers get the calls of which tenants, and which stores keep what they store',
-    )
+    .description('show and change which group of stores keeps the data of which tenants')
     .addHelpText('after', TRAFFIC_HELP);
   const one = (command: Command) =>
     ask(command, TRAFFIC_HELP).option(

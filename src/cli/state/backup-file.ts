@@ -6,21 +6,22 @@ import { ShoalError } from '../../base/errors.js';
 import { RecordReader, type StateRecord, writeRecord } from '../../contract/state.js';
 
 /**
- * The file of a backup: a line that names its format, records as contract/state.ts has them, and the SHA-256 of all that.
- * The first record is HEAD and the last one END, both JSON, and so is RULES.
+ * A backup file consists of a line that names its format, records as in contract/state.ts, and the SHA-256 of both. The
+ * first record is HEAD and the last is END. These two and RULES hold JSON.
  *
- * It is written beside its place and renamed when it is whole and on the disk, so a file that is there is a backup.
+ * The file is written under a temporary name and renamed once it is complete and synced, so a file with the final name
+ * is always a whole backup.
  */
 export const FILE_RECORD = { HEAD: 100, RULES: 101, END: 102 } as const;
 
 export interface BackupHead {
-  /** Names the backup to the cluster that it is restored to. */
+  /** A random id by which the cluster recognizes this backup when a restore is resumed. */
   readonly source: number;
-  /** When it was begun, milliseconds since 1970. */
+  /** The time at which the backup began, in milliseconds since 1970. */
   readonly atMs: number;
 }
 
-/** How many there are of each. */
+/** The numbers of retained messages, sessions and map entries in a backup or an import. */
 export interface Counts {
   retained: number;
   sessions: number;
@@ -33,9 +34,12 @@ const FIRST_LINE = `ShoalMQ backup ${FORMAT}\n`;
 const DIGEST_BYTES = 32;
 const READ_BYTES = 256 * 1024;
 
-/** Throws SHOAL_BACKUP_FILE, and SHOAL_STORAGE_FULL where the disk has no room; nothing is left of the file then. */
+/**
+ * Writes a backup file. It throws SHOAL_BACKUP_FILE, or SHOAL_STORAGE_FULL on a full disk, and then leaves no file
+ * behind.
+ */
 export class BackupWriter {
-  /** Written so far. */
+  /** The number of bytes written so far. */
   bytes = 0;
   private readonly file: string;
   private readonly part: string;
@@ -52,7 +56,7 @@ export class BackupWriter {
   static async create(file: string): Promise<BackupWriter> {
     refuseExisting(file);
     const part = `${file}.part`;
-    // Whoever reads it reads all messages.
+    // Only the owner may read the file, because it contains all stored messages.
     const opened = open(part, 'w', 0o600).catch(error => Promise.reject(writeError(file, error)));
     const writer = new BackupWriter(file, part, await opened);
     try {
@@ -86,7 +90,7 @@ export class BackupWriter {
     this.bytes += bytes.length;
   }
 
-  /** It is whole: from here on it is there. */
+  /** Writes the END record and the checksum, syncs the file, and gives it its final name. */
   async finish(counts: Counts): Promise<void> {
     await this.json(FILE_RECORD.END, counts);
     await this.put(this.hash.digest());
@@ -113,31 +117,34 @@ function newSource(): number {
 function refuseExisting(file: string): void {
   if (!existsSync(file)) return;
   throw new ShoalError('SHOAL_BACKUP_FILE', `${file} is there already`, {
-    remedy: 'Name a file that is not there yet; a backup replaces none.',
+    remedy: 'Name a file that does not exist yet; a backup never overwrites one.',
   });
 }
 
 function writeError(file: string, cause: unknown): ShoalError {
   const { code, message } = cause as NodeJS.ErrnoException;
   if (code === 'ENOSPC' || code === 'EDQUOT')
-    return new ShoalError('SHOAL_STORAGE_FULL', `no room for all of ${file}`, {
+    return new ShoalError('SHOAL_STORAGE_FULL', `not enough disk space for ${file}`, {
       cause,
       remedy: 'Free disk space, or name a file on another disk.',
     });
   return new ShoalError('SHOAL_BACKUP_FILE', `cannot write ${file}: ${message}`, {
     cause,
-    remedy: 'Name a file in a folder that is there and that this user may write to.',
+    remedy: 'Name a file in a folder that exists and that this user may write to.',
   });
 }
 
-/** A file that is whole. */
+/** A backup file that has passed `checkBackup`. */
 export interface Backup {
   readonly file: string;
   readonly head: BackupHead;
   readonly counts: Counts;
 }
 
-/** Reads the whole file once. Throws SHOAL_BACKUP_FILE where it is none or is damaged, SHOAL_STORAGE_VERSION for a newer one. */
+/**
+ * Verifies a whole backup file. It throws SHOAL_BACKUP_FILE for a damaged or foreign file, and SHOAL_STORAGE_VERSION
+ * for a newer format.
+ */
 export async function checkBackup(file: string): Promise<Backup> {
   const size = await sizeOf(file);
   const hash = createHash('sha256');
@@ -158,7 +165,7 @@ export async function checkBackup(file: string): Promise<Backup> {
     if (kind === FILE_RECORD.HEAD) head = readJson(body);
     else if (kind === FILE_RECORD.END) counts = readJson(body);
   }
-  if (head === undefined || counts === undefined) throw damaged(file, 'it is not whole');
+  if (head === undefined || counts === undefined) throw damaged(file, 'it is incomplete');
   return { file, head, counts };
 }
 
@@ -197,10 +204,10 @@ async function* readPieces(file: string, start: number, end: number): AsyncGener
 
 function firstLineOf(file: string, piece: Buffer): Buffer {
   const format = MAGIC.exec(piece.subarray(0, 64).toString('latin1'))?.[1];
-  if (format === undefined) throw damaged(file, 'it is no backup of a ShoalMQ');
+  if (format === undefined) throw damaged(file, 'it is not a ShoalMQ backup');
   if (Number(format) !== FORMAT)
     throw new ShoalError('SHOAL_STORAGE_VERSION', `${file} has format ${format}, this is ${FORMAT}`, {
-      remedy: 'A newer ShoalMQ made the backup: restore it by that version.',
+      remedy: 'A newer ShoalMQ made the backup: restore it with that version.',
     });
   return piece;
 }

@@ -2,84 +2,88 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type AdminPort, askAdmin } from '../../admin/io/client.js';
 import type { MapFound, MapOutcome } from '../../admin/map-routes.js';
 import type { RulesReport } from '../../admin/ranges-routes.js';
-import { PIECE_BYTES_MAX, type StateAdopted, type StateRead } from '../../admin/state-routes.js';
+import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../admin/state-routes.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord, writeRecord } from '../../contract/state.js';
 import { ofGroup } from '../asking.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
-import { Whereabouts } from './whereabouts.js';
+import { PlacementSnapshot } from './placement-snapshot.js';
 
-/** What the cluster keeps, as the commands read it from any node and bring it to one. */
+/** Reads the cluster's stored state through any node, and imports state through any node. */
 
 export type Service = 'retained' | 'sessions' | 'map';
 
 const PAUSE_MS = 10;
 const PAUSE_MS_MAX = 250;
-/** Without any progress. A cluster that begins takes some ten seconds to make its ranges. */
-const PATIENCE_MS = 60_000;
+/** A transfer fails after this long without progress. A new cluster needs about ten seconds to create its ranges. */
+const STALL_MS_MAX = 60_000;
 const ENTRIES_AT_ONCE = 16;
 
-/** Waits a little longer each time, and not for ever. */
-class Patience {
+/** Waits with exponential backoff, and throws when there has been no progress for `STALL_MS_MAX`. */
+class Backoff {
   private pauseMs = PAUSE_MS;
   private sinceMs = performance.now();
 
-  rewarded(): void {
+  reset(): void {
     this.pauseMs = PAUSE_MS;
     this.sinceMs = performance.now();
   }
 
   async wait(what: string): Promise<void> {
-    if (performance.now() - this.sinceMs > PATIENCE_MS)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', `${what} for ${PATIENCE_MS / 1000} s`, {
+    if (performance.now() - this.sinceMs > STALL_MS_MAX)
+      throw new ShoalError('SHOAL_ADMIN_REFUSED', `${what} for ${STALL_MS_MAX / 1000} s`, {
         remedy:
-          '"shoalmq cluster doctor" says what is wrong; then run the command again, it goes on where it was.',
+          '"shoalmq cluster doctor" says what is wrong; then run the command again, and it resumes where it stopped.',
       });
     await sleep(this.pauseMs);
     this.pauseMs = Math.min(this.pauseMs * 2, PAUSE_MS_MAX);
   }
 }
 
-/** The records of a service in pieces, cut anywhere. */
+/** Yields the record stream of a service in pieces, which may end in the middle of a record. */
 export async function* readState(port: AdminPort, service: Service): AsyncGenerator<Buffer> {
-  const patience = new Patience();
+  const backoff = new Backoff();
   let asked: object = { service };
   for (let isLast = false; !isLast; ) {
     const page = await askAdmin<StateRead>(port, 'POST', '/kv/state/read', asked);
     const { state, store, reader, after, piece, last } = page;
     if (reader > 0 || after !== '') asked = { service, reader, after, ...(store > 0 ? { store } : {}) };
-    if (state === 'later') await patience.wait(`no store had all ${nameOf(service)}`);
+    if (state === 'later') await backoff.wait(`no store had all ${nameOf(service)}`);
     else {
-      patience.rewarded();
+      backoff.reset();
       yield Buffer.from(piece, 'base64');
     }
     isLast = last;
   }
 }
 
-/** What operators have changed of the cluster's rules. */
+/** Returns the cluster's rules that differ from their defaults. */
 export async function readRules(port: AdminPort): Promise<Record<string, number>> {
   const { rules } = await askAdmin<RulesReport>(port, 'GET', '/kv/rules');
   const changed = rules.filter(({ value, initial }) => value !== initial);
   return Object.fromEntries(changed.map(({ name, value }) => [name, value]));
 }
 
-/** What the cluster has of a service, and of what `source` brought. */
-export async function standing(port: AdminPort, service: Service, source: number): Promise<StateAdopted> {
-  for (const patience = new Patience(); ; ) {
-    const found = await askAdmin<StateAdopted>(port, 'POST', '/kv/state/adopt', { service, source });
+/** Returns how much data of a service the cluster holds, and how many records of `source` it has imported. */
+export async function importStatus(
+  port: AdminPort,
+  service: Service,
+  source: number,
+): Promise<StateImported> {
+  for (const backoff = new Backoff(); ; ) {
+    const found = await askAdmin<StateImported>(port, 'POST', '/kv/state/adopt', { service, source });
     if (found.state === 'taken') return found;
-    await patience.wait(`no store had all ${nameOf(service)}`);
+    await backoff.wait(`no store had all ${nameOf(service)}`);
   }
 }
 
-/** Brings the records of one service to a node. */
+/** Streams the records of one service to a node for import. */
 class Feed {
   readonly service: Service;
   private readonly port: AdminPort;
   private readonly source: number;
-  private readonly patience = new Patience();
+  private readonly backoff = new Backoff();
   private readonly gathered = new ByteWriter(2 * PIECE_BYTES_MAX);
   private records = 0;
   private at = 0;
@@ -92,8 +96,8 @@ class Feed {
     this.source = source;
   }
 
-  /** The record is copied. */
-  async give(record: StateRecord): Promise<void> {
+  /** Copies a record into the buffer, and sends the buffer when it is full. */
+  async add(record: StateRecord): Promise<void> {
     this.records++;
     writeRecord(this.gathered, record);
     if (this.gathered.length >= PIECE_BYTES_MAX) await this.send();
@@ -105,34 +109,37 @@ class Feed {
     for (let from = 0; from < bytes.length; ) {
       const piece = bytes.subarray(from, from + PIECE_BYTES_MAX);
       const { taken } = await this.ask({ at: this.at, piece: piece.toString('base64') });
-      if (taken === this.at) await this.patience.wait('the cluster has taken in nothing');
+      if (taken === this.at) await this.backoff.wait('the cluster has imported nothing');
       else from += piece.length;
       this.at = taken;
     }
   }
 
-  private async ask(given: object): Promise<StateAdopted> {
+  private async ask(given: object): Promise<StateImported> {
     const { service, source, store } = this;
     const asked = { service, source, ...given, ...(store === undefined ? {} : { store }) };
-    const adopted = await askAdmin<StateAdopted>(this.port, 'POST', '/kv/state/adopt', asked);
-    if (adopted.store > 0) this.store = adopted.store;
-    if (adopted.steps > this.steps || adopted.taken > this.at) this.patience.rewarded();
-    this.steps = adopted.steps;
-    return adopted;
+    const imported = await askAdmin<StateImported>(this.port, 'POST', '/kv/state/adopt', asked);
+    if (imported.store > 0) this.store = imported.store;
+    if (imported.steps > this.steps || imported.taken > this.at) this.backoff.reset();
+    this.steps = imported.steps;
+    return imported;
   }
 
-  /** All of it is the cluster's. */
+  /** Sends the remaining records, and waits until the cluster has imported all of them. */
   async finish(): Promise<void> {
     await this.send();
     while ((await this.ask({})).steps < this.records)
-      await this.patience.wait('the cluster has taken in nothing');
+      await this.backoff.wait('the cluster has imported nothing');
   }
 }
 
-/** What was left out, in words. */
+/** Reports something that the import has skipped. */
 export type Remark = (remark: string) => void;
 
-/** Brings records to the cluster; `counts` rises with them. Retained messages come first, then sessions, then the rest. */
+/**
+ * Imports records into the cluster, and adds them to `counts`. Retained messages must come first, then sessions, then
+ * the rest.
+ */
 export async function importRecords(
   port: AdminPort,
   source: number,
@@ -140,8 +147,8 @@ export async function importRecords(
   counts: Counts,
   remark: Remark,
 ): Promise<void> {
-  const whereabouts = await Whereabouts.ask(port);
-  /** By group. */
+  const placements = await PlacementSnapshot.ask(port);
+  /** The current import stream of each store group. */
   const feeds = new Map<string, Feed>();
   const entries = new Entries(port, remark);
   for await (const record of records) {
@@ -152,20 +159,20 @@ export async function importRecords(
     } else if (kind === FILE_RECORD.RULES) await setRules(port, readJson(body), remark);
     else if (kind < FILE_RECORD.HEAD) {
       const service = kind === RECORD.RETAINED ? 'retained' : 'sessions';
-      const group = whereabouts.groupOf(record);
+      const group = placements.groupOf(record);
       let feed = feeds.get(group);
       if (feed?.service !== service) {
         await feed?.finish();
-        feed = new Feed(ofGroup(port, group), service, whereabouts.shareOf(source));
+        feed = new Feed(ofGroup(port, group), service, placements.importIdOf(source));
         feeds.set(group, feed);
       }
       count(counts, kind);
-      await feed.give(record);
+      await feed.add(record);
     }
   }
   for (const feed of feeds.values()) await feed.finish();
   await entries.finish();
-  await whereabouts.confirm();
+  await placements.confirm();
 }
 
 export function count(counts: Counts, kind: number): void {
@@ -174,13 +181,13 @@ export function count(counts: Counts, kind: number): void {
   else if (kind === RECORD.ENTRY) counts.entries++;
 }
 
-/** Puts entries into the map that are not there yet, some at a time. */
+/** Imports map entries whose keys do not exist yet, several at a time. */
 class Entries {
   private readonly port: AdminPort;
   private readonly remark: Remark;
   private readonly underWay: Promise<void>[] = [];
-  /** There is no map. */
-  private isVain = false;
+  /** True once the node has refused an entry, as it does without a cluster. Further entries are skipped. */
+  private isRefused = false;
 
   constructor(port: AdminPort, remark: Remark) {
     this.port = port;
@@ -188,7 +195,7 @@ class Entries {
   }
 
   async put(body: Uint8Array): Promise<void> {
-    if (this.isVain) return;
+    if (this.isRefused) return;
     const reader = new ByteReader(body);
     const key = reader.text();
     const value = Buffer.from(reader.blob()).toString('base64');
@@ -197,21 +204,21 @@ class Entries {
   }
 
   private async putOne(key: string, value: string): Promise<void> {
-    const patience = new Patience();
+    const backoff = new Backoff();
     try {
       for (;;) {
         const put = { key, value, expected: 0 };
         const { outcome } = await askAdmin<MapOutcome>(this.port, 'POST', '/kv/map/put', put);
         if (outcome === 'done') return;
-        // Somebody has it already, or it was this.
+        // The key may have existed already, or this put may have succeeded without an answer.
         const found = await askAdmin<MapFound>(this.port, 'POST', '/kv/map/get', { key });
         if (found.outcome === 'found') return;
-        await patience.wait(`the map did not take ${JSON.stringify(key)}`);
+        await backoff.wait(`the map did not take ${JSON.stringify(key)}`);
       }
     } catch (error) {
       if (!(error instanceof ShoalError) || error.code !== 'SHOAL_ADMIN_REFUSED') throw error;
-      if (!this.isVain) this.remark(`entries of the map are left out: ${error.message}`);
-      this.isVain = true;
+      if (!this.isRefused) this.remark(`entries of the map are left out: ${error.message}`);
+      this.isRefused = true;
     }
   }
 
@@ -220,7 +227,7 @@ class Entries {
   }
 }
 
-/** Those that nobody has changed here. */
+/** Restores rules, except for any that an operator has already changed in this cluster. */
 async function setRules(port: AdminPort, wanted: Record<string, number>, remark: Remark): Promise<void> {
   const { rules } = await askAdmin<RulesReport>(port, 'GET', '/kv/rules');
   const free = rules.filter(({ name, value, initial }) => value === initial && Object.hasOwn(wanted, name));

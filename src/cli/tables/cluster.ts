@@ -1,12 +1,12 @@
 import { clean, type Finding } from '../../admin/finding.js';
 import type { LoadRow, MemberRow, MembersReport } from '../../admin/members.js';
 
-/** How the commands show the cluster. */
+/** Formats the members of the cluster and the doctor's findings. */
 
 const CELL_MAX = 48;
 const LINE_MAX = 88;
 
-/** Columns as wide as their widest cell, `cellMax` at most; those named in `right` end at the same place instead. */
+/** Aligns rows in columns of at most `cellMax` characters. The columns listed in `right` are right-aligned. */
 export function alignedTable(
   rows: readonly (readonly string[])[],
   right: ReadonlySet<number>,
@@ -44,7 +44,7 @@ const HEADER = [
   'SINCE',
   'VERSION',
 ];
-/** Shown where nodes differ. */
+/** The header of a column that is shown only if some node does not run all modules. */
 const MODULES = 'MODULES';
 const ALL_MODULES = 4;
 const NUMBERS: ReadonlySet<number> = new Set([4, 5, 6, 7, 8, 9]);
@@ -64,8 +64,8 @@ export function membersText(report: MembersReport): string {
   ]);
   const rows = [HEADER, ...members.map(memberCells), ...lostRows];
   const modules = [MODULES, ...members.map(modulesCell), ...lostRows.map(() => UNKNOWN)];
-  const isDivided = members.some(one => one.modules.length > 0 && one.modules.length < ALL_MODULES);
-  const table = alignedTable(isDivided ? rows.map((row, at) => [...row, modules[at]!]) : rows, NUMBERS);
+  const hasPartialNodes = members.some(one => one.modules.length > 0 && one.modules.length < ALL_MODULES);
+  const table = alignedTable(hasPartialNodes ? rows.map((row, at) => [...row, modules[at]!]) : rows, NUMBERS);
   const hosts = members.length === 1 ? '1 host' : `${members.length} hosts`;
   const looked = lost.length === 0 ? '' : `, ${lost.length} lost and looked for`;
   const alone = {
@@ -102,7 +102,7 @@ function loadCells(load: LoadRow | null): string[] {
   return [loadText(load), String(load.connections), `${Math.ceil(load.loopDelayMs)} ms`];
 }
 
-/** How busy the busiest thread is. */
+/** Formats the utilization of a node's busiest thread. */
 export function loadText(load: LoadRow | null): string {
   return load === null ? UNKNOWN : `${Math.round(load.utilization * 100)} %`;
 }
@@ -127,7 +127,7 @@ export function findingsText(node: string, findings: readonly Finding[]): string
     .trimEnd();
 }
 
-/** Lines that begin below the first word. */
+/** Wraps a paragraph with a hanging indent. */
 function wrapped(text: string): string {
   const lines: string[] = [];
   let line = '';

@@ -4,7 +4,7 @@ import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../admi
 import type { BalancersReport, RulesReport } from '../../admin/ranges-routes.js';
 import { alignedTable } from './cluster.js';
 
-/** How the commands show the replicated storage. */
+/** Formats the reports on the replicated storage as tables. */
 
 const NONE = '-';
 const MIB = 1024 * 1024;
@@ -26,10 +26,11 @@ const RANGE_NUMBERS: ReadonlySet<number> = new Set([7, 8, 9, 10]);
 
 /** A line for each range, with a summary below them. */
 export function rangesText({ ranges }: RangesReport): string {
-  if (ranges.length === 0) return 'No store has said anything of its ranges yet; try again in a moment.';
+  if (ranges.length === 0) return 'No store has reported its ranges yet; try again in a moment.';
   const table = alignedTable([RANGE_HEADER, ...ranges.map(rangeCells)], RANGE_NUMBERS);
-  const ill = ranges.filter(({ state }) => state === 'no-leader' || state === 'no-quorum').length;
-  const trouble = ill === 0 ? '' : `\n${ill} cannot be read or written: "shoalmq cluster doctor" says why.`;
+  const unhealthy = ranges.filter(({ state }) => state === 'no-leader' || state === 'no-quorum').length;
+  const trouble =
+    unhealthy === 0 ? '' : `\n${unhealthy} cannot be read or written: "shoalmq cluster doctor" says why.`;
   return `${table}\n${count(ranges.length, 'range')}.${trouble}`;
 }
 
@@ -63,7 +64,7 @@ const STORE_HEADER = ['', 'STORE', 'ID', 'STATE', 'FOR', 'TAKES', 'LEADS', 'REPL
 const STORE_NUMBERS: ReadonlySet<number> = new Set([4, 6, 7, 8, 9]);
 
 export function storesText({ stores }: StoresReport): string {
-  if (stores.length === 0) return 'No store has said anything yet; try again in a moment.';
+  if (stores.length === 0) return 'No store has reported yet; try again in a moment.';
   const rows = stores.map(row => [
     row.isOwn ? '*' : '',
     row.name,
@@ -87,7 +88,7 @@ const BALANCER_HEADER = ['BALANCER', 'STATE', 'COMMANDS', 'FAILED', 'LAST'];
 export function balancersText({ balancers, silent }: BalancersReport): string {
   const rows = balancers.map(({ name, running, commands, failures, last, resting }) => {
     const [latest] = last;
-    const rests = running && resting.length > 0 ? `, rests at ${resting.join(' ')}` : '';
+    const rests = running && resting.length > 0 ? `, backing off at ${resting.join(' ')}` : '';
     const words = latest && `${latest.command} (${latest.store}, ${duration(latest.agoMs)} ago)`;
     return [
       name,
@@ -102,7 +103,7 @@ export function balancersText({ balancers, silent }: BalancersReport): string {
   return `${alignedTable([BALANCER_HEADER, ...rows], new Set([2, 3]), LAST_MAX)}${quiet}`;
 }
 
-/** A command may name some stores. */
+/** The widest cell for a balancer's last command, which may name several stores. */
 const LAST_MAX = 120;
 
 export function rulesText({ rules }: RulesReport): string {
@@ -111,26 +112,26 @@ export function rulesText({ rules }: RulesReport): string {
     name,
     String(value),
     value === initial ? '' : `instead of ${initial}`,
-    RULE_WORDS[name] ?? '',
+    RULE_TEXTS[name] ?? '',
   ]);
   return alignedTable([['', 'RULE', 'VALUE', '', 'MEANING'], ...rows], new Set([2]), LAST_MAX);
 }
 
-const RULE_WORDS: Readonly<Record<string, string>> = {
+const RULE_TEXTS: Readonly<Record<string, string>> = {
   voters: 'voters of a range, an odd number',
   learners: 'learners of a range; -1: one on each store that has no voter',
-  replaceAfterMs: 'a store that is lost so long is replaced, where another can take its place',
-  deadAfterMs: 'a member whose store lives without it is taken out after this',
-  bootstrapAfterMs: 'a service without a range gets its first one after this, twice it at most',
-  placementSlack: 'share by which the costs of two stores may differ',
-  splitBytes: 'a range that is larger is divided',
-  splitWritesPerSecond: 'one that takes more writes as well',
-  splitQueryMicros: 'one whose reads take longer as well',
-  splitFanOut: 'one with a topic of more receivers as well',
-  rangesPerCoreMax: 'ranges that a store leads for each core, before it divides no more',
-  mergeBytes: 'two neighbours that are smaller together, and colder, are joined',
-  mergeWritesPerSecond: 'writes of the two together, below which they are cold',
-  settleMs: 'a range that was divided or joined is left alone so long',
+  replaceAfterMs: 'a store that is lost for this long is replaced, if another can take its place',
+  deadAfterMs: 'a member is removed after its store has been alive this long without the replica',
+  bootstrapAfterMs: 'a service without a range gets its first one after one to two times this delay',
+  placementSlack: 'fraction by which the costs of two stores may differ',
+  splitBytes: 'a range larger than this is split',
+  splitWritesPerSecond: 'a range with more writes per second is split',
+  splitQueryMicros: 'a range whose reads take longer is split',
+  splitFanOut: 'a range with a topic that has more receivers is split',
+  rangesPerCoreMax: 'a store that leads this many ranges per core splits no more of them',
+  mergeBytes: 'two cold neighbouring ranges that are together smaller than this are merged',
+  mergeWritesPerSecond: 'two neighbouring ranges are cold if together they have fewer writes per second',
+  settleMs: 'a range is left alone for this long after a split or merge',
 };
 
 export function listedText({ entries, more }: MapListed & { readonly outcome: 'listed' }): string {
@@ -146,7 +147,7 @@ export function listedText({ entries, more }: MapListed & { readonly outcome: 'l
   return more ? `${table}\nThere are more: --after ${JSON.stringify(clean(last))}` : table;
 }
 
-/** What a key may have, so that none is cut off that an operator is to type again. */
+/** The longest possible key. Keys are never truncated, because an operator may have to type them again. */
 const KEY_MAX = 512;
 
 function count(amount: number, what: string): string {

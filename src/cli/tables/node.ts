@@ -2,9 +2,9 @@ import { clean } from '../../admin/finding.js';
 import type { NodeRow, RebalanceReport } from '../../admin/maintenance-routes.js';
 import { MOVES_VOTES } from '../../kv/balance/departure.js';
 
-/** How the commands show nodes that are emptied, and clients that are spread. */
+/** Formats the progress and the results of `shoalmq node drain` and `shoalmq node rebalance`. */
 
-/** What is still to be done. */
+/** Describes the work that remains in a drain. */
 export function drainingText(row: NodeRow): string {
   const name = clean(row.name);
   if (row.phase === 'announced')
@@ -14,12 +14,12 @@ export function drainingText(row: NodeRow): string {
   return `${name}: no clients; ${left}`;
 }
 
-/** Why a node that is to go for good is not drained, however long one waits. */
+/** Explains that a drain for permanent removal cannot finish because a balancer is stopped. */
 export function heldText(row: NodeRow): string {
   return `${clean(row.name)} still has ${count(row.votesHeld, 'vote')}: an operator has stopped the balancer that moves them. Start it with "shoalmq kv balancers start ${MOVES_VOTES}", then give this command again`;
 }
 
-/** What may be done now, and what it means for the others. */
+/** Reports that a node is drained, and warns of the consequences of stopping it. */
 export function drainedText(row: NodeRow, isForGood: boolean): string {
   const lines = [
     `${clean(row.name)} is drained and may be stopped${isForGood ? ' for good' : ''}.`,
@@ -31,7 +31,7 @@ export function drainedText(row: NodeRow, isForGood: boolean): string {
       : '',
     row.missedBy.length === 0
       ? ''
-      : `WHILE IT IS AWAY ranges of ${row.missedBy.join(', ')} can be neither read nor written.`,
+      : `WHILE IT IS DOWN, ranges of ${row.missedBy.join(', ')} can be neither read nor written.`,
   ];
   return lines.filter(line => line !== '').join('\n');
 }

@@ -6,7 +6,7 @@ import type { TrafficReport } from '../../admin/traffic.js';
 import { type Directive, GROUP_WEIGHT_MAX, UNTAGGED } from '../../rpc/traffic.js';
 import { alignedTable, loadText } from './cluster.js';
 
-/** How the commands show services and their traffic. */
+/** Formats the reports on services, traffic directives and tenant placements. */
 
 const HEADER = [
   'SERVICE',
@@ -22,7 +22,7 @@ const HEADER = [
 ];
 const NUMBERS: ReadonlySet<number> = new Set([5, 6, 7, 8, 9]);
 
-/** A line for each server; what is counted are the calls of the asked node. */
+/** Formats one line per server. The counts are those of the queried node's own calls. */
 export function servicesText({ services, self, standing }: ServicesReport): string {
   const name = clean(self.name);
   if (standing !== 'member')
@@ -65,7 +65,7 @@ function count(amount: number, what: string): string {
   return `${amount} ${what}${amount === 1 ? '' : 's'}`;
 }
 
-/** Directives with prefixes that begin with `prefix`, as they are typed. */
+/** Formats the directives whose prefix begins with `prefix`, with the weights as an operator types them. */
 export function trafficText({ services }: TrafficReport, prefix: string): string {
   const rows = services.flatMap(({ name, directives }) =>
     directives
@@ -74,7 +74,7 @@ export function trafficText({ services }: TrafficReport, prefix: string): string
   );
   if (rows.length === 0)
     return prefix === ''
-      ? 'No traffic directives: all tenants go to untagged servers.'
+      ? 'No traffic directives.'
       : `No traffic directives for prefixes that begin with ${clean(prefix)}.`;
   return alignedTable([['SERVICE', 'TENANTS', 'GROUPS'], ...rows], new Set());
 }
@@ -101,7 +101,7 @@ function weightsText(weights: Directive['weights']): string {
 }
 
 /**
- * One more of `canary=10`, or `=1` for the untagged group.
+ * Adds one argument such as `canary=10`, or `=1` for the untagged group, to the weights parsed so far.
  *
  * @throws InvalidArgumentError.
  */

@@ -2,12 +2,11 @@ import { getHeapStatistics } from 'node:v8';
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { AgentOutput } from '../../overlay/agent.js';
-import { rpcFailure } from '../../rpc/failure.js';
-import type { Pipeline } from '../../rpc/pipeline.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import { BATCH_VERSION } from '../../session-dict/messages.js';
 import { dictService } from '../../session-dict/service.js';
 import type { SessionDict } from '../../session-dict/session-dict.js';
+import { BatchStreams, batchHandlers } from '../../session-dict/streams.js';
 import type { HostEvent } from '../../underlay/underlay.js';
 import type { ClusterContext, ClusterPart } from './part.js';
 
@@ -24,7 +23,7 @@ export class ClientIds implements ClusterPart, Closable {
   private readonly publishers: readonly number[];
   /** Requests a turn of the main thread's loop. */
   private readonly schedule: () => void;
-  private readonly pipelines = new Map<number, Pipeline<Uint8Array, Uint8Array>>();
+  private streams: BatchStreams | undefined;
   private rpc: Rpc | undefined;
   private self = 0;
   private timer: NodeJS.Timeout | undefined;
@@ -40,25 +39,24 @@ export class ClientIds implements ClusterPart, Closable {
     const { dict, env, publishers, schedule } = this;
     this.rpc = rpc;
     this.self = self;
+    const streams = new BatchStreams(rpc.client(dictService), env.clock);
+    this.streams = streams;
     dict.join({
       self,
       clock: env.clock,
       log: env.log,
       publishers,
       schedule,
-      sendBatch: (host, batch, done) => this.sendBatch(host, batch, done),
+      sendBatch: (host, batch, done) => streams.send(host, batch, done),
       willBytesMax: Math.floor(getHeapStatistics().heap_size_limit / WILL_HEAP_DIVISOR),
     });
-    this.timer = setInterval(() => dict.tick(), TICK_MS);
-    const notes = () => ({
-      request: (batch: Uint8Array, reply: { done(answer: Uint8Array): void; failed: Fail }) => {
-        const answer = dict.receive(batch);
-        if (answer === undefined) reply.failed(rpcFailure('unavailable', 'the sender is not known here yet'));
-        else reply.done(answer);
-      },
-    });
+    this.timer = setInterval(() => {
+      streams.tick();
+      dict.tick();
+    }, TICK_MS);
+    const handlers = batchHandlers(batch => dict.receive(batch));
     const attributes = { level: String(BATCH_VERSION), ...(publishers.length > 0 && { wills: 'yes' }) };
-    own(rpc.serve(dictService, { notes }, { id: String(self), attributes }));
+    own(rpc.serve(dictService, handlers, { id: String(self), attributes }));
     this.updateHosts();
   }
 
@@ -81,30 +79,15 @@ export class ClientIds implements ClusterPart, Closable {
         version: Number(attributes.level),
         takesWills: attributes.wills !== undefined,
       }));
-    const ids = new Set(others.map(({ id }) => id));
-    for (const [host, pipeline] of this.pipelines) {
-      if (ids.has(host)) continue;
-      pipeline.close();
-      this.pipelines.delete(host);
-    }
+    this.streams?.keepOnly(others.map(({ id }) => id));
     this.dict.hosts(others);
-  }
-
-  private sendBatch(host: number, batch: Uint8Array, done: (answer: Uint8Array | undefined) => void): void {
-    let pipeline = this.pipelines.get(host);
-    if (pipeline === undefined) {
-      pipeline = this.rpc!.client(dictService).notes.open({ key: String(host) });
-      this.pipelines.set(host, pipeline);
-    }
-    pipeline.send(batch, result => done(result.kind === 'ok' ? result.value : undefined));
   }
 
   /** Leaves the cluster. From now on, client ids are unique on this node only. */
   leftCluster(): void {
     if (this.rpc === undefined) return;
     this.rpc = undefined;
-    for (const pipeline of this.pipelines.values()) pipeline.close();
-    this.pipelines.clear();
+    this.streams?.keepOnly([]);
     this.dict.part();
     this.schedule();
     this.close();
@@ -114,5 +97,3 @@ export class ClientIds implements ClusterPart, Closable {
     clearInterval(this.timer);
   }
 }
-
-type Fail = (failure: ReturnType<typeof rpcFailure>) => void;

@@ -115,10 +115,10 @@ describe('a request', () => {
     },
   );
 
-  it('for another path or by another method hears what there is', async () => {
+  it('for an unknown path or method gets a list of the routes', async () => {
     expect(await ask({ path: '/nowhere' })).toEqual({
       status: 404,
-      body: '{"error":"there are GET /thing, POST /thing, GET /fails"}\n',
+      body: '{"error":"no such route; there are GET /thing, POST /thing, GET /fails"}\n',
     });
     expect(await ask({ method: 'DELETE' })).toEqual({
       status: 405,
@@ -126,20 +126,20 @@ describe('a request', () => {
     });
   });
 
-  it('that fails is told so, and the server goes on', async () => {
+  it('whose route throws gets an error, and the server keeps running', async () => {
     expect(await ask({ path: '/fails' })).toEqual({ status: 500, body: 'it failed\n' });
     expect(await ask({})).toMatchObject({ status: 200 });
   });
 });
 
 describe('a body', () => {
-  it('reaches its route as what it says', async () => {
+  it('reaches its route as parsed JSON', async () => {
     await ask({ method: 'POST', body: '{"name":"b"}' });
     await ask({ method: 'POST' });
     expect(bodies).toEqual([{ name: 'b' }, undefined]);
   });
 
-  it('that is no JSON or too long does not', async () => {
+  it('is refused if it is not JSON or is too long', async () => {
     expect(await ask({ method: 'POST', body: '{' })).toMatchObject({ status: 400 });
     const body = JSON.stringify('x'.repeat(140_000));
     expect(await ask({ method: 'POST', body })).toMatchObject({ status: 413 });

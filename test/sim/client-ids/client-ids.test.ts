@@ -40,7 +40,7 @@ interface Mutant {
 /** Directories that break one rule each: who does not see them proves nothing. */
 const MUTANTS: readonly Mutant[] = [
   {
-    about: 'a keeper lets the newcomer in and leaves the others',
+    about: 'a registrar grants a claim without closing the other connections',
     of: Registrar,
     method: 'close',
     put: () => () => undefined,
@@ -64,7 +64,7 @@ const MUTANTS: readonly Mutant[] = [
     scenario: 'takers',
   },
   {
-    about: 'new keepers are not told of old connections',
+    about: 'connections are not registered with their new registrars',
     of: SessionDict,
     method: 'moveRegistration',
     put: () => () => undefined,
@@ -81,7 +81,7 @@ const MUTANTS: readonly Mutant[] = [
     scenario: 'takers',
   },
   {
-    about: 'clients wait for a keeper that does not answer',
+    about: 'clients wait for a registrar that does not answer',
     of: SessionDict,
     method: 'tick',
     put: () =>
@@ -91,7 +91,7 @@ const MUTANTS: readonly Mutant[] = [
     scenario: 'ids-chaos',
   },
   {
-    about: 'what hosts had told before they were cut off still counts',
+    about: 'the messages of a host from before it was cut off still count',
     of: HostLinks,
     method: 'forget',
     put: () =>

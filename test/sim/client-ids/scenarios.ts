@@ -238,7 +238,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
   },
   {
     name: 'ids-late',
-    about: 'the words of one node come three seconds late, and its clients have long gone elsewhere',
+    about: 'the batches of one node arrive three seconds late, after its clients have moved elsewhere',
     hosts: 4,
     hostsMin: 3,
     ids: 50,
@@ -267,7 +267,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
   },
   {
     name: 'wills-mixed',
-    about: 'the same with a node of the release before, which knows nothing of wills',
+    about: 'nodes die one after the other, beside a node of a release without will backups',
     hosts: 5,
     hostsMin: 4,
     ids: 300,
@@ -302,7 +302,7 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
   },
   {
     name: 'wills-late',
-    about: 'one node stands still so long that the others hold it for dead',
+    about: 'one node freezes for so long that the others declare it dead',
     hosts: 3,
     hostsMin: 3,
     ids: 300,

@@ -1,12 +1,12 @@
 import { configLeaves } from '../config/keys.js';
 
 /**
- * What somebody meant who gave a command that takes keys an option or a file that it does not know.
+ * Suggests the right form for an unknown option or a stray file name given to `start` or `check-config`.
  *
- * @param complaint commander's.
- * @param args of the command line.
+ * @param complaint The error message of commander.
+ * @param args The arguments of the command line.
  */
-export function meantBy(complaint: string, args: readonly string[]): string | undefined {
+export function suggestionFor(complaint: string, args: readonly string[]): string | undefined {
   const [, given] = /^error: unknown option '(.*)'/.exec(complaint) ?? [];
   if (given !== undefined) return setting(given, args[args.indexOf(given) + 1]);
   if (!complaint.startsWith('error: too many arguments')) return undefined;

@@ -1,16 +1,20 @@
 import { InvalidArgumentError } from 'commander';
 import { ShoalError } from '../base/errors.js';
 
-/** What the commands of the replicated storage are given. */
+/** Parses the arguments and the standard input of commands. */
 
-/** @throws InvalidArgumentError. */
+/**
+ * Parses a non-negative integer.
+ *
+ * @throws InvalidArgumentError.
+ */
 export function wholeNumber(words: string): number {
   if (!/^\d{1,15}$/.test(words)) throw new InvalidArgumentError('It takes a whole number.');
   return Number(words);
 }
 
 /**
- * One more of `voters=5`.
+ * Adds one argument such as `voters=5` to the rules parsed so far.
  *
  * @throws InvalidArgumentError.
  */
@@ -23,9 +27,9 @@ export function addRule(entry: string, rules: Readonly<Record<string, number>> =
 }
 
 /**
- * All of a stream, byte for byte.
+ * Reads a whole stream, byte for byte.
  *
- * @throws ShoalError SHOAL_ADMIN_REFUSED when it has more than `bytesMax`.
+ * @throws ShoalError SHOAL_ADMIN_REFUSED if it is longer than `bytesMax`.
  */
 export async function readAll(input: AsyncIterable<Uint8Array>, bytesMax: number): Promise<Buffer> {
   const chunks: Uint8Array[] = [];
@@ -34,7 +38,7 @@ export async function readAll(input: AsyncIterable<Uint8Array>, bytesMax: number
     size += chunk.length;
     if (size > bytesMax)
       throw new ShoalError('SHOAL_ADMIN_REFUSED', `standard input has more than ${bytesMax} bytes`, {
-        remedy: 'Give less.',
+        remedy: 'Use a smaller value.',
       });
     chunks.push(chunk);
   }

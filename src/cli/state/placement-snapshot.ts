@@ -5,9 +5,9 @@ import { ByteReader } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { StateRecord } from '../../contract/state.js';
 
-/** Which group of stores has which tenant, for a command that counts on nobody being moved while it runs. */
-export class Whereabouts {
-  /** The default one, '', is the first. */
+/** A snapshot of which store group has each tenant, for a command during which no tenant may be moved. */
+export class PlacementSnapshot {
+  /** The names of all groups, starting with the default group ''. */
   readonly groups: readonly string[];
   private readonly port: AdminPort;
   private readonly byTenant: ReadonlyMap<string, string>;
@@ -17,32 +17,35 @@ export class Whereabouts {
   private constructor(port: AdminPort, { groups, places }: PlacesReport) {
     this.port = port;
     this.byTenant = new Map(places.map(({ tenant, group }) => [tenant, group]));
-    // With those that the node lacks: asking it for them fails, rather than leave out their tenants.
+    // Groups that the node lacks are included, so that the command fails instead of silently omitting their tenants.
     this.groups = [...new Set(['', ...groups, ...this.byTenant.values()])];
     this.moves = places.reduce((sum, { moves }) => sum + moves, 0);
   }
 
   /** @throws ShoalError SHOAL_ADMIN_REFUSED while a tenant is being moved. */
-  static async ask(port: AdminPort): Promise<Whereabouts> {
+  static async ask(port: AdminPort): Promise<PlacementSnapshot> {
     const report = await askAdmin<PlacesReport>(port, 'GET', '/traffic/places');
     const moving = report.places.find(({ to }) => to !== undefined);
     if (moving !== undefined) throw disturbed(`the tenant ${clean(moving.tenant)} is being moved`);
-    return new Whereabouts(port, report);
+    return new PlacementSnapshot(port, report);
   }
 
-  /** Of a session, a part of its queue, or a retained message: each begins with its tenant. */
+  /** Returns the group of a session, queue or retained-message record. Each such record begins with its tenant. */
   groupOf({ body }: StateRecord): string {
     return this.byTenant.size === 0 ? '' : (this.byTenant.get(this.reader.over(body).text()) ?? '');
   }
 
-  /** @throws ShoalError SHOAL_ADMIN_REFUSED if this is not true any more. */
+  /** @throws ShoalError SHOAL_ADMIN_REFUSED if a tenant has been moved since the snapshot was taken. */
   async confirm(): Promise<void> {
-    if ((await Whereabouts.ask(this.port)).moves !== this.moves)
+    if ((await PlacementSnapshot.ask(this.port)).moves !== this.moves)
       throw disturbed('a tenant was moved meanwhile');
   }
 
-  /** Under which number a group takes its share of `source`: which records are in a share depends on where tenants are. */
-  shareOf(source: number): number {
+  /**
+   * Derives the import id under which a group receives its part of `source`. The id changes with every move, because
+   * the placements decide which records belong to that part.
+   */
+  importIdOf(source: number): number {
     return source > this.moves ? source - this.moves : source + this.moves;
   }
 }
@@ -50,6 +53,6 @@ export class Whereabouts {
 function disturbed(why: string): ShoalError {
   return new ShoalError('SHOAL_ADMIN_REFUSED', why, {
     remedy:
-      'Begin again when "shoalmq traffic places" shows no move; a restore needs an empty cluster for that.',
+      'Start again when "shoalmq traffic places" shows no move; a restore needs an empty cluster for that.',
   });
 }

@@ -9,7 +9,7 @@ import { type HarnessOptions, StoreHarness, TICK_MS } from './store-harness.js';
 /** Small, so that who is away for a while is given the whole state, and a message for some is one for many. */
 const TUNING = {
   ...{ limits: { logBytesMax: 4000, tailBytesMax: 500 }, snapshots: { chunkBytesMax: 1000 } },
-  shareSessions: 2,
+  chunkSessions: 2,
 };
 
 /** The store threads of some nodes, with a network between them that keeps order. */

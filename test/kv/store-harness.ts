@@ -22,7 +22,7 @@ export interface HarnessOptions {
   readonly engine?: SnapshotEngine & { flush?(): void };
   readonly inbox?: Partial<InboxLimits>;
   readonly retain?: Partial<RetainLimits>;
-  readonly shareSessions?: number;
+  readonly chunkSessions?: number;
   /** To the other stores of a cluster; without it there are none. */
   readonly network?: Pick<StoreRangesOptions, 'sendFrame' | 'writeBarrierWire' | 'tuning'>;
 }
@@ -82,7 +82,7 @@ export class StoreHarness {
       congested: peer => this.congestedPeers.has(peer),
       rings: { polls: 0, more: false, pollsMax: 0 },
       ...(options.network ?? ALONE),
-      tuning: { chunkSessions: options.shareSessions, ...options.network?.tuning },
+      tuning: { chunkSessions: options.chunkSessions, ...options.network?.tuning },
       flush: () => undefined,
       isGone: () => false,
       isLone: options.network === undefined,

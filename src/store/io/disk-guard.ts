@@ -19,7 +19,7 @@ const FAILURE_MS = 10_000;
  * its deletions. Refusing early lets clients still connect, read, acknowledge and clear retained messages.
  */
 export class DiskGuard {
-  private readonly engine: Pick<SnapshotEngine, 'roomBytes'>;
+  private readonly engine: Pick<SnapshotEngine, 'freeBytes'>;
   private readonly reserveBytes: number;
   private readonly counters: CounterBlock;
   private readonly wire: Pick<Mesh, 'send'>;
@@ -36,7 +36,7 @@ export class DiskGuard {
   private readonly answer = new ByteWriter(8);
 
   constructor(
-    engine: Pick<SnapshotEngine, 'roomBytes'>,
+    engine: Pick<SnapshotEngine, 'freeBytes'>,
     dataDir: string,
     counters: CounterBlock,
     wire: Pick<Mesh, 'send'>,

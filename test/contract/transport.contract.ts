@@ -10,6 +10,7 @@ import type {
   TransportName,
 } from '../../src/mqtt/connection/transport.js';
 import { openSharedPort } from '../../src/mqtt/io/shared-port.js';
+import { DEADLINE_MS } from '../e2e/deadline.js';
 import type { ByteClient } from '../mqtt/io/byte-client.js';
 
 export interface TransportSettings {
@@ -28,8 +29,10 @@ export interface TransportHarness {
   readonly sharesDescriptor: boolean;
   /** The code in `onClose` after a reset. */
   readonly resetCode: string;
-  /** What a client says just before it closes the socket may be lost. */
-  readonly losesLastWords?: boolean;
+  /** The library ignores `endTimeoutMs` once all is flushed: uWS waits for up to two of its four-second ticks. */
+  readonly closesSlowly?: boolean;
+  /** The bytes that a client sends just before it closes the socket may be lost. */
+  readonly losesLastBytes?: boolean;
   /** A paused peer holds at most this much in user space. */
   readonly heldBytesMax: number;
   listen(settings: TransportSettings, accept: Accept): Promise<Listener>;
@@ -38,6 +41,8 @@ export interface TransportHarness {
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
+/** A listener's time-out that outlasts every wait of a test, so that it can neither end a test early nor make it pass. */
+export const NEVER_MS = 2 * DEADLINE_MS;
 
 /** A peer with everything that happened to it, checked as it happens. */
 export class Recorder implements PeerHandler {
@@ -111,8 +116,10 @@ export function pattern(length: number, seed = 7): Buffer {
   return bytes;
 }
 
-export async function until(condition: () => boolean, what: string, timeoutMs = 8_000): Promise<void> {
-  const deadline = performance.now() + timeoutMs;
+const BLOCK = pattern(MIB);
+
+export async function until(condition: () => boolean, what: string): Promise<void> {
+  const deadline = performance.now() + DEADLINE_MS;
   while (!condition()) {
     if (performance.now() > deadline) throw new Error(`timed out waiting for ${what}`);
     await pause(2);
@@ -138,7 +145,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       return recorder;
     };
     const listen = async (settings: Partial<TransportSettings> = {}, accept: Accept = record) => {
-      const whole = { port: 0, fd: undefined, connectionsMax: 1000, endTimeoutMs: 2_000, ...settings };
+      const whole = { port: 0, fd: undefined, connectionsMax: 1000, endTimeoutMs: NEVER_MS, ...settings };
       const listener = await harness.listen(whole, accept);
       listeners.push(listener);
       return listener;
@@ -174,10 +181,10 @@ export function transportContract(name: string, harness: TransportHarness): void
         recorder.peer.destroy();
         expect(recorder.peer.pendingBytes).toBe(0);
       }
-      await until(() => sockets() === 0, 'sockets to go', 3_000);
+      await until(() => sockets() === 0, 'sockets to go');
     });
 
-    afterAll(() => until(() => timers() === 0, 'timers to go', 3_000));
+    afterAll(() => until(() => timers() === 0, 'timers to go'));
 
     it('names the transport and the client', async () => {
       const { client, server, listener } = await pair();
@@ -190,7 +197,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       expect(listener.counters.accepted).toBe(1);
     });
 
-    it.skipIf(harness.transport.startsWith('ws'))('answers an HTTP request in words', async () => {
+    it.skipIf(harness.transport.startsWith('ws'))('answers an HTTP request with an explanation', async () => {
       const { client, server } = await pair();
       client.send(Buffer.from('GET /mqtt HTTP/1.1\r\nHost: x\r\n\r\n'));
       await client.until(() => client.ended, 'the end');
@@ -217,13 +224,12 @@ export function transportContract(name: string, harness: TransportHarness): void
       expect(server.bytes().equals(sent)).toBe(true);
     });
 
-    it('keeps what a slow reader does not take, tells how much, and tells once when it is gone', async () => {
+    it('buffers output for a slow reader, reports its size, and calls onDrain once', async () => {
       const { client, server } = await pair();
       client.countOnly = true;
       client.socket.pause();
-      const block = pattern(MIB);
       let pending = 0;
-      for (let i = 0; i < 24; i++) pending = server.call(peer => peer.write(block));
+      for (let i = 0; i < 24; i++) pending = server.call(peer => peer.write(BLOCK));
       expect(pending).toBeGreaterThan(8 * MIB);
       expect(server.peer.pendingBytes).toBe(pending);
       await pause(50);
@@ -237,7 +243,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       expect(server.peer.pendingBytes).toBe(0);
       // And again: once per fall.
       client.socket.pause();
-      for (let i = 0; i < 24; i++) server.call(peer => peer.write(block));
+      for (let i = 0; i < 24; i++) server.call(peer => peer.write(BLOCK));
       client.socket.resume();
       await until(() => server.drains === 2, 'the second onDrain');
     });
@@ -273,10 +279,10 @@ export function transportContract(name: string, harness: TransportHarness): void
 
     it('can be paused from within onData, and paused again while catching up', async () => {
       const { client, server } = await pair();
-      let runs = 0;
+      let calls = 0;
       server.onBytes = () => {
         server.call(peer => peer.pause());
-        runs++;
+        calls++;
         setTimeout(() => server.call(peer => peer.resume()), 1);
       };
       const bytes = pattern(100 * KIB);
@@ -286,11 +292,11 @@ export function transportContract(name: string, harness: TransportHarness): void
       }
       await until(() => server.receivedBytes === bytes.length, 'what was sent');
       expect(server.bytes().equals(bytes)).toBe(true);
-      expect(runs).toBeGreaterThan(1);
+      expect(calls).toBeGreaterThan(1);
     });
 
-    it.skipIf(harness.losesLastWords)(
-      'tells whoever is paused of the end only after it has resumed',
+    it.skipIf(harness.losesLastBytes)(
+      'calls onClose for a paused peer only after it has resumed',
       async () => {
         const { client, server } = await pair();
         server.onBytes = () => server.call(peer => peer.pause());
@@ -302,14 +308,13 @@ export function transportContract(name: string, harness: TransportHarness): void
         await pause(60);
         expect(server.closes).toBe(0);
         server.call(peer => peer.resume());
-        await until(() => server.closes === 1, 'onClose', 1_000);
+        await until(() => server.closes === 1, 'onClose');
       },
     );
 
     it('flushes before it ends, in order with what was written', async () => {
-      // Long enough for TLS on a machine that others use too.
-      const { client, server } = await pair({ endTimeoutMs: 15_000 });
-      const bytes = pattern(12 * MIB);
+      const { client, server } = await pair();
+      const bytes = Buffer.alloc(12 * MIB);
       client.socket.pause();
       server.call(peer => {
         peer.write(bytes);
@@ -319,14 +324,14 @@ export function transportContract(name: string, harness: TransportHarness): void
       await pause(20);
       client.countOnly = true;
       client.socket.resume();
-      await client.until(() => client.ended, 'the end', 15_000);
+      await client.until(() => client.ended, 'the end');
       expect(client.receivedBytes).toBe(bytes.length);
       client.finish();
       await until(() => server.closes === 1, 'onClose');
       expect(server.cause).toBeUndefined();
     });
 
-    it('lets last words through to a client that is still sending', async () => {
+    it('delivers the final output to a client that is still sending', async () => {
       const { client, server } = await pair();
       server.onBytes = () => {
         server.call(peer => {
@@ -346,19 +351,19 @@ export function transportContract(name: string, harness: TransportHarness): void
       const { client, server } = await pair({ endTimeoutMs: 80 });
       client.socket.pause();
       server.call(peer => {
-        peer.write(pattern(24 * MIB));
+        peer.write(Buffer.alloc(24 * MIB));
         peer.end();
       });
-      await until(() => server.closes === 1, 'onClose', 2_000);
+      await until(() => server.closes === 1, 'onClose');
       expect(server.cause?.kind).toBe('limit');
     });
 
-    it('closes in time a client that never closes its side', async () => {
+    const tags = harness.closesSlowly ? ['long'] : [];
+    it('closes a client that never closes its side', { tags }, async () => {
       const { client, server, listener } = await pair({ endTimeoutMs: 80 });
       client.socket.pause();
       server.call(peer => peer.end());
-      // uWS itself bounds the wait for the end of the socket, at up to two of its four-second ticks.
-      await until(() => server.closes === 1 && listener.connections === 0, 'onClose', 10_000);
+      await until(() => server.closes === 1 && listener.connections === 0, 'onClose');
       expect(server.cause).toBeUndefined();
     });
 
@@ -380,7 +385,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       const { client, server } = await pair();
       client.socket.pause();
       server.call(peer => {
-        for (let i = 0; i < 8; i++) peer.write(pattern(MIB));
+        for (let i = 0; i < 8; i++) peer.write(BLOCK);
         peer.destroy();
       });
       await until(() => server.closes === 1, 'onClose');
@@ -395,8 +400,8 @@ export function transportContract(name: string, harness: TransportHarness): void
       const second = await pair();
       second.server.onDrained = () => second.server.call(peer => peer.destroy());
       second.client.countOnly = true;
-      second.server.call(peer => peer.write(pattern(24 * MIB)));
-      await until(() => second.server.closes === 1, 'onClose', 15_000);
+      second.server.call(peer => peer.write(Buffer.alloc(24 * MIB)));
+      await until(() => second.server.closes === 1, 'onClose');
     });
 
     it('can be written to, paused, ended and destroyed from within the acceptor', async () => {
@@ -432,7 +437,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       await until(() => recorders[3]?.closes === 1, 'onClose');
     });
 
-    it('tells of an orderly close by the client', async () => {
+    it('reports an orderly close by the client', async () => {
       const { client, server } = await pair();
       client.send(pattern(100));
       client.finish();
@@ -441,7 +446,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       expect(server.cause).toBeUndefined();
     });
 
-    it('tells of a reset by the client', async () => {
+    it('reports a reset by the client', async () => {
       const { client, server } = await pair();
       resetConnection(client);
       await until(() => server.closes === 1, 'onClose');
@@ -451,7 +456,7 @@ export function transportContract(name: string, harness: TransportHarness): void
     it('survives a reset while much is pending', async () => {
       const { client, server } = await pair();
       client.socket.pause();
-      for (let i = 0; i < 16; i++) server.call(peer => peer.write(pattern(MIB)));
+      for (let i = 0; i < 16; i++) server.call(peer => peer.write(BLOCK));
       resetConnection(client);
       await until(() => server.closes === 1, 'onClose');
       expect(server.cause?.kind).toBe('error');
@@ -461,7 +466,7 @@ export function transportContract(name: string, harness: TransportHarness): void
     it.runIf(harness.halfClose)('sends what is pending to a client that has closed its side', async () => {
       const { client, server } = await pair();
       client.socket.pause();
-      for (let i = 0; i < 12; i++) server.call(peer => peer.write(pattern(MIB)));
+      for (let i = 0; i < 12; i++) server.call(peer => peer.write(BLOCK));
       client.finish();
       await pause(20);
       client.countOnly = true;
@@ -520,7 +525,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       await client.untilReceived(3);
     });
 
-    it('destroys all connections, and is done when they know', async () => {
+    it('destroys all connections, and resolves after their onClose', async () => {
       const { listener } = await pair();
       await connect(listener.port);
       await connect(listener.port);

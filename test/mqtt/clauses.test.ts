@@ -7,7 +7,7 @@ const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
 afterEach(() => broker.close());
 
 const KEEP = { expiry: 1000, clean: false } as const;
-const INCARNATION = [
+const SESSION_KINDS = [
   ['transient', undefined],
   ['persistent', 1000],
 ] as const;
@@ -32,7 +32,7 @@ describe('an acknowledgement that refuses', () => {
     again.expectNothing();
   });
 
-  it.each(INCARNATION)(
+  it.each(SESSION_KINDS)(
     'by a %s member of a shared group: nobody else gets the message [MQTT-4.8.2-6]',
     (_name, expiry) => {
       open({ shards: 2 });
@@ -55,18 +55,21 @@ describe('an acknowledgement that refuses', () => {
 });
 
 describe('a shared group', () => {
-  it.each(INCARNATION)('respects the QoS that its %s member was granted [MQTT-4.8.2-3]', (_name, expiry) => {
-    open({ shards: 2 });
-    for (const granted of [0, 1, 2] as const) {
-      const member = broker.connect({ shard: 1, expiry });
-      member.subscribe(`$share/g/${granted}`, { qos: granted });
-      const publisher = broker.connect();
-      for (const qos of [0, 1, 2] as const) {
-        publisher.publish(`${granted}`, 'x', { qos });
-        expect(member.messages().map(message => message.qos)).toEqual([Math.min(qos, granted)]);
+  it.each(SESSION_KINDS)(
+    'respects the QoS that its %s member was granted [MQTT-4.8.2-3]',
+    (_name, expiry) => {
+      open({ shards: 2 });
+      for (const granted of [0, 1, 2] as const) {
+        const member = broker.connect({ shard: 1, expiry });
+        member.subscribe(`$share/g/${granted}`, { qos: granted });
+        const publisher = broker.connect();
+        for (const qos of [0, 1, 2] as const) {
+          publisher.publish(`${granted}`, 'x', { qos });
+          expect(member.messages().map(message => message.qos)).toEqual([Math.min(qos, granted)]);
+        }
       }
-    }
-  });
+    },
+  );
 
   it('completes QoS 2 with the member that has begun it, when that comes back [MQTT-4.8.2-4]', () => {
     open({ shards: 2 });
@@ -91,7 +94,7 @@ describe('a shared group', () => {
 });
 
 describe('a subscription that is replaced', () => {
-  it.each(INCARNATION)(
+  it.each(SESSION_KINDS)(
     'loses no message and doubles none, of a %s session [MQTT-3.8.4-4]',
     (_name, expiry) => {
       open({ shards: 2, pollFramesMax: 1 });
@@ -138,7 +141,7 @@ describe('a subscription that is replaced', () => {
 
 describe('AUTH', () => {
   it.each([3, 4, 5] as const)(
-    'is not sent to who has named no method, whatever a hook says, level %i [MQTT-4.12.0-6]',
+    'is not sent to a client that named no method, whatever a hook returns, level %i [MQTT-4.12.0-6]',
     version => {
       open({
         authenticator: {

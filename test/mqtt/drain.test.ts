@@ -8,11 +8,11 @@ const WILL = { topic: 'will', payload: 'gone', qos: 1 };
 
 describe('drain', () => {
   for (const willPolicy of ['keep-will', 'drop-will'] as const) {
-    it(`sends all away, stores what is under way, and with ${willPolicy} treats wills so`, () => {
+    it(`disconnects all clients, stores pending messages, and applies ${willPolicy} to wills`, () => {
       broker = new Broker({ shards: 2 });
-      const keeper = broker.connect({ clientId: 'keeper', expiry: 100, clean: false });
-      keeper.subscribe(['will', 't'], { qos: 1 });
-      keeper.cut();
+      const persistent = broker.connect({ clientId: 'persistent', expiry: 100, clean: false });
+      persistent.subscribe(['will', 't'], { qos: 1 });
+      persistent.cut();
       const young = broker.connect({ will: WILL });
       const old = broker.connect({ version: 4 });
       const silent = broker.socket();
@@ -24,7 +24,7 @@ describe('drain', () => {
       young.take('disconnect', { reasonCode: 0x8b });
       expect([young.closed, old.closed, silent.closed]).toEqual([true, true, true]);
       expect(shard!.idle).toBe(true);
-      const again = broker.connect({ clientId: 'keeper', expiry: 100, clean: false, shard: 1 });
+      const again = broker.connect({ clientId: 'persistent', expiry: 100, clean: false, shard: 1 });
       expect(again.receive()).toEqual(willPolicy === 'keep-will' ? ['last', 'gone'] : ['last']);
     });
   }
@@ -55,7 +55,7 @@ describe('drain', () => {
 describe('clients that are to use another node', () => {
   const MOVED = 0x9d;
 
-  it('go as many as are wanted, who came first first, and are told where', () => {
+  it('are disconnected in the requested number, oldest first, with the server reference', () => {
     broker = new Broker({ serverReference: 'mqtt.example:1883' });
     const [first, old, third] = [broker.connect(), broker.connect({ version: 4 }), broker.connect()];
     const silent = broker.socket();

@@ -1,7 +1,7 @@
 import { generate, type Packet, parser } from 'mqtt-packet';
 import type { Peer, PeerHandler } from '../../src/mqtt/connection/transport.js';
 
-/** As much as a socket is read at once. */
+/** The size of one read from a socket. */
 const READ_BYTES = 64 * 1024;
 
 export type Version = 3 | 4 | 5;
@@ -9,8 +9,8 @@ export type Version = 3 | 4 | 5;
 export type AnyPacket = any;
 
 /**
- * A socket without a network, which keeps to what mqtt/connection/transport.ts promises. What the broker writes is parsed at once;
- * `stall` makes it a socket whose other side does not read.
+ * A socket without a network that obeys the rules of mqtt/connection/transport.ts. The broker's output is parsed at
+ * once. `stall` simulates a client that does not read.
  */
 export class FakePeer implements Peer {
   readonly transport = 'tcp';
@@ -31,7 +31,7 @@ export class FakePeer implements Peer {
   /** Everything that was written, in order. */
   readonly packets: AnyPacket[] = [];
   readonly writes: Buffer[] = [];
-  /** What was not taken, and how it was when it was written. */
+  /** The pending writes, each with a copy of its bytes at the time of the write. */
   private untaken: { readonly bytes: Buffer; readonly copy: Buffer }[] = [];
   private readonly later: (call: () => void) => void;
   private arrived: Buffer[] = [];

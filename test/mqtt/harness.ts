@@ -46,7 +46,7 @@ import { type ConnectOptions, TestClient } from './test-client.js';
 const DEFAULTS = configSchema.parse({});
 const NODE = 'node-a';
 const MAIN = 0;
-const SEED = 7;
+const HASH_SEED = 7;
 const TICK_MS = 100;
 const BRINGS_MESSAGES: ReadonlySet<number> = new Set([OP.INBOX_INSERT, OP.RETAIN_SET]);
 const OPENING_TURNS_MAX = 16;
@@ -68,13 +68,13 @@ export interface BrokerOptions {
   /** Frames that a turn handles; 1 makes each delivery a step of its own. */
   readonly pollFramesMax?: number;
   readonly ringBytes?: number;
-  /** Other nodes, as the first shard has them. */
+  /** The first shard's links to other nodes. */
   readonly remote?: Remote;
-  /** A node of a cluster: others make the first ranges, here `found`. */
+  /** Starts the store without ranges, as in a cluster. `found` then bootstraps them. */
   readonly isWithoutRanges?: boolean;
-  /** When it starts. */
+  /** The wall clock at the start. */
   readonly wallMs?: number;
-  /** What an earlier broker left on its disk, and what its store had drawn. */
+  /** The database of an earlier broker, and the state of its store's random generator. */
   readonly left?: { readonly engine: FillableEngine; readonly random: number };
 }
 
@@ -83,21 +83,21 @@ class FillableEngine extends MemoryEngine {
   isFull = false;
 
   override write(work: (writer: KvWriter) => void, durable: () => void): void {
-    this.look();
+    this.checkSpace();
     super.write(work, durable);
   }
 
   override hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
-    this.look();
+    this.checkSpace();
     super.hold(work, ended);
   }
 
-  private look(): void {
+  private checkSpace(): void {
     if (this.isFull) throw new ShoalError('SHOAL_STORAGE_FULL', 'the test says so');
   }
 }
 
-/** What came in a turn and was not kept may be overwritten, so it is. */
+/** Overwrites the input that was not kept, so that a stale reference to it fails a test. */
 function spoil(received: ReceiveMemory): void {
   const { bytes, used, spare } = received as unknown as { bytes: Buffer; used: number; spare: Buffer[] };
   bytes.fill(0xdb, used);
@@ -117,20 +117,20 @@ export class Broker {
   readonly shards: Shard[] = [];
   readonly dict: SessionDict;
   readonly engine: FillableEngine;
-  /** What shards have logged at the levels info and debug. */
+  /** The lines that the shards have logged at the levels info and debug. */
   readonly log: Record<string, unknown>[] = [];
-  /** What was logged as an error: expected to stay empty. */
+  /** The logged errors, which `close` expects to be empty. */
   readonly errors: unknown[] = [];
   readonly warnings: object[] = [];
   routesService: RoutesService;
   store: StoreRanges;
   /** False: the store refuses new messages, as it does when its disk is nearly full. */
-  hasRoom = true;
+  hasDiskSpace = true;
   wallMs = 1_700_000_000_000;
   monotonicMs = 1000;
   private readonly count: number;
   private readonly admission: SharedArrayBuffer;
-  /** Which clients have something stored: a node that is alone does not ask about the others. */
+  /** Records which clients have a stored session. A single node does not ask the store about the others. */
   private readonly stored = storedClientsMemory();
   private readonly dead = new Set<number>();
   /** Frames to threads that stand still. */
@@ -221,9 +221,9 @@ export class Broker {
         },
       },
       remote: shard === 0 ? this.options.remote : undefined,
-      stored: this.options.remote ? undefined : new StoredClients(this.stored, hashKeys(SEED)),
+      stored: this.options.remote ? undefined : new StoredClients(this.stored, hashKeys(HASH_SEED)),
       counters: new CounterBlock(),
-      keys: hashKeys(SEED),
+      keys: hashKeys(HASH_SEED),
       authenticator: this.options.authenticator ?? acceptAll,
       authorizer: this.options.authorizer ?? permitAll,
       observer: this.options.observer ?? null,
@@ -246,7 +246,7 @@ export class Broker {
 
   private openRoutes(): RoutesService {
     return new RoutesService({
-      keys: hashKeys(SEED),
+      keys: hashKeys(HASH_SEED),
       groupMembersMax: this.limits.sharedGroupMembersMax,
       shardPeers: this.mqttPeers,
       storePeers: [this.storePeer],
@@ -265,8 +265,8 @@ export class Broker {
       env: { clock: this.clock, random: { u32 }, log: NO_LOG },
       nowMs: () => Math.floor(this.wallMs),
       limits: { inbox: this.limits, retain: { messagesMax, bytesMax } },
-      hashKeys: hashKeys(SEED),
-      stored: new StoredClients(this.stored, hashKeys(SEED)),
+      hashKeys: hashKeys(HASH_SEED),
+      stored: new StoredClients(this.stored, hashKeys(HASH_SEED)),
       mqttPeers: this.mqttPeers,
       matchPeer: this.matchPeer,
       send: this.sendOf(this.storePeer),
@@ -290,7 +290,7 @@ export class Broker {
     return store;
   }
 
-  /** Lets the store find out what there is, and say so. */
+  /** Lets the store load its ranges and announce their subscriptions. */
   private begin(): void {
     this.pump();
     this.store.tick();
@@ -322,7 +322,8 @@ export class Broker {
     if (peer === MAIN) this.dict.onFrame(from, bytes, start, end);
     else if (peer <= this.count) this.shards[peer - 1]!.onFrame(from, bytes, start, end);
     else if (peer === this.matchPeer) this.routesService.handleFrame(from, bytes, start, end);
-    else if (this.hasRoom || !BRINGS_MESSAGES.has(bytes[start]!)) this.store.handle(from, bytes, start, end);
+    else if (this.hasDiskSpace || !BRINGS_MESSAGES.has(bytes[start]!))
+      this.store.handle(from, bytes, start, end);
     else {
       const answer = new ByteWriter(8)
         .u8(OP.REPLY)
@@ -357,7 +358,7 @@ export class Broker {
     this.mesh.turn(peer);
   }
 
-  /** Everything until all threads sleep. */
+  /** Runs all threads until they are idle. */
   pump(): void {
     do {
       this.runLater();
@@ -418,7 +419,7 @@ export class Broker {
 
   /** A successor takes its place; all others are told. */
   replace(peer: number): void {
-    this.pump(); // what was in the rings is lost
+    this.pump(); // The frames in the rings are lost.
     if (peer === this.storePeer) forgetStoredClients(this.stored);
     this.dead.delete(peer);
     if (peer === this.matchPeer) this.routesService = this.openRoutes();
@@ -433,7 +434,7 @@ export class Broker {
     this.begin();
   }
 
-  /** The whole process dies; the broker that is started on its disk. */
+  /** Simulates a crash of the process, and returns a new broker on the same database. */
   crashed(): Broker {
     this.mesh.close();
     const { engine, storeRandom: random } = this;

@@ -114,7 +114,7 @@ describe('a client that does not read', () => {
 });
 
 describe('a full ring', () => {
-  it('stops publishers until it has room, and nothing is lost', () => {
+  it('stops publishers until it has drained, and nothing is lost', () => {
     open({ shards: 2, ringBytes: 4096 });
     const subscriber = broker.connect({ shard: 1, expiry: 100 });
     const live = broker.connect({ shard: 1 });
@@ -131,7 +131,7 @@ describe('a full ring', () => {
     expect(live.receive().slice(1)).toEqual(sent);
   });
 
-  it('stops within what was read, and goes on there however much is read meanwhile', () => {
+  it('stops decoding within a chunk, and continues there however much is read meanwhile', () => {
     open({ shards: 2, ringBytes: 4096 });
     const live = broker.connect({ shard: 1 });
     live.subscribe('t', { qos: 0 });
@@ -198,7 +198,7 @@ describe('settings of a session', () => {
     });
   }
 
-  it('refuse a filter without a word in MQTT 3.1, which has no code for that', () => {
+  it('refuse a filter silently in MQTT 3.1, which has no code for that', () => {
     open({ limits: { subscriptionsPerSessionMax: 1 } });
     const subscribe = (version: 3 | 4) => broker.connect({ version }).subscribe(['a', 'b'], { qos: 1 });
     expect([subscribe(3), subscribe(4)]).toEqual([
@@ -207,7 +207,7 @@ describe('settings of a session', () => {
     ]);
   });
 
-  it('limit its life, also when DISCONNECT asks for more', () => {
+  it('limit its expiry, also when DISCONNECT asks for more', () => {
     open({ limits: { sessionExpirySecondsMax: 10 } });
     const client = broker.connect({ clientId: 'c', clean: false, expiry: 1000 });
     expect(client.connack.properties.sessionExpiryInterval).toBe(10);
@@ -229,7 +229,7 @@ describe('settings of a session', () => {
   it.each([
     ['on one shard', () => 1],
     ['spread over the shards', (index: number) => index],
-  ])('let in as many connections a second as said, and no more, %s', (_where, shardOf) => {
+  ])('admit exactly the configured number of connections per second, %s', (_where, shardOf) => {
     open({ shards: 3, limits: { connectRatePerSecondMax: 2 } });
     for (let second = 0; second < 3; second++) {
       const reasons = [0, 1, 2].map(index => {

@@ -7,16 +7,16 @@ let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
 afterEach(() => broker.close());
 
-const KEEP = { clientId: 'keeper', expiry: 1000, clean: false } as const;
+const KEEP = { clientId: 'persistent', expiry: 1000, clean: false } as const;
 
 describe('when the thread of inboxes dies', () => {
   it('nothing is acknowledged that may be lost; other clients notice nothing', () => {
     open({ shards: 2 });
-    const keeper = broker.connect({ ...KEEP, shard: 1 });
-    keeper.subscribe('kept', { qos: 1 });
+    const persistent = broker.connect({ ...KEEP, shard: 1 });
+    persistent.subscribe('kept', { qos: 1 });
     const publisher = broker.connect();
     publisher.publish('kept', 'before', { qos: 1 });
-    keeper.receive();
+    persistent.receive();
     const bystanders = [broker.connect(), broker.connect({ shard: 1 })];
     for (const bystander of bystanders) bystander.subscribe('free', { qos: 1 });
     broker.kill(broker.storePeer);
@@ -26,7 +26,7 @@ describe('when the thread of inboxes dies', () => {
     publisher.expectNothing();
     broker.replace(broker.storePeer);
     publisher.take('disconnect', { reasonCode: 0x89 });
-    keeper.take('disconnect', { reasonCode: 0x89 });
+    persistent.take('disconnect', { reasonCode: 0x89 });
     for (const bystander of bystanders) {
       expect(bystander.closed).toBe(false);
       expect(bystander.payloads()).toEqual(['hello']);
@@ -69,29 +69,29 @@ describe('when the thread of inboxes dies', () => {
 describe('when the disk is full', () => {
   it('a message is not acknowledged, and the publisher has to come again', () => {
     open();
-    const keeper = broker.connect(KEEP);
-    keeper.subscribe('kept', { qos: 1 });
+    const persistent = broker.connect(KEEP);
+    persistent.subscribe('kept', { qos: 1 });
     const publisher = broker.connect();
     publisher.publish('kept', 'before', { qos: 1 });
-    broker.hasRoom = false;
+    broker.hasDiskSpace = false;
     publisher.sendPublish('kept', 'x', { qos: 1 });
     broker.pump();
     publisher.take('disconnect', { reasonCode: 0x83 });
     publisher.expectNothing();
-    broker.hasRoom = true;
-    expect(keeper.receive()).toEqual(['before']);
+    broker.hasDiskSpace = true;
+    expect(persistent.receive()).toEqual(['before']);
   });
 });
 
-describe('when what is stored has no majority', () => {
+describe('when the store has no quorum', () => {
   const WITHHELD_MS = 10_000;
   /** Its own store is one that cannot write: nobody votes. */
   const withhold = () => {
     open();
-    const keeper = broker.connect(KEEP);
-    keeper.subscribe(['kept', '$share/g/group'], { qos: 2 });
+    const persistent = broker.connect(KEEP);
+    persistent.subscribe(['kept', '$share/g/group'], { qos: 2 });
     broker.engine.isFull = true;
-    return keeper;
+    return persistent;
   };
   const giveBack = () => {
     broker.engine.isFull = false;
@@ -106,7 +106,7 @@ describe('when what is stored has no majority', () => {
   ] as const)(
     'MQTT 5 publishers to "%s" (QoS %i) are told 0x97 after ten seconds, older ones nothing until it is kept',
     (topic, qos, retain) => {
-      const keeper = withhold();
+      const persistent = withhold();
       const cmd = qos === 1 ? 'puback' : 'pubrec';
       const publishers = [broker.connect(), broker.connect({ version: 4 }), broker.connect({ version: 3 })];
       for (const publisher of publishers)
@@ -121,14 +121,14 @@ describe('when what is stored has no majority', () => {
       giveBack();
       for (const publisher of older) publisher.take(cmd, { messageId: 7 });
       newest!.expectNothing();
-      // What was asked again may be there twice: at QoS 1 that is allowed. What was refused is not there.
-      const received = new Set(keeper.receive());
+      // A retried message may be stored twice, which QoS 1 allows. A refused message is not stored.
+      const received = new Set(persistent.receive());
       if (!retain) expect([...received].sort()).toEqual(['v3', 'v4']);
       for (const publisher of publishers) publisher.peer.packets.length = 0;
     },
   );
 
-  it('a QoS 2 message that could not be retained reaches who subscribes before it is sent again', () => {
+  it('a QoS 2 message that could not be retained reaches a client that subscribes before it is resent', () => {
     open();
     const message = ['t', 'x', { qos: 2, retain: true, id: 7 }];
     const lost = vi.spyOn(RetainService.prototype, 'handle').mockImplementation(function (peer, _, callId) {
@@ -148,10 +148,10 @@ describe('when what is stored has no majority', () => {
     expect(reader.payloads()).toEqual(['x']);
   });
 
-  it('a QoS 2 message that is refused when its client has gone stays known to whom it has reached', () => {
+  it('a QoS 2 message that is refused after its client has gone is not duplicated by the resend', () => {
     open();
-    const keeper = broker.connect(KEEP);
-    keeper.subscribe('t', { qos: 2 });
+    const persistent = broker.connect(KEEP);
+    persistent.subscribe('t', { qos: 2 });
     const device = { clientId: 'device', expiry: 100, clean: false };
     const first = broker.connect(device);
     const { inbox } = broker.store;
@@ -176,13 +176,13 @@ describe('when what is stored has no majority', () => {
     second.sendPublish('t', 'x', { qos: 2, id: 7, dup: true });
     broker.pump();
     second.take('pubrec');
-    expect(keeper.receive()).toEqual(['x']);
+    expect(persistent.receive()).toEqual(['x']);
   });
 
-  it.each([false, true])('what is held back does not overtake what is refused (client gone: %s)', isGone => {
+  it.each([false, true])('a deferred message does not overtake a refused one (client gone: %s)', isGone => {
     open();
-    const keeper = broker.connect(KEEP);
-    keeper.subscribe('t', { qos: 1 });
+    const persistent = broker.connect(KEEP);
+    persistent.subscribe('t', { qos: 1 });
     const publisher = broker.connect({ expiry: 100, will: { topic: 't', payload: 'will', qos: 1 } });
     const inbox = vi.spyOn(broker.store.inbox, 'handle').mockReturnValueOnce();
     const retain = vi.spyOn(broker.store.retain, 'handle').mockReturnValueOnce();
@@ -199,16 +199,16 @@ describe('when what is stored has no majority', () => {
       service.reply(peer, callId, status);
       broker.advance(100);
     }
-    expect(keeper.payloads()).toEqual(isGone ? ['will'] : []);
+    expect(persistent.payloads()).toEqual(isGone ? ['will'] : []);
     if (!isGone) publisher.take('disconnect');
   });
 
   it.each([false, true])(
-    'what waits for its receivers does not overtake either (client gone: %s)',
+    'a message that waits for its routes does not overtake a refused one (client gone: %s)',
     isGone => {
       open();
-      const keeper = broker.connect(KEEP);
-      keeper.subscribe(['t', 'new'], { qos: 1 });
+      const persistent = broker.connect(KEEP);
+      persistent.subscribe(['t', 'new'], { qos: 1 });
       const publisher = broker.connect({ expiry: 100 });
       publisher.publish('t', 'known', { qos: 1 });
       const inbox = vi.spyOn(broker.store.inbox, 'handle').mockReturnValueOnce();
@@ -221,7 +221,7 @@ describe('when what is stored has no majority', () => {
       broker.advance(100);
       broker.release(broker.matchPeer);
       broker.pump();
-      expect(keeper.receive()).toEqual(['known']);
+      expect(persistent.receive()).toEqual(['known']);
       if (!isGone) publisher.take('disconnect');
     },
   );
@@ -249,7 +249,7 @@ describe('when what is stored has no majority', () => {
     socket.take('connack', { reasonCode: 0x88 });
     const live = broker.socket();
     live.sendConnect({ clientId: 'live' });
-    broker.advance(2_000); // so long it is looked whether anything is stored of it
+    broker.advance(2_000); // The lookup of its stored session takes this long.
     live.take('connack', { reasonCode: 0 });
     live.subscribe('free', { qos: 1 });
     live.publish('free', 'x', { qos: 1 });
@@ -258,11 +258,11 @@ describe('when what is stored has no majority', () => {
   });
 
   it('a subscription that cannot be stored is not acknowledged', () => {
-    const keeper = withhold();
-    keeper.sendSubscribe('t', { qos: 1 });
+    const persistent = withhold();
+    persistent.sendSubscribe('t', { qos: 1 });
     broker.advance(WITHHELD_MS + 1_000);
-    keeper.take('disconnect', { reasonCode: 0x89 });
-    keeper.expectNothing();
+    persistent.take('disconnect', { reasonCode: 0x89 });
+    persistent.expectNothing();
     giveBack();
   });
 });
@@ -270,20 +270,20 @@ describe('when what is stored has no majority', () => {
 describe('when a persistent publisher goes while its messages wait', () => {
   it('they are all stored, in their order', () => {
     open();
-    const keeper = broker.connect(KEEP);
-    keeper.subscribe('t', { qos: 1 });
+    const persistent = broker.connect(KEEP);
+    persistent.subscribe('t', { qos: 1 });
     const publisher = broker.connect({ expiry: 100 });
     broker.hold(broker.matchPeer);
     for (const qos of [2, 1]) publisher.sendPublish('t', `${qos}`, { qos });
     publisher.cut();
     broker.release(broker.matchPeer);
     broker.pump();
-    expect(keeper.receive()).toEqual(['2', '1']);
+    expect(persistent.receive()).toEqual(['2', '1']);
   });
 });
 
 describe('when the match thread dies', () => {
-  it('live subscriptions are told to its successor, topics matched anew, also $-topics', () => {
+  it('live subscriptions are resent to its successor, topics matched anew, also $-topics', () => {
     open({ shards: 2 });
     const [near, far] = [broker.connect(), broker.connect({ shard: 1 })];
     for (const client of [near, far]) client.subscribe(['t', '$own/t', '$share/g/s'], { qos: 1 });
@@ -333,8 +333,8 @@ describe('when the match thread dies', () => {
 describe('when an mqtt thread dies', () => {
   it('its clients come back with their sessions; messages for its group members go to others', () => {
     open({ shards: 3 });
-    const keeper = broker.connect({ ...KEEP, shard: 1 });
-    keeper.subscribe('t', { qos: 1 });
+    const persistent = broker.connect({ ...KEEP, shard: 1 });
+    persistent.subscribe('t', { qos: 1 });
     const lost = broker.connect({ shard: 1 });
     lost.subscribe('$share/g/s', { qos: 1 });
     const heir = broker.connect({ shard: 2 });
@@ -353,7 +353,7 @@ describe('when an mqtt thread dies', () => {
     const again = broker.connect({ ...KEEP, shard: 1 });
     expect(again.connack.sessionPresent).toBe(true);
     expect(again.receive()).toEqual(['kept']);
-    keeper.peer.closed = lost.peer.closed = true;
+    persistent.peer.closed = lost.peer.closed = true;
   });
 
   it('answers that it is owed do not reach its successor', () => {

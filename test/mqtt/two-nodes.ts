@@ -30,7 +30,7 @@ export class Way implements Remote {
     return true;
   }
   has = () => !this.isGone;
-  levelOf = () => this.level;
+  frameVersionOf = () => this.level;
   congested = () => this.isFull;
   overfull = () => this.isOverfull;
   stuckTicks = () => this.stuck;

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { AclAuthorizer, covers, intersects } from '../../src/plugin/acl.js';
 import { parseAcl } from '../../src/plugin/acl-file.js';
 import type { Identity } from '../../src/plugin/plugin.js';
+import { cases } from '../seed.js';
 
 function client(user: string, clientId = 'c1', tenant = 'default'): Identity {
   return { tenant, user, clientId, attributes: {} };
@@ -88,7 +89,7 @@ describe('AclAuthorizer', () => {
     expect(denying.mayPublish(client('a/b'), 'x/a/b/y')).toBe(false);
   });
 
-  it('tells whose rights a new file changes', () => {
+  it('reports whose permissions a new file changes', () => {
     const changing = new AclAuthorizer(parseAcl('topic x\nuser a\ntopic x\nuser b\ntopic x', 'acl'));
     const [anonymous, a, b, c] = ['', 'a', 'b', 'c'].map(user => client(user)) as [Identity, ...Identity[]];
     const changed = (since: number) => [anonymous, a, b, c].map(who => changing.changedFor(who!, since));
@@ -160,7 +161,7 @@ describe('covers and intersects, against all topics of a small alphabet', () => 
         if (covers(left, right)) expect(ofRight.every(topic => ofLeft.includes(topic))).toBe(true);
         for (const topic of topics) expect(covers(left, topic)).toBe(matches(left, topic));
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 

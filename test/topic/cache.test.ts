@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { TopicEntry, TopicTable } from '../../src/topic/cache.js';
 import { hashKeys } from '../../src/topic/hash.js';
 import { matches } from '../../src/topic/topic.js';
+import { cases } from '../seed.js';
 import { arbFilter, arbTopic } from './arbitrary.js';
 
 class NamedEntry extends TopicEntry {
@@ -27,7 +28,7 @@ function insert(table: TopicTable<NamedEntry>, name: string): [NamedEntry, Named
 }
 
 describe('TopicTable', () => {
-  test('behaves as a Map while there is room', () => {
+  test('behaves as a Map below its capacity', () => {
     const step = fc.record({ name: arbTopic, action: fc.constantFrom('insert', 'delete', 'find') });
     fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), arbFilter, (steps, filter) => {
@@ -56,7 +57,7 @@ describe('TopicTable', () => {
         const wanted = [...model.keys()].filter(name => matches(filter, name));
         expect(out.map(entry => entry.name).sort()).toEqual(wanted.sort());
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 
@@ -85,11 +86,11 @@ describe('TopicTable', () => {
         table.collect('#', out);
         expect(new Set(out)).toEqual(new Set(model.values()));
       }),
-      { numRuns: 200 },
+      { numRuns: cases(40) },
     );
   });
 
-  test('what is hit stays, what is not goes', () => {
+  test('keeps entries that are hit, and evicts the others', () => {
     const table = new TopicTable<NamedEntry>(keys, 100);
     const hot = Array.from({ length: 10 }, (_, i) => `hot/${i}`);
     for (const name of hot) insert(table, name);

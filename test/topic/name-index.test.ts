@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { hashKeys } from '../../src/topic/hash.js';
 import { NameIndex } from '../../src/topic/name-index.js';
 import { matches } from '../../src/topic/topic.js';
+import { cases } from '../seed.js';
 import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS, arbFilter, arbTopic } from './arbitrary.js';
 
 const keys = hashKeys(11);
@@ -57,7 +58,7 @@ describe('NameIndex', () => {
           }
         },
       ),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 

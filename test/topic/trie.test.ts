@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { hashKeys } from '../../src/topic/hash.js';
 import { matches } from '../../src/topic/topic.js';
 import { TopicTrie } from '../../src/topic/trie.js';
+import { cases } from '../seed.js';
 import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS, arbFilter, arbTopic } from './arbitrary.js';
 
 const keys = hashKeys(7);
@@ -13,7 +14,7 @@ function found<V>(trie: TopicTrie<V>, topic: string): V[] {
   return out.sort();
 }
 
-/** What the trie must be equal to: a plain list. */
+/** A plain list that serves as the model for the trie. */
 function oracle<V>(pairs: readonly (readonly [string, V])[], topic: string): V[] {
   return pairs
     .filter(([filter]) => matches(filter, topic))
@@ -74,7 +75,7 @@ describe('TopicTrie', () => {
           for (const topic of topics) expect(found(trie, topic)).toEqual(oracle(pairs, topic));
         },
       ),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 

@@ -148,7 +148,7 @@ export class Egress {
       return false;
     if (call !== null) {
       if (call.isDone || call.source !== source) return false;
-      if (offer !== null && this.remote.levelOf(peer) < STATUSES_VERSION) return false;
+      if (offer !== null && this.remote.frameVersionOf(peer) < STATUSES_VERSION) return false;
     }
     const { buffer, passStart, passEnd } = publication;
     if (!this.remote.extend(peer, frame.id, buffer, passStart, passEnd)) return false;
@@ -177,7 +177,7 @@ export class Egress {
   }
 
   supportsNaming(peer: number): boolean {
-    return this.remote.levelOf(peer) >= NAMES_VERSION;
+    return this.remote.frameVersionOf(peer) >= NAMES_VERSION;
   }
 
   /** Sends the frame that `write` has prepared, and remembers it so that later messages can be appended. */

@@ -14,7 +14,7 @@ export interface Remote {
   extend(peer: number, frame: number, bytes: Uint8Array, start: number, end: number): boolean;
   has(peer: number): boolean;
   /** Returns the frame version that is used with this peer (contract/hosts.ts). */
-  levelOf(peer: number): number;
+  frameVersionOf(peer: number): number;
   /** Returns whether the peer's link is full. `Shard.onLinkDrained` is called when it has drained. */
   congested(peer: number): boolean;
   /** Returns whether the peer's link is so full that only replies may be added. */

@@ -44,19 +44,19 @@ async function answer(question: string, isAllowed: boolean): Promise<void> {
   await broker.settle();
 }
 
-describe('an authorizer that takes its time', () => {
-  it('holds up what its client sends next, and nobody else', async () => {
-    const witness = broker.connect();
-    witness.subscribe('free/#', { qos: 0 });
+describe('an asynchronous authorizer', () => {
+  it('delays the next packets of its client, but no other client', async () => {
+    const watcher = broker.connect();
+    watcher.subscribe('free/#', { qos: 0 });
     const [slow, other] = [broker.connect(), broker.connect()];
     const ids = ['a', 'free/1', 'b', 'free/2'].map(topic => slow.sendPublish(topic, topic, { qos: 1 }));
     other.publish('free/other', 'other', { qos: 1 });
-    expect([witness.receive(), [...open.keys()]]).toEqual([['other'], ['publish a']]);
+    expect([watcher.receive(), [...open.keys()]]).toEqual([['other'], ['publish a']]);
     // The bytes of the turn are written over; a message that waits has kept its own.
     await answer('publish a', true);
-    expect([witness.receive(), [...open.keys()]]).toEqual([['free/1'], ['publish b']]);
+    expect([watcher.receive(), [...open.keys()]]).toEqual([['free/1'], ['publish b']]);
     await answer('publish b', false);
-    expect(witness.receive()).toEqual(['free/2']);
+    expect(watcher.receive()).toEqual(['free/2']);
     const codes = ids.map(messageId => slow.take('puback', { messageId }).reasonCode);
     expect(codes).toEqual([0x10, 0, REFUSED, 0]);
     expect(told.filter(([event]) => event === 'published').map(([, , subject]) => subject)).toEqual([
@@ -67,7 +67,7 @@ describe('an authorizer that takes its time', () => {
     ]);
   });
 
-  it('answers for each filter of a SUBSCRIBE, in the place that it has among messages', async () => {
+  it('answers for each filter of a SUBSCRIBE, in order with the messages of the client', async () => {
     const client = broker.connect();
     client.sendSubscribe(['a', 'free', '$share/g/b'], { qos: 1 });
     client.sendPublish('free', 'behind it', { qos: 1 });
@@ -81,7 +81,7 @@ describe('an authorizer that takes its time', () => {
     expect(told).toContainEqual(['subscribed', client.clientId, ['free', '$share/g/b']]);
   });
 
-  it('decides about a will before its client is in, and about subscriptions when it is back', async () => {
+  it('decides on a will before CONNACK, and on stored subscriptions at a reconnect', async () => {
     const socket = broker.socket();
     const will = { topic: 'gone', payload: '', qos: 0, retain: false };
     socket.sendConnect({ clientId: 'w', will });
@@ -110,7 +110,7 @@ describe('an authorizer that takes its time', () => {
     expect(again.receive()).toEqual(['free']);
   });
 
-  it('is not heard when the client has gone meanwhile', async () => {
+  it('is ignored if the client has disconnected meanwhile', async () => {
     const client = broker.connect();
     client.sendPublish('a', 'a', { qos: 2 });
     client.cut();
@@ -128,7 +128,7 @@ describe('an authorizer that takes its time', () => {
   });
 });
 
-it('an observer hears of a takeover in its order', () => {
+it('an observer sees the events of a takeover in order', () => {
   const first = broker.connect({ clientId: 'c' });
   first.subscribe('free');
   first.unsubscribe('free', 'never');

@@ -36,7 +36,7 @@ async function begin(steps: number): Promise<TestClient> {
 }
 
 describe('an exchange before CONNACK', () => {
-  it('goes step by step, and CONNACK carries the last word [MQTT-4.12.0-5]', async () => {
+  it('goes step by step, and CONNACK carries the final data [MQTT-4.12.0-5]', async () => {
     const client = await begin(2);
     for (const left of ['2', '1']) {
       const asked = client.take('auth', { reasonCode: 0x18 });
@@ -84,7 +84,7 @@ describe('an exchange before CONNACK', () => {
     }
   });
 
-  it('ends with the steps that an exchange may have', async () => {
+  it('is refused after the maximum number of steps', async () => {
     const client = await begin(1000);
     for (let i = 0; i < 8; i++) {
       client.take('auth');
@@ -94,7 +94,7 @@ describe('an exchange before CONNACK', () => {
     client.take('connack', { reasonCode: 0x87 });
   });
 
-  it('leaves nothing when the client goes while the authenticator thinks', async () => {
+  it('leaves nothing when the client disconnects while the authenticator is pending', async () => {
     broker = new Broker({ authenticator: exchanging(0) });
     const socket = broker.socket();
     socket.sendConnect({ clientId: 'c', properties: method });
@@ -154,7 +154,7 @@ describe('re-authentication', () => {
     client.take('disconnect', { reasonCode: 0x82 });
   });
 
-  it('is a protocol error where AUTH goes on with what was not begun [MQTT-4.12.0-3]', async () => {
+  it('is a protocol error if AUTH continues an exchange that was never started [MQTT-4.12.0-3]', async () => {
     const client = await begin(0);
     client.take('connack');
     client.send(auth(0x18));
@@ -169,7 +169,7 @@ describe('re-authentication', () => {
     ['a hook that breaks', () => Promise.reject(new Error('out of order')), 0x83],
     ['a question without end', () => ({ kind: 'continue', data: Buffer.from('?'), exchange: {} }), 0x87],
   ] as [string, () => AuthDecision, number][])(
-    'closes the connection for %s, and whoever else there is goes on',
+    'closes the connection for %s, and leaves other clients connected',
     async (_name, again, reasonCode) => {
       const authenticator: Authenticator = {
         authenticate: request => (request.established === undefined ? accepted : again()),

@@ -57,7 +57,7 @@ describe.each([
   ['a session', {}],
   ['a persistent session', { expiry: FOREVER }],
 ])('%s', (_, options) => {
-  it('gets what it may read now, by a subscription of before', () => {
+  it('receives only the topics that it may now read through an earlier subscription', () => {
     const ann = broker.connect({ clientId: 'a', username: 'ann', ...options });
     ann.subscribe('home/#', { qos: 2 });
     publishAll();
@@ -73,7 +73,7 @@ describe.each([
     expect(ann.receive().sort()).toEqual([...HALL, ...SAFE]);
   });
 
-  it('does not get what waited when the right went', () => {
+  it('does not receive messages that were queued when the permission was revoked', () => {
     const ann = broker.connect({
       clientId: 'a',
       username: 'ann',
@@ -90,11 +90,11 @@ describe.each([
   });
 });
 
-describe('a session that its client comes back to', () => {
+describe('a resumed session', () => {
   const back = (username: string) =>
     broker.connect({ clientId: 'a', username, clean: false, expiry: FOREVER });
 
-  it('brings what the client may read now', () => {
+  it('delivers only the topics that the client may now read', () => {
     const ann = back('ann');
     ann.subscribe('home/#', { qos: 2 });
     ann.disconnect();
@@ -107,7 +107,7 @@ describe('a session that its client comes back to', () => {
     expect(again.receive().sort()).toEqual(HALL);
   });
 
-  it('brings another user nothing that is not his', () => {
+  it('delivers nothing to another user that this user may not read', () => {
     const ann = back('ann');
     ann.subscribe(['home/#', '$share/g/home/#'], { qos: 1 });
     ann.disconnect();
@@ -147,8 +147,8 @@ describe('a user who is taken out of the file', () => {
   });
 });
 
-describe('a subscription that is wider than the rights', () => {
-  it('is refused, or, as mosquitto has it, brings what may be read', () => {
+describe('a subscription that is wider than the permissions', () => {
+  it('is refused or, as in mosquitto, delivers only the permitted topics', () => {
     expect(broker.connect({ username: 'ann' }).subscribe('#')).toEqual([0x87]);
     broker.close();
     start(true);

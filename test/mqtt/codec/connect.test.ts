@@ -4,7 +4,7 @@ import { RecordingSink } from './recording-sink.js';
 
 const LIMITS = { packetBytesMax: 100, connectBytesMax: 50 };
 
-/** What a decoder makes of the beginning of a connection, given in these pieces. */
+/** Returns the events that a decoder produces for the first bytes of a connection, given in these pieces. */
 function begun(...pieces: (string | number[])[]) {
   const decoder = new Decoder(LIMITS);
   const sink = new RecordingSink();
@@ -25,7 +25,7 @@ describe('the header of CONNECT', () => {
     expect(sink.violations).toMatchObject([{ reasonCode: 0x81, clause: 'MQTT-2.1.3-1' }]);
   });
 
-  it('of one over the limit refuses it as soon as it is known how to answer', () => {
+  it('leads to a refusal as soon as the version is known, if the packet is over the limit', () => {
     const protocols: [number, string, number][] = [
       [3, 'MQIsdp', 3],
       [5, 'MQTT', 5],

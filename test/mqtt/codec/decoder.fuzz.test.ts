@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { Decoder } from '../../../src/mqtt/codec/decoder.js';
+import { cases, SEED } from '../../seed.js';
 import { clientPacket, connectPacket } from './packet-arbitrary.js';
 import { CONNECT_BYTES, connected, decodeAll, type Recorded, RecordingSink } from './recording-sink.js';
 
@@ -9,10 +10,10 @@ import { CONNECT_BYTES, connected, decodeAll, type Recorded, RecordingSink } fro
 
 const VERSIONS = [3, 4, 5] as const;
 
-/** A stream with every kind of packet, the same in each run. */
+/** A stream with every kind of packet, determined by the seed. */
 function corpus(version: 3 | 4 | 5): Packet[] {
   return [
-    ...fc.sample(clientPacket(version), { numRuns: 40, seed: 7 }),
+    ...fc.sample(clientPacket(version), { numRuns: 40, seed: SEED }),
     // One whose remaining length takes two bytes.
     { cmd: 'publish', topic: 'long', payload: Buffer.alloc(200, 'x'), qos: 1, messageId: 5 } as Packet,
   ];
@@ -24,7 +25,7 @@ function encoded(version: 3 | 4 | 5): Buffer[] {
 
 function connects(version: 3 | 4 | 5): Buffer[] {
   return fc
-    .sample(connectPacket(version), { numRuns: 12, seed: 7 })
+    .sample(connectPacket(version), { numRuns: 12, seed: SEED })
     .map(packet => generate(packet, { protocolVersion: version }));
 }
 
@@ -53,7 +54,7 @@ describe.each(VERSIONS)('version %i', version => {
         const sorted = cuts.sort((a, b) => a - b);
         expect(decodeAll(version, stream, sorted)).toEqual(whole);
       }),
-      { numRuns: 30 },
+      { numRuns: cases(6) },
     );
   });
 
@@ -80,7 +81,7 @@ describe.each(VERSIONS)('version %i', version => {
           expect(decoder.bufferedBytes).toBe(0);
         },
       ),
-      { numRuns: 50 },
+      { numRuns: cases(10) },
     );
   });
 
@@ -147,7 +148,7 @@ describe.each(VERSIONS)('version %i', version => {
         const tail = packets[b]!.subarray(Math.floor(packets[b]!.length * share));
         expectWellFormed(decodeAll(version, Buffer.concat([head, tail, ...packets])));
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 });
@@ -168,7 +169,7 @@ describe('random bytes', () => {
         }
         expectWellFormed(sink.events);
       }),
-      { numRuns: 3000 },
+      { numRuns: cases(600) },
     );
   });
 
@@ -195,7 +196,7 @@ describe('random bytes', () => {
         const events = decodeAll(version, packet);
         expect(events).toHaveLength(1);
       }),
-      { numRuns: 5000 },
+      { numRuns: cases(1000) },
     );
   });
 });
@@ -219,7 +220,7 @@ describe('large packets', () => {
     expect(decoder.bufferedBytes).toBe(0);
   });
 
-  it('take no memory for what they only claim', () => {
+  it('take no memory for a length that is only claimed', () => {
     const before = process.memoryUsage().arrayBuffers;
     const waiting: Decoder[] = [];
     for (let i = 0; i < 400; i++) {

@@ -264,7 +264,7 @@ describe('CONNECT', () => {
     }
   });
 
-  it('never expires where an old version keeps the session, and does at once in MQTT 5 where unsaid', () => {
+  it('never expires where an old version keeps the session, and does at once in MQTT 5 if no expiry is given', () => {
     const old = control(0, packet(0x10, bytes("0004 'MQTT' 04 00 0000 0001 'c'")));
     expect(old).toMatchObject({ cleanStart: false, sessionExpirySeconds: 0xffff_ffff });
     const v5 = control(0, packet(0x10, bytes("0004 'MQTT' 05 00 0000 00 0001 'c'")));

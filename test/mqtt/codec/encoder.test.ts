@@ -21,12 +21,13 @@ import {
   REASON,
   type UserProperty,
 } from '../../../src/mqtt/codec/packet.js';
+import { cases } from '../../seed.js';
 import { authInput, connackInput, disconnectInput, packetId, versions } from './packet-arbitrary.js';
 
 // biome-ignore lint/suspicious/noExplicitAny: the shapes are mqtt-packet's, which differ by command.
 type AnyPacket = any;
 
-/** What mqtt-packet makes of `bytes`, which must be exactly one packet. */
+/** Parses `bytes`, which must be exactly one packet, with mqtt-packet. */
 function parsed(version: number, bytes: Buffer): AnyPacket {
   const packets: Packet[] = [];
   const one = parser({ protocolVersion: version });
@@ -92,7 +93,7 @@ describe('CONNACK', () => {
           }),
         );
       }),
-      { numRuns: 400 },
+      { numRuns: cases(80) },
     );
   });
 

@@ -205,7 +205,7 @@ const explanation = {
   userProperties: fc.array(fc.tuple(text, text) as fc.Arbitrary<readonly [string, string]>, { maxLength: 3 }),
 };
 
-/** What our encoder takes for CONNACK. */
+/** Generates the arguments of `encodeConnack`. */
 export const connackInput = fc.record(
   {
     reasonCode: fc.constantFrom(0, 0x80, 0x84, 0x87, 0x9f),

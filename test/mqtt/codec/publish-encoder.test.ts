@@ -9,6 +9,7 @@ import {
   writePublish,
 } from '../../../src/mqtt/codec/publish-encoder.js';
 import { canPassThrough, type PublishView } from '../../../src/mqtt/codec/publish-view.js';
+import { cases } from '../../seed.js';
 import { outgoing, publishPacket, versions } from './packet-arbitrary.js';
 import { connected } from './recording-sink.js';
 
@@ -79,7 +80,7 @@ describe('PUBLISH', () => {
         expect(into.subarray(at, at + length)).toEqual(expected);
         if (input.qos > 0) expect(into.readUInt16BE(at + packetIdOffset(publish))).toBe(input.packetId);
       }),
-      { numRuns: 1000 },
+      { numRuns: cases(200) },
     );
   });
 

@@ -93,7 +93,7 @@ export function connected(
   return { decoder, sink };
 }
 
-/** What a decoder makes of `bytes`, given in chunks that end at `cuts` (and at the end). */
+/** Returns the events that a decoder produces for `bytes`, given in chunks that end at `cuts` and at the end. */
 export function decodeAll(version: 0 | 3 | 4 | 5, bytes: Buffer, cuts: readonly number[] = []): Recorded[] {
   const { decoder, sink } = connected(version);
   let from = 0;

@@ -14,7 +14,7 @@ function threads(count: number, limits: { connectionsMax?: number; connectRatePe
   return { memory, clock, each };
 }
 
-describe('places', () => {
+describe('slots', () => {
   it('are counted for all threads together (property)', () => {
     const step = fc.record({ thread: fc.nat(2), takes: fc.boolean() });
     fc.assert(
@@ -22,14 +22,14 @@ describe('places', () => {
         const { each } = threads(3, { connectionsMax: most });
         const held: Slot[][] = [[], [], []];
         for (const { thread, takes } of steps) {
-          const seats = held.flat().filter(place => place === SLOT.ADMITTED).length;
+          const admitted = held.flat().filter(slot => slot === SLOT.ADMITTED).length;
           if (takes) {
-            const place = each[thread]!.take();
+            const slot = each[thread]!.take();
             const refusals = held[thread]!.filter(other => other === SLOT.REFUSAL).length;
-            expect(place).toBe(seats < most ? SLOT.ADMITTED : refusals < 2 ? SLOT.REFUSAL : SLOT.NONE);
-            if (place !== SLOT.NONE) held[thread]!.push(place);
+            expect(slot).toBe(admitted < most ? SLOT.ADMITTED : refusals < 2 ? SLOT.REFUSAL : SLOT.NONE);
+            if (slot !== SLOT.NONE) held[thread]!.push(slot);
           } else if (held[thread]!.length > 0) each[thread]!.release(held[thread]!.shift()!);
-          expect(each[0]!.taken).toBe(held.flat().filter(place => place === SLOT.ADMITTED).length);
+          expect(each[0]!.taken).toBe(held.flat().filter(slot => slot === SLOT.ADMITTED).length);
         }
       }),
     );
@@ -51,13 +51,13 @@ describe('places', () => {
       const { workerData: { memory, thread, built }, parentPort } = require('node:worker_threads');
       import(built).then(({ Admission }) => {
         const limits = { connectionsMax: 3, connectRatePerSecondMax: 1000 };
-        const admission = new Admission(memory, thread, limits, process.hrtime.bigint);
+        const admission = new Admission(memory, thread, limits, () => 0n);
         let most = 0;
-        let seats = 0;
+        let admitted = 0;
         for (let i = 0; i < 100_000; i++) {
-          if (admission.take() === 1) seats++;
-          most = Math.max(most, seats);
-          if (i % 5 === 4) while (seats > 0) { admission.giveBack(1); seats--; }
+          if (admission.take() === 1) admitted++;
+          most = Math.max(most, admitted);
+          if (i % 5 === 4) while (admitted > 0) { admission.release(1); admitted--; }
         }
         let connects = 0;
         for (let i = 0; i < 100_000; i++) if (admission.takeConnect()) connects++;
@@ -79,10 +79,9 @@ describe('places', () => {
     expect(new Admission(memory, 0, { connectionsMax: 1, connectRatePerSecondMax: 1 }, () => 0n).taken).toBe(
       0,
     );
-    // A second's worth at once, and what a second or three of running brings.
+    // The clock stands still, so exactly one second's worth is admitted.
     const connects = ends.reduce((sum, end) => sum + end.connects, 0);
-    expect(connects).toBeGreaterThanOrEqual(1000);
-    expect(connects).toBeLessThan(5000);
+    expect(connects).toBe(1000);
   });
 });
 
@@ -99,7 +98,7 @@ describe('CONNECTs a second', () => {
     expect([1, 2, 3, 4, 5].map(() => second.takeConnect())).toEqual([true, true, true, true, false]);
   });
 
-  it('are let in where a thread’s part of them is less than one', () => {
+  it('are admitted even if a thread’s share of the rate is less than one', () => {
     const { each, clock } = threads(8, { connectRatePerSecondMax: 1 });
     for (let second = 0; second < 5; second++) {
       expect(each.filter(thread => thread.takeConnect())).toHaveLength(1);

@@ -7,7 +7,7 @@ afterEach(() => broker.close());
 
 const FROM = { remoteAddress: '192.0.2.1', remotePort: 1, transport: 'tcp' };
 
-it('tells who is refused, who is thrown out, who comes and who goes', () => {
+it('logs refusals, forced disconnects, connects and disconnects', () => {
   const authenticate: typeof acceptAll.authenticate = request =>
     request.userName === 'mallory'
       ? { kind: 'refuse', reasonCode: 0x86, reason: 'user or password is wrong' }

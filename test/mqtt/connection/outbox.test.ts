@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { type Extent, Outbox, type Writer } from '../../../src/mqtt/connection/outbox.js';
 import type { Peer } from '../../../src/mqtt/connection/transport.js';
+import { cases } from '../../seed.js';
 
 class Sink implements Writer {
   tail: Extent | null = null;
@@ -9,7 +10,7 @@ class Sink implements Writer {
   rooms = 0;
   blocks = 0;
   pending = 0;
-  /** What the kernel took at once is copied, as the kernel does; what waits stays where it is. */
+  /** Bytes that are taken at once are copied, as the kernel does. Pending bytes are kept by reference. */
   copies = true;
   readonly written: Buffer[] = [];
   peer = {
@@ -120,7 +121,7 @@ describe('outbox', () => {
     expect(sink.tail).toBe(null);
   });
 
-  it('tells a connection of what the kernel did not take, and of room when somebody waits for it', () => {
+  it('calls onBlocked for an incomplete write, and onWritable if a sender waits', () => {
     const outbox = new Outbox(() => {});
     const sink = new Sink();
     sink.pending = 7;
@@ -204,7 +205,7 @@ describe('outbox', () => {
         outbox.flush();
         expect(sinks.map(({ text }) => text)).toEqual(expected);
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 });

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ReceiveMemory, sameWords } from '../../../src/mqtt/connection/receive-memory.js';
+import { cases } from '../../seed.js';
 
 /** A read, and where it was put. */
 interface Taken {
@@ -22,7 +23,7 @@ function isIntact({ bytes, start, text }: Taken): boolean {
 }
 
 describe('receive memory', () => {
-  it('puts what comes in a turn in a row, and begins anew in the next', () => {
+  it('stores the input of a turn contiguously, and starts over in the next turn', () => {
     const memory = new ReceiveMemory();
     const first = [take(memory, 10), take(memory, 500), take(memory, 0), take(memory, 40)];
     expect(first.map(({ start }) => start)).toEqual([0, 10, 510, 510]);
@@ -33,7 +34,7 @@ describe('receive memory', () => {
     expect(next.start).toBe(0);
   });
 
-  it('goes on behind what is kept', () => {
+  it('continues after kept bytes', () => {
     const memory = new ReceiveMemory();
     const kept = take(memory, 100);
     memory.keep();
@@ -45,7 +46,7 @@ describe('receive memory', () => {
     expect(isIntact(kept) && isIntact(later)).toBe(true);
   });
 
-  it('keeps for a write that is not done, if it is of this memory', () => {
+  it('keeps the bytes of an unfinished write if they lie in this memory', () => {
     const memory = new ReceiveMemory();
     const sent = take(memory, 100);
     memory.pin(Buffer.from('elsewhere'));
@@ -124,11 +125,11 @@ describe('receive memory', () => {
         }
         return true;
       }),
-      { numRuns: 60 },
+      { numRuns: cases(12) },
     );
   });
 
-  it('has another page when what lay there may be written over', () => {
+  it('changes its page number when earlier bytes may be overwritten', () => {
     const memory = new ReceiveMemory();
     const pages = [memory.page];
     memory.endTurn();

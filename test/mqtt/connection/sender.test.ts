@@ -62,7 +62,7 @@ function message(topic: string, payload: string): Publication {
 }
 
 describe('sender', () => {
-  it('encodes once for receivers with the same wants, and again for others', () => {
+  it('encodes once for receivers that need the same bytes, and again for others', () => {
     const publication = message('t', 'x');
     const clients = [new Client(5), new Client(5), new Client(4), new Client(3), new Client(5)];
     for (const [i, client] of clients.entries())
@@ -141,7 +141,7 @@ describe('sender', () => {
     expect(plain!.packets).toMatchObject([{ ...hi, qos: 0 }]);
   });
 
-  it('sets an alias once and then stands by it, as many as the client takes [MQTT-3.1.2-26]', () => {
+  it('sets each alias once and then uses it, up to the maximum of the client [MQTT-3.1.2-26]', () => {
     const client = new Client(5);
     client.aliases = new Map();
     client.aliasMax = 1;

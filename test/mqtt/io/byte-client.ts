@@ -1,6 +1,11 @@
-import { createHash, randomBytes } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { connect as connectNet, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
+import { randomFor } from '../../seed.js';
+
+const random = randomFor('byte-client');
+const randomBytes = (length: number) => Buffer.from(Array.from({ length }, () => random.below(256)));
 
 /**
  * A client that sends and receives plain bytes over any transport, with a hand on what well-behaved client
@@ -9,7 +14,7 @@ import { connect as connectTls } from 'node:tls';
 export class ByteClient {
   readonly socket: Socket;
   readonly #frames: WsFrames | undefined;
-  received: Buffer = Buffer.alloc(0);
+  #received: Buffer[] = [];
   receivedBytes = 0;
   /** Keep only the count: for tests that move many megabytes. */
   countOnly = false;
@@ -34,6 +39,10 @@ export class ByteClient {
     });
   }
 
+  get received(): Buffer {
+    return Buffer.concat(this.#received);
+  }
+
   get closeCode(): number | undefined {
     return this.#frames?.closeCode;
   }
@@ -53,8 +62,8 @@ export class ByteClient {
     this.socket.write(frame(opcode, bytes, final));
   }
 
-  async until(condition: () => boolean, what: string, timeoutMs = 8_000): Promise<void> {
-    const deadline = performance.now() + timeoutMs;
+  async until(condition: () => boolean, what: string): Promise<void> {
+    const deadline = performance.now() + DEADLINE_MS;
     while (!condition()) {
       const left = deadline - performance.now();
       if (left <= 0) throw new Error(`timed out waiting for ${what}; ${this.receivedBytes} bytes received`);
@@ -75,7 +84,7 @@ export class ByteClient {
   #receive(chunk: Buffer): void {
     const bytes = this.#frames === undefined ? chunk : this.#frames.push(chunk);
     this.receivedBytes += bytes.length;
-    if (!this.countOnly) this.received = Buffer.concat([this.received, bytes]);
+    if (!this.countOnly) this.#received.push(bytes);
     this.#wake();
   }
 
@@ -154,7 +163,7 @@ export interface ConnectOptions {
   readonly prologue?: Buffer;
 }
 
-/** What a WebSocket server answered when it was not 101. */
+/** Thrown when a WebSocket server answers the upgrade with a status other than 101. */
 export class HandshakeRefused extends Error {
   readonly status: number;
   constructor(status: number) {

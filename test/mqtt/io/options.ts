@@ -1,22 +1,22 @@
 import { Admission, admissionMemory } from '../../../src/mqtt/connection/admission.js';
-import type { TransportSettings } from '../../contract/transport.contract.js';
+import { NEVER_MS, type TransportSettings } from '../../contract/transport.contract.js';
 
-/** For one listener: so many seats, and one place for a client that is told that there are no more. */
-export function placesFor(connectionsMax: number): Admission {
+/** Returns the slots of one listener: `connectionsMax` for admitted clients, and one for a client that is being refused. */
+export function slotsFor(connectionsMax: number): Admission {
   const limits = { connectionsMax, connectRatePerSecondMax: 1_000_000 };
   return new Admission(admissionMemory(1), 0, limits, process.hrtime.bigint, 1);
 }
 
-/** What every listener of these tests is opened with. */
+/** Returns the options with which these tests open a listener. */
 export function tcpOptions({ connectionsMax = 1000, ...settings }: Partial<TransportSettings> = {}) {
   return {
     host: '127.0.0.1',
     port: 0,
     fd: undefined,
     backlog: 511,
-    places: placesFor(connectionsMax),
-    endTimeoutMs: 2_000,
-    handshakeTimeoutMs: 10_000,
+    slots: slotsFor(connectionsMax),
+    endTimeoutMs: NEVER_MS,
+    handshakeTimeoutMs: NEVER_MS,
     proxyProtocol: false,
     tcpKeepAliveSeconds: 0,
     ...settings,

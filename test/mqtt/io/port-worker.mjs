@@ -4,9 +4,9 @@ import { ReceiveMemory } from '../../../dist/src/mqtt/connection/receive-memory.
 import { listenTcp } from '../../../dist/src/mqtt/io/tcp.js';
 
 const { fd, name, options, implementation } = workerData;
-const places = { take: () => 1, giveBack: () => {} };
+const slots = { take: () => 1, release: () => {} };
 const listener = await listenTcp(
-  { ...options, places, fd },
+  { ...options, slots, fd },
   peer => {
     peer.write(Buffer.from(name));
     return {

@@ -5,7 +5,8 @@ import type { Listener } from '../../../src/mqtt/connection/transport.js';
 import { ipv6Text, type ProxyHeader, ProxyHeaderParser } from '../../../src/mqtt/io/proxy-protocol.js';
 import { listenTcpHandle } from '../../../src/mqtt/io/tcp-handle.js';
 import { listenTcpNet } from '../../../src/mqtt/io/tcp-net.js';
-import { pause, Recorder, until } from '../../contract/transport.contract.js';
+import { NEVER_MS, pause, Recorder, until } from '../../contract/transport.contract.js';
+import { cases } from '../../seed.js';
 import { type ByteClient, connectBytes } from './byte-client.js';
 import { tcpOptions } from './options.js';
 
@@ -160,7 +161,7 @@ describe('the PROXY header', () => {
         const filled = parse(Buffer.concat([bytes, Buffer.alloc(16 + 65_535)]));
         expect(filled.kind).not.toBe('more');
       }),
-      { numRuns: 2000 },
+      { numRuns: cases(400) },
     );
   });
 
@@ -185,14 +186,16 @@ for (const [name, listen] of [
   describe(`${name} behind a proxy`, () => {
     let listener: Listener;
     let recorders: Recorder[] = [];
-    let turnedAway: (string | undefined)[] = [];
+    let rejected: (string | undefined)[] = [];
     const clients: ByteClient[] = [];
-    const open = async (onAccept: (recorder: Recorder) => void = () => {}) => {
+    const open = async (onAccept: (recorder: Recorder) => void = () => {}, handshakeTimeoutMs = NEVER_MS) => {
       recorders = [];
-      turnedAway = [];
+      rejected = [];
       const options = {
-        ...{ ...tcpOptions(), proxyProtocol: true, handshakeTimeoutMs: 100 },
-        turnedAway: (address: string | undefined) => void turnedAway.push(address),
+        ...tcpOptions(),
+        proxyProtocol: true,
+        handshakeTimeoutMs,
+        onRejected: (address: string | undefined) => void rejected.push(address),
       };
       listener = await listen(options, peer => {
         const recorder = new Recorder(peer);
@@ -253,17 +256,17 @@ for (const [name, listen] of [
       expect(recorders[0]!.reentered).toBe(0);
     });
 
-    it('closes who sends something else, nothing, or goes, and tells their addresses', async () => {
-      await open();
+    it('rejects a wrong, missing or truncated header, and reports the address', async () => {
+      await open(undefined, 100);
       const wrong = await connect(Buffer.from('\x10\x0c'));
       await wrong.until(() => wrong.ended || wrong.socket.destroyed, 'the refusal');
       const silent = await connect();
       await silent.until(() => silent.ended || silent.socket.destroyed, 'the time limit');
-      const leaver = await connect(HEADER.subarray(0, 10));
-      leaver.socket.end();
+      const truncated = await connect(HEADER.subarray(0, 10));
+      truncated.socket.end();
       await until(() => listener.connections === 0, 'all to go');
       expect(listener.counters.handshakeFailed).toBe(3);
-      expect(turnedAway).toEqual(['127.0.0.1', '127.0.0.1', '127.0.0.1']);
+      expect(rejected).toEqual(['127.0.0.1', '127.0.0.1', '127.0.0.1']);
       expect(recorders.length).toBe(0);
     });
   });

@@ -58,7 +58,7 @@ describe('tls', () => {
   });
 
   for (const mode of ['optional', 'required'] as const) {
-    it(`${mode} client certificates show who it is, and strangers stay outside`, async () => {
+    it(`${mode} client certificates identify the client, and those of other authorities are refused`, async () => {
       const authority = { ...files, authorityFile: certificates.caFile };
       const { counters } = await open({ requestClientCertificate: mode, tls: authority });
       await connect(certificates.client);
@@ -91,7 +91,7 @@ describe('tls', () => {
     expect(recorders[0]!.peer.certificate).toBeUndefined();
   });
 
-  it('ends handshakes that fail, dawdle, or are too old', async () => {
+  it('ends handshakes that fail, time out, or use an old version', async () => {
     const { counters, port } = await open({ handshakeTimeoutMs: 150 });
     const plain = connectNet(port, '127.0.0.1');
     plain.on('error', () => {});
@@ -129,7 +129,7 @@ describe('tls', () => {
   });
 
   it.each(['tls', 'uWebSockets.js', 'ws'] as const)(
-    'shows a renewed certificate to newcomers, and closes nobody (%s)',
+    'uses a renewed certificate for new clients, and keeps open connections (%s)',
     async by => {
       const other = makeCertificates();
       const recorders: Recorder[] = [];

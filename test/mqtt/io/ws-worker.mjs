@@ -4,8 +4,8 @@ import { ReceiveMemory } from '../../../dist/src/mqtt/connection/receive-memory.
 import { listenWs } from '../../../dist/src/mqtt/io/ws.js';
 
 const { options, name } = workerData;
-const places = { take: () => 1, giveBack: () => {} };
-const listener = await listenWs({ ...options, places }, peer => {
+const slots = { take: () => 1, release: () => {} };
+const listener = await listenWs({ ...options, slots }, peer => {
   peer.write(Buffer.from(name));
   return {
     memory: new ReceiveMemory(),

@@ -21,6 +21,7 @@ const LIBRARIES = {
   'uWebSockets.js': {
     halfClose: false,
     sharesDescriptor: false,
+    closesSlowly: true,
     resetCode: 'WS_CLOSED_ABNORMALLY',
     heldBytesMax: 512 * 1024,
   },
@@ -40,7 +41,7 @@ for (const library of available) {
 
   transportContract(`wss by ${library}`, {
     ...LIBRARIES[library],
-    losesLastWords: library === 'uWebSockets.js',
+    losesLastBytes: library === 'uWebSockets.js',
     transport: 'wss',
     listen: (settings, accept) => listenWs({ ...wsOptions(settings), tls: files }, accept, library),
     connect: port => connectBytes({ port, webSocket: true, tls: { ca: certificates.ca } }),
@@ -81,7 +82,7 @@ async function ask(port: number, pieces: readonly string[]): Promise<string> {
 }
 
 describe.each(available)('ws by %s', library => {
-  /** What comes for a paused peer is held here; otherwise in the kernel. */
+  /** True if the listener buffers a paused peer's input. Otherwise the kernel does. */
   const holds = library === 'uWebSockets.js';
   let listener: Listener;
   let recorders: Recorder[] = [];
@@ -139,7 +140,7 @@ describe.each(available)('ws by %s', library => {
     expect(await ask(port, pieces)).toMatch(/^HTTP\/1.1 101 /);
   });
 
-  it('answers those who speak something else in words', async () => {
+  it('answers other protocols with an explanation', async () => {
     const port = await open();
     expect(await ask(port, ['GET /mqtt HTTP/1.1\r\nHost: x\r\n\r\n'])).toMatch(
       /^HTTP\/1.1 426 Upgrade Required\r\n.*upgrade: websocket\r\n.*MQTT over WebSocket/is,
@@ -249,18 +250,18 @@ describe.each(available)('ws by %s', library => {
     await until(() => recorders.length === 2, 'the second peer');
     for (const recorder of recorders) recorder.call(peer => peer.pause());
     client.send(pattern(90_000));
-    await pause(20);
+    await until(() => listener.heldBytes === 90_000, 'the first bytes to be held');
     other.send(pattern(40_000));
     await until(() => recorders[1]!.closes === 1, 'onClose');
     expect(recorders[1]!.cause?.kind).toBe('limit');
     server.call(peer => peer.resume());
     await until(() => server.receivedBytes === 90_000, 'what was held');
-    // What was delivered or thrown away counts no more.
+    // Delivered and discarded bytes no longer count against the limit.
     const third = await connect({ port: listener.port });
     await until(() => recorders.length === 3, 'the third peer');
     recorders[2]!.call(peer => peer.pause());
     third.send(pattern(95_000));
-    await pause(20);
+    await until(() => listener.heldBytes === 95_000, 'the last bytes to be held');
     recorders[2]!.call(peer => peer.resume());
     await until(() => recorders[2]!.receivedBytes === 95_000, 'what was held');
   });
@@ -271,7 +272,7 @@ describe.each(available)('ws by %s', library => {
       const client = await connect({ port });
       await until(() => recorders.length === (paused ? 2 : 1), 'the peer');
       const server = recorders.at(-1)!;
-      // Whatever is called on a peer that is closing does nothing.
+      // Calls on a closing peer do nothing.
       server.onBytes = () => server.call(peer => [peer.write(Buffer.from('x')), peer.pendingBytes]);
       if (paused) server.call(peer => peer.pause());
       client.socket.cork();
@@ -291,7 +292,7 @@ describe.each(available)('ws by %s', library => {
     }
   });
 
-  it.runIf(holds)('forgets what a closed client sent when nobody wants it', async () => {
+  it.runIf(holds)('discards the held input of a closed client if the peer is never resumed', async () => {
     const port = await open({ endTimeoutMs: 60 });
     const closing = async () => {
       const before = recorders.length;
@@ -337,7 +338,7 @@ describe('ws in several threads', () => {
   const WORKER = new URL('./ws-worker.mjs', import.meta.url);
   const errors: string[] = [];
   const start = async (name: string, port: number) => {
-    const { places: _, ...common } = wsOptions({ port });
+    const { slots: _, ...common } = wsOptions({ port });
     const options = { ...common, exclusive: port === 0 };
     const worker = new Worker(WORKER, { workerData: { options, name } });
     worker.on('error', error => errors.push(error.message));

@@ -34,7 +34,7 @@ function open() {
 }
 
 describe('calls to other threads', () => {
-  it('are answered once, by the one who was asked', () => {
+  it('are answered once, and only by the peer that was called', () => {
     const { caller, answer, ask } = open();
     const log: string[] = [];
     const ids = [ask(1, log, 'a'), ask(2, log, 'b'), ask(1, log, 'c')];
@@ -48,7 +48,7 @@ describe('calls to other threads', () => {
     expect(caller.waitingCount).toBe(1);
   });
 
-  it('to a thread that died are lost, in their order; those told may call its successor at once', () => {
+  it('to a thread that died are lost, in their order; onLost may call its successor at once', () => {
     const { caller, answer, ask } = open();
     const log: string[] = [];
     ask(1, log, 'a');

@@ -196,7 +196,7 @@ describe('a message for another node', () => {
     expect(subscriber.messages().map(({ payload }) => `${payload}`)).toEqual(['one']);
   });
 
-  it('stays within its node when it says how that is', () => {
+  it('is not forwarded if its topic is reserved for the status of the node', () => {
     const { there, a } = open(QUEUED);
     const { broker, router } = a.shards[0]!;
     const message = Object.assign(new Message(), { topic: Buffer.from('$SYS/x'), payload: Buffer.from('y') });
@@ -209,7 +209,7 @@ describe('a message for another node', () => {
 });
 
 describe('a link that is full', () => {
-  it('stops those who send QoS 0 to it until it moves, or for 200 ms; then it costs what goes there alone', () => {
+  it('pauses its QoS 0 publishers for at most 200 ms, and then drops only the messages for that link', () => {
     const { a, there, publisher, announce } = open(QOS_0);
     const local = a.connect();
     local.subscribe('t');
@@ -281,7 +281,7 @@ describe('a QoS 2 message between stored sessions that another node has to have,
     expect(reader.receive().filter(text => text !== 'before')).toEqual(['x']);
   });
 
-  it('is not overtaken by the next one, for which nobody there waits', () => {
+  it('is not overtaken by the next message, which needs no reply from that node', () => {
     const { a, reader, sender, carry } = openStored();
     publishOnly(sender, 't', 'first', { qos: 2 });
     const { router } = a.shards[0]!;
@@ -297,7 +297,7 @@ describe('a QoS 2 message between stored sessions that another node has to have,
 it.each([
   [NAMES_VERSION, 1],
   [NAMES_VERSION - 1, 2],
-])('a stored will that is sent twice over a link of level %i comes %i times', (level, times) => {
+])('a stored will that is sent twice over a link of version %i comes %i times', (level, times) => {
   const { a, b, there, carry } = open(QUEUED, ['t'], { b: { shards: 2 } });
   there.level = level;
   const clients = [0, 1].map(shard => b.connect({ shard }));

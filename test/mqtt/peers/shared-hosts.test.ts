@@ -14,7 +14,7 @@ afterEach(() => {
   for (const broker of opened) broker.close();
 });
 
-/** What is published on `a` goes to a group that has members on `b` as well, as that node has announced. */
+/** Sets up two nodes, such that messages published on `a` go to a group that also has members on `b`. */
 function open(weight: number, wants: number = LIVE, key = '$share/g/t', options: { b?: BrokerOptions } = {}) {
   const pair = openPair(options);
   opened = [pair.a, pair.b];
@@ -75,7 +75,7 @@ describe('a shared group with members on another node', () => {
   });
 
   it.each([0, 1] as const)(
-    'tells those of one frame apart that a node has no room for, level %i more',
+    'reports which messages of a frame a node has no capacity for (version offset %i)',
     more => {
       const { a, b, there, publisher, announce, carry } = open(1);
       there.level = STATUSES_VERSION - 1 + more;
@@ -90,7 +90,7 @@ describe('a shared group with members on another node', () => {
       expect(full.receive()).toHaveLength(10);
       expect(roomy.receive()).toHaveLength(10);
       send(publisher, 20, 1);
-      // A node of before says of one message alone whether it has it.
+      // A node of an older release returns a status only for a frame with a single message.
       expect(there.frames).toHaveLength(more === 1 ? 1 : 10);
       carry();
       expect(full.receive()).toHaveLength(3);
@@ -113,7 +113,7 @@ describe('a shared group with members on another node', () => {
     },
   );
 
-  it('gives to a member here what that node has no room for', () => {
+  it('gives a message to a local member if that node has no capacity', () => {
     const { a, b, publisher, announce, carry } = open(1);
     const full = b.connect({ properties: { receiveMaximum: 1 } });
     const roomy = a.connect();
@@ -127,7 +127,7 @@ describe('a shared group with members on another node', () => {
     expect(acks(publisher)).toBe(20);
   });
 
-  it('queues there when nobody has room anywhere', () => {
+  it('queues there when no member has capacity', () => {
     const { b, publisher, announce, carry } = open(1);
     const only = b.connect({ properties: { receiveMaximum: 1 } });
     only.subscribe('$share/g/t', { qos: 1 });
@@ -221,7 +221,7 @@ describe('a persistent member on another node', () => {
     expect(stored()).toEqual({ here: ['0', '2', '3'], there: ['1'] });
   });
 
-  it('is given it by a node of a former release', () => {
+  it('is given the message by a node of an older release', () => {
     const { publisher, there, carry, stored } = openStored();
     there.level = NAMES_VERSION - 1;
     send(publisher, 2, 2);

@@ -1,4 +1,4 @@
-/** Packets that come together and are passed on as runs have the effects that they have when each comes by itself. */
+/** Checks that packets that are passed on as a burst have the same effects as when each arrives alone. */
 
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
@@ -7,6 +7,7 @@ import { READ_PAUSES } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { cases } from '../../seed.js';
 import type { BrokerOptions } from '../harness.js';
 import { B, openPair } from '../two-nodes.js';
 
@@ -59,7 +60,7 @@ function packetsOf(version: 4 | 5, topic: string, qos: 0 | 1, sizes: readonly nu
   });
 }
 
-/** What each client has got, by kind, and what was counted. When reading goes on after a pause depends on the chunks. */
+/** Returns each client's packets by kind, and the counters. Pauses are left out, because they depend on the chunks. */
 function effectsOf(version: 4 | 5, chunks: readonly Buffer[], limits: BrokerOptions['limits']) {
   const { a, b, publisher, clients, carry } = open(version, limits);
   for (const chunk of chunks) publisher.peer.send(chunk);
@@ -90,7 +91,7 @@ const tight = fc.constantFrom(
   { pendingPublishMax: 3 },
 );
 
-it('clients and counters cannot tell a run from single packets', { timeout: 120_000 }, () => {
+it('clients and counters cannot tell a burst from single packets', () => {
   const versions = fc.constantFrom<4 | 5>(4, 5);
   const same = fc.property(versions, fc.array(burst), tight, fc.nat(), (version, bursts, limits, cut) => {
     const packets = bursts.flatMap(({ topic, qos, sizes, more }) =>
@@ -101,10 +102,10 @@ it('clients and counters cannot tell a run from single packets', { timeout: 120_
     const together = effectsOf(version, [all.subarray(0, at), all.subarray(at)], limits);
     expect(together).toEqual({ ...effectsOf(version, packets, limits), errors: [] });
   });
-  fc.assert(same, { seed: 1, numRuns: Number(process.env.SHOALMQ_SEEDS ?? 80) });
+  fc.assert(same, { numRuns: cases(16) });
 });
 
-it.each([0, 1] as const)('a run of QoS %i for another node is routed once, and arrives whole', qos => {
+it.each([0, 1] as const)('a burst of QoS %i for another node is routed once, and arrives whole', qos => {
   const { a, publisher, clients, router, carry } = open(5);
   const far = clients.filter(({ broker }) => broker !== a);
   for (const client of far) client.messages();
@@ -161,7 +162,7 @@ it.each(
     ['a length with a needless byte', '328a00 0005 6661722f61 0009 00'],
     ['a packet that ends within its head', '3207 0005 6661722f61 0009 00'],
   ].map(([what, hex]) => [what!, Buffer.from(hex!.replaceAll(' ', ''), 'hex')] as const),
-)('%s within a run ends the connection', (_, bad) => {
+)('%s within a burst ends the connection', (_, bad) => {
   const { a, publisher } = open(5);
   const good = packetsOf(5, 'far/a', 1, [1, 1]);
   publisher.peer.send(Buffer.concat([...good, bad]));

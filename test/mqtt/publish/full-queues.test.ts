@@ -6,9 +6,9 @@ let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
 afterEach(() => broker.close());
 
-const KEEP = { clientId: 'keeper', expiry: 1000, clean: false } as const;
+const KEEP = { clientId: 'persistent', expiry: 1000, clean: false } as const;
 /** A session that waits for `t`, with nobody connected. */
-const keeper = () => {
+const createOfflineSession = () => {
   const client = broker.connect(KEEP);
   client.subscribe(['t', 'will'], { qos: 2 });
   client.cut();
@@ -20,14 +20,14 @@ describe('a message that a persistent session cannot take', () => {
     for (const expiry of [undefined, 100]) {
       it(`is not acknowledged as stored: QoS ${qos}, publisher's session expiry ${expiry}`, () => {
         open({ limits: { queueMessagesMax: 2 } });
-        keeper();
+        createOfflineSession();
         const publisher = broker.connect({ expiry });
         expect([1, 2].map(n => code(publisher.publish('t', `${n}`, { qos, id: n })))).toEqual([0, 0]);
         publisher.sendPublish('t', '3', { qos, id: 9 });
         broker.pump();
         publisher.take(qos === 1 ? 'puback' : 'pubrec', { reasonCode: 0x97 });
         expect(broker.counter(DROPS + DROP.QUEUE_FULL)).toBe(1);
-        expect(broker.warnings).toMatchObject([{ clientId: 'keeper', queueMessagesMax: 2 }]);
+        expect(broker.warnings).toMatchObject([{ clientId: 'persistent', queueMessagesMax: 2 }]);
         const back = broker.connect(KEEP);
         expect(back.receive()).toEqual(['1', '2']);
         // The packet id is free again, here and in the store.
@@ -39,15 +39,15 @@ describe('a message that a persistent session cannot take', () => {
 
   it('may be one that is larger than limits.queueBytesMax', () => {
     open({ limits: { queueBytesMax: 2000 } });
-    keeper();
+    createOfflineSession();
     const publisher = broker.connect();
     expect(code(publisher.publish('t', 'x'.repeat(3000), { qos: 1 }))).toBe(0x97);
     expect(code(publisher.publish('t', 'x'.repeat(1000), { qos: 1 }))).toBe(0);
   });
 
-  it('is told in MQTT 3.1.1 by the log and the counter alone, and comes once all the same to others', () => {
+  it('is only logged and counted in MQTT 3.1.1, and still reaches other sessions once', () => {
     open({ limits: { queueMessagesMax: 1 } });
-    keeper();
+    createOfflineSession();
     const other = broker.connect();
     other.subscribe('t', { qos: 2 });
     const publisher = broker.connect({ version: 4, clean: false, clientId: 'old' });
@@ -63,18 +63,18 @@ describe('a message that a persistent session cannot take', () => {
     expect(broker.warnings).toHaveLength(1);
   });
 
-  it('is acknowledged where the oldest makes room for it, and the log says so', () => {
+  it('is acknowledged if the oldest message is dropped for it, and the log says so', () => {
     open({ limits: { queueMessagesMax: 1, queueDropPolicy: 'oldest' } });
-    keeper();
+    createOfflineSession();
     const publisher = broker.connect();
     expect([1, 2].map(n => code(publisher.publish('t', `${n}`, { qos: 1 })))).toEqual([0, 0]);
-    expect(broker.warnings).toMatchObject([{ clientId: 'keeper', queueDropPolicy: 'oldest' }]);
+    expect(broker.warnings).toMatchObject([{ clientId: 'persistent', queueDropPolicy: 'oldest' }]);
     expect(broker.connect(KEEP).receive()).toEqual(['2']);
   });
 
   it('is not tried again for ever if it is a will', () => {
     open({ limits: { queueMessagesMax: 1 } });
-    keeper();
+    createOfflineSession();
     broker.connect().publish('t', '1', { qos: 1 });
     const will = { topic: 'will', payload: 'gone', qos: 1, properties: { willDelayInterval: 5 } };
     broker.connect({ expiry: 100, will }).cut();
@@ -98,7 +98,7 @@ describe('a message that a session which does not persist cannot take', () => {
     publisher.take(qos === 1 ? 'puback' : 'pubrec', { reasonCode: 0x97 });
     expect(code(broker.connect({ version: 4 }).publish('t', 'old', { qos }))).toBe(0);
     slow.cut();
-    keeper();
+    createOfflineSession();
     expect(code(publisher.publish('t', '4', { qos, id: 9 }))).toBe(0);
     expect(broker.connect(KEEP).receive()).toEqual(['4']);
   });

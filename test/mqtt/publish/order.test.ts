@@ -136,7 +136,7 @@ describe('packets of one connection take effect in the order in which they came 
     expect(client.peer.packets.slice(1).map(({ messageId }) => messageId)).toEqual(ids);
   });
 
-  it('publishes what it said before it went, and keeps what it subscribed to', () => {
+  it('publishes the messages and stores the subscriptions that preceded the disconnect', () => {
     open();
     const other = broker.connect();
     other.subscribe('t');

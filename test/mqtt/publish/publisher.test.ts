@@ -8,8 +8,8 @@ afterEach(() => broker.close());
 describe('acknowledgements to a publisher', () => {
   it('go in the order of the messages, while stores and topics are waited for [MQTT-4.6.0-2] [MQTT-4.6.0-3]', () => {
     open();
-    const keeper = broker.connect({ expiry: 100 });
-    keeper.subscribe('kept/#', { qos: 2 });
+    const persistent = broker.connect({ expiry: 100 });
+    persistent.subscribe('kept/#', { qos: 2 });
     const publisher = broker.connect();
     broker.hold(broker.storePeer);
     publisher.sendPublish('kept/a', '1', { qos: 1, id: 1 });
@@ -18,7 +18,7 @@ describe('acknowledgements to a publisher', () => {
     publisher.sendPublish('free', '4', { qos: 2, id: 4 });
     broker.pump();
     publisher.expectNothing();
-    expect(keeper.messages()).toEqual([]);
+    expect(persistent.messages()).toEqual([]);
     broker.release(broker.storePeer);
     broker.pump();
     const acks = publisher.peer.packets.splice(0).map(({ cmd, messageId }) => [cmd, messageId]);
@@ -28,7 +28,7 @@ describe('acknowledgements to a publisher', () => {
       ['pubrec', 3],
       ['pubrec', 4],
     ]);
-    expect(keeper.receive()).toEqual(['1', '3']);
+    expect(persistent.receive()).toEqual(['1', '3']);
   });
 
   it('wait for a retained message to be stored, at QoS 1 and 2 only', () => {
@@ -45,7 +45,7 @@ describe('acknowledgements to a publisher', () => {
     publisher.take('puback', { messageId: 1 });
   });
 
-  it('say that nobody was there (3.4.2.1), in MQTT 5', () => {
+  it('report that there were no subscribers (3.4.2.1), in MQTT 5', () => {
     open();
     const publisher = broker.connect();
     expect(publisher.publish('nobody', 'x', { qos: 1 })).toMatchObject({ reasonCode: 0x10 });
@@ -54,7 +54,7 @@ describe('acknowledgements to a publisher', () => {
     expect(publisher.publish('nobody', 'x', { qos: 1 }).reasonCode ?? 0).toBe(0);
   });
 
-  it('keep a refusal in its place', () => {
+  it('keep a refusal in order', () => {
     open({
       authorizer: {
         version: 1,
@@ -62,8 +62,8 @@ describe('acknowledgements to a publisher', () => {
         maySubscribe: () => true,
       },
     });
-    const keeper = broker.connect({ expiry: 100 });
-    keeper.subscribe('kept', { qos: 1 });
+    const persistent = broker.connect({ expiry: 100 });
+    persistent.subscribe('kept', { qos: 1 });
     const publisher = broker.connect();
     broker.hold(broker.storePeer);
     publisher.sendPublish('kept', '1', { qos: 1, id: 1 });
@@ -86,8 +86,8 @@ describe('acknowledgements to a publisher', () => {
 describe('reading from a publisher', () => {
   it('stops while too much of it is under way, and goes on at half', () => {
     open({ limits: { pendingPublishMax: 10 } });
-    const keeper = broker.connect({ expiry: 100 });
-    keeper.subscribe('kept', { qos: 1 });
+    const persistent = broker.connect({ expiry: 100 });
+    persistent.subscribe('kept', { qos: 1 });
     const publisher = broker.connect();
     broker.hold(broker.storePeer);
     for (let i = 1; i <= 40; i++) publisher.sendPublish('kept', `${i}`, { qos: 1, id: i });
@@ -100,13 +100,13 @@ describe('reading from a publisher', () => {
     expect(publisher.peer.packets.splice(0).map(({ messageId }) => messageId)).toEqual(
       Array.from({ length: 40 }, (_, i) => i + 1),
     );
-    expect(keeper.receive()).toHaveLength(40);
+    expect(persistent.receive()).toHaveLength(40);
   });
 
   it('does not count against its keep-alive while we stop it', () => {
     open({ limits: { pendingPublishMax: 1 } });
-    const keeper = broker.connect({ expiry: 100 });
-    keeper.subscribe('kept', { qos: 1 });
+    const persistent = broker.connect({ expiry: 100 });
+    persistent.subscribe('kept', { qos: 1 });
     const publisher = broker.connect({ keepalive: 2 });
     broker.hold(broker.storePeer);
     for (let i = 1; i <= 4; i++) publisher.sendPublish('kept', 'x', { qos: 1, id: i });

@@ -106,7 +106,7 @@ describe('a message for stored sessions', () => {
     }
   });
 
-  it('may be any while it is not known what is stored', () => {
+  it('may be any message while the stored subscriptions are unknown', () => {
     const broker = open();
     const publisher = broker.connect();
     publisher.publish('t', 'x', { qos: 1 });
@@ -131,7 +131,7 @@ describe('a connection whose session was taken from it', () => {
     const client = broker.connect({ ...KEEP, clientId: 'listener' });
     client.subscribe('t', { qos: 1 });
     const { inbox, raft } = broker.store;
-    // As whoever leads does when this node is cut off and counts as gone.
+    // The range's leader does the same when this node is cut off and declared dead.
     inbox.submit(command => command.u8(INBOX_COMMAND.DETACH_STORE).u53(raft.id).u53(0).u53(1).u8(0));
     broker.advance(1000);
     expect(client.closed).toBe(true);
@@ -166,7 +166,7 @@ describe('among nodes, a message for stored sessions', () => {
     publisher.peer.packets.length = 0;
   });
 
-  it('does not travel by itself where only they want it, but at QoS 0', () => {
+  it('is not forwarded to a node that has only stored subscribers, except at QoS 0', () => {
     const { a, there, publisher } = pair(WANTS.ONLINE);
     publisher.sendPublish('t', 'one', { qos: 1 });
     a.pump();

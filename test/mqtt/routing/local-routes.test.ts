@@ -10,7 +10,7 @@ import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import { B, openPair } from '../two-nodes.js';
 
-/** Of a reply: op, call id, status. */
+/** The size of a reply's header: op, call id and status. */
 const HEAD_BYTES = 6;
 
 let broker: Broker;
@@ -19,7 +19,7 @@ beforeEach(() => {
 });
 afterEach(() => broker.close());
 
-/** What the match thread knows that this shard wants of a topic; other nodes are told it. */
+/** Returns this shard's WANTS bits for a topic as the match thread knows them and announces them to other nodes. */
 function wantsOf(topic: string): number[] {
   const question = new ByteWriter().u8(OP.ROUTES_MATCH).u32(1);
   writeMatch(question, DEFAULT_TENANT, topic);
@@ -38,7 +38,7 @@ function wantsOf(topic: string): number[] {
 
 const { LIVE, QUEUED, ONLINE, STORED } = WANTS;
 
-describe('the match thread is told what live sessions want', () => {
+describe('the match thread learns the WANTS bits of connected sessions', () => {
   it('by the first subscription', () => {
     broker.connect().subscribe('zero', { qos: 0 });
     broker.connect().subscribe('two', { qos: 2 });
@@ -54,7 +54,7 @@ describe('the match thread is told what live sessions want', () => {
     expect([wantsOf('t'), wantsOf('u')]).toEqual([[LIVE | QUEUED], [LIVE | QUEUED]]);
   });
 
-  it('and so is the one that takes its place', () => {
+  it('and so does its replacement', () => {
     broker.connect().subscribe('t', { qos: 1 });
     broker.kill(broker.matchPeer);
     broker.replace(broker.matchPeer);

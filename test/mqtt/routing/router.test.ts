@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
+import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -64,7 +65,7 @@ describe('routing', () => {
         broker.close();
       }),
       {
-        numRuns: 60,
+        numRuns: cases(12),
         // In the second read another name lies just where the first one's was.
         examples: [
           [
@@ -117,7 +118,7 @@ describe('routing', () => {
     expect(message.properties.subscriptionIdentifier).toHaveLength(255);
   });
 
-  it('spares the publisher its own with No Local, but only by that subscription [MQTT-3.8.3-3]', () => {
+  it('withholds the publisher’s own messages with No Local, but only for that subscription [MQTT-3.8.3-3]', () => {
     open();
     const transient = broker.connect();
     const persistent = broker.connect({ expiry: 10 });
@@ -198,7 +199,7 @@ describe('a PUBLISH sent after a SUBACK', () => {
   const schedule = fc.array(fc.nat(5), { maxLength: 60 });
   const client = fc.record({ shard: fc.nat(2), expiry: fc.constantFrom(undefined, 100) });
 
-  it('reaches the subscriber, whatever the threads do when (property)', () => {
+  it('reaches the subscriber, under any schedule of threads (property)', () => {
     const round = fc.record({
       subscriber: fc.nat(3),
       publisher: fc.nat(3),
@@ -247,7 +248,7 @@ describe('a PUBLISH sent after a SUBACK', () => {
           broker.close();
         },
       ),
-      { numRuns: 60 },
+      { numRuns: cases(12) },
     );
   });
 
@@ -281,7 +282,7 @@ describe('a PUBLISH sent after a SUBACK', () => {
           broker.close();
         },
       ),
-      { numRuns: 60 },
+      { numRuns: cases(12) },
     );
   });
 });

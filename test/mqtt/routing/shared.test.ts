@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
+import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -42,7 +43,7 @@ describe('a shared group', () => {
     for (const member of members) expect(member.receive()).toHaveLength(20);
   });
 
-  it('passes over a member without room while another has room, on whatever shard', () => {
+  it('passes over a member without capacity while another has some, on whatever shard', () => {
     open({ shards: 3 });
     const full = broker.connect({ shard: 0, properties: { receiveMaximum: 1 } });
     const alsoFull = broker.connect({ shard: 1, properties: { receiveMaximum: 1 } });
@@ -59,7 +60,7 @@ describe('a shared group', () => {
     ['one', 1, 0],
     ['another', 2, 1],
   ])(
-    'counts what is on its way to a persistent member against its room, on %s shard',
+    'counts what is on its way to a persistent member against its capacity, on %s shard',
     (_name, shards, shard) => {
       for (const qos of [1, 2] as const) {
         for (const expiry of [undefined, 100]) {
@@ -80,7 +81,7 @@ describe('a shared group', () => {
     },
   );
 
-  it('queues when no member has room', () => {
+  it('queues when no member has capacity', () => {
     open({ shards: 2 });
     const members = [0, 1].map(shard => broker.connect({ shard, properties: { receiveMaximum: 2 } }));
     for (const member of members) member.subscribe('$share/g/t', { qos: 1 });
@@ -92,29 +93,29 @@ describe('a shared group', () => {
 
   it('gives to others what a member leaves unacknowledged or queued', () => {
     open({ shards: 3 });
-    const leaver = broker.connect({ shard: 0, properties: { receiveMaximum: 3 } });
-    leaver.subscribe('$share/g/t', { qos: 1 });
+    const departing = broker.connect({ shard: 0, properties: { receiveMaximum: 3 } });
+    departing.subscribe('$share/g/t', { qos: 1 });
     const sent = numbers(10);
     publishAll(broker.connect({ shard: 1 }), 't', sent);
-    expect(leaver.payloads()).toEqual(['1', '2', '3']);
-    leaver.send({ cmd: 'puback', messageId: 1 });
+    expect(departing.payloads()).toEqual(['1', '2', '3']);
+    departing.send({ cmd: 'puback', messageId: 1 });
     broker.pump();
     const heir = broker.connect({ shard: 2 });
     heir.subscribe('$share/g/t', { qos: 1 });
-    leaver.cut();
+    departing.cut();
     expect(heir.receive()).toEqual(numbers(9, 2));
   });
 
   it('gives to nobody else what may have arrived at QoS 2 [MQTT-4.8.2-5]', () => {
     open();
-    const leaver = broker.connect({ properties: { receiveMaximum: 2 } });
-    leaver.subscribe('$share/g/t', { qos: 2 });
+    const departing = broker.connect({ properties: { receiveMaximum: 2 } });
+    departing.subscribe('$share/g/t', { qos: 2 });
     const publisher = broker.connect();
     publishAll(publisher, 't', ['1', '2', '3'], 2);
-    expect(leaver.payloads()).toEqual(['1', '2']);
+    expect(departing.payloads()).toEqual(['1', '2']);
     const heir = broker.connect();
     heir.subscribe('$share/g/t', { qos: 2 });
-    leaver.cut();
+    departing.cut();
     expect(heir.receive()).toEqual(['3']); // it was still queued
   });
 
@@ -142,7 +143,7 @@ describe('a shared group', () => {
     }
     const publisher = broker.connect();
     publisher.publish('t', 'warm', { qos: 1 });
-    // Dist does not hear of the end of m1, so its route is still there.
+    // The match thread is not told of the end of m1, so its route is still there.
     broker.hold(broker.matchPeer);
     broker.advance(3000);
     for (let i = 1; i <= 4; i++) publisher.sendPublish('t', `${i}`, { qos: 1, id: i });
@@ -239,7 +240,7 @@ describe('no message of a shared group is lost or doubled', () => {
         expect(publisher.peer.packets.splice(0).filter(({ cmd }) => cmd === 'puback')).toHaveLength(sent);
         broker.close();
       }),
-      { numRuns: 100 },
+      { numRuns: cases(20) },
     );
   });
 });

@@ -4,6 +4,7 @@ import fc from 'fast-check';
 import { afterEach, expect, test } from 'vitest';
 import type { Tenant, Topic } from '../../../src/mqtt/tenant.js';
 import { matches } from '../../../src/topic/topic.js';
+import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -57,7 +58,7 @@ test('topics with the same 300 offline sessions cost what a topic costs, not 300
   const each = (usedBytes() - before) / 5000;
   expect(tenant().topics.size).toBeGreaterThan(5000);
   expect(each).toBeLessThan(1000);
-}, 60_000);
+});
 
 test('topics with the same connected sessions have one list of them', () => {
   open();
@@ -71,7 +72,7 @@ test('topics with the same connected sessions have one list of them', () => {
   expect(topics.every(({ localSubscribers }) => localSubscribers.length === 40)).toBe(true);
 });
 
-test('what is counted is what is held, whatever comes and goes', () => {
+test('the counted memory matches the cached topics after any changes', () => {
   open({ limits: { topicCacheEntriesMax: 64 } });
   sleepers(20, 'jobs/#');
   const publisher = broker.connect();
@@ -102,7 +103,7 @@ test.each([
     const forgetReceived = () => {
       for (const { peer } of broker.open) peer.packets.length = peer.writes.length = 0;
     };
-    publishAll(publisher, 200, () => 'warm'); // what carries messages has its size
+    publishAll(publisher, 200, () => 'warm'); // The buffers for messages reach their full size.
     forgetReceived();
     const before = usedBytes();
     publishAll(publisher, count, i => `own/${i}`);
@@ -165,7 +166,7 @@ test.each([
       }
       broker.close();
     });
-    fc.assert(play, { numRuns: 15 });
+    fc.assert(play, { numRuns: cases(3) });
   },
   60_000,
 );

@@ -5,7 +5,7 @@ let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
 afterEach(() => broker.close());
 
-const KEEP = { clientId: 'keeper', expiry: 1000, clean: false } as const;
+const KEEP = { clientId: 'persistent', expiry: 1000, clean: false } as const;
 
 describe('a persistent session', () => {
   it('is sent again what it had not acknowledged, with DUP and the old ids, then the rest [MQTT-4.4.0-1]', () => {
@@ -46,7 +46,7 @@ describe('a persistent session', () => {
     broker = broker.crashed();
     const received = [1, 2].flatMap(() => broker.connect(KEEP).receive());
     expect([received.length, received.findIndex((text, at) => text !== sent[at])]).toEqual([sent.length, -1]);
-  }, 60_000);
+  });
 
   it('owes PUBREL after a reconnect, and the id stays taken until PUBCOMP', () => {
     open();
@@ -140,7 +140,7 @@ describe('a persistent session', () => {
       [2, '65537'],
       [3, '65538'],
     ]);
-  }, 60_000);
+  });
 
   it('drops what expired before it was sent, completes what was sent [MQTT-3.3.2-5] [MQTT-4.3.3-7]', () => {
     open();
@@ -170,7 +170,7 @@ describe('a persistent session', () => {
     expect(broker.connect(KEEP).messages()).toMatchObject([{ properties: { messageExpiryInterval: 70 } }]);
   });
 
-  it('goes on when its socket had no room while nothing was in flight', () => {
+  it('goes on when its socket was full while nothing was in flight', () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     const client = broker.connect(KEEP);
     client.subscribe('t', { qos: 1 });
@@ -214,7 +214,7 @@ describe('a transient session', () => {
     }
   });
 
-  it('goes on when its socket had no room while nothing was in flight', () => {
+  it('goes on when its socket was full while nothing was in flight', () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     const client = broker.connect();
     client.subscribe('#', { qos: 1 });

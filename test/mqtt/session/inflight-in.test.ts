@@ -44,7 +44,7 @@ describe('messages from a client', () => {
   });
 });
 
-describe('publishAcl', () => {
+describe('cached publish decisions', () => {
   const tenant = new Tenant('t', hashKeys(1), 16);
   const identity = { tenant: 't', user: 'u', clientId: 'c', attributes: {} };
 

@@ -1,8 +1,9 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AWAITING, InflightOut } from '../../../src/mqtt/session/inflight-out.js';
+import { cases } from '../../seed.js';
 
-describe('window', () => {
+describe('InflightOut', () => {
   it('behaves as a map does (property)', () => {
     const step = fc.record({
       act: fc.constantFrom('take', 'next', 'advance', 'release'),
@@ -34,7 +35,7 @@ describe('window', () => {
         for (let id = 1; id <= 65_535; id += 97) expect(window.stateOf(id)).toBe(model.get(id) ?? 0);
         for (const [id, state] of model) expect(window.stateOf(id)).toBe(state);
       }),
-      { numRuns: 100 },
+      { numRuns: cases(20) },
     );
   });
 

@@ -49,7 +49,7 @@ describe('SUBACK', () => {
     expect(subscribe(open(), 'yes').properties?.reasonString).toBeUndefined();
   });
 
-  it('says nothing to who wants no problem information [MQTT-3.1.2-29], or speaks MQTT 3', () => {
+  it('gives no reason to a client that declines problem information [MQTT-3.1.2-29] or speaks MQTT 3', () => {
     const client = open({}, { properties: { requestProblemInformation: false } });
     const suback = subscribe(client, 'no');
     expect(suback.granted).toEqual([0x87]);

@@ -60,7 +60,7 @@ describe('a CONNECT is refused', () => {
     expect(client.closed).toBe(true);
   });
 
-  it('takes the notice of a bridge, at connect and as its will, where it is looked for', () => {
+  it('takes the notice of a bridge, at connect and as its will, on the usual $SYS topic', () => {
     open();
     const topic = '$SYS/broker/connection/home.garden/state';
     const watcher = broker.connect({});
@@ -99,8 +99,8 @@ describe('a payload that is not the UTF-8 that it is said to be (3.3.2.3.2)', ()
     [2, 'pubrec'],
   ] as const)('is refused with 0x99 at QoS %i, and goes to nobody', (qos, answer) => {
     open();
-    const witness = broker.connect();
-    witness.subscribe('t', { qos: 2 });
+    const watcher = broker.connect();
+    watcher.subscribe('t', { qos: 2 });
     const publisher = broker.connect({ expiry: 100 });
     const id = publisher.sendPublish('t', NOT_UTF8, { qos, properties: SAID_TO_BE_UTF8 });
     broker.pump();
@@ -108,20 +108,20 @@ describe('a payload that is not the UTF-8 that it is said to be (3.3.2.3.2)', ()
     expect(broker.counter(DROPS + DROP.PAYLOAD_FORMAT)).toBe(1);
     expect(publisher.closed).toBe(false);
     expect(publisher.publish('t', 'ok', { qos, id, properties: SAID_TO_BE_UTF8 }).reasonCode ?? 0).toBe(0);
-    expect(witness.receive()).toEqual(['ok']);
+    expect(watcher.receive()).toEqual(['ok']);
   });
 
   it('goes to nobody at QoS 0 and is counted, and is passed on where nothing is said of it', () => {
     open();
-    const witness = broker.connect();
-    witness.subscribe('t');
+    const watcher = broker.connect();
+    watcher.subscribe('t');
     const publisher = broker.connect();
     publisher.publish('t', NOT_UTF8, { properties: SAID_TO_BE_UTF8 });
-    expect(witness.messages()).toEqual([]);
+    expect(watcher.messages()).toEqual([]);
     expect(broker.counter(DROPS + DROP.PAYLOAD_FORMAT)).toBe(1);
     publisher.publish('t', NOT_UTF8, { properties: { payloadFormatIndicator: false } });
     publisher.publish('t', 'a\0b', { properties: SAID_TO_BE_UTF8 });
-    expect(witness.messages().map(({ payload }) => Buffer.from(payload))).toEqual([
+    expect(watcher.messages().map(({ payload }) => Buffer.from(payload))).toEqual([
       NOT_UTF8,
       Buffer.from('a\0b'),
     ]);

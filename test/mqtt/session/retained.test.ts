@@ -4,6 +4,7 @@ import { DROP, DROPS } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { setRequest } from '../../retain/retain-calls.js';
+import { cases, SEED } from '../../seed.js';
 import { SeededRandom } from '../../sim/random.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
@@ -149,7 +150,7 @@ describe('retained messages', () => {
   for (const expiry of [undefined, 100]) {
     it(`do not come behind a newer one, however the threads take turns (expiry ${expiry})`, () => {
       const publisher = open({ shards: 2, pollFramesMax: 1 }).connect({ shard: 1 });
-      for (let seed = 1; seed <= 400; seed++) {
+      for (let seed = SEED; seed < SEED + cases(80); seed++) {
         const random = new SeededRandom(seed);
         const topic = `r/${seed}`;
         const someTurns = () => {
@@ -171,7 +172,7 @@ describe('retained messages', () => {
     });
   }
 
-  it('do not come behind a newer one that the store has not heard of', () => {
+  it('do not come behind a newer one that has not reached the store', () => {
     const publisher = open({ shards: 2 }).connect({ shard: 1 });
     publisher.publish('r', 'old', { retain: true });
     const client = broker.connect();
@@ -180,14 +181,14 @@ describe('retained messages', () => {
     broker.hold(broker.matchPeer);
     client.sendSubscribe('+');
     broker.pump();
-    broker.hasRoom = false;
+    broker.hasDiskSpace = false;
     publisher.publish('r', 'new', { retain: true });
     broker.release(broker.matchPeer);
     broker.pump();
     expect(client.payloads()).toEqual(['for the route', 'new']);
   });
 
-  it('that wait for room in the window are passed over when a newer one has overtaken them', () => {
+  it('that wait for an in-flight slot are skipped when a newer one has overtaken them', () => {
     const publisher = open().connect();
     for (const topic of ['r/1', 'r/2']) publisher.publish(topic, 'old', { qos: 1, retain: true });
     const client = broker.connect({ properties: { receiveMaximum: 1 } });
@@ -221,7 +222,7 @@ describe('retained messages', () => {
     const live = broker.connect();
     live.subscribe('r/#', { qos: 1 });
     const publisher = broker.connect();
-    broker.hasRoom = false;
+    broker.hasDiskSpace = false;
     publisher.publish('r/0', '0', { retain: true });
     expect(live.receive()).toEqual(['0']);
     expect(broker.counter(DROPS + DROP.STORE_UNAVAILABLE)).toBe(1);
@@ -229,7 +230,7 @@ describe('retained messages', () => {
     broker.pump();
     publisher.take('disconnect', { reasonCode: 0x83 });
     expect(broker.counter(DROPS + DROP.STORE_UNAVAILABLE)).toBe(2);
-    broker.hasRoom = true;
+    broker.hasDiskSpace = true;
   });
 
   it('above the limit are delivered and not kept, and acknowledged', () => {

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
 import { type AuthDecision, acceptAll } from '../../../src/plugin/plugin.js';
+import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -13,17 +14,17 @@ const SAME = { clientId: 'same', expiry: 1000, clean: false } as const;
 describe('a second connection with a client id', () => {
   it('ends the first, on whatever shard, and goes on with its session [MQTT-3.1.4-3]', () => {
     open({ shards: 3 });
-    let former = broker.connect(SAME);
-    former.subscribe('t', { qos: 1 });
+    let previous = broker.connect(SAME);
+    previous.subscribe('t', { qos: 1 });
     const publisher = broker.connect();
     for (let i = 1; i <= 6; i++) {
       const next = broker.connect({ ...SAME, shard: i % 3 });
-      former.take('disconnect', { reasonCode: 0x8e });
-      expect(former.closed).toBe(true);
+      previous.take('disconnect', { reasonCode: 0x8e });
+      expect(previous.closed).toBe(true);
       expect(next.connack.sessionPresent).toBe(true);
       publisher.publish('t', `${i}`, { qos: 1 });
       expect(next.receive()).toEqual([`${i}`]);
-      former = next;
+      previous = next;
     }
   });
 
@@ -230,7 +231,7 @@ describe('a client that goes while its CONNECT is under way', () => {
 });
 
 describe('one session', () => {
-  it('has one connection at most, and loses nothing, whatever the threads do when (property)', () => {
+  it('has one connection at most, and loses nothing, under any schedule of threads (property)', () => {
     const step = fc.record({
       act: fc.constantFrom('connect', 'connect', 'cut', 'publish', 'publish', 'read'),
       at: fc.nat(5),
@@ -283,7 +284,7 @@ describe('one session', () => {
         broker.pump();
         broker.close();
       }),
-      { numRuns: 120 },
+      { numRuns: cases(24) },
     );
   });
 });

@@ -26,7 +26,7 @@ describe('a client that wants nothing stored', () => {
     expect(questions()).toBe(0);
   });
 
-  it('ends the session that it had, and is not asked about any more', () => {
+  it('ends the session that it had, and is not looked up in the store any more', () => {
     broker = new Broker();
     broker.connect(KEEP).cut();
     expect(asksFor('a')).toBe(1);
@@ -34,7 +34,7 @@ describe('a client that wants nothing stored', () => {
     expect(broker.connect(KEEP).connack.sessionPresent).toBe(false);
   });
 
-  it('waits until the will of its former session is published', () => {
+  it('waits until the will of its previous session is published', () => {
     broker = new Broker({ shards: 2 });
     const will = { topic: 'will', payload: 'gone', qos: 1, properties: { willDelayInterval: 5 } } as const;
     broker.connect({ ...KEEP, will }).cut();
@@ -45,7 +45,7 @@ describe('a client that wants nothing stored', () => {
     expect(asksFor('a')).toBe(0);
   });
 
-  it('is asked about again after the store thread has died, until its successor knows all', () => {
+  it('is looked up again after the store thread has died, until its successor has loaded all sessions', () => {
     broker = new Broker();
     broker.connect(KEEP).cut();
     broker.kill(broker.storePeer);

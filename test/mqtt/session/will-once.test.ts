@@ -20,7 +20,7 @@ function subscriber(broker: Broker, filter: string, options = {}) {
   return client;
 }
 
-/** Nothing is stored until what this gives is called. */
+/** Blocks the store until the returned function is called. */
 function loseMajority({ store }: Broker) {
   const ranges = [...store.raft.replicas];
   for (const range of ranges) range.proposeInOrder = () => undefined;
@@ -84,7 +84,7 @@ describe('the will of a persistent session', () => {
     const live = subscriber(broker, 'state');
     subscriber(broker, 'state', kept('plain'));
     const device = broker.connect(kept('device', { will: WILL }));
-    broker.hasRoom = false;
+    broker.hasDiskSpace = false;
     device.cut();
     expect([live.receive(), broker.connect(kept('device')).connack.sessionPresent]).toEqual([
       ['offline'],
@@ -92,7 +92,7 @@ describe('the will of a persistent session', () => {
     ]);
   });
 
-  it('comes for each connection, though all say the same in the same millisecond', () => {
+  it('is published for each connection, even if the wills are identical and due in the same millisecond', () => {
     const broker = open();
     const clients = [subscriber(broker, 'state'), subscriber(broker, 'state', kept('plain'))];
     for (const shard of [0, 0, 1]) broker.connect(kept('device', { will: WILL, shard })).cut();
@@ -120,7 +120,7 @@ describe('a persistent member of a shared group on another thread', () => {
   it.each([
     [4, []],
     [5, [0x97]],
-  ])('is not said to have what no majority has, in MQTT version %i', (version, codes) => {
+  ])('is not acknowledged without a quorum, in MQTT version %i', (version, codes) => {
     const broker = open();
     const member = subscriber(broker, '$share/g/t', kept('member'));
     const publisher = broker.connect({ version });

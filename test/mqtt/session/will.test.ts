@@ -4,11 +4,11 @@ import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
 let broker: Broker;
-let witness: TestClient;
+let watcher: TestClient;
 const open = (options: BrokerOptions = {}) => {
   broker = new Broker(options);
-  witness = broker.connect({ clientId: 'witness' });
-  witness.subscribe('will', { qos: 2 });
+  watcher = broker.connect({ clientId: 'watcher' });
+  watcher.subscribe('will', { qos: 2 });
 };
 afterEach(() => broker.close());
 
@@ -22,9 +22,9 @@ describe('a will', () => {
       open();
       const client = broker.connect({ expiry, will: WILL });
       client.cut();
-      expect(witness.receive()).toEqual(['gone']);
+      expect(watcher.receive()).toEqual(['gone']);
       broker.advance(10_000);
-      expect(witness.receive()).toEqual([]);
+      expect(watcher.receive()).toEqual([]);
       expect(broker.counter(WILLS)).toBe(1);
       broker.close();
     }
@@ -33,30 +33,30 @@ describe('a will', () => {
   it.each([0, 1, 2])('of QoS %i comes from a client that has never said anything', qos => {
     open();
     broker.connect({ will: { topic: 'will/of/a/new/topic', payload: 'gone', qos } }).cut();
-    witness.subscribe('will/#', { qos: 2 });
+    watcher.subscribe('will/#', { qos: 2 });
     broker.connect({ will: { topic: 'will/of/another', payload: 'gone too', qos } }).cut();
-    expect(witness.receive()).toEqual(['gone too']);
+    expect(watcher.receive()).toEqual(['gone too']);
   });
 
-  it('is with all who must have it before the next connection of that client is let in', () => {
+  it('is delivered before the next connection of its client is accepted', () => {
     open({ shards: 2 });
     const will = { topic: 'state', payload: 'offline', qos: 1, retain: true };
     const old = broker.connect({ clientId: 'device', will });
     old.peer.cut(); // nothing is done about it yet
     const next = broker.socket(1);
     next.sendConnect({ clientId: 'device' });
-    // Who is to have the will is known to the match thread, and that takes its time.
+    // The will's receivers come from the match thread, whose reply is delayed.
     const others = broker.peers.filter(peer => peer !== broker.matchPeer);
     for (let turns = 0; turns < 20; turns++) for (const peer of others) broker.turn(peer);
     expect(next.peer.packets).toEqual([]);
     broker.pump();
     next.take('connack', { reasonCode: 0 });
     next.publish('state', 'online', { qos: 1, retain: true });
-    witness.subscribe('state', { qos: 1 });
-    expect(witness.receive()).toEqual(['online']);
+    watcher.subscribe('state', { qos: 1 });
+    expect(watcher.receive()).toEqual(['online']);
   });
 
-  it('that is stored is gone from there before a client that said DISCONNECT sees the end', () => {
+  it('is deleted from the store before a client that sent DISCONNECT sees the socket close', () => {
     open();
     const client = broker.connect({ ...KEEP, will: WILL });
     broker.hold(broker.storePeer);
@@ -66,10 +66,10 @@ describe('a will', () => {
     broker.release(broker.storePeer);
     broker.pump();
     expect(client.closed).toBe(true);
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
   });
 
-  it('comes though its client goes once more while it is let in', () => {
+  it('is published if its client disconnects again during the next CONNECT', () => {
     open();
     broker.connect({ ...KEEP, will: delayed(5) }).cut();
     broker.hold(broker.storePeer);
@@ -81,74 +81,74 @@ describe('a will', () => {
     broker.release(broker.storePeer);
     broker.pump();
     broker.advance(7000);
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
   });
 
   it('is dropped by DISCONNECT 0x00 only [MQTT-3.14.4-3]', () => {
     open();
     for (const reasonCode of [0, 0x04, 0x80, 0x98]) {
       broker.connect({ will: WILL, expiry: 100 }).disconnect({ reasonCode });
-      expect(witness.receive()).toEqual(reasonCode === 0 ? [] : ['gone']);
+      expect(watcher.receive()).toEqual(reasonCode === 0 ? [] : ['gone']);
     }
     broker.connect({ will: WILL, version: 4 }).disconnect();
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
   });
 
   it('is published when the keep-alive passes [MQTT-3.1.2-22]', () => {
     open();
     const client = broker.connect({ will: WILL, keepalive: 10 });
     broker.advance(14_000);
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
     broker.advance(3000);
     client.take('disconnect', { reasonCode: 0x8d });
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
   });
 
   it('waits for its delay, and a reconnect in that time cancels it [MQTT-3.1.3-9]', () => {
     open({ shards: 2 });
     broker.connect({ ...KEEP, will: delayed(20) }).cut();
     broker.advance(15_000);
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
     const again = broker.connect({ ...KEEP, shard: 1, will: delayed(20) });
     broker.advance(30_000);
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
     again.cut();
     broker.advance(22_000);
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
     broker.advance(100_000);
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
   });
 
   it('does not outlive its session (3.1.3.2.2)', () => {
     open();
     broker.connect({ ...KEEP, expiry: 5, will: delayed(3000) }).cut();
     broker.advance(8000);
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
     broker.connect({ will: delayed(3000) }).cut(); // a session that ends with its connection
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
     broker.connect({ ...KEEP, will: delayed(3000) }).cut();
     broker.connect({ ...KEEP, clean: true });
     broker.advance(1000);
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
   });
 
   it('is published at once when DISCONNECT 0x04 ends the session too', () => {
     open();
     const client = broker.connect({ ...KEEP, will: delayed(3000) });
     client.disconnect({ reasonCode: 4, properties: { sessionExpiryInterval: 0 } });
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
     broker.advance(5000);
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
   });
 
   it('of a connection that is taken over is published, or waits for its delay', () => {
     open({ shards: 2 });
     broker.connect({ ...KEEP, will: WILL });
     broker.connect({ ...KEEP, shard: 1, will: delayed(10) });
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
     broker.connect(KEEP);
     broker.advance(20_000);
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
   });
 
   it('is published though the thread of its connection died, if the session persists', () => {
@@ -157,7 +157,7 @@ describe('a will', () => {
     broker.kill(2);
     broker.replace(2);
     broker.advance(5000);
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
     client.peer.closed = true;
   });
 
@@ -167,7 +167,7 @@ describe('a will', () => {
     broker.kill(broker.storePeer);
     broker.replace(broker.storePeer);
     broker.advance(15_000);
-    expect(witness.receive()).toEqual(['gone']);
+    expect(watcher.receive()).toEqual(['gone']);
   });
 
   it('of a client that never was connected is not published', () => {
@@ -179,7 +179,7 @@ describe('a will', () => {
     socket.peer.cut();
     broker.release(broker.storePeer);
     broker.advance(5000);
-    expect(witness.receive()).toEqual([]);
+    expect(watcher.receive()).toEqual([]);
   });
 
   it('may be held to QoS, RETAIN and topics by the authorizer', () => {
@@ -207,13 +207,13 @@ describe('a will', () => {
       open();
       broker.connect({ ...KEEP, expiry: 5, will: delayed(delay) }).cut();
       broker.advance(30_000);
-      expect(witness.receive()).toEqual(['gone']);
+      expect(watcher.receive()).toEqual(['gone']);
       expect(broker.counter(WILLS)).toBe(1);
     });
   }
 });
 
-describe('what a device says when it is back stands, whatever its former will said', () => {
+describe('a message from a reconnected device is not overwritten by its earlier will', () => {
   const STATUS = { topic: 'status', payload: 'offline', qos: 1, retain: true } as const;
   const status = () => {
     const late = broker.connect();
@@ -241,7 +241,7 @@ describe('what a device says when it is back stands, whatever its former will sa
     }
   }
 
-  it('but not before the will is stored: until then it is not let in', () => {
+  it('but not before the will is stored: until then its CONNECT waits', () => {
     open();
     broker.connect({ ...KEEP, will: { ...STATUS, properties: { willDelayInterval: 30 } } }).cut();
     broker.kill(1 + broker.shards.length); // the match thread, which knows who is to have the will
@@ -287,7 +287,7 @@ describe('an orderly stop', () => {
     expect(status()).toEqual(['offline']);
   });
 
-  it('says nothing of those who come back, however long the stop took', () => {
+  it('publishes no will for clients that reconnect, however long the stop took', () => {
     restart({ ...KEEP, will });
     broker.wallMs += 600_000;
     broker = broker.crashed();
@@ -297,7 +297,7 @@ describe('an orderly stop', () => {
     expect(status()).toEqual(['online']);
   });
 
-  it('publishes at once what is retained for a client without a session to keep it in', () => {
+  it('publishes the retained will of a clean session at once', () => {
     restart({ will });
     expect(status()).toEqual(['offline']);
   });

@@ -127,7 +127,7 @@ describe('openAuth', () => {
     );
   });
 
-  it('lets no observer that throws disturb what it is told of', async () => {
+  it('isolates the broker from an observer that throws', async () => {
     const plugin = write(
       'observer.mjs',
       `export const hooks = { observer: { heard: [], connected({ user }) { this.heard.push(user); throw new Error(); } } };`,

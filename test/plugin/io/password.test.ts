@@ -97,7 +97,7 @@ describe('PasswordAuthenticator', () => {
     ).toEqual(wrong);
   });
 
-  it('knows whom a changed file still lets in', async () => {
+  it('knows which users remain after the file has changed', async () => {
     const auth = authenticator({ anonymous: true });
     const certificate = { commonName: 'meter-7', fingerprint256: 'AA', serialNumber: '01' };
     const decisions = [
@@ -213,7 +213,7 @@ describe('SCRAM-SHA-256', () => {
     return { bare, decision, serverFirst: Buffer.from(decision.data).toString() };
   }
 
-  it('lets in who proves the password, once', () => {
+  it('accepts a client that proves the password, once', () => {
     const auth = authenticator();
     const { bare, decision, serverFirst } = begin(auth, 'alice');
     const final = bytes(clientFinal(serverFirst, bare, 'wonder'));

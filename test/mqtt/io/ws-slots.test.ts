@@ -6,7 +6,7 @@ import { listenWs } from '../../../src/mqtt/io/ws.js';
 import { Recorder, until } from '../../contract/transport.contract.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { connectBytes } from './byte-client.js';
-import { placesFor, wsOptions } from './options.js';
+import { slotsFor, wsOptions } from './options.js';
 
 const certificates = makeCertificates();
 afterAll(() => removeCertificates(certificates));
@@ -15,15 +15,15 @@ const files = { keyFile: certificates.keyFile, certificateFile: certificates.cer
 describe.each([
   ['ws', undefined],
   ['wss', files],
-])('places of %s', (transport, tls) => {
+])('slots of %s', (transport, tls) => {
   let listener: Listener;
-  let places: Admission;
+  let slots: Admission;
   let recorders: Recorder[] = [];
   const sockets: Socket[] = [];
 
   const open = async (connectionsMax: number) => {
     recorders = [];
-    places = placesFor(connectionsMax);
+    slots = slotsFor(connectionsMax);
     listener = await listenWs({ ...wsOptions(), slots, tls }, peer => {
       const recorder = new Recorder(peer);
       recorders.push(recorder);
@@ -45,28 +45,28 @@ describe.each([
 
   afterEach(async () => {
     await listener.destroy();
-    expect(places.taken, 'places taken when all is closed').toBe(0);
+    expect(slots.taken, 'slots taken when all is closed').toBe(0);
     for (const socket of sockets.splice(0)) socket.destroy();
   });
 
   it('are taken by sockets that never become WebSockets, and given back', async () => {
     await open(2);
     const silent = [raw(), raw()];
-    await until(() => places.taken === 2, 'two places taken');
+    await until(() => slots.taken === 2, 'two slots taken');
     let closed = 0;
     const more = [raw(), raw(), raw()].map(socket => socket.on('close', () => closed++));
     await until(() => closed === 2 && listener.counters.refusedAtLimit === 2, 'two to be closed unheard');
     for (const socket of [...silent, ...more]) socket.destroy();
-    await until(() => places.taken === 0, 'the places to be free');
+    await until(() => slots.taken === 0, 'the slots to be free');
     const client = await upgraded();
-    expect([places.taken, recorders[0]!.peer.admitted]).toEqual([1, true]);
+    expect([slots.taken, recorders[0]!.peer.admitted]).toEqual([1, true]);
     client.finish();
-    await until(() => places.taken === 0, 'its place to be free');
-    expect(places.take(), 'nobody is being refused any more').toBe(1);
-    expect([places.take(), places.take()]).toEqual([1, 2]);
-    places.release(2);
-    places.release(1);
-    places.release(1);
+    await until(() => slots.taken === 0, 'its slot to be free');
+    expect(slots.take(), 'nobody is being refused any more').toBe(1);
+    expect([slots.take(), slots.take()]).toEqual([1, 2]);
+    slots.release(2);
+    slots.release(1);
+    slots.release(1);
   });
 
   it('are given back by those that are refused an upgrade', async () => {
@@ -74,7 +74,7 @@ describe.each([
     const secure = transport === 'wss' ? { tls: { ca: certificates.ca } } : {};
     const options = { webSocket: true, port: listener.port, protocols: 'chat', ...secure };
     for (let i = 0; i < 10; i++) await expect(connectBytes(options)).rejects.toMatchObject({ status: 400 });
-    await until(() => places.taken === 0, 'the places to be free');
+    await until(() => slots.taken === 0, 'the slots to be free');
     expect(listener.counters.refusedAtLimit).toBe(0);
   });
 
@@ -84,6 +84,6 @@ describe.each([
     raw();
     raw();
     raw();
-    await until(() => places.taken === 3, 'all places taken');
+    await until(() => slots.taken === 3, 'all slots taken');
   });
 });

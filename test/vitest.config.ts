@@ -1,5 +1,6 @@
 /** The projects that the tiers are made of; docs/testing.md describes both. */
 import { defineConfig } from 'vitest/config';
+import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
 // Fixes the seed before the workers start.
 import './seed.js';
@@ -17,33 +18,46 @@ const COMMON = {
 const PURE =
   'test/{crdt,inbox,kv/balance,kv/raft,kv/replicated,kv/propose,mqtt,mqtt/!(io|codec),overlay,retain,routes,rpc,session-dict,underlay}/!(admission|levels|lmdb|topic-cache).test.ts';
 
-const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
-
-/** Projects of different groups never run at the same time. */
-const project = (name: string, groupOrder: number, options: object) => ({
-  test: { ...COMMON, name, sequence: { groupOrder }, ...PRODUCTION, ...options },
-});
-
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
-const FAST = { env: { SHOALMQ_TIME_SCALE: process.env.SHOALMQ_TIME_SCALE ?? '0.33' } };
-const PRODUCTION = { env: { SHOALMQ_TIME_SCALE: '1' } };
+const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
+
+/** With extra root certificates Node.js takes four times as long to start, and only installs from a registry need them. */
+const env = (timeScale: string) => ({ SHOALMQ_TIME_SCALE: timeScale, NODE_EXTRA_CA_CERTS: '' });
 
 const ONE_AT_A_TIME = { maxWorkers: 1, globalSetup: ['test/programs.ts'] };
+
+const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
+
+/** Projects of different groups never run at the same time, so a simulation never starves a real cluster. */
+const project = (name: string, groupOrder: number, options: object) => ({
+  test: { ...COMMON, name, sequence: { groupOrder }, env: env('1'), ...options },
+});
+
+/** Deals the files of each project out in turn, so that `--shard` gives every slice at most one of the slowest files. */
+class EvenSlices extends BaseSequencer {
+  override async shard(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const { index, count } = this.ctx.config.shard!;
+    const key = ({ moduleId }: TestSpecification) => `${/\/(long|cluster)\//.test(moduleId)} ${moduleId}`;
+    return files.toSorted((a, b) => (key(a) < key(b) ? -1 : 1)).filter((_, at) => at % count === index - 1);
+  }
+}
 
 export default defineConfig({
   test: {
     root: COMMON.root,
     maxWorkers: 3,
+    sequence: { sequencer: EvenSlices },
     projects: [
       project('unit', 1, {
         include: ['test/**/*.test.ts'],
         exclude: [...inFolder('{e2e,sim,cluster,long}'), PURE],
       }),
       project('pure', 1, { include: [PURE], isolate: false, restoreMocks: true }),
-      project('sim', 1, { include: inFolder('sim') }),
-      project('e2e', 2, { include: inFolder('e2e'), maxConcurrency: 40, ...FAST }),
-      project('cluster', 3, { include: inFolder('cluster'), ...ONE_AT_A_TIME, ...FAST }),
-      project('long', 4, { include: inFolder('long'), ...ONE_AT_A_TIME }),
+      project('sim', 1, { include: inFolder('sim'), exclude: inFolder('sim/long') }),
+      project('e2e', 2, { include: inFolder('e2e'), env: env(FAST), maxConcurrency: 40 }),
+      project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ONE_AT_A_TIME }),
+      project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...ONE_AT_A_TIME }),
+      project('long-sim', 5, { include: inFolder('sim/long'), maxWorkers: 2 }),
     ],
   },
 });

@@ -53,7 +53,7 @@ export class Want {
   weight = 0;
 }
 
-export function writeWant(writer: ByteWriter, want: Want): void {
+function writeWant(writer: ByteWriter, want: Want): void {
   const { group, wants } = want;
   writer.text(want.filter).u8(group === '' ? wants : wants | WANTS.GROUP);
   if (group !== '')
@@ -63,7 +63,7 @@ export function writeWant(writer: ByteWriter, want: Want): void {
       .u32(want.weight);
 }
 
-export function readWant(reader: ByteReader, want: Want): Want {
+function readWant(reader: ByteReader, want: Want): Want {
   want.filter = reader.text();
   const bits = reader.u8();
   want.wants = bits & ~WANTS.GROUP;

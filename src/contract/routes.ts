@@ -23,7 +23,7 @@ export interface Route {
   members: number;
 }
 
-export function writeRoute(writer: ByteWriter, route: Route): void {
+function writeRoute(writer: ByteWriter, route: Route): void {
   writer
     .text(route.filter)
     .text(route.group)
@@ -82,7 +82,7 @@ export const STORED_PART = {
   COMPLETE: 2,
 } as const;
 
-export function writeHostRoute(writer: ByteWriter, route: HostRoute): void {
+function writeHostRoute(writer: ByteWriter, route: HostRoute): void {
   writer.u32(route.host).u8(route.wants).text(route.group);
   if (route.group !== '')
     writer
@@ -92,7 +92,7 @@ export function writeHostRoute(writer: ByteWriter, route: HostRoute): void {
       .text(route.name);
 }
 
-export function readHostRoute(reader: ByteReader): HostRoute {
+function readHostRoute(reader: ByteReader): HostRoute {
   const host = reader.u32();
   const wants = reader.u8();
   const group = reader.text();

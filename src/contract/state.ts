@@ -21,7 +21,7 @@ import { type Placement, readPlacement, writePlacement } from './placement.js';
 export const RECORD = { RETAINED: 1, SESSION: 2, QUEUE: 3, ENTRY: 4 } as const;
 
 /** The size of a record's length field. */
-export const RECORD_HEAD_BYTES = 4;
+const RECORD_HEAD_BYTES = 4;
 
 export interface StateRecord {
   readonly kind: number;

@@ -18,11 +18,11 @@ export interface Subscription {
   subscriptionId: number;
 }
 
-export function writeSubscription(writer: ByteWriter, subscription: Subscription): void {
+function writeSubscription(writer: ByteWriter, subscription: Subscription): void {
   writer.text(subscription.filter).u8(subscription.options).u32(subscription.subscriptionId);
 }
 
-export function readSubscription(reader: ByteReader): Subscription {
+function readSubscription(reader: ByteReader): Subscription {
   return { filter: reader.text(), options: reader.u8(), subscriptionId: reader.u32() };
 }
 

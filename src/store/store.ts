@@ -34,6 +34,33 @@ import { RetainCoprocessor, type RetainLimits } from '../retain/retain.js';
 import { RetainService } from '../retain/service.js';
 import type { HashKeys } from '../topic/hash.js';
 
+/**
+ * Component `store` is the core of a node's store thread: its replicas of the cluster's ranges, and the services that
+ * answer the node's mqtt threads from them. `StoreRanges` has no threads or timers. Its owner passes frames in, ends
+ * turns and calls the ticks, so the simulator runs the same code as a real node.
+ *
+ * | file | purpose |
+ * | --- | --- |
+ * | store.ts | `StoreRanges`, which joins Raft, the proposers, the barriers, the inbox and the retained messages |
+ * | peer-links.ts | frames between the store threads of different nodes |
+ * | proxy/ | serving a node that lacks a module from another node's store |
+ * | transfer/ | export and import, for backups and for moving tenants |
+ * | io/driver.ts | the timers of the store and of its manager |
+ * | io/disk-guard.ts | refusing new messages while the disk is nearly full |
+ *
+ * A turn has three steps.
+ * 1. The requests that arrived since the last turn become one log entry per range (`RangeProposer`).
+ * 2. All replicas append and apply their entries in one transaction of the storage engine.
+ * 3. The services send the replies and pushes that the applied entries have produced.
+ *
+ * Invariants
+ * - No reply or push leaves before its command is committed by a majority and applied by the local replica.
+ * - A store that replicates the sessions or the retained messages has a replica of every range of that service, so
+ *   reads are local. `ReadBarrier` and `WriteBarrier` delay a read until the local replicas are recent enough.
+ * - Memory is bounded. Under a large backlog the thread stops reading its rings (`isBehind`), and above a limit it
+ *   refuses requests. Commands that record facts, such as acknowledgements and DETACH, are never dropped.
+ */
+
 export interface StoreTuning extends Pick<RaftStoreOptions, 'timing' | 'limits' | 'snapshots'> {
   /** The number of sessions for which one log entry queues a message. */
   readonly chunkSessions?: number | undefined;
@@ -75,22 +102,7 @@ export interface StoreRangesOptions {
   readonly tuning?: StoreTuning;
 }
 
-/**
- * Component `store` is the core of a node's store thread: its replicas of the cluster's ranges, and the services that
- * answer the node's mqtt threads from them. `StoreRanges` has no threads or timers. Its owner passes frames in, ends
- * turns and calls the ticks.
- *
- * In each turn, the new requests become one log entry per range (`RangeProposer`), the replicas do their work in one
- * transaction, and the resulting frames are sent.
- *
- * | file | purpose |
- * | --- | --- |
- * | peer-links.ts | frames between the store threads of different nodes |
- * | proxy/ | serving a node that lacks a module from another node's store |
- * | transfer/ | export and import, for backups and for moving tenants |
- * | io/driver.ts | the timers of the store and of its manager |
- * | io/disk-guard.ts | refusing new messages while the disk is nearly full |
- */
+/** Holds a store's replicas and services, and runs their turns. */
 export class StoreRanges {
   readonly raft: RaftStore;
   readonly attempts: Attempts;

@@ -10,7 +10,7 @@ const NUMBER_BYTES = 7;
  * A will's number is remembered for this long. A repeat comes within seconds, and a node that was paused for longer has
  * abandoned its own attempt.
  */
-export const WILL_KNOWN_MS = 600_000;
+const WILL_KNOWN_MS = 600_000;
 /**
  * Each new will evicts up to this many old ones, so the record never exceeds the peak number of wills per
  * `WILL_KNOWN_MS`.

@@ -4,7 +4,6 @@ import { OP, STATUS } from '../../../src/contract/contract.js';
 import { writeRetain } from '../../../src/contract/retain.js';
 import { WILL_NUMBER_MIN } from '../../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
-import { WILL_KNOWN_MS } from '../../../src/kv/coprocessor/will-dedup.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
 import { ONCE_VERSION } from '../../../src/kv/replicated/records.js';
@@ -26,6 +25,8 @@ import {
 
 const { SESSIONS, RETAINED } = SERVICE;
 const WILL = WILL_NUMBER_MIN + 1;
+/** A range remembers a will for ten minutes. */
+const WILL_KNOWN_MS = 600_000;
 /** The last client ids sort differently by UTF-16 code units than by UTF-8 bytes. */
 const CLIENTS = [...'adgknquz\u{1f41f}\u{1f420}\uff21\uff22'].flatMap(first => [`${first}1`, `${first}2`]);
 

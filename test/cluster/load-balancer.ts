@@ -1,38 +1,38 @@
-/** A load balancer for TCP as people have one before a cluster: in turn to all nodes whose /readyz says that they are ready. */
+/** A TCP load balancer that forwards connections round-robin to the nodes whose /readyz reports that they are ready. */
 import net from 'node:net';
 import { get } from '../e2e/broker.js';
 import type { Target } from '../e2e/client/wire.js';
 import type { ClusterHost } from '../e2e/cluster-host.js';
 
-const LOOK_MS = 200;
+const POLL_MS = 200;
 
 export class LoadBalancer implements Target {
   readonly host = '127.0.0.1';
   ports: { tcp?: number } = {};
   private readonly nodes: readonly ClusterHost[];
-  private readonly server = net.createServer({ noDelay: true }, socket => void this.join(socket));
+  private readonly server = net.createServer({ noDelay: true }, socket => void this.forward(socket));
   private readonly sockets = new Set<net.Socket>();
   private readonly ready = new Set<ClusterHost>();
-  private readonly timer: NodeJS.Timeout;
+  private timer: NodeJS.Timeout | undefined;
   private turn = 0;
 
   constructor(nodes: readonly ClusterHost[]) {
     this.nodes = nodes;
-    this.timer = setInterval(() => this.look(), LOOK_MS);
   }
 
   async open(): Promise<void> {
     await new Promise<void>(done => this.server.listen(0, this.host, done));
     this.ports = { tcp: (this.server.address() as net.AddressInfo).port };
-    await this.look();
+    await this.poll();
+    this.timer = setInterval(() => this.poll(), POLL_MS);
   }
 
-  /** Nodes that it sends clients to. */
+  /** The names of the nodes that currently get new connections. */
   get names(): readonly string[] {
     return [...this.ready].map(({ name }) => name).sort();
   }
 
-  private async look(): Promise<void> {
+  private async poll(): Promise<void> {
     await Promise.all(
       this.nodes.map(async node => {
         const isReady = await get(node.broker.metricsPort, '/readyz').then(
@@ -45,7 +45,7 @@ export class LoadBalancer implements Target {
     );
   }
 
-  private join(client: net.Socket): void {
+  private forward(client: net.Socket): void {
     const nodes = [...this.ready];
     const node = nodes[this.turn++ % Math.max(1, nodes.length)];
     if (node === undefined) {

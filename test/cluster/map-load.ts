@@ -1,113 +1,191 @@
-/** Callers of the cluster's map through the administration ports of its nodes, all that they do written down. */
-import { askAdmin } from '../../src/admin/io/client.js';
+/** Reads, writes and compare-and-sets keys of the cluster's map through administration ports, and records a history. */
+import { expect } from 'vitest';
 import type { MapFound, MapOutcome } from '../../src/admin/map-routes.js';
+import { TIMINGS } from '../../src/base/timings.js';
 import { sleep } from '../e2e/client/client.js';
-import type { ClusterHost } from '../e2e/cluster-host.js';
-import { type KeyedOperation, OPERATION } from '../sim/linearizability.js';
+import type { AdminTarget } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
+import { randomFor } from '../seed.js';
+import { checkByKey, type KeyedOperation, OPERATION, verdictWords } from '../sim/linearizability.js';
 
 export interface MapLoadOptions {
   readonly keys: number;
-  /** For each node; each asks, waits for the answer, pauses, and asks again. */
+  /** The number of workers for each node. A worker has one call open at a time. */
   readonly workers: number;
+  /** The mean pause between two calls of a worker. */
   readonly pauseMs: number;
+  /** Each value is padded with this many bytes, so that a full disk is noticed soon. */
+  readonly padding?: number;
 }
 
-const READS = 0.4;
-/** For the first look at a node that does not answer. */
-const AGAIN_MS = 50;
-const TIMEOUT_MS = 4_000;
+const READ_SHARE = 0.4;
+const WRITE_SHARE = 0.35;
+/** A worker pauses this long after a call that failed. */
+const RETRY_MS = 50;
+/** A call outlasts one election, but some calls still time out during a fault and have an unknown outcome. */
+const CALL_TIMEOUT_MS = 2 * TIMINGS.electionTimeoutMaxMs;
+
+/** The value of a key and its revision. Each value is written only once, so each determines the other. */
+interface Version {
+  readonly value: number;
+  readonly revision: number;
+}
+
+const ABSENT: Version = { value: 0, revision: 0 };
+
+interface Write {
+  readonly node: AdminTarget;
+  readonly startedAt: number;
+  readonly endedAt: number;
+}
 
 export class MapLoad {
-  /** Values begin at 1; 0 is a key that is not there. */
-  readonly operations: KeyedOperation[] = [];
   private readonly options: MapLoadOptions;
   private readonly workers: Promise<void>[];
-  private readonly writes: {
-    readonly host: ClusterHost;
-    readonly beganMs: number;
-    readonly endedMs: number;
-  }[] = [];
-  private last = 0;
+  private readonly operations: KeyedOperation[] = [];
+  /** Failed compare-and-sets, each with the revision that it found instead of the expected one. */
+  private readonly conflicts: { readonly operation: KeyedOperation; readonly revision: number }[] = [];
+  /** The values that answers have revealed, by key and revision. */
+  private readonly values = new Map<string, number>();
+  /** The version of each key that was seen last. A compare-and-set expects it. */
+  private readonly lastSeen = new Map<number, Version>();
+  private readonly acknowledged: Write[] = [];
+  private lastValue = 0;
   private isOver = false;
 
-  constructor(hosts: readonly ClusterHost[], options: MapLoadOptions) {
+  /** Starts the workers. They run until `stop` or `expectLinearizable` is called. */
+  constructor(nodes: readonly AdminTarget[], options: MapLoadOptions) {
     this.options = options;
-    this.workers = hosts.flatMap(host => Array.from({ length: options.workers }, () => this.work(host)));
+    this.workers = nodes.flatMap(node =>
+      Array.from({ length: options.workers }, (_, at) => this.work(node, at)),
+    );
   }
 
-  async rest(): Promise<void> {
+  async stop(): Promise<void> {
     this.isOver = true;
     await Promise.all(this.workers);
   }
 
-  /** Milliseconds until the last of `hosts` had acknowledged a write that it was asked for after `sinceMs`. */
-  async backSince(sinceMs: number, hosts: readonly ClusterHost[], withinMs: number): Promise<number> {
-    for (;;) {
-      const ends = hosts.map(host => {
-        return this.writes.find(write => write.host === host && write.beganMs >= sinceMs)?.endedMs;
-      });
-      if (ends.every(end => end !== undefined)) return Math.max(...(ends as number[])) - sinceMs;
-      if (performance.now() - sinceMs > withinMs)
-        throw new Error(`no write is acknowledged after ${withinMs} ms by all of the others`);
-      await sleep(10);
-    }
+  /** Waits until each of `nodes` has acknowledged a write that starts after this call. Returns the milliseconds. */
+  async awaitWrites(nodes: readonly AdminTarget[]): Promise<number> {
+    const sinceMs = performance.now();
+    const firstOf = (node: AdminTarget) =>
+      this.acknowledged.find(write => write.node === node && write.startedAt >= sinceMs);
+    await eventually(() => {
+      const silent = nodes.filter(node => firstOf(node) === undefined).map(({ name }) => name);
+      expect(silent, 'nodes that acknowledge no write').toEqual([]);
+    });
+    return Math.max(...nodes.map(node => firstOf(node)!.endedAt)) - sinceMs;
   }
 
-  /** The longest time since `sinceMs` in which no write through any of `hosts` was acknowledged. */
-  longestGap(sinceMs: number, hosts: readonly ClusterHost[]): number {
-    const ends = this.writes
-      .filter(({ host, endedMs }) => hosts.includes(host) && endedMs >= sinceMs)
-      .map(({ endedMs }) => endedMs)
-      .sort((a, b) => a - b);
-    return Math.max(...ends.map((endedMs, at) => endedMs - (at === 0 ? sinceMs : ends[at - 1]!)));
+  /** Returns the longest time since `sinceMs` in which none of `nodes` acknowledged a write. */
+  longestGap(sinceMs: number, nodes: readonly AdminTarget[]): number {
+    const ends = this.acknowledged
+      .filter(({ node, endedAt }) => nodes.includes(node) && endedAt >= sinceMs)
+      .map(({ endedAt }) => endedAt);
+    return Math.max(...ends.map((endedAt, at) => endedAt - (ends[at - 1] ?? sinceMs)));
   }
 
-  /** Whatever was acknowledged and is lost, the history cannot explain then. False if some key has no answer. */
-  async reread(host: ClusterHost): Promise<boolean> {
-    const all = Array.from({ length: this.options.keys }, (_, key) => this.read(host, key));
-    return (await Promise.all(all)).every(isDone => isDone);
+  /**
+   * Stops the load, reads every key through `node`, and checks the history. The last reads expose any acknowledged write
+   * that was lost. Returns a summary.
+   */
+  async expectLinearizable(node: AdminTarget): Promise<string> {
+    await this.stop();
+    for (let key = 0; key < this.options.keys; key++)
+      await eventually(async () => expect(await this.read(node, key), `key ${key} is readable`).toBe(true));
+    // A conflict with a revision whose value nobody has seen changed nothing and proves nothing.
+    const conflicts = this.conflicts
+      .map(({ operation, revision }) => ({ ...operation, seen: this.valueAt(operation.key, revision) }))
+      .filter(({ seen }) => seen !== undefined);
+    expect(conflicts.filter(({ seen, expected }) => seen === expected)).toEqual([]);
+    const history = [...this.operations, ...conflicts];
+    const wrong = checkByKey(history, ABSENT.value);
+    expect(wrong && `key ${wrong.key}: ${verdictWords(wrong.verdict)}`).toBeUndefined();
+    const count = (kind: number) => history.filter(operation => operation.kind === kind).length;
+    const unknown = history.filter(({ endedAt }) => endedAt === Number.POSITIVE_INFINITY).length;
+    return (
+      `${count(OPERATION.READ)} reads, ${count(OPERATION.WRITE)} writes and ${count(OPERATION.SWAP)} compare-and-sets ` +
+      `(${conflicts.length} conflicts, ${unknown} unknown outcomes) are linearizable`
+    );
   }
 
-  private async work(host: ClusterHost): Promise<void> {
+  private async work(node: AdminTarget, worker: number): Promise<void> {
+    const random = randomFor(`map worker ${worker} of ${node.name}`);
     while (!this.isOver) {
-      const key = Math.floor(Math.random() * this.options.keys);
-      const isDone = Math.random() < READS ? await this.read(host, key) : await this.write(host, key);
-      await sleep(isDone ? Math.random() * 2 * this.options.pauseMs : AGAIN_MS);
+      const key = random.below(this.options.keys);
+      const draw = random.fraction();
+      const expected = draw < READ_SHARE + WRITE_SHARE ? undefined : (this.lastSeen.get(key) ?? ABSENT);
+      const isAnswered = await (draw < READ_SHARE ? this.read(node, key) : this.write(node, key, expected));
+      await sleep(isAnswered ? random.between(0, 2 * this.options.pauseMs) : RETRY_MS);
     }
   }
 
-  private async read(host: ClusterHost, key: number): Promise<boolean> {
+  private async read(node: AdminTarget, key: number): Promise<boolean> {
     const startedAt = performance.now();
-    const found = await ask<MapFound>(host, '/kv/map/get', { key: `register/${key}`, timeoutMs: TIMEOUT_MS });
+    const found = await call<MapFound>(node, 'get', key, {});
     if (found === undefined || found.outcome === 'not-done') return false;
-    const seen =
-      found.outcome === 'absent' ? 0 : Number(Buffer.from(found.value, 'base64').toString().split(' ', 1)[0]);
     const endedAt = performance.now();
+    const version =
+      found.outcome === 'absent'
+        ? ABSENT
+        : { value: Number(Buffer.from(found.value, 'base64').toString()), revision: found.revision };
+    this.remember(key, version);
+    const seen = version.value;
     this.operations.push({ kind: OPERATION.READ, key, value: 0, expected: 0, seen, startedAt, endedAt });
     return true;
   }
 
-  private async write(host: ClusterHost, key: number): Promise<boolean> {
+  /** Writes a new value. With `expected` the write is a compare-and-set. */
+  private async write(node: AdminTarget, key: number, expected: Version | undefined): Promise<boolean> {
+    const value = ++this.lastValue;
+    const bytes = Buffer.from(`${value}${' '.repeat(this.options.padding ?? 0)}`).toString('base64');
     const startedAt = performance.now();
-    const value = ++this.last;
-    const bytes = Buffer.from(`${value} by ${host.name}`).toString('base64');
-    const body = { key: `register/${key}`, value: bytes, timeoutMs: TIMEOUT_MS };
-    const end = await ask<MapOutcome>(host, '/kv/map/put', body);
-    if (end?.outcome === 'not-done') return false;
-    const isDone = end?.outcome === 'done';
-    const endedAt = isDone ? performance.now() : Number.POSITIVE_INFINITY;
-    const seen = undefined;
-    this.operations.push({ kind: OPERATION.WRITE, key, value, expected: 0, seen, startedAt, endedAt });
-    if (isDone) this.writes.push({ host, beganMs: startedAt, endedMs: endedAt });
-    return isDone;
+    const result = await call<MapOutcome>(node, 'put', key, { value: bytes, expected: expected?.revision });
+    const endedAt = performance.now();
+    const kind = expected === undefined ? OPERATION.WRITE : OPERATION.SWAP;
+    const operation = {
+      kind,
+      key,
+      value,
+      expected: expected?.value ?? 0,
+      seen: undefined,
+      startedAt,
+      endedAt,
+    };
+    if (result === undefined || result.outcome === 'unknown') {
+      this.operations.push({ ...operation, endedAt: Number.POSITIVE_INFINITY });
+      return false;
+    }
+    if (result.outcome === 'not-done') {
+      const revision = /has revision (\d+)/.exec(result.why)?.[1];
+      if (revision !== undefined) this.conflicts.push({ operation, revision: Number(revision) });
+      return revision !== undefined;
+    }
+    // Without a revision the command was applied, but its answer was lost: a compare-and-set may have met a conflict.
+    if (result.revision !== null) this.remember(key, { value, revision: result.revision });
+    this.operations.push({ ...operation, seen: result.revision === null ? undefined : expected?.value });
+    this.acknowledged.push({ node, startedAt, endedAt });
+    return true;
+  }
+
+  private remember(key: number, version: Version): void {
+    this.lastSeen.set(key, version);
+    this.values.set(`${key} ${version.revision}`, version.value);
+  }
+
+  private valueAt(key: number, revision: number): number | undefined {
+    return this.values.get(`${key} ${revision}`);
   }
 }
 
-/** Undefined where the node did not answer: what was asked may have been done. */
-async function ask<T>(host: ClusterHost, path: string, body: object): Promise<T | undefined> {
-  try {
-    return await askAdmin<T>(host.port, 'POST', path, body);
-  } catch {
-    return undefined;
-  }
+/** Returns undefined if the node does not answer. The call may still have taken effect. */
+function call<T>(
+  node: AdminTarget,
+  verb: 'get' | 'put',
+  key: number,
+  fields: object,
+): Promise<T | undefined> {
+  const body = { key: `register/${key}`, timeoutMs: CALL_TIMEOUT_MS, ...fields };
+  return node.ask<T>('POST', `/kv/map/${verb}`, body).catch(() => undefined);
 }

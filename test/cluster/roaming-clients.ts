@@ -1,24 +1,27 @@
 /**
- * Clients that go on while nodes come and go: each is connected wherever it may be, and goes elsewhere as soon as its
- * connection ends. What persistent publishers send, persistent subscribers have to get whole, in order, and once at QoS 2
- * (crash-load.ts). Listeners keep nothing: they have to get all that is published while their connection stands.
+ * Clients that keep working while nodes come and go: each reconnects as soon as its connection ends. Persistent
+ * subscribers must receive all messages of persistent publishers, in order, and exactly once at QoS 2
+ * (e2e/crash-load.ts). Listeners have clean sessions, and must receive every message published while they are connected.
  */
-import { onTestFinished } from 'vitest';
+import { expect, onTestFinished } from 'vitest';
 import { connect, type Received, sleep, type TestClient } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';
-import { eventually, Member, Publisher, Subscriber } from '../e2e/crash-load.js';
+import { Member, Publisher, Subscriber } from '../e2e/crash-load.js';
+import { eventually } from '../e2e/deadline.js';
 
-const LOOK_MS = 10;
-const DRAIN_MS = 30_000;
+const POLL_MS = 10;
+const FAULTS_SHOWN = 20;
+/** Progress means that each publisher has sent this many further messages, which is more than its window holds. */
+const PROGRESS_MESSAGES = 40;
 
-function topicsOf(group: string): string {
+function filterOf(group: string): string {
   return `crash/flow/${group}/+`;
 }
 
-/** Where a client may go now. */
+/** Chooses the node for a client's next connection. */
 export type Choice = () => Target;
 
-interface Wanderer {
+interface RoamingClient {
   readonly name: string;
   readonly faults: readonly string[];
   readonly isConnected: boolean;
@@ -26,21 +29,19 @@ interface Wanderer {
   leave(): void;
 }
 
-/** Subscribes anew with each connection. */
-export class Listener implements Wanderer {
+/** A clean session that subscribes again on each connection. */
+class Listener implements RoamingClient {
   readonly name: string;
-  readonly faults: string[] = [];
-  came = 0;
   readonly group: string;
-  private readonly filter: string;
+  readonly faults: string[] = [];
+  received = 0;
   private client: TestClient | undefined;
-  /** Of this connection, by publisher. */
+  /** The highest index that this connection has received from each publisher. */
   private last = new Map<string, number>();
 
   constructor(name: string, group: string) {
     this.name = name;
     this.group = group;
-    this.filter = topicsOf(group);
   }
 
   get isConnected(): boolean {
@@ -51,7 +52,7 @@ export class Listener implements Wanderer {
     const client = await connect(target, { version: 5, clientId: this.name });
     this.client = client;
     this.last = new Map();
-    await client.subscribe(this.filter, { qos: 1 });
+    await client.subscribe(filterOf(this.group), { qos: 1 });
     for (const packet of client.unread.splice(0)) this.take(client, packet);
     client.handler = packet => this.take(client, packet);
   }
@@ -64,7 +65,7 @@ export class Listener implements Wanderer {
     const last = this.last.get(publisher) ?? index - 1;
     if (index > last + 1) this.faults.push(`${this.name}: "${publisher} ${index}" comes right after ${last}`);
     this.last.set(publisher, Math.max(last, index));
-    this.came++;
+    this.received++;
   }
 
   leave(): void {
@@ -72,17 +73,18 @@ export class Listener implements Wanderer {
   }
 }
 
-export class Wanderers {
-  /** Each time that one was without a connection, from its end to the next CONNACK. */
+/** Publishers, subscribers and listeners in named groups. A subscriber receives from the publishers of its group. */
+export class RoamingClients {
+  /** The milliseconds between each lost connection and the next CONNACK. */
   readonly absencesMs: number[] = [];
   private readonly publishers: Publisher[] = [];
   private readonly subscribers = new Map<Subscriber, string>();
   private readonly listeners: Listener[] = [];
-  private readonly choices = new Map<Wanderer, Choice>();
+  private readonly choices = new Map<RoamingClient, Choice>();
   private readonly runs: Promise<void>[] = [];
   private isOver = false;
 
-  /** Within a test: if that fails, they stop as well. */
+  /** Must be called inside a test. The clients stop when that test ends, also if it fails. */
   constructor() {
     onTestFinished(() => {
       this.isOver = true;
@@ -90,27 +92,27 @@ export class Wanderers {
     });
   }
 
-  /** Persistent; its name begins with that of the group whose subscribers get what it sends. */
+  /** Starts a persistent publisher. */
   publisher(group: string, qos: 1 | 2, where: Choice): void {
     const publisher = new Publisher(`${group}/${this.publishers.length}`, qos);
     this.publishers.push(publisher);
     this.start(publisher, where);
   }
 
-  /** Persistent. Resolves when it has subscribed: to be awaited before there are publishers of its group. */
+  /** Starts a persistent subscriber. Await its SUBACK before starting the publishers of its group. */
   async subscriber(group: string, where: Choice): Promise<void> {
-    await this.add(new Subscriber(`reader-${group}-${this.subscribers.size}`, topicsOf(group)), group, where);
+    await this.add(new Subscriber(`reader-${group}-${this.subscribers.size}`, filterOf(group)), group, where);
   }
 
-  /** The same for two that share a subscription. */
-  async sharers(group: string, where: Choice): Promise<void> {
-    const got = new Map();
+  /** Starts two persistent members of a shared subscription. Their ids sort far apart, so a split separates them. */
+  async sharedGroup(group: string, where: Choice): Promise<void> {
+    const received = new Map();
     for (const name of ['a', 'z'])
-      await this.add(new Member(`${name}-${group}`, `$share/g/${topicsOf(group)}`, got), group, where);
+      await this.add(new Member(`${name}-${group}`, `$share/g/${filterOf(group)}`, received), group, where);
   }
 
   async add(subscriber: Subscriber, group: string, where: Choice): Promise<void> {
-    await subscriber.connect(where());
+    await eventually(() => subscriber.connect(where()));
     this.subscribers.set(subscriber, group);
     this.start(subscriber, where);
   }
@@ -121,39 +123,36 @@ export class Wanderers {
     this.start(listener, where);
   }
 
-  private start(one: Wanderer, where: Choice): void {
-    this.choices.set(one, where);
-    this.runs.push(this.wander(one));
+  private start(client: RoamingClient, where: Choice): void {
+    this.choices.set(client, where);
+    this.runs.push(this.stayConnected(client));
   }
 
-  private async wander(one: Wanderer): Promise<void> {
-    /** It had a connection until then. */
-    let sinceMs: number | undefined;
+  private async stayConnected(client: RoamingClient): Promise<void> {
+    let lostAtMs: number | undefined;
     while (!this.isOver) {
-      if (one.isConnected) {
-        await sleep(LOOK_MS);
-        if (!one.isConnected) sinceMs = performance.now();
+      if (client.isConnected) {
+        await sleep(POLL_MS);
+        if (!client.isConnected) lostAtMs = performance.now();
         continue;
       }
-      if (one instanceof Publisher) one.pause();
-      const isThere = await one.connect(this.choices.get(one)!()).then(
-        () => true,
-        () => false,
-      );
-      if (!isThere) {
-        await sleep(LOOK_MS);
+      if (client instanceof Publisher) client.pause();
+      try {
+        await client.connect(this.choices.get(client)!());
+      } catch {
+        await sleep(POLL_MS);
         continue;
       }
-      if (sinceMs !== undefined) this.absencesMs.push(performance.now() - sinceMs);
-      if (one instanceof Publisher) one.run();
+      if (lostAtMs !== undefined) this.absencesMs.push(performance.now() - lostAtMs);
+      if (client instanceof Publisher) client.run();
     }
   }
 
-  /** All go where `where` says, now and from now on. */
+  /** Cuts all connections. From now on `where` chooses the node for every client. */
   move(where: Choice): void {
-    for (const one of this.choices.keys()) {
-      this.choices.set(one, where);
-      one.leave();
+    for (const client of this.choices.keys()) {
+      this.choices.set(client, where);
+      client.leave();
     }
   }
 
@@ -161,37 +160,66 @@ export class Wanderers {
     return this.publishers.reduce((sum, { sent }) => sum + sent, 0);
   }
 
-  /** Publishes no more, and waits until all has come. What is wrong, in words; nothing, if all went well. */
-  async settle(): Promise<string[]> {
-    const { publishers, subscribers, listeners } = this;
-    for (const publisher of publishers) publisher.end();
-    await eventually(() => publishers.every(({ isIdle }) => isIdle), DRAIN_MS);
-    const of = (group: string) => publishers.filter(({ name }) => name.startsWith(`${group}/`));
-    const lacking = () =>
-      [...subscribers].flatMap(([subscriber, group]) =>
-        of(group)
-          .filter(({ name, sent }) => subscriber.count(name) !== sent)
-          .map(
-            ({ name, sent }) => `${subscriber.name} has ${subscriber.count(name)} of ${sent} from ${name}`,
-          ),
-      );
-    await eventually(() => lacking().length === 0, DRAIN_MS);
-    this.isOver = true;
-    await Promise.all(this.runs);
-    const owed = publishers.filter(({ isIdle }) => !isIdle).map(publisher => publisher.owed);
-    const faults = [...publishers, ...subscribers.keys(), ...listeners].flatMap(one => one.faults);
-    const deaf = listeners
-      .filter(({ came, group }) => came === 0 && of(group).length > 0)
-      .map(({ name }) => `${name} has got nothing`);
-    return [...owed, ...lacking(), ...faults.slice(0, 20), ...deaf];
+  /** Waits until every publisher has had further messages acknowledged, and all clients are connected. */
+  async expectProgress(): Promise<void> {
+    const goals = this.publishers.map(({ sent }) => sent + PROGRESS_MESSAGES);
+    await eventually(() => {
+      const stuck = this.publishers.filter(({ sent }, at) => sent < goals[at]!);
+      expect(stuck.map(({ owed }) => owed)).toEqual([]);
+      const away = [...this.choices.keys()].filter(({ isConnected }) => !isConnected);
+      expect(away.map(({ name }) => name)).toEqual([]);
+    });
   }
 
-  /** Of all absences, the one that so many percent are not longer than. */
+  /** Stops publishing and waits until all messages have arrived. Returns a description of each fault. */
+  async settle(): Promise<string[]> {
+    const { publishers, subscribers, listeners } = this;
+    const publishersOf = (group: string) => publishers.filter(({ name }) => name.startsWith(`${group}/`));
+    const undelivered = await awaitDelivery(publishers, [...subscribers.keys()], subscriber =>
+      publishersOf(subscribers.get(subscriber)!),
+    );
+    this.isOver = true;
+    await Promise.all(this.runs);
+    const starved = listeners
+      .filter(({ received, group }) => received === 0 && publishersOf(group).length > 0)
+      .map(({ name }) => `${name} has received nothing`);
+    return [...undelivered, ...faultsOf([...this.choices.keys()]), ...starved];
+  }
+
+  /** Returns a percentile of the absences, in whole milliseconds. */
   absenceMs(percent: number): number {
     return percentile(this.absencesMs, percent);
   }
 }
 
+/**
+ * Ends the publishers and waits until each subscriber has all messages of its sources. Returns a description of
+ * whatever is still unacknowledged or undelivered at the deadline.
+ */
+export async function awaitDelivery(
+  publishers: readonly Publisher[],
+  subscribers: readonly Subscriber[],
+  sourcesOf: (subscriber: Subscriber) => readonly Publisher[] = () => publishers,
+): Promise<string[]> {
+  for (const publisher of publishers) publisher.end();
+  const outstanding = () => [
+    ...publishers.filter(({ isIdle }) => !isIdle).map(({ owed }) => owed),
+    ...subscribers.flatMap(subscriber =>
+      sourcesOf(subscriber)
+        .filter(({ name, sent }) => subscriber.count(name) !== sent)
+        .map(({ name, sent }) => `${subscriber.name} has ${subscriber.count(name)} of ${sent} from ${name}`),
+    ),
+  ];
+  await eventually(() => expect(outstanding()).toEqual([])).catch(() => undefined);
+  return outstanding();
+}
+
+/** Returns the first gaps, duplicates and lost sessions that `clients` have noticed. */
+export function faultsOf(clients: readonly { readonly faults: readonly string[] }[]): string[] {
+  return clients.flatMap(({ faults }) => faults).slice(0, FAULTS_SHOWN);
+}
+
+/** Returns the value that `percent` of `values` do not exceed, rounded to a whole number. */
 export function percentile(values: readonly number[], percent: number): number {
-  return values.toSorted((a, b) => a - b)[Math.ceil((values.length * percent) / 100) - 1] ?? 0;
+  return Math.round(values.toSorted((a, b) => a - b)[Math.ceil((values.length * percent) / 100) - 1] ?? 0);
 }

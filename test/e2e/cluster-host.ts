@@ -1,26 +1,41 @@
-/** A node of a cluster as a process of its own on the loopback, asked through its administration port. */
+/** Runs the nodes of a cluster as processes on the loopback interface, and queries their administration ports. */
+import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect } from 'vitest';
 import type { Finding } from '../../src/admin/finding.js';
 import { type AdminPort, askAdmin, findAdmin } from '../../src/admin/io/client.js';
 import type { MembersReport } from '../../src/admin/members.js';
-import { loadConfig } from '../../src/config/config.js';
+import type { RangesReport } from '../../src/admin/ranges.js';
+import type { ServicesReport } from '../../src/admin/services.js';
+import { type Config, loadConfig } from '../../src/config/config.js';
 import { COMMAND, RunningCommand } from '../cli/command.js';
 import { Broker, freePort, runCli, type Settings } from './broker.js';
-import { cutAllClients, sleep } from './client/client.js';
+import { cutAllClients } from './client/client.js';
+import { eventually } from './deadline.js';
 
-const LOOK_MS = 50;
-/** For news to reach all nodes. */
-export const NEWS_MS = 10_000;
-/** For nodes of former releases to find a seed that was away. */
-export const SEED_MS = 60_000;
+/** The environment of nodes that keep the timings of production, whatever the tier's time scale is. */
+export const PRODUCTION_TIMING = { SHOALMQ_TIME_SCALE: '1' };
+
+/** The settings of a node that serves clients and stores nothing. */
+export const FRONTEND = { 'services.inbox.enabled': false, 'services.retain.enabled': false };
+/** The settings of a node that stores sessions and retained messages and serves no clients. */
+export const BACKEND = { 'services.mqtt.enabled': false };
+/** With these settings no queue overflows, so a missing message is always a fault. */
+export const LARGE_QUEUES = { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 };
 
 type Environment = Readonly<Record<string, string>>;
 
-export class ClusterHost {
+/** A node whose administration port can be queried, on the loopback interface or in a network namespace. */
+export interface AdminTarget {
+  readonly name: string;
+  ask<T>(method: 'GET' | 'POST', path: string, body?: object): Promise<T>;
+}
+
+export class ClusterHost implements AdminTarget {
   readonly name: string;
   readonly address: string;
   readonly clusterPort: number;
   readonly broker: Broker;
+  private config: Config | undefined;
 
   private constructor(name: string, port: number, seeds: string, set: Settings, env: Environment) {
     this.name = name;
@@ -40,11 +55,11 @@ export class ClusterHost {
     });
   }
 
-  /** Not started. The first one is its own seed; all name it by its name, not its address. */
+  /** Returns a node that is not started yet. Without `seed` it is its own seed. Seeds are given by host name. */
   static async make(
     name: string,
     seed: ClusterHost | undefined,
-    set: Settings,
+    set: Settings = {},
     env: Environment = {},
   ): Promise<ClusterHost> {
     const port = await freePort();
@@ -52,23 +67,33 @@ export class ClusterHost {
     return new ClusterHost(name, port, `localhost:${seedPort}`, set, env);
   }
 
-  private get dataDir(): string {
-    return String(this.broker.settings()['node.dataDir']);
+  get dataDir(): string {
+    return join(this.broker.dataDir, 'data');
   }
 
+  /** The administration port changes with every start, so it is read from the data directory each time. */
   get port(): AdminPort {
-    return findAdmin(loadConfig({ set: [`node.dataDir=${this.dataDir}`], env: {} }), {});
+    this.config ??= loadConfig({ set: [`node.dataDir=${this.dataDir}`], env: {} });
+    return findAdmin(this.config, {});
+  }
+
+  async ask<T>(method: 'GET' | 'POST', path: string, body?: object): Promise<T> {
+    return askAdmin<T>(this.port, method, path, body);
   }
 
   members(): Promise<MembersReport> {
-    return askAdmin(this.port, 'GET', '/cluster/members');
+    return this.ask('GET', '/cluster/members');
   }
 
   async findings(): Promise<Finding[]> {
-    return (await askAdmin<{ findings: Finding[] }>(this.port, 'GET', '/cluster/doctor')).findings;
+    return (await this.ask<{ findings: Finding[] }>('GET', '/cluster/doctor')).findings;
   }
 
-  /** `shoalmq cluster …` as an operator types it. */
+  signal(signal: 'SIGSTOP' | 'SIGCONT'): void {
+    this.broker.process?.kill(signal);
+  }
+
+  /** Runs `shoalmq cluster …` as an operator would. */
   command(...args: string[]) {
     return this.run('cluster', ...args);
   }
@@ -89,14 +114,10 @@ export class ClusterHost {
     return this.run('traffic', ...args);
   }
 
-  /** `shoalmq cluster members --watch`, to be ended by `stop`. */
+  /** Starts `shoalmq cluster members --watch`. The caller has to end it. */
   watch(): RunningCommand {
-    const set = `node.dataDir=${this.dataDir}`;
-    return new RunningCommand(
-      process.execPath,
-      [COMMAND, 'cluster', 'members', '--watch', '--set', set],
-      '.',
-    );
+    const args = [COMMAND, 'cluster', 'members', '--watch', '--set', `node.dataDir=${this.dataDir}`];
+    return new RunningCommand(process.execPath, args, '.');
   }
 
   private run(...args: string[]) {
@@ -104,38 +125,19 @@ export class ClusterHost {
   }
 }
 
-/**
- * With `SHOALMQ_DEPLOYMENT=independent` the nodes that a suite speaks to serve clients alone, and three others keep what is
- * stored.
- */
-const isIndependent = process.env.SHOALMQ_DEPLOYMENT === 'independent';
-const FRONT = { 'services.inbox.enabled': false, 'services.retain.enabled': false };
-const KEEPER = { 'services.mqtt.enabled': false };
-const keepers: ClusterHost[] = [];
+/** The nodes that store for the hosts of `useCluster` in the independent deployment. */
+const backends = new WeakMap<readonly AdminTarget[], readonly ClusterHost[]>();
 
-/** Of the nodes that a suite speaks to, and those beside them, the ones that keep what is stored. */
-export function keepersOf(hosts: readonly ClusterHost[]): readonly ClusterHost[] {
-  return isIndependent ? keepers : hosts;
+/** Returns the nodes that store sessions and retained messages for a cluster of `useCluster`. */
+export function storageNodesOf(hosts: readonly ClusterHost[]): readonly ClusterHost[] {
+  return backends.get(hosts) ?? hosts;
 }
 
-/** Looks until it holds; the last failure counts when it does not within `withinMs`. */
-export async function eventually(withinMs: number, look: () => Promise<void>): Promise<void> {
-  const deadlineMs = performance.now() + withinMs;
-  for (;;) {
-    try {
-      return await look();
-    } catch (error) {
-      if (performance.now() > deadlineMs) throw error;
-      await sleep(LOOK_MS);
-    }
-  }
-}
-
-/** Each of `hosts` sees all of them alive, nobody else, and is sure that they see the same. */
-export async function expectWhole(hosts: readonly ClusterHost[], withinMs: number): Promise<void> {
-  const names = [...hosts, ...keepers].map(({ name }) => name).sort();
-  await eventually(withinMs, async () => {
-    const reports = await Promise.all(hosts.map(host => host.members()));
+/** Waits until each of `hosts` sees exactly these hosts, all alive and with the same identities. */
+export async function expectWhole(hosts: readonly AdminTarget[]): Promise<void> {
+  const names = [...hosts, ...(backends.get(hosts) ?? [])].map(({ name }) => name).sort();
+  await eventually(async () => {
+    const reports = await Promise.all(hosts.map(host => host.ask<MembersReport>('GET', '/cluster/members')));
     for (const { members, self, lost } of reports) {
       expect(
         members.map(({ name }) => name),
@@ -148,30 +150,65 @@ export async function expectWhole(hosts: readonly ClusterHost[], withinMs: numbe
   });
 }
 
+/** Waits until each of `hosts` sees a leader and `voters` live voters in every range of all three services. */
+export async function expectReplicated(hosts: readonly AdminTarget[], voters = 3): Promise<void> {
+  await eventually(async () => {
+    for (const host of hosts) {
+      const { ranges } = await host.ask<RangesReport>('GET', '/kv/ranges');
+      expect(new Set(ranges.map(({ service }) => service))).toEqual(new Set(['map', 'retained', 'sessions']));
+      for (const { service, state, members } of ranges) {
+        const live = members.filter(({ role, alive }) => role === 'voter' && alive);
+        expect([state, live.length], `${service} as ${host.name} sees it`).toEqual(['well', voters]);
+      }
+    }
+  });
+}
+
+/** Waits until each of `hosts` knows the session dictionary's server on all of them. That follows the membership. */
+export async function expectSessionDictionary(hosts: readonly AdminTarget[]): Promise<void> {
+  await eventually(async () => {
+    for (const host of hosts) {
+      const { services } = await host.ask<ServicesReport>('GET', '/services');
+      const servers = services.find(({ name }) => name === 'session-dict')?.servers ?? [];
+      const serving = servers.filter(({ state }) => state === 'serving').map(server => server.host);
+      expect(serving).toEqual(expect.arrayContaining(hosts.map(({ name }) => name)));
+    }
+  });
+}
+
+export async function startAll(hosts: readonly ClusterHost[]): Promise<void> {
+  await Promise.all(hosts.map(({ broker }) => broker.start()));
+}
+
 /**
- * Three nodes that see each other, for the tests of the surrounding file. After each test all connections are cut; after the
- * last each node has to exit with 0 on SIGTERM.
+ * Starts three nodes, a, b and c, for the tests of the surrounding block, and waits until all ranges have three voters.
+ * With `SHOALMQ_DEPLOYMENT=independent` these nodes only serve clients, and three further nodes store for them.
  */
-export function useCluster(set: Settings = {}): readonly ClusterHost[] {
+export function useCluster(set: Settings = {}, env: Environment = {}): readonly ClusterHost[] {
+  const isIndependent = process.env.SHOALMQ_DEPLOYMENT === 'independent';
   const hosts: ClusterHost[] = [];
-  const all = () => [...keepers, ...hosts];
-  const more = isIndependent ? FRONT : {};
+  const stores: ClusterHost[] = [];
+  const all = () => [...stores, ...hosts];
+  if (isIndependent) backends.set(hosts, stores);
   beforeAll(async () => {
     for (const name of isIndependent ? ['x', 'y', 'z'] : [])
-      keepers.push(await ClusterHost.make(name, keepers[0], { ...set, ...KEEPER }));
+      stores.push(await ClusterHost.make(name, stores[0], { ...set, ...BACKEND }, env));
     for (const name of ['a', 'b', 'c'])
-      hosts.push(await ClusterHost.make(name, all()[0], { ...set, ...more }));
-    await Promise.all(all().map(({ broker }) => broker.start()));
-    await expectWhole(hosts, NEWS_MS);
+      hosts.push(await ClusterHost.make(name, all()[0], isIndependent ? { ...set, ...FRONTEND } : set, env));
+    await startAll(all());
+    await expectWhole(hosts);
+    await expectReplicated(hosts);
+    await expectSessionDictionary(hosts);
   });
-  endAfterAll(all);
+  stopAfterAll(all);
   return hosts;
 }
 
-/** After each test all connections are cut; after the last each node has to exit with 0 on SIGTERM. */
-export function endAfterAll(all: () => readonly ClusterHost[]): void {
+/** Cuts all connections after each test. After the last test every node has to exit with 0 on SIGTERM. */
+export function stopAfterAll(all: () => readonly ClusterHost[]): void {
   afterEach(context => {
     cutAllClients();
+    for (const host of all()) host.signal('SIGCONT');
     if (context.task.result?.state !== 'fail') return;
     for (const { name, broker } of all()) console.error(`log of ${name}:\n${broker.log()}`);
   });
@@ -183,20 +220,4 @@ export function endAfterAll(all: () => readonly ClusterHost[]): void {
     }
     expect(exits).toEqual(all().map(() => ({ code: 0, signal: null })));
   });
-}
-
-/** Its process is killed: each of `hosts` names just `names` by `look`, before `withinMs` have passed. */
-export async function expectKilled(
-  victim: ClusterHost,
-  withinMs: number,
-  hosts: readonly ClusterHost[],
-  look: (host: ClusterHost) => Promise<readonly string[]>,
-  names: readonly string[],
-): Promise<void> {
-  await victim.broker.kill9();
-  const diedMs = performance.now();
-  await eventually(2 * withinMs, async () => {
-    for (const host of hosts) expect(await look(host), `seen by ${host.name}`).toEqual(names);
-  });
-  expect(performance.now() - diedMs).toBeLessThan(withinMs);
 }

@@ -1,13 +1,17 @@
+import { expect } from 'vitest';
 import { sleep, type TestClient, unique } from './client/client.js';
+import { eventually } from './deadline.js';
 
-/** The end: no message is on its way any more, on a busy machine either. */
-const BEHIND_MS = 10_000;
-/** The new value comes within so long of the subscription: before, during or after it. */
-const SPREAD_MS = 20;
+/** The new value is published up to this long after the SUBSCRIBE, so it arrives before, during or after the lookup. */
+const DELAY_MS_MAX = 20;
+const DELAY_STEPS = 50;
 
-const isBehind = (seen: readonly string[]) => !(seen.at(-1) ?? '').startsWith('new');
+const isStale = (values: readonly string[]) => !(values.at(-1) ?? '').startsWith('new');
 
-/** What subscribers had of the topics on which they ended with another value than the last one, in words. */
+/**
+ * Replaces a retained message while all `readers` subscribe to its topic, `trials` times. Returns the values that a
+ * reader received on each topic where its last value was not the new one.
+ */
 export async function raceRetained(
   writers: readonly TestClient[],
   readers: readonly TestClient[],
@@ -22,11 +26,10 @@ export async function raceRetained(
       if (packet.qos === 1) reader.send({ cmd: 'puback', messageId: packet.messageId! });
       byTopic.get(packet.topic)?.[at]?.push(`${packet.payload} (${packet.retain ? 'retained' : 'live'})`);
     };
-  for (let trial = 0; trial < trials; trial++) {
-    const writer = writers[trial % writers.length]!;
+  const race = async (writer: TestClient, delayMs: number) => {
     const topic = unique('race/');
-    const had = readers.map((): string[] => []);
-    byTopic.set(topic, had);
+    const received = readers.map((): string[] => []);
+    byTopic.set(topic, received);
     writer.post(topic, 'old', { retain: true, qos });
     await sleep(4);
     for (const reader of readers)
@@ -35,16 +38,19 @@ export async function raceRetained(
         messageId: reader.nextId(),
         subscriptions: [{ topic, qos, nl: false, rap: false, rh: 0 }],
       });
-    const untilMs = performance.now() + SPREAD_MS * ((trial % 50) / 50) ** 3;
+    const untilMs = performance.now() + delayMs;
     while (performance.now() < untilMs);
     writer.post(topic, 'new', { retain: true, qos });
-    const lastMs = performance.now() + BEHIND_MS;
-    while (had.some(isBehind) && performance.now() < lastMs) await sleep(2);
-  }
-  // The old one may still be on its way when the new one has come.
-  await sleep(100);
+    await sleep(4);
+    await eventually(() => expect(received.filter(isStale), topic).toEqual([]));
+  };
+  const steps = Math.min(trials, DELAY_STEPS);
+  for (let trial = 0; trial < trials; trial++)
+    await race(writers[trial % writers.length]!, DELAY_MS_MAX * ((trial % steps) / steps) ** 3);
+  // An old value could still follow the new one. This further round is the marker behind which it would have arrived.
+  await race(writers[0]!, 0);
   return [...byTopic.values()]
     .flat()
-    .filter(isBehind)
-    .map(seen => seen.join(', ') || 'nothing');
+    .filter(isStale)
+    .map(values => values.join(', '));
 }

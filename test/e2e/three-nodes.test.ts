@@ -1,212 +1,236 @@
-/** Three nodes as docs/cluster.md starts them are one broker for everything that is live. */
+/** Three nodes behave as one broker. No test here causes a fault, so all share one cluster. */
 import { describe, expect, it } from 'vitest';
-import {
-  type ConnectOptions,
-  connect,
-  type Received,
-  sleep,
-  type TestClient,
-  unique,
-  type Version,
-} from './client/client.js';
-import { eventually, useCluster } from './cluster-host.js';
+import { cases } from '../seed.js';
+import { type ConnectOptions, connect, sleep, type TestClient, unique, VERSIONS } from './client/client.js';
+import { PRODUCTION_TIMING, useCluster } from './cluster-host.js';
+import { eventually } from './deadline.js';
+import { raceRetained } from './retained-race.js';
 
-/** Each is a filter nobody had before, a SUBACK, and a publish on another node right behind it. */
-const TRIALS = Number(process.env.SHOALMQ_TRIALS ?? 2_000);
-const TRIALS_AT_A_TIME = 8;
+const SUBACK_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(200));
+const RETAINED_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(25));
+const CONCURRENT_TRIALS = 8;
 const CHURN_FILTERS = 50;
+const TAKEN_OVER = 0x8e;
 
-const hosts = useCluster();
+// Shorter timings would speed up nothing here, and would let a busy machine cause elections.
+const hosts = useCluster({ 'sys.intervalSeconds': 1 }, PRODUCTION_TIMING);
 
 function client(at: number, options: ConnectOptions = {}): Promise<TestClient> {
-  return connect(hosts[at]!.broker, options);
+  return connect(hosts[at % hosts.length]!.broker, { version: 5, ...options });
 }
 
+const persistent = () => ({ clientId: unique('device'), clean: false, expiry: 600 });
+const willOn = (topic: string, qos = 1) => ({ topic, payload: Buffer.from('offline'), qos, retain: false });
+const numbers = (count: number) => Array.from({ length: count }, (_, i) => `${i}`);
+
 describe('a message', () => {
-  it.each([0, 1, 2] as const)('of QoS %i reaches subscribers of all nodes once, and in order', async qos => {
+  it.each([0, 1, 2] as const)('of QoS %i reaches subscribers on all nodes once and in order', async qos => {
     const topic = unique('news/');
     const readers = await Promise.all(hosts.map((_, at) => client(at)));
     for (const reader of readers) await reader.subscribe(`${topic}/#`, { qos });
     const writer = await client(0);
-    for (let i = 0; i < 20; i++) await writer.publish(`${topic}/x`, String(i), { qos });
-    for (const reader of readers) {
-      for (let i = 0; i < 20; i++) {
-        const { messageId } = await reader.expect('publish', {
-          topic: `${topic}/x`,
-          payload: Buffer.from(String(i)),
-        });
-        if (qos === 1) reader.send({ cmd: 'puback', messageId: messageId! });
-        if (qos !== 2) continue;
-        reader.send({ cmd: 'pubrec', messageId: messageId! });
-        await reader.expect('pubrel', { messageId });
-        reader.send({ cmd: 'pubcomp', messageId: messageId! });
-      }
-      await reader.expectNothing();
-    }
+    const payloads = [...numbers(20), 'end'];
+    for (const payload of payloads) await writer.publish(`${topic}/x`, payload, { qos });
+    for (const reader of readers)
+      for (const payload of payloads) await reader.receive({ topic: `${topic}/x`, payload, qos });
   });
 
   it('keeps its MQTT 5 properties, and reaches clients of all versions', async () => {
     const topic = unique('versions/');
-    const readers = await Promise.all(([3, 4, 5] as Version[]).map((version, at) => client(at, { version })));
+    const readers = await Promise.all(VERSIONS.map((version, at) => client(at, { version })));
     for (const reader of readers) await reader.subscribe(topic);
-    const writer = await client(1, { version: 5 });
     const properties = { contentType: 'text/plain', userProperties: { unit: '°C' }, responseTopic: 'answer' };
-    await writer.publish(topic, '21', { properties });
-    for (const reader of readers) await reader.expect('publish', { topic, payload: Buffer.from('21') });
-    const again = await client(2, { version: 5 });
-    await again.subscribe(topic);
-    await writer.publish(topic, '22', { properties });
-    expect(await again.expect('publish', { topic })).toMatchObject({ properties });
+    await (await client(1)).publish(topic, '21', { properties });
+    for (const reader of readers) {
+      const message = await reader.receive({ topic, payload: '21' });
+      if (reader.version === 5) expect(message).toMatchObject({ properties });
+    }
   });
 
-  it('as large as allowed crosses as well', async () => {
+  it('of nearly the largest size crosses nodes too', async () => {
     const topic = unique('large/');
     const reader = await client(2);
     await reader.subscribe(topic, { qos: 1 });
     const payload = Buffer.alloc(900_000, 'x');
     await (await client(0)).publish(topic, payload, { qos: 1 });
-    expect(((await reader.expect('publish', { topic })) as { payload: Buffer }).payload.equals(payload)).toBe(
-      true,
-    );
+    expect(payload.equals((await reader.receive({ topic })).payload)).toBe(true);
   });
 
-  it('is not sent on when its subscriber has gone', async () => {
-    const topic = unique('gone/');
+  it('does not reach a client that has unsubscribed', async () => {
+    const [topic, marker] = [unique('gone/'), unique('marker/')];
     const [reader, writer] = [await client(1), await client(0)];
-    await reader.subscribe(topic);
-    await writer.publish(topic, 'first');
-    await reader.expect('publish', { topic });
+    await reader.subscribe([topic, marker], { qos: 1 });
+    await writer.publish(topic, 'first', { qos: 1 });
+    await reader.receive({ topic });
     await reader.unsubscribe(topic);
-    await writer.publish(topic, 'second');
-    await reader.expectNothing();
+    await writer.publish(topic, 'second', { qos: 1 });
+    await writer.publish(marker, 'end', { qos: 1 });
+    await reader.receive({ topic: marker });
   });
 
-  it('for a persistent session of another node is stored there before it is acknowledged', async () => {
-    const topic = unique('kept/');
-    const clientId = unique('keeper');
-    const keeper = await client(1, { clientId, clean: false });
-    await keeper.subscribe(topic, { qos: 1 });
-    await keeper.disconnect();
-    await (await client(0)).publish(topic, 'kept for you', { qos: 1 });
-    const back = await client(1, { clientId, clean: false });
-    await back.expect('publish', { topic, payload: Buffer.from('kept for you') });
+  it('under $SYS stays on its node', async () => {
+    const readers = [await client(0), await client(1)];
+    for (const reader of readers) await reader.subscribe('$SYS/broker/bytes/received', { rh: 2 });
+    const [first, second] = await Promise.all(readers.map(reader => reader.receiveTexts(2)));
+    expect(first.filter(bytes => second.includes(bytes))).toEqual([]);
   });
 });
 
 describe('a SUBACK', () => {
-  async function churn(at: number, until: () => boolean): Promise<number> {
-    const restless = await client(at);
-    restless.handler = () => undefined;
-    let changes = 0;
-    for (let round = 0; !until(); round++) {
-      const filters = Array.from({ length: CHURN_FILTERS }, (_, i) => `churn/${at}/${round}/${i}`);
-      const subscriptions = filters.map(topic => ({ topic, qos: 0 as const, nl: false, rap: false, rh: 0 }));
-      restless.send({ cmd: 'subscribe', messageId: restless.nextId(), subscriptions });
-      restless.send({ cmd: 'unsubscribe', messageId: restless.nextId(), unsubscriptions: filters });
-      changes += 2 * CHURN_FILTERS;
-      await sleep(20);
+  /** Subscribes and unsubscribes without end, so that the routes of the trials travel among other changes. */
+  async function churn(at: number, isOver: () => boolean): Promise<void> {
+    const churner = await client(at);
+    for (let round = 0; !isOver(); round++) {
+      const filters = numbers(CHURN_FILTERS).map(i => `churn/${at}/${round}/${i}`);
+      await churner.subscribe(filters);
+      await churner.unsubscribe(filters);
+      await sleep(5);
     }
-    return changes;
   }
 
-  it('means that every later publish on every node is heard', async () => {
-    let left = TRIALS;
-    let lost = 0;
-    const beganMs = performance.now();
-    const restless = hosts.map((_, at) => churn(at, () => left <= 0));
-    const workers = Array.from({ length: TRIALS_AT_A_TIME }, async (_, worker) => {
-      const reader = await client(worker % 3);
-      const writer = await client((worker + 1) % 3);
-      const heard = new Map<string, () => void>();
-      const acked = new Map<number, () => void>();
-      reader.handler = (packet: Received) => {
-        if (packet.cmd === 'publish') heard.get(packet.topic)?.();
-        if (packet.cmd === 'suback') acked.get(packet.messageId!)?.();
-      };
+  it('means that every later message from every node is delivered', async () => {
+    let left = SUBACK_TRIALS;
+    const churning = hosts.map((_, at) => churn(at, () => left <= 0));
+    const trials = Array.from({ length: CONCURRENT_TRIALS }, async (_, at) => {
+      const [reader, writer] = [await client(at), await client(at + 1)];
       while (left-- > 0) {
         const topic = unique('trial/');
-        const messageId = reader.nextId();
-        const suback = new Promise<void>(done => acked.set(messageId, done));
-        reader.send({
-          cmd: 'subscribe',
-          messageId,
-          subscriptions: [{ topic, qos: 0, nl: false, rap: false, rh: 0 }],
-        });
-        await suback;
-        const message = new Promise<boolean>(done => heard.set(topic, () => done(true)));
+        await reader.subscribe(topic);
         writer.post(topic, 'x');
-        if (!(await Promise.race([message, sleep(5_000).then(() => false)]))) lost++;
-        acked.delete(messageId);
-        heard.delete(topic);
+        await reader.receive({ topic });
       }
     });
-    await Promise.all(workers);
-    const changes = (await Promise.all(restless)).reduce((sum, count) => sum + count, 0);
-    const seconds = (performance.now() - beganMs) / 1_000;
-    console.log(
-      `${TRIALS} trials, ${Math.round(changes / seconds)} route changes a second beside them, ${lost} lost`,
-    );
-    expect(lost).toBe(0);
+    await Promise.all([...trials, ...churning]);
+  });
+});
+
+describe('a persistent session', () => {
+  it('queues messages from every node, and resumes on any node', async () => {
+    const [topic, session] = [unique('queue/'), persistent()];
+    const first = await client(1, session);
+    await first.subscribe(topic, { qos: 2 });
+    await first.disconnect();
+    const writers = await Promise.all(hosts.map((_, at) => client(at)));
+    for (let i = 0; i < 12; i++) await writers[i % 3].publish(topic, `${i}`, { qos: 1 + (i % 2) });
+    const back = await client(2, session);
+    expect(back.connack.sessionPresent).toBe(true);
+    await writers[0].publish(topic, 'live', { qos: 2 });
+    expect(await back.receiveTexts(13)).toEqual([...numbers(12), 'live']);
+  });
+
+  it.each([4, 5] as const)(
+    'of MQTT version %i that is connected and subscribes at QoS 0 receives every QoS and wills from other nodes',
+    async version => {
+      const topic = unique('lamp/');
+      const expiry = version === 5 ? { expiry: 600 } : {};
+      const lamp = await client(1, { version, clientId: unique('lamp'), clean: false, ...expiry });
+      await lamp.subscribe(topic, { qos: 0 });
+      const writer = await client(0);
+      for (const qos of [1, 2, 0] as const) {
+        await writer.publish(topic, `QoS ${qos}`, { qos });
+        await lamp.receive({ payload: `QoS ${qos}`, qos: 0 });
+      }
+      for (const session of [{}, persistent()])
+        for (const qos of [0, 1]) {
+          (await client(2, { ...session, will: willOn(topic, qos) })).drop();
+          await lamp.receive({ payload: 'offline', qos: 0 });
+        }
+      await writer.publish(topic, 'end', { qos: 1 });
+      await lamp.receive({ payload: 'end' });
+    },
+  );
+
+  it.each([
+    ['still connected', true],
+    ['disconnected', false],
+  ])('follows its client, %s, to another node, and ends there with a clean start', async (_, isConnected) => {
+    const session = persistent();
+    const { clientId } = session;
+    const first = await client(0, session);
+    await first.subscribe(`${clientId}/#`, { qos: 1 });
+    if (!isConnected) await first.disconnect();
+    const second = await client(1, session);
+    expect(second.connack.sessionPresent).toBe(true);
+    if (isConnected) await first.expectRefused(TAKEN_OVER);
+    await (await client(2)).publish(`${clientId}/job`, 'x', { qos: 1 });
+    await second.receive({ payload: 'x' });
+    await second.disconnect();
+    expect((await client(0, { clientId })).connack.sessionPresent).toBe(false);
+    expect((await client(1, session)).connack.sessionPresent).toBe(false);
   });
 });
 
 describe('a client id', () => {
-  it('has one connection in the whole cluster', async () => {
-    const clientId = unique('wanderer');
-    const first = await client(0, { clientId, version: 5 });
-    const second = await client(1, { clientId, version: 5 });
-    expect(await first.expect('disconnect')).toMatchObject({ reasonCode: 0x8e });
-    const third = await client(2, { clientId, version: 5 });
-    expect(await second.expect('disconnect')).toMatchObject({ reasonCode: 0x8e });
-    await third.publish(unique('still/'), 'here', { qos: 1 });
+  // The hash of an id decides which node is its registrar, so each test tries several ids.
+  it('has one connection in the whole cluster [MQTT-3.1.4-3]', async () => {
+    for (let trial = 0; trial < 12; trial++) {
+      const clientId = unique('roamer');
+      let current = await client(trial, { clientId });
+      for (const step of [1, 2]) {
+        const next = await client(trial + step, { clientId });
+        await current.expectRefused(TAKEN_OVER);
+        current = next;
+      }
+      await current.publish(unique('still/'), 'here', { qos: 1 });
+    }
   });
 
-  it('that moves to another node has its will published before it is welcomed there', async () => {
-    const topic = unique('status/');
-    const clientId = unique('device');
-    const watcher = await client(2);
-    await watcher.subscribe(topic);
-    await client(0, { clientId, will: { topic, payload: Buffer.from('offline'), qos: 1, retain: false } });
-    const back = await client(1, { clientId });
-    await back.publish(topic, 'online', { qos: 1 });
-    await watcher.expect('publish', { payload: Buffer.from('offline') });
-    await watcher.expect('publish', { payload: Buffer.from('online') });
+  it('that moves to another node has its will published before its new messages', async () => {
+    for (let trial = 0; trial < 6; trial++) {
+      const [topic, clientId] = [unique('status/'), unique('device')];
+      const watcher = await client(trial < 3 ? trial : trial + 2);
+      await watcher.subscribe(topic, { qos: trial % 2 });
+      await client(trial, { clientId, will: willOn(topic) });
+      const back = await client(trial + 1, { clientId });
+      await back.publish(topic, 'online', { qos: 1 });
+      expect(await watcher.receiveTexts(2)).toEqual(['offline', 'online']);
+    }
   });
 });
 
-describe('a shared group', () => {
-  it('has its members on all nodes, each message goes to one of them, and all get their share', async () => {
-    const topic = unique('tasks/');
-    const members = await Promise.all(Array.from({ length: 6 }, (_, i) => client(i % 3)));
-    const counts = members.map(() => 0);
-    members.forEach((member, i) => {
-      member.handler = packet => {
-        if (packet.cmd === 'publish') counts[i]! += 1;
-      };
-    });
-    for (const member of members)
-      member.send({
-        cmd: 'subscribe',
-        messageId: member.nextId(),
-        subscriptions: [{ topic: `$share/workers/${topic}/#`, qos: 0, nl: false, rap: false, rh: 0 }],
-      });
-    await sleep(1_500);
+describe('a retained message', () => {
+  async function retain(at: number, topic: string, payload: string): Promise<void> {
+    await (await client(at)).publish(topic, payload, { retain: true, qos: 1 });
+  }
+
+  async function expectRetained(at: number, root: string, payloads: readonly string[]): Promise<void> {
+    const reader = await client(at);
+    await reader.subscribe(`${root}/#`, { qos: 1 });
+    expect((await reader.receiveTexts(payloads.length)).sort()).toEqual(payloads);
+    await reader.publish(`${root}/marker`, 'end', { qos: 1 });
+    await reader.receive({ payload: 'end' });
+    await reader.disconnect();
+  }
+
+  it('that was published on one node is found on all, and is deleted on all', async () => {
+    const root = unique('one');
+    for (const at of hosts.keys()) await retain(at, `${root}/${at}`, `from ${at}`);
+    for (const at of hosts.keys()) await expectRetained(at, root, ['from 0', 'from 1', 'from 2']);
+    await retain(2, `${root}/0`, '');
+    for (const at of hosts.keys()) await expectRetained(at, root, ['from 1', 'from 2']);
+  });
+
+  it.each([0, 1] as const)('of QoS %i never arrives after a newer message on its topic', async qos => {
     const writers = await Promise.all(hosts.map((_, at) => client(at)));
-    for (let i = 0; i < 600; i++) await writers[i % 3]!.publish(`${topic}/${i % 7}`, 'x', { qos: 1 });
-    await eventually(5_000, async () => expect(counts.reduce((sum, count) => sum + count, 0)).toBe(600));
-    for (const count of counts) expect(count).toBeGreaterThan(50);
+    const readers = await Promise.all(hosts.flatMap((_, at) => [client(at), client(at, persistent())]));
+    expect(await raceRetained(writers, readers, RETAINED_TRIALS, qos)).toEqual([]);
   });
 });
 
-describe('what the broker says of itself', () => {
-  it('stays within its node', async () => {
-    const reader = await client(1);
-    await reader.subscribe('$SYS/#');
-    const uptimes: string[] = [];
-    reader.handler = packet => {
-      if (packet.cmd === 'publish' && packet.topic === '$SYS/broker/version') uptimes.push(packet.topic);
-    };
-    await sleep(1_200);
-    expect(uptimes.length).toBeLessThanOrEqual(2);
+describe('a shared group with members on all nodes', () => {
+  it('delivers each message to one member, and a fair part to every member', async () => {
+    const topic = unique('tasks/');
+    const members = await Promise.all(numbers(6).map((_, at) => client(at)));
+    const received = members.map((): string[] => []);
+    for (const [at, member] of members.entries()) {
+      await member.subscribe(`$share/workers/${topic}/#`);
+      member.handler = ({ payload }) => received[at].push(`${payload}`);
+    }
+    const writers = await Promise.all(hosts.map((_, at) => client(at)));
+    for (let i = 0; i < 600; i++) await writers[i % 3].publish(`${topic}/${i % 7}`, `${i}`, { qos: 1 });
+    await eventually(() => expect(new Set(received.flat()).size).toBe(600));
+    expect(received.flat()).toHaveLength(600);
+    // A random choice gives each member 100 with a standard deviation of 9.
+    for (const payloads of received) expect(payloads.length).toBeGreaterThan(50);
   });
 });

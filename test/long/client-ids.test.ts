@@ -1,7 +1,7 @@
-/** Three nodes: a client id has one connection among them all, and its session where the client is. */
+/** Clients on all three nodes fight over the same client ids. Each id keeps one connection and its session. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import {
@@ -9,19 +9,17 @@ import {
   connect,
   open,
   type Received,
-  sleep,
   type TestClient,
   unique,
 } from '../e2e/client/client.js';
-import { type ClusterHost, eventually, NEWS_MS, useCluster } from '../e2e/cluster-host.js';
+import { type ClusterHost, useCluster } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
 
-const TAKEN_OVER = 0x8e;
-/** Of the fight: ids, and how long it lasts. */
+/** The number of client ids. */
 const FIGHTERS = Number(process.env.SHOALMQ_FIGHTERS ?? 200);
 const FIGHT_MS = Number(process.env.SHOALMQ_FIGHT_MS ?? 5_000);
-/** Parts of the fight over stored sessions; all is quiet after each. */
+/** The fight over stored sessions pauses after each of this many rounds. */
 const ROUNDS = 4;
-const QUIET_MS_MAX = 30_000;
 const PUBLISHED_TOGETHER = 8;
 
 const hosts = useCluster();
@@ -29,64 +27,6 @@ const hosts = useCluster();
 function client(at: number, options: ConnectOptions = {}): Promise<TestClient> {
   return connect(hosts[at]!.broker, { version: 5, ...options });
 }
-
-// The servers of the directory are known a moment later than the nodes.
-beforeAll(async () => {
-  await eventually(NEWS_MS, async () => {
-    const clientId = unique('first');
-    const first = await client(0, { clientId });
-    await client(1, { clientId });
-    await first.ended(500);
-  });
-});
-
-describe('a client that comes to another node', () => {
-  it('takes its id with it: the old connection is closed first [MQTT-3.1.4-3]', async () => {
-    // Which node keeps an id depends on it, so there are several.
-    for (let trial = 0; trial < 12; trial++) {
-      const clientId = unique('roamer');
-      const old = await client(trial % 3, { clientId });
-      await client((trial + 1) % 3, { clientId });
-      await old.expectRefused(TAKEN_OVER, 1_000);
-    }
-  });
-
-  it('finds its will published, and what it says after that stands', async () => {
-    for (let trial = 0; trial < 6; trial++) {
-      const clientId = unique('device');
-      const watcher = await client(trial % 3);
-      await watcher.subscribe(`${clientId}/#`, { qos: 1 });
-      const will = {
-        topic: `${clientId}/state`,
-        payload: Buffer.from('offline'),
-        qos: 1 as const,
-        retain: false,
-      };
-      await client(trial % 3, { clientId, will });
-      await client((trial + 1) % 3, { clientId });
-      await watcher.receive({ topic: `${clientId}/state` }, 1_000);
-    }
-  });
-
-  it('finds its session there, whether it was still connected or not', async () => {
-    for (const wasConnected of [true, false]) {
-      const clientId = unique('keeper');
-      const options = { clientId, clean: false, expiry: 600 };
-      const first = await client(0, options);
-      await first.subscribe(`${clientId}/#`, { qos: 1 });
-      if (!wasConnected) await first.disconnect();
-      const second = await client(1, options);
-      expect(second.connack.sessionPresent).toBe(true);
-      await (await client(2)).publish(`${clientId}/job`, 'x', { qos: 1 });
-      await second.receive({ payload: 'x' });
-      await second.disconnect();
-      expect((await client(0, { clientId })).connack.sessionPresent).toBe(false);
-      const last = await client(1, options);
-      expect(last.connack.sessionPresent).toBe(false);
-      await last.disconnect(0, { sessionExpiryInterval: 0 });
-    }
-  });
-});
 
 describe('ids that are fought over from all nodes', () => {
   it('have one connection each when the fight is over', async () => {
@@ -104,12 +44,17 @@ describe('ids that are fought over from all nodes', () => {
       }
     };
     await Promise.all(ids.flatMap(clientId => hosts.map((_, at) => fight(clientId, at))));
-    await sleep(3_000);
-    const living = ids.map(
-      clientId => all.get(clientId)!.filter(({ closed }) => closed === undefined).length,
+    const openCount = (clientId: string) =>
+      all.get(clientId)!.filter(({ closed }) => closed === undefined).length;
+    await eventually(() => expect(ids.map(openCount)).toEqual(ids.map(() => 1)));
+    // An id must not lose its last connection to a kick that is still in flight.
+    await Promise.all(
+      [...all.values()]
+        .flat()
+        .filter(({ closed }) => closed === undefined)
+        .map(client => client.ping()),
     );
     expect(connects).toBeGreaterThan(3 * FIGHTERS);
-    expect(living).toEqual(ids.map(() => 1));
   });
 });
 
@@ -118,9 +63,9 @@ function residentMegabytes({ broker }: ClusterHost): number {
   return Math.round(Number(kilobytes) / 1024);
 }
 
-/** What a node that is stopped keeps of sessions. */
-function entries({ broker }: ClusterHost): number {
-  const path = join(String(broker.settings()['node.dataDir']), 'ranges');
+/** Counts the keys of the sessions service on the disk of a stopped node. */
+function entries({ dataDir }: ClusterHost): number {
+  const path = join(dataDir, 'ranges');
   const engine = new LmdbEngine({ path, durability: 'flush' });
   let count = 0;
   engine.scan(Uint8Array.of(SERVICE.SESSIONS), Uint8Array.of(SERVICE.SESSIONS + 1), () => ++count > 0);
@@ -128,15 +73,15 @@ function entries({ broker }: ClusterHost): number {
   return count;
 }
 
-/** A client id with a stored session that all nodes fight over, and what came to it on any of its connections. */
-class Keeper {
-  readonly clientId = unique('keeper');
+/** A stored session that clients on all nodes fight over, with the messages that any of its connections received. */
+class Contested {
+  readonly clientId = unique('session');
   readonly options = { version: 5, clientId: this.clientId, clean: false, expiry: 3600 } as const;
   readonly received = new Set<string>();
   readonly acknowledged: string[] = [];
   private readonly connections: (TestClient | undefined)[] = [];
   connects = 0;
-  /** Times that the session was not there any more. */
+  /** The number of CONNACKs that reported no session. */
   lost = 0;
 
   async subscribe(): Promise<void> {
@@ -163,7 +108,7 @@ class Keeper {
     connection.send({ cmd: 'puback', messageId: packet.messageId! });
   }
 
-  get living(): number {
+  get openConnections(): number {
     return this.connections.filter(one => one !== undefined && one.closed === undefined).length;
   }
 
@@ -171,22 +116,23 @@ class Keeper {
     return this.acknowledged.filter(payload => !this.received.has(payload));
   }
 
-  /** The session ends with this. */
+  /** Ends the session with a clean start. */
   async leave(): Promise<void> {
     await (await connect(hosts[1]!.broker, { version: 5, clientId: this.clientId })).disconnect();
   }
 }
 
 describe('stored sessions that are fought over from all nodes', () => {
-  const keepers = Array.from({ length: FIGHTERS }, () => new Keeper());
-  const total = (of: (keeper: Keeper) => number) => keepers.reduce((sum, keeper) => sum + of(keeper), 0);
+  const sessions = Array.from({ length: FIGHTERS }, () => new Contested());
+  const total = (of: (session: Contested) => number) =>
+    sessions.reduce((sum, session) => sum + of(session), 0);
   const sum = async (name: string) => {
     const values = await Promise.all(hosts.map(({ broker }) => broker.metric(name)));
     return values.reduce((all, value) => all + value, 0);
   };
   let published = 0;
 
-  /** To one after the other, some at a time. */
+  /** Publishes to the sessions in turn, with several messages in flight. */
   async function publish(publisher: TestClient, untilMs: number): Promise<void> {
     const waiting = new Map<number, (reasonCode: number) => void>();
     publisher.handler = packet => {
@@ -194,26 +140,26 @@ describe('stored sessions that are fought over from all nodes', () => {
     };
     const one = async () => {
       while (performance.now() < untilMs) {
-        const keeper = keepers[published % keepers.length]!;
+        const session = sessions[published % sessions.length]!;
         const payload = `${++published}`;
-        const messageId = publisher.post(keeper.clientId, payload, { qos: 1 });
+        const messageId = publisher.post(session.clientId, payload, { qos: 1 });
         const reasonCode = await new Promise<number>(resolve => waiting.set(messageId, resolve));
-        if (reasonCode < 0x80) keeper.acknowledged.push(payload);
+        if (reasonCode < 0x80) session.acknowledged.push(payload);
       }
     };
     await Promise.all(Array.from({ length: PUBLISHED_TOGETHER }, one));
   }
 
   it('have one connection each at every quiet moment, and every message', async () => {
-    await Promise.all(keepers.map(keeper => keeper.subscribe()));
+    await Promise.all(sessions.map(session => session.subscribe()));
     const publishers = await Promise.all(hosts.map((_, at) => client(at)));
     for (let round = 1; round <= ROUNDS; round++) {
       const untilMs = performance.now() + FIGHT_MS / ROUNDS;
-      const fights = keepers.flatMap(keeper => hosts.map((_, at) => keeper.fight(at, untilMs)));
+      const fights = sessions.flatMap(session => hosts.map((_, at) => session.fight(at, untilMs)));
       await Promise.all([...fights, ...publishers.map(publisher => publish(publisher, untilMs))]);
-      await eventually(QUIET_MS_MAX, async () => {
-        expect(keepers.map(({ living }) => living)).toEqual(keepers.map(() => 1));
-        expect(keepers.flatMap(({ missing }) => missing)).toEqual([]);
+      await eventually(async () => {
+        expect(sessions.map(({ openConnections }) => openConnections)).toEqual(sessions.map(() => 1));
+        expect(sessions.flatMap(({ missing }) => missing)).toEqual([]);
       });
       const memory = hosts.map(residentMegabytes);
       console.log(
@@ -226,8 +172,8 @@ describe('stored sessions that are fought over from all nodes', () => {
   });
 
   it('leave nothing behind', async () => {
-    await Promise.all(keepers.map(keeper => keeper.leave()));
-    await eventually(NEWS_MS, async () => {
+    await Promise.all(sessions.map(session => session.leave()));
+    await eventually(async () => {
       expect([await sum('shoalmq_sessions'), await sum('shoalmq_queued_messages')]).toEqual([0, 0]);
     });
     await Promise.all(hosts.map(({ broker }) => broker.stop()));

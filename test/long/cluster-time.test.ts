@@ -1,15 +1,15 @@
-/** Nodes whose machines had wrong clocks when they first started agree on how long ago something was. */
+/** Nodes whose machines had wrong clocks at their first start still agree on the age of what they store. */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, expect, it } from 'vitest';
 import { connect } from '../e2e/client/client.js';
-import { ClusterHost, endAfterAll, expectWhole, NEWS_MS } from '../e2e/cluster-host.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 
 const HOUR_MS = 3_600_000;
 const hosts: ClusterHost[] = [];
 
-/** As a node notes it whose clock was put right while it ran. */
-function beOff(dataDir: string, offMs: number): void {
+/** Writes the file that a node leaves when the system clock is corrected by `offMs` while it runs. */
+function skewClock(dataDir: string, offMs: number): void {
   mkdirSync(dataDir, { recursive: true });
   writeFileSync(join(dataDir, 'time'), JSON.stringify({ aheadMs: -offMs, nowMs: 0 }));
 }
@@ -17,16 +17,17 @@ function beOff(dataDir: string, offMs: number): void {
 beforeAll(async () => {
   for (const name of 'abc') hosts.push(await ClusterHost.make(name, hosts[0], {}));
   for (const [at, { broker }] of hosts.entries())
-    broker.prepare = dataDir => beOff(dataDir, (at - 1) * HOUR_MS);
-  await Promise.all(hosts.map(({ broker }) => broker.start()));
-  await expectWhole(hosts, NEWS_MS);
+    broker.prepare = dataDir => skewClock(dataDir, (at - 1) * HOUR_MS);
+  await startAll(hosts);
+  await expectWhole(hosts);
+  await expectReplicated(hosts);
 });
-endAfterAll(() => hosts);
+stopAfterAll(() => hosts);
 
 const device = (clientId: string) => ({ version: 5, clientId, clean: false, expiry: 600 });
 
-/** Leaves a session, a queued message and a retained one, which all have ten minutes to live. */
-async function leave({ broker }: ClusterHost, name: string): Promise<void> {
+/** Stores a session, a queued message and a retained message, which all expire in ten minutes. */
+async function storeExpiring({ broker }: ClusterHost, name: string): Promise<void> {
   const owner = await connect(broker, device(name));
   await owner.subscribe(name, { qos: 1 });
   await owner.disconnect();
@@ -34,7 +35,7 @@ async function leave({ broker }: ClusterHost, name: string): Promise<void> {
   await (await connect(broker, { version: 5 })).publish(name, name, { qos: 1, retain: true, properties });
 }
 
-async function expectLeft({ broker }: ClusterHost, name: string): Promise<void> {
+async function expectUnexpired({ broker }: ClusterHost, name: string): Promise<void> {
   const reader = await connect(broker, { version: 5 });
   await reader.subscribe(name, { qos: 1 });
   for (const client of [reader, await connect(broker, device(name))]) {
@@ -44,36 +45,34 @@ async function expectLeft({ broker }: ClusterHost, name: string): Promise<void> 
   }
 }
 
-it('what is left on one node is found on the next, with the time that it has still', async () => {
+it('messages stored through one node have the right remaining expiry on the next', async () => {
   for (const [at, host] of hosts.entries()) {
-    await leave(host, host.name);
-    await expectLeft(hosts[(at + 1) % 3], host.name);
+    await storeExpiring(host, host.name);
+    await expectUnexpired(hosts[(at + 1) % 3], host.name);
   }
 });
 
-it('wills come after their delay, wherever they were left', async () => {
+it('wills are published after their delay, whichever node has stored them', async () => {
   const watcher = await connect(hosts[0].broker, { version: 5 });
   await watcher.subscribe('wills', { qos: 1 });
-  const mortals = await Promise.all(
-    hosts.map(({ broker, name }) => {
-      const will = { topic: 'wills', payload: Buffer.from(name), properties: { willDelayInterval: 3 } };
-      return connect(broker, { ...device(`mortal-${name}`), will });
-    }),
-  );
-  const cutMs = performance.now();
-  for (const mortal of mortals) mortal.drop();
-  const [first] = await watcher.receiveTexts(1, NEWS_MS);
-  expect(performance.now() - cutMs).toBeGreaterThan(2_500);
-  expect([first, ...(await watcher.receiveTexts(2, NEWS_MS))].sort()).toEqual(['a', 'b', 'c']);
+  // An hour of skew would either publish a will with the long delay at once, or hold back one with the short delay.
+  for (const willDelayInterval of [500, 1])
+    for (const { broker, name } of hosts) {
+      const payload = `${name} ${willDelayInterval}`;
+      const will = { topic: 'wills', payload, properties: { willDelayInterval } };
+      (await connect(broker, { ...device(payload), will })).drop();
+    }
+  expect((await watcher.receiveTexts(3)).sort()).toEqual(['a 1', 'b 1', 'c 1']);
+  await watcher.expectNoMore();
 });
 
-it('a node that comes back with a wrong clock ends nothing', async () => {
+it('a node that comes back with a wrong clock lets nothing expire', async () => {
   const [near, , far] = hosts;
-  await leave(near, 'before');
+  await storeExpiring(near, 'before');
   await far.broker.kill9();
-  beOff(String(far.broker.settings()['node.dataDir']), 24 * HOUR_MS);
+  skewClock(far.dataDir, 24 * HOUR_MS);
   await far.broker.launch();
-  await expectWhole(hosts, NEWS_MS);
-  await expectLeft(far, 'before');
+  await expectWhole(hosts);
+  await expectUnexpired(far, 'before');
   expect(far.broker.log()).toContain('goes by the time of its cluster');
 });

@@ -1,36 +1,32 @@
 /**
- * A cluster that grows from one node and shrinks to one again, while clients go on: votes and leaders come to new nodes by
- * themselves and leave those that go, and what was stored on the first is there on the last. SHOALMQ_SIZES=1,3,5,3,1 is the
- * long form.
- *
- * @module-tag long
+ * A cluster grows from one node and shrinks to one again while clients keep working. Voters and leaders move to new nodes
+ * and away from drained ones, and the last node has what the first one stored. SHOALMQ_SIZES=1,3,5,3,1 is a longer run.
  */
 import { expect, it } from 'vitest';
-import { askAdmin } from '../../src/admin/io/client.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
-import { Wanderers } from '../cluster/roaming-clients.js';
+import { RoamingClients } from '../cluster/roaming-clients.js';
 import { useBrokers } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';
-import { ClusterHost, eventually, expectWhole, NEWS_MS } from '../e2e/cluster-host.js';
+import { ClusterHost, expectWhole, LARGE_QUEUES, startAll } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
+import { randomFor } from '../seed.js';
 
-/** How many nodes there are, one after another. */
+/** The successive sizes of the cluster. */
 const SIZES = (process.env.SHOALMQ_SIZES ?? '1,3,1').split(',').map(Number);
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 500);
-const SPREAD_MS = 60_000;
 const VOTERS = 3;
-const SET = { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 };
 
 const brokers = useBrokers();
 const made: ClusterHost[] = [];
-/** Those that run. */
+/** The nodes that currently run. */
 let hosts: ClusterHost[] = [];
 
-/** Each range has the votes that so many nodes allow, no node leads two while another leads none, and all hold as much. */
-async function expectSpread(): Promise<void> {
+/** Waits until every range has as many voters as the size allows, and leaders and bytes are spread evenly. */
+async function expectBalanced(): Promise<void> {
   const names = hosts.map(({ name }) => `apply-0@${name}`);
-  await eventually(SPREAD_MS, async () => {
-    const { ranges } = await askAdmin<RangesReport>(hosts[0]!.port, 'GET', '/kv/ranges');
+  await eventually(async () => {
+    const { ranges } = await hosts[0]!.ask<RangesReport>('GET', '/kv/ranges');
     const led = new Map(names.map(name => [name, 0]));
     for (const { service, leader, members } of ranges) {
       const voters = members.filter(({ role }) => role === 'voter').map(({ name }) => name);
@@ -42,7 +38,7 @@ async function expectSpread(): Promise<void> {
     const counts = [...led.values()];
     expect(ranges).toHaveLength(3);
     expect(Math.max(...counts) - Math.min(...counts), JSON.stringify([...led])).toBeLessThanOrEqual(1);
-    const { stores } = await askAdmin(hosts[0]!.port, 'GET', '/kv/stores');
+    const { stores } = await hosts[0]!.ask('GET', '/kv/stores');
     const bytes = names.map(name => stores.find(store => store.name === name).bytes);
     expect(Math.min(...bytes), `bytes: ${bytes}`).toBeGreaterThan(0.8 * Math.max(...bytes));
   });
@@ -51,16 +47,16 @@ async function expectSpread(): Promise<void> {
 async function grow(size: number): Promise<void> {
   const newcomers: ClusterHost[] = [];
   while (hosts.length + newcomers.length < size) {
-    const host = await ClusterHost.make('abcdefgh'[made.length]!, made[0], SET);
+    const host = await ClusterHost.make('abcdefgh'[made.length]!, made[0], LARGE_QUEUES);
     made.push(host);
     brokers.push(host.broker);
     newcomers.push(host);
   }
-  await Promise.all(newcomers.map(({ broker }) => broker.start()));
+  await startAll(newcomers);
   hosts = [...hosts, ...newcomers];
 }
 
-/** The oldest go: what the last one has it got from others. */
+/** Removes the oldest nodes, so the last node has received all its data from others. */
 async function shrink(size: number): Promise<void> {
   while (hosts.length > size) {
     const [leaving, ...staying] = hosts as [ClusterHost, ...ClusterHost[]];
@@ -72,12 +68,13 @@ async function shrink(size: number): Promise<void> {
   }
 }
 
-it(`${SIZES.join(' → ')} nodes under load: nothing is lost, and all take their part`, {
+it(`${SIZES.join(' → ')} nodes under load: nothing is lost, and the ranges are balanced`, {
   timeout: HUNG_MS + SIZES.length * 90_000,
 }, async () => {
   await grow(SIZES[0]!);
-  const clients = new Wanderers();
-  const anywhere = () => hosts[Math.floor(Math.random() * hosts.length)]!.broker;
+  const clients = new RoamingClients();
+  const random = randomFor('grow');
+  const anywhere = () => random.pick(hosts).broker;
   await clients.subscriber('flow', anywhere);
   await clients.subscriber('flow', anywhere);
   clients.listener('flow', anywhere);
@@ -90,19 +87,17 @@ it(`${SIZES.join(' → ')} nodes under load: nothing is lost, and all take their
     await sleep(BETWEEN_MS);
     if (size > hosts.length) await grow(size);
     else await shrink(size);
-    await expectWhole(hosts, NEWS_MS);
+    await expectWhole(hosts);
     const beganMs = performance.now();
-    await expectSpread();
+    await expectBalanced();
     console.log(`${size} nodes: even after ${Math.round(performance.now() - beganMs)} ms`);
   }
-  // Whatever the last one has it has by itself.
+  // The restart shows that the last node has everything on its own disk.
   if (hosts.length === 1) await hosts[0]!.broker.restart();
-  await sleep(BETWEEN_MS);
+  await clients.expectProgress();
   expect(await clients.settle()).toEqual([]);
   const last = await connect(hosts[0]!.broker, { version: 5 });
   await last.subscribe('kept/#', { qos: 1 });
   expect(await last.receiveTexts(1)).toEqual(['still here']);
-  console.log(
-    `${clients.sent} messages; nobody was away for longer than ${Math.round(clients.absenceMs(100))} ms`,
-  );
+  console.log(`${clients.sent} messages; nobody was away for longer than ${clients.absenceMs(100)} ms`);
 });

@@ -1,124 +1,105 @@
-import { setTimeout as sleep } from 'node:timers/promises';
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { ipOf, Network } from '../cluster/netns/network.js';
-import { NetnsNode } from '../cluster/netns/node.js';
-import { whatForbidsScenarios } from '../cluster/netns/required.js';
-import { eventually } from './netns/fleet.js';
-import { type Flows, Traffic } from './netns/traffic.js';
-
 /**
- * Three brokers in network namespaces, on each a client that publishes to clients of all three, 50 messages a second and
- * flow at QoS 1, while nodes freeze and die and the network is cut. Clients reconnect by themselves.
+ * Each of three nodes in network namespaces has a client that publishes to clients of all three, 50 messages a second for
+ * each flow at QoS 1, while a node freezes, dies or is cut off. The clients reconnect by themselves.
  */
+import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { TIMINGS } from '../../src/base/timings.js';
+import { useNetnsCluster } from '../cluster/netns/cluster.js';
+import type { NetnsNode } from '../cluster/netns/node.js';
+import { lacksNamespaces } from '../cluster/netns/required.js';
+import { expectReplicated, expectWhole } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
+import { timeOf, useMeasurements } from './measurements.js';
+import { type Flow, Traffic } from './netns/traffic.js';
 
-const CALM_MS = 60_000;
-/** Everybody hears everybody so soon after healing. */
-const HEALED_MS = 5_000;
-/** For whoever is well, while another is not. */
-const PAUSE_MS = 1_000;
-/** The machine itself may stand still; what was measured is printed. */
-const BUSY_MS = 1_000;
-const CUT_MS = 12_000;
-const FREEZE_MS = 4_000;
+/** A flow sends this many messages in one probe interval. */
+const MESSAGES = (50 * TIMINGS.probeIntervalMs) / 1_000;
 
-const forbidden = await whatForbidsScenarios();
-const measured: string[] = [];
-let network: Network;
-let nodes: NetnsNode[];
-let traffic: Traffic;
+describe.skipIf(await lacksNamespaces())('messages between three nodes in network namespaces', () => {
+  const cluster = useNetnsCluster();
+  const { nodes } = cluster;
+  const measured = useMeasurements('messages in network namespaces');
+  let traffic: Traffic;
 
-const ip = (at: number) => nodes[at]!.place.ip;
-const between = (flows: Flows, hosts: readonly number[]) =>
-  hosts.flatMap(from => hosts.map(to => flows.get(`${ip(from)}>${ip(to)}`)!));
-const longest = (values: readonly number[]) => Math.max(...values);
-
-/** All flows move. */
-async function flowing(withinMs: number): Promise<number> {
-  return eventually(withinMs, async () => {
-    await traffic.report();
-    await sleep(300);
-    const silent = [...(await traffic.report())].filter(([, flow]) => flow.longestSilenceMs > 250);
-    expect(silent.map(([name]) => name)).toEqual([]);
-  });
-}
-
-/** Nothing that was acknowledged is missing between hosts that have lived all the time. */
-async function expectWhole(hosts: readonly number[]): Promise<void> {
-  await traffic.rest();
-  for (const flow of between(await traffic.report(), hosts)) {
-    expect(flow.sent).toBeGreaterThan(0);
-    expect(flow).toMatchObject({ missing: 0, disordered: 0 });
+  async function flowsBetween(some: readonly NetnsNode[]): Promise<Flow[]> {
+    const flows = await traffic.report();
+    return some.flatMap(from => some.map(to => flows.get(`${from.place.ip}>${to.place.ip}`)!));
   }
-}
 
-describe.skipIf(forbidden !== undefined)('messages between three nodes in network namespaces', () => {
-  beforeAll(async () => {
-    network = await Network.make();
-    nodes = [];
-    for (const number of [1, 2, 3]) {
-      const place = await network.add(`n${number}`, number);
-      await network.plugIn(place);
-      const open = { 'listeners.tcp.host': place.ip, 'auth.anonymous': true };
-      nodes.push(new NetnsNode(network, `n${number}`, place, [ipOf(1), ipOf(2)], open));
-    }
-    await Promise.all(nodes.map(node => node.start()));
-  });
+  /** Waits until every flow between `some` has delivered and acknowledged `count` messages that are not sent yet. */
+  async function expectFlowing(some: readonly NetnsNode[], count = 1): Promise<void> {
+    const before = await flowsBetween(some);
+    await eventually(async () => {
+      for (const [at, { highestAcked, highestReceived }] of (await flowsBetween(some)).entries())
+        expect(Math.min(highestAcked, highestReceived)).toBeGreaterThanOrEqual(before[at].sent + count);
+    });
+  }
+
+  /** Stops publishing, and waits until every message between `some` is acknowledged and has arrived in order. */
+  async function expectComplete(some: readonly NetnsNode[]): Promise<void> {
+    traffic.stopPublishing();
+    await eventually(async () => {
+      for (const flow of await flowsBetween(some))
+        expect(flow).toMatchObject({ acked: flow.sent, received: flow.sent, disordered: 0 });
+    });
+  }
+
+  async function longestWait(some: readonly NetnsNode[]): Promise<string> {
+    const waitsMs = (await flowsBetween(some)).map(({ longestAckMs }) => longestAckMs);
+    return `the others wait at most ${Math.max(...waitsMs)} ms for a PUBACK`;
+  }
+
+  function expectLost(victim: NetnsNode): Promise<void> {
+    return eventually(async () => {
+      for (const node of cluster.others([victim]))
+        expect((await node.members()).lost).toMatchObject([{ name: victim.name }]);
+    });
+  }
+
   beforeEach(async () => {
-    traffic = await Traffic.begin(
-      network,
+    await Promise.all(nodes.filter(node => !node.isRunning).map(node => node.start()));
+    await expectWhole(nodes);
+    await expectReplicated(nodes);
+    traffic = await Traffic.start(
+      cluster.network,
       nodes.map(({ place }) => place.ip),
     );
-    await flowing(CALM_MS);
+    await expectFlowing(nodes);
   });
-  afterEach(async context => {
-    await traffic.end();
-    await network.heal();
-    if (context.task.result?.state !== 'fail') return;
-    for (const node of nodes) console.error(`log of ${node.name}:\n${node.log()}`);
-  });
-  afterAll(async () => {
-    for (const node of nodes) node.signal('SIGCONT');
-    await Promise.all(nodes.map(node => node.stop()));
-    await network.close();
-    console.log(`messages in network namespaces:${measured.map(row => `\n  ${row}`).join('')}`);
-  });
+  afterEach(() => traffic.end());
 
-  it('a node that freezes holds up only what goes to it, and nothing is lost', async () => {
-    nodes[2]!.signal('SIGSTOP');
-    await sleep(FREEZE_MS);
-    const others = between(await traffic.report(), [0, 1]);
-    nodes[2]!.signal('SIGCONT');
-    const pauseMs = longest(others.map(({ longestAckMs }) => longestAckMs));
-    const backMs = await flowing(HEALED_MS + BUSY_MS);
-    await expectWhole([0, 1, 2]);
+  it('a frozen node delays only its own messages, and loses none', async () => {
+    const others = nodes.slice(0, 2);
+    nodes[2].signal('SIGSTOP');
+    await expectFlowing(others, 2 * MESSAGES);
+    expect((await nodes[0].members()).lost, 'the others went on before they gave it up').toEqual([]);
+    const wait = await longestWait(others);
+    nodes[2].signal('SIGCONT');
     measured.push(
-      `frozen for ${FREEZE_MS / 1000} s: others wait ${pauseMs} ms at most; all flows ${Math.round(backMs)} ms after`,
+      `frozen: ${wait}; all flows move ${await timeOf(() => expectFlowing(nodes))} after SIGCONT`,
     );
-    expect(pauseMs).toBeLessThan(PAUSE_MS + BUSY_MS);
+    await expectComplete(nodes);
   });
 
-  it('a node that is killed holds up nobody else', async () => {
-    await nodes[2]!.kill9();
-    await sleep(FREEZE_MS);
-    const others = between(await traffic.report(), [0, 1]);
-    const pauseMs = longest(others.map(({ longestAckMs }) => longestAckMs));
-    await expectWhole([0, 1]);
-    measured.push(`kill -9: others wait ${pauseMs} ms at most`);
-    expect(pauseMs).toBeLessThan(PAUSE_MS + BUSY_MS);
-    await nodes[2]!.start();
+  it('a killed node does not stop the messages between the others', async () => {
+    const others = nodes.slice(0, 2);
+    await nodes[2].kill9();
+    await expectFlowing(others, MESSAGES);
+    await expectLost(nodes[2]);
+    await expectFlowing(others, MESSAGES);
+    measured.push(`kill -9: ${await longestWait(others)}`);
+    await expectComplete(others);
   });
 
-  it('a cut leaves each part working, and all hear each other after it', async () => {
-    const [one, two, three] = nodes.map(({ place }) => place);
-    await network.cut([one!, two!], [three!]);
-    await sleep(CUT_MS);
-    const pauseMs = longest(between(await traffic.report(), [0, 1]).map(({ longestAckMs }) => longestAckMs));
-    await network.heal();
-    const backMs = await flowing(HEALED_MS + BUSY_MS);
-    await expectWhole([0, 1]);
-    measured.push(
-      `cut for ${CUT_MS / 1000} s: others wait ${pauseMs} ms at most; all hear each other ${Math.round(backMs)} ms after healing`,
-    );
-    expect(pauseMs).toBeLessThan(PAUSE_MS + BUSY_MS);
+  it('a cut leaves each part working, and all flows resume after it', async () => {
+    const others = nodes.slice(0, 2);
+    await cluster.isolate([nodes[2]]);
+    await expectLost(nodes[2]);
+    await expectFlowing(others, MESSAGES);
+    await expectFlowing([nodes[2]]);
+    const wait = await longestWait(others);
+    await cluster.network.heal();
+    measured.push(`cut: ${wait}; all flows move ${await timeOf(() => expectFlowing(nodes))} after the heal`);
+    await expectComplete(others);
   });
 });

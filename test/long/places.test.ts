@@ -1,47 +1,42 @@
 /**
- * A tenant gets stores of its own, and goes back to those of all others, while its clients publish and receive: nothing that
- * was acknowledged is lost, order holds, and QoS 2 comes once. Each group is kept by two of three nodes, since a rolling restart.
- *
- * @module-tag long
+ * A tenant moves to a store group of its own and back while its clients publish and receive. Nothing acknowledged is lost,
+ * order holds, and QoS 2 messages arrive once. A rolling restart has first given each group two of the three nodes.
  */
-
-import { beforeAll, describe, expect, it } from 'vitest';
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { askAdmin } from '../../src/admin/io/client.js';
 import type { PlacesReport } from '../../src/admin/places.js';
 import type { RangesReport } from '../../src/admin/ranges.js';
 import { ofGroup } from '../../src/cli/asking.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
+import { awaitDelivery } from '../cluster/roaming-clients.js';
 import { connect, sleep } from '../e2e/client/client.js';
-import { ClusterHost, endAfterAll, eventually, expectWhole, NEWS_MS } from '../e2e/cluster-host.js';
+import { ClusterHost, expectWhole, LARGE_QUEUES, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { Publisher, Subscriber } from '../e2e/crash-load.js';
+import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
 
-/** How often the tenant is moved. */
 const MOVES = Number(process.env.SHOALMQ_MOVES ?? 2);
-const START_MS = 60_000;
-const DRAIN_MS = 30_000;
 
-const QUEUE = { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 };
 const KEEPS = { a: '[default, gold]', b: '[default]', c: '[gold]' };
 const hosts: ClusterHost[] = [];
 
 beforeAll(async () => {
   const storing = (isOn: boolean) => ({ 'services.inbox.enabled': isOn, 'services.retain.enabled': isOn });
   for (const name of Object.keys(KEEPS))
-    hosts.push(await ClusterHost.make(name, hosts[0], { ...QUEUE, ...storing(name !== 'c') }));
-  await Promise.all(hosts.map(({ broker }) => broker.start()));
-  await expectWhole(hosts, NEWS_MS);
+    hosts.push(await ClusterHost.make(name, hosts[0], { ...LARGE_QUEUES, ...storing(name !== 'c') }));
+  await startAll(hosts);
+  await expectWhole(hosts);
   for (const [at, keeps] of Object.values(KEEPS).entries()) {
     const { broker } = hosts[at]!;
     broker.changed = { ...storing(true), 'storage.groups': '[gold]', 'storage.keeps': keeps };
     await broker.restart();
-    await expectWhole(hosts, NEWS_MS);
+    await expectWhole(hosts);
   }
 });
-endAfterAll(() => hosts);
+stopAfterAll(() => hosts);
 
-/** Comes back as soon as it is gone, to any node. */
-async function stay(client: Publisher | Subscriber, isOver: () => boolean): Promise<void> {
+/** Reconnects `client` to the next node whenever it has lost its connection. */
+async function stayConnected(client: Publisher | Subscriber, isOver: () => boolean): Promise<void> {
   for (let turn = 0; !isOver(); turn++) {
     if (!client.isConnected)
       await client.connect(hosts[turn % hosts.length]!.broker).then(
@@ -52,7 +47,7 @@ async function stay(client: Publisher | Subscriber, isOver: () => boolean): Prom
   }
 }
 
-/** By command; or the node that was told so dies at once, and another one goes on. */
+/** Moves the tenant. With `dies` the node that took the request is killed at once, and another node finishes the move. */
 async function place(host: ClusterHost, group: string, dies: boolean): Promise<void> {
   if (!dies) {
     const placed = await host.traffic('place', 'default', group);
@@ -60,17 +55,17 @@ async function place(host: ClusterHost, group: string, dies: boolean): Promise<v
     return;
   }
   const wanted = { tenant: 'default', group: group === 'default' ? '' : group };
-  await askAdmin(host.port, 'POST', '/traffic/place', wanted);
+  await host.ask('POST', '/traffic/place', wanted);
   await host.broker.kill9();
   await sleep(1_000);
   await host.broker.launch();
-  await expectAt(wanted.group);
+  await expectPlacement(wanted.group);
 }
 
-function expectAt(group: string): Promise<void> {
-  return eventually(DRAIN_MS, async () => {
+function expectPlacement(group: string): Promise<void> {
+  return eventually(async () => {
     for (const one of hosts) {
-      const { places } = await askAdmin<PlacesReport>(one.port, 'GET', '/traffic/places');
+      const { places } = await one.ask<PlacesReport>('GET', '/traffic/places');
       expect(places, `as ${one.name} knows it`).toEqual([
         { tenant: 'default', group, moves: expect.any(Number) },
       ]);
@@ -78,9 +73,9 @@ function expectAt(group: string): Promise<void> {
   });
 }
 
-/** A move is refused while a group has no leader, or its level has not risen yet. */
-function expectWell(): Promise<void> {
-  return eventually(START_MS, async () => {
+/** A move is refused while a group has no leader, or its ranges are not at the current version yet. */
+function expectMovable(): Promise<void> {
+  return eventually(async () => {
     for (const { port } of hosts)
       for (const group of ['default', 'gold']) {
         const { ranges } = await askAdmin<RangesReport>(ofGroup(port, group), 'GET', '/kv/ranges');
@@ -90,7 +85,7 @@ function expectWell(): Promise<void> {
   });
 }
 
-async function keepersOf(group: string): Promise<string[]> {
+async function storesOf(group: string): Promise<string[]> {
   const args = ['ranges', '--json', ...(group === 'default' ? [] : ['--group', group])];
   const { ranges } = JSON.parse((await hosts[1]!.kv(...args)).stdout) as RangesReport;
   const sessions = ranges.filter(({ service }) => service === 'sessions');
@@ -106,28 +101,25 @@ describe('a tenant', () => {
     const subscribers = ['near', 'far'].map(name => new Subscriber(name, 'crash/flow/+'));
     for (const [at, subscriber] of subscribers.entries()) await subscriber.connect(hosts[at]!.broker);
     let isOver = false;
+    onTestFinished(() => {
+      isOver = true;
+    });
     const clients = [...publishers, kept, ...subscribers];
-    const staying = clients.map(client => stay(client, () => isOver));
+    const connecting = clients.map(client => stayConnected(client, () => isOver));
     for (let move = 0; move < MOVES; move++) {
       await sleep(1_000);
       const group = move % 2 === 0 ? 'gold' : 'default';
-      await expectWell();
+      await expectMovable();
       await place(hosts[move % 3]!, group, move % 2 === 1);
       const before = publishers.map(({ acknowledged }) => acknowledged);
-      await eventually(DRAIN_MS, async () => {
+      await eventually(async () => {
         for (const [at, { acknowledged }] of publishers.entries())
           expect(acknowledged).toBeGreaterThan(before[at]!);
       });
     }
-    for (const publisher of [...publishers, kept]) publisher.end();
-    await eventually(DRAIN_MS, async () => {
-      expect([...publishers, kept].filter(({ isIdle }) => !isIdle).map(({ owed }) => owed)).toEqual([]);
-      for (const { name, sent } of publishers)
-        for (const subscriber of subscribers)
-          expect(subscriber.count(name), `${name} at ${subscriber.name}`).toBe(sent);
-    });
+    expect(await awaitDelivery([...publishers, kept], subscribers, () => publishers)).toEqual([]);
     isOver = true;
-    await Promise.all(staying);
+    await Promise.all(connecting);
     expect(clients.flatMap(({ faults }) => faults)).toEqual([]);
     const reader = await connect(hosts[1]!.broker);
     await reader.subscribe('crash/kept/#');
@@ -135,12 +127,12 @@ describe('a tenant', () => {
     expect(last.payload.toString()).toMatch(new RegExp(`^moved-kept ${kept.sent - 1} `));
   });
 
-  it('has its sessions on nodes that keep its group', async () => {
-    expect(await keepersOf('default')).toEqual(['apply-0@a', 'apply-0@b']);
-    expect(await keepersOf('gold')).toEqual(['apply-1@a', 'apply-1@c']);
+  it('has its sessions on the nodes that store its group', async () => {
+    expect(await storesOf('default')).toEqual(['apply-0@a', 'apply-0@b']);
+    expect(await storesOf('gold')).toEqual(['apply-1@a', 'apply-1@c']);
     const unknown = await hosts[0]!.kv('ranges', '--group', 'lead');
     expect(unknown.stderr).toContain('has no such group');
-    await eventually(NEWS_MS, async () => {
+    await eventually(async () => {
       expect((await hosts[1]!.findings()).filter(({ severity }) => severity === 'wrong')).toEqual([]);
     });
   });
@@ -149,10 +141,10 @@ describe('a tenant', () => {
     const writer = await connect(hosts[1]!.broker);
     await writer.publish('directed', 'kept', { qos: 1, retain: true });
     expect(await hosts[2]!.traffic('set', 'def', 'gold=1', '--service', 'kv')).toMatchObject({ code: 0 });
-    await expectAt('gold');
+    await expectPlacement('gold');
     await Promise.all(hosts.map(({ broker }) => broker.kill9()));
     await Promise.all(hosts.map(({ broker }) => broker.launch()));
-    await expectAt('gold');
+    await expectPlacement('gold');
     const reader = await connect(hosts[1]!.broker);
     await reader.subscribe('directed');
     expect(String((await reader.receive({ topic: 'directed' })).payload)).toBe('kept');

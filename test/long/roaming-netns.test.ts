@@ -1,127 +1,77 @@
 /**
- * Persistent sessions on three nodes in network namespaces, which are cut off from each other, die and freeze, while their
- * clients reach all of them and go from one to another: nothing acknowledged is lost, order holds, and QoS 2 and wills come once.
+ * Three nodes in network namespaces are cut off, killed and frozen, while persistent clients reach all of them and move
+ * between them. Nothing acknowledged is lost, order holds, and QoS 2 messages and wills arrive exactly once.
  */
-
-import { mkdirSync } from 'node:fs';
-import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { ipOf, Network } from '../cluster/netns/network.js';
-import { NetnsNode, Relay } from '../cluster/netns/node.js';
-import { whatForbidsScenarios } from '../cluster/netns/required.js';
-import { Wanderers } from '../cluster/roaming-clients.js';
-import { Mortals } from '../cluster/will-clients.js';
-import { cutAllClients } from '../e2e/client/client.js';
-import type { Target } from '../e2e/client/wire.js';
-import { seeded } from '../e2e/seeded.js';
+import { describe, expect, it } from 'vitest';
+import { TIMINGS } from '../../src/base/timings.js';
+import { placesOf, useNetnsCluster } from '../cluster/netns/cluster.js';
+import { lacksNamespaces } from '../cluster/netns/required.js';
+import { RoamingClients } from '../cluster/roaming-clients.js';
+import { WillClients } from '../cluster/will-clients.js';
+import { sleep } from '../e2e/client/client.js';
+import { expectReplicated, LARGE_QUEUES } from '../e2e/cluster-host.js';
 import { HUNG_MS } from '../hung.js';
+import { randomFor } from '../seed.js';
 
-/** For so long something is broken again and again. */
-const FAULTS_MS = Number(process.env.SHOALMQ_FAULTS_SECONDS ?? 6) * 1000;
-const SEED = Number(process.env.SHOALMQ_SEED ?? Math.floor(Math.random() * 2 ** 31));
-/** A node refuses after ten seconds what has no majority: clients go elsewhere before. */
-const BROKEN_MS_MAX = 8_000;
-const STAY_MS = 3_000;
-const MQTT_PORT = 1883;
-const SET = {
-  'auth.anonymous': true,
-  'storage.durability': 'flush',
-  'limits.queueMessagesMax': 1_000_000,
-  'limits.queueBytesMax': 1_000_000_000,
-};
+/** New faults begin for this long. */
+const DURATION_MS = Number(process.env.SHOALMQ_FAULTS_SECONDS ?? 20) * 1000;
+/** Many faults outlast the detection of a dead node. */
+const FAULT_MS_MAX = 0.8 * TIMINGS.refuseAfterMs;
+/** Clients move on before a node refuses the messages that wait for a majority. */
+const CONNECTED_MS_MAX = 0.3 * TIMINGS.refuseAfterMs;
 
-const forbidden = await whatForbidsScenarios();
-const random = seeded(SEED);
-const nodes: NetnsNode[] = [];
-let network: Network;
-let relay: Relay;
+describe.skipIf(await lacksNamespaces())('sessions on three nodes in network namespaces', () => {
+  const cluster = useNetnsCluster({ ...LARGE_QUEUES, 'storage.durability': 'flush' });
+  const random = randomFor('faults');
+  const placement = randomFor('clients');
+  const anywhere = () => cluster.targetOf(placement.pick(cluster.nodes));
 
-function anyNode(): Target {
-  const { ip } = nodes[Math.floor(random() * nodes.length)]!.place;
-  return { host: join(network.files, 'mqtt', `${ip}.sock`), ports: { tcp: MQTT_PORT } };
-}
-
-/** Breaks something; gives what mends it. */
-async function breakOne(): Promise<() => Promise<void>> {
-  const victim = nodes[Math.floor(random() * nodes.length)]!;
-  const others = nodes.filter(node => node !== victim).map(({ place }) => place);
-  const draw = random();
-  if (draw < 0.4) await network.cut([victim.place], others);
-  else if (draw < 0.6) await network.deafen(victim.place, others);
-  else if (draw < 0.8) {
-    await victim.kill9();
-    return () => victim.start();
-  } else {
-    victim.signal('SIGSTOP');
-    return async () => victim.signal('SIGCONT');
-  }
-  return () => network.heal();
-}
-
-describe.skipIf(forbidden !== undefined)('sessions on three nodes in network namespaces', () => {
-  beforeAll(async () => {
-    network = await Network.make();
-    for (const number of [1, 2, 3]) {
-      const place = await network.add(`n${number}`, number);
-      await network.plugIn(place);
-      nodes.push(
-        new NetnsNode(network, `n${number}`, place, [ipOf(1), ipOf(2)], {
-          ...SET,
-          'listeners.tcp.host': place.ip,
-        }),
-      );
+  /** Causes one fault, and returns a function that repairs it. */
+  async function strike(): Promise<() => Promise<void>> {
+    const victim = random.pick(cluster.nodes);
+    const draw = random.fraction();
+    if (draw < 0.2) {
+      await victim.kill9();
+      return () => victim.start();
     }
-    await Promise.all(nodes.map(node => node.start()));
-    const files = join(network.files, 'mqtt');
-    mkdirSync(files);
-    relay = await Relay.open(
-      { bridge: network.bridge, files },
-      nodes.map(({ place }) => place.ip),
-      MQTT_PORT,
-    );
-  });
-  afterEach(context => {
-    cutAllClients();
-    if (context.task.result?.state !== 'fail') return;
-    for (const node of nodes) console.error(`log of ${node.name}:\n${node.log()}`);
-  });
-  afterAll(async () => {
-    for (const node of nodes) node.signal('SIGCONT');
-    await Promise.all(nodes.map(node => node.stop()));
-    await relay.close();
-    await network.close();
-  });
+    if (draw < 0.4) {
+      victim.signal('SIGSTOP');
+      return async () => victim.signal('SIGCONT');
+    }
+    if (draw < 0.6) await cluster.network.dropFrom(victim.place, placesOf(cluster.others([victim])));
+    else await cluster.isolate([victim]);
+    return () => cluster.network.heal();
+  }
 
-  it(`${FAULTS_MS / 1000} s of faults: all that was acknowledged arrives, in order, QoS 2 once (seed ${SEED})`, {
-    timeout: HUNG_MS + 2 * FAULTS_MS,
+  it(`through ${DURATION_MS / 1000} s of faults every acknowledged message arrives in order, and once at QoS 2`, {
+    timeout: HUNG_MS + 2 * DURATION_MS,
   }, async () => {
-    const wanderers = new Wanderers();
-    for (const _ of [1, 2]) await wanderers.subscriber('flow', anyNode);
-    await wanderers.sharers('flow', anyNode);
-    const mortals = new Mortals();
-    await wanderers.add(mortals.mourner, 'wills', anyNode);
-    mortals.begin(anyNode);
-    for (const qos of [1, 2, 1, 2] as const) wanderers.publisher('flow', qos, anyNode);
-    const endMs = performance.now() + FAULTS_MS;
+    await expectReplicated(cluster.nodes);
+    const clients = new RoamingClients();
+    for (const _ of [1, 2]) await clients.subscriber('flow', anywhere);
+    await clients.sharedGroup('flow', anywhere);
+    const wills = new WillClients();
+    await clients.add(wills.watcher, 'wills', anywhere);
+    wills.start(anywhere);
+    for (const qos of [1, 2, 1, 2] as const) clients.publisher('flow', qos, anywhere);
+    const endMs = performance.now() + DURATION_MS;
     let faults = 0;
     do {
-      const mend = await breakOne();
-      const mendMs = performance.now() + random() * BROKEN_MS_MAX;
-      do {
-        await sleep(random() * STAY_MS);
-        wanderers.move(anyNode);
-      } while (performance.now() < mendMs);
-      await mend();
+      const repair = await strike();
+      for (let leftMs = random.between(0, FAULT_MS_MAX); leftMs > 0; ) {
+        const connectedMs = random.between(0, CONNECTED_MS_MAX);
+        await sleep(connectedMs);
+        leftMs -= connectedMs;
+        clients.move(anywhere);
+      }
+      await repair();
       faults++;
-      await sleep(random() * STAY_MS);
+      await Promise.all([clients.expectProgress(), sleep(random.between(0, CONNECTED_MS_MAX))]);
     } while (performance.now() < endMs);
-    expect([...(await mortals.settle()), ...(await wanderers.settle())]).toEqual([]);
-    expect(nodes.flatMap(({ deaths }) => deaths)).toEqual([]);
-    expect(wanderers.sent).toBeGreaterThan(faults * 100);
-    const longestMs = Math.round(wanderers.absenceMs(100));
+    expect([...(await wills.settle()), ...(await clients.settle())]).toEqual([]);
+    expect(cluster.nodes.flatMap(({ threadDeaths }) => threadDeaths)).toEqual([]);
     console.log(
-      `roaming with cuts: seed ${SEED}, ${faults} faults, ${wanderers.sent} messages, ${mortals.dead.length} wills; no client was without a session for longer than ${longestMs} ms`,
+      `roaming with cuts: ${faults} faults, ${clients.sent} messages, ${wills.dropped.length} wills; no client was without a session for longer than ${clients.absenceMs(100)} ms`,
     );
   });
 });

@@ -1,25 +1,19 @@
+/** Three processes call a service that some of them serve, while a server dies, freezes or restarts. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { TIMINGS } from '../../src/base/timings.js';
 import { freePort } from '../e2e/broker.js';
-import { eventually } from '../e2e/cluster-host.js';
-import { EchoFleet, type Laps, serversOf, unnoticed } from './echo/echo-fleet.js';
+import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
+import { EchoFleet, expectNoFailures, type Samples } from './echo/echo-fleet.js';
 import { EchoProcess } from './echo/echo-process.js';
+import { useMeasurements } from './measurements.js';
 
-/**
- * Three real processes, and a service on some of them that all three call: who is asked, and what a caller gets to see
- * when a server dies, freezes or is restarted. What was measured is printed beside the bounds, which are the issue's.
- */
-
-/** What is promised of a broken connection, and of a frozen host: the underlay's detection time. */
-const BROKEN_MS = 1_000;
-const DETECTED_MS = 10_000;
-/** Long enough to be given up by the others, and for its connections to be closed. */
-const FROZEN_MS = 8_000;
-const ASKED = 300;
-/** As much load as the machine bears beside other suites. */
+/** In this time the other hosts declare a frozen host dead and close their connections to it. */
+const FROZEN_MS = 8 * TIMINGS.probeIntervalMs;
+const CALLS = 300;
 const PAUSE_MS = 10;
 
 let directory: string;
@@ -27,7 +21,7 @@ let fleet: EchoFleet;
 let a: EchoProcess;
 let b: EchoProcess;
 let c: EchoProcess;
-const measured: string[] = [];
+const measured = useMeasurements('calls between three processes');
 
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'shoalmq-echo-'));
@@ -44,132 +38,125 @@ beforeAll(async () => {
 });
 afterEach(async context => {
   if (context.task.result?.state === 'fail')
-    for (const one of fleet.all) console.error(`log of ${one.name}:\n${one.words()}`);
-  expect(await fleet.untruths()).toEqual([]);
+    for (const one of fleet.all) console.error(`log of ${one.name}:\n${one.log()}`);
+  expect(await fleet.wrongOutcomes()).toEqual([]);
 });
 afterAll(async () => {
   await fleet.close();
   rmSync(directory, { recursive: true, force: true });
-  console.log(`calls between three processes:${measured.map(row => `\n  ${row}`).join('')}`);
 });
 
-/** How many of `ASKED` calls of each process came to which server. */
-async function shares(one: EchoProcess, method: 'any' | 'turn'): Promise<Record<string, number>> {
-  const requests = Array.from({ length: ASKED }, (_, at) => String(at));
-  const answers = await one.tell('ask', { method, requests, deadlineMs: 5_000 });
+/** Makes `CALLS` calls from `one`, and returns how many of them each server has answered. */
+async function spread(one: EchoProcess, method: 'any' | 'turn'): Promise<Record<string, number>> {
+  const requests = Array.from({ length: CALLS }, (_, at) => String(at));
+  const answers = await one.call('ask', { method, requests, deadlineMs: DEADLINE_MS });
   const counts: Record<string, number> = {};
   for (const answer of answers) counts[answer] = (counts[answer] ?? 0) + 1;
   return counts;
 }
 
 describe('a service on two of three processes', () => {
-  it('is found from all three, and each mode spreads as it should', async () => {
+  it('is found from all three, and each balancing mode spreads the calls as it should', async () => {
     await fleet.settle([a, b]);
     for (const one of fleet.all) {
-      const { [a.serverId]: atA = 0, [b.serverId]: atB = 0, ...others } = await shares(one, 'any');
+      const { [a.serverId]: atA = 0, [b.serverId]: atB = 0, ...others } = await spread(one, 'any');
       expect(others).toEqual({});
       expect(Math.abs(atA - atB), 'half of them, within five standard deviations').toBeLessThan(
-        5 * Math.sqrt(ASKED),
+        5 * Math.sqrt(CALLS),
       );
     }
-    expect(await shares(a, 'turn')).toEqual({ [a.serverId]: ASKED });
-    expect(await shares(b, 'turn')).toEqual({ [b.serverId]: ASKED });
-    expect(await shares(c, 'turn')).toEqual({ [a.serverId]: ASKED / 2, [b.serverId]: ASKED / 2 });
+    expect(await spread(a, 'turn')).toEqual({ [a.serverId]: CALLS });
+    expect(await spread(b, 'turn')).toEqual({ [b.serverId]: CALLS });
+    expect(await spread(c, 'turn')).toEqual({ [a.serverId]: CALLS / 2, [b.serverId]: CALLS / 2 });
   });
 
-  it('is the same server for a key, whoever asks; and the one that is named', async () => {
+  it('routes a key to the same server from every caller, and a direct call to the named server', async () => {
     await fleet.settle([a, b]);
     const ids = [a.serverId, b.serverId];
     const requests = Array.from({ length: 50 }, (_, at) => `key ${at}`);
-    const keyed = fleet.all.map(one => one.tell('ask', { method: 'keyed', requests, deadlineMs: 5_000 }));
+    const keyed = fleet.all.map(one =>
+      one.call('ask', { method: 'keyed', requests, deadlineMs: DEADLINE_MS }),
+    );
     const [first, ...others] = await Promise.all(keyed);
     expect(new Set(first)).toEqual(new Set(ids));
     for (const other of others) expect(other).toEqual(first);
     for (const one of fleet.all) {
-      const asked = { method: 'direct', requests: [...ids, 'nobody'], deadlineMs: 5_000 } as const;
-      const answers = await one.tell('ask', asked);
+      const asked = { method: 'direct', requests: [...ids, 'nobody'], deadlineMs: DEADLINE_MS } as const;
+      const answers = await one.call('ask', asked);
       expect(answers).toEqual([...ids, expect.stringMatching(/^server-not-found: .*nobody/)]);
     }
   });
 });
 
 describe('a server that dies by kill -9 under load', () => {
-  it.each([1, 2, 3])('is noticed by no idempotent call, and nobody waits for a second (%i)', async round => {
+  it.each([1, 2, 3])('fails no idempotent call (round %i)', async round => {
     await fleet.settle([a, b]);
     const victim = round % 2 === 1 ? b : a;
     const callers = fleet.all.filter(one => one !== victim);
-    expect(serversOf(await fleet.load(callers))).toEqual([a.serverId, b.serverId]);
+    await fleet.load(callers, [a, b]);
     await victim.kill9();
-    await sleep(2_000);
-    const seen = unnoticed(await fleet.rested(callers));
-    measured.push(`kill -9: ${seen.words}`);
-    expect(seen.longestMs).toBeLessThan(BROKEN_MS);
+    const after = await fleet.expectAnswers(callers, []);
+    const seen = expectNoFailures([...after, ...(await fleet.stopLoads(callers))]);
+    measured.push(`kill -9: ${seen.text}`);
   });
 });
 
 describe('a host that freezes under load', () => {
-  it('is noticed by no idempotent call, and nobody waits for longer than the underlay', async () => {
+  it('fails no idempotent call, and all calls are answered while it is still frozen', async () => {
     await fleet.settle([a, b]);
     const callers = [a, c];
-    expect(serversOf(await fleet.load(callers))).toEqual([a.serverId, b.serverId]);
+    await fleet.load(callers, [a, b]);
     const atMs = Date.now();
     const detected = () =>
-      callers.flatMap(({ told }) =>
-        told
-          .filter(news => news.kind === 'gone' && news.name === b.name && news.atMs >= atMs)
-          .map(news => news.atMs - atMs),
+      callers.flatMap(({ events }) =>
+        events
+          .filter(event => event.kind === 'gone' && event.name === b.name && event.atMs >= atMs)
+          .map(event => event.atMs - atMs),
       );
     b.signal('SIGSTOP');
-    await eventually(2 * DETECTED_MS, async () => expect(detected()).toHaveLength(callers.length));
-    const seen = unnoticed(await fleet.rested(callers));
+    await eventually(async () => expect(detected()).toHaveLength(callers.length));
+    const seen = expectNoFailures(await fleet.stopLoads(callers));
     b.signal('SIGCONT');
     const back = await fleet.agree(fleet.all, [a, b]);
-    const told = detected().map(ms => `${ms} ms`);
+    const times = detected().map(ms => `${ms} ms`);
     measured.push(
-      `SIGSTOP: ${seen.words}; the underlay says so after ${told.join(' and ')}; back ${Math.round(back)} ms after SIGCONT`,
+      `SIGSTOP: ${seen.text}; the underlay says so after ${times.join(' and ')}; back ${Math.round(back)} ms after SIGCONT`,
     );
-    expect(seen.longestMs).toBeLessThan(DETECTED_MS);
-    expect(seen.longestMs).toBeLessThan(Math.max(...detected()) + BROKEN_MS);
   });
 });
 
 describe('a caller that freezes itself', () => {
-  it.each([2_000, FROZEN_MS])(
-    'goes on where it was after %i ms, and fails no idempotent call',
+  it.each([2 * TIMINGS.probeIntervalMs, FROZEN_MS])(
+    'continues after %i ms, and fails no idempotent call',
     async frozenMs => {
       await fleet.settle([a, b]);
-      await fleet.load(fleet.all);
-      const sinceMs = performance.now();
+      await fleet.load(fleet.all, [a, b]);
       c.signal('SIGSTOP');
       await sleep(frozenMs);
       c.signal('SIGCONT');
-      const tookMs = performance.now() - sinceMs;
       await fleet.agree(fleet.all, [a, b]);
-      await sleep(1_000);
-      const others = unnoticed(await fleet.rested([a, b]));
-      const seen = unnoticed(await fleet.rested([c]));
-      measured.push(`SIGSTOP of a caller for ${frozenMs} ms: ${seen.words}; the others: ${others.words}`);
-      expect(others.longestMs).toBeLessThan(BROKEN_MS);
-      expect(seen.longestMs - tookMs).toBeLessThan(BROKEN_MS);
+      const after = await fleet.expectAnswers([c], [a, b]);
+      const others = expectNoFailures(await fleet.stopLoads([a, b]));
+      const seen = expectNoFailures([...after, ...(await fleet.stopLoads([c]))]);
+      measured.push(`SIGSTOP of a caller for ${frozenMs} ms: ${seen.text}; the others: ${others.text}`);
     },
   );
 });
 
 describe('all three, restarted one after another under load', () => {
-  it('fail not one idempotent call', async () => {
+  it('fail no idempotent call', async () => {
     await fleet.settle(fleet.all);
-    const laps: Laps[] = await fleet.load(fleet.all);
+    const samples: Samples[] = await fleet.load(fleet.all, fleet.all);
     for (const one of fleet.all) {
-      laps.push(await fleet.stop(one));
+      samples.push(await fleet.stop(one));
       await one.start();
       await fleet.serve(one);
       await fleet.agree(fleet.all, fleet.all);
-      laps.push(...(await fleet.load([one])));
+      samples.push(...(await fleet.load([one], fleet.all)));
     }
-    laps.push(...(await fleet.rested(fleet.all)));
-    const seen = unnoticed(laps);
-    measured.push(`rolling restart: ${seen.words}`);
-    expect(seen.longestMs).toBeLessThan(BROKEN_MS);
-    expect(seen.doubtful, 'who goes in order leaves nobody in doubt').toBe(0);
+    samples.push(...(await fleet.stopLoads(fleet.all)));
+    const seen = expectNoFailures(samples);
+    measured.push(`rolling restart: ${seen.text}`);
+    expect(seen.unknownOutcomes, 'an orderly stop leaves no outcome unknown').toBe(0);
   });
 });

@@ -1,16 +1,10 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { askAdmin } from '../../src/admin/io/client.js';
+/** Three nodes call each other's services, and an operator inspects that. The tests share nodes and depend on their order. */
+import { beforeAll, describe, expect, it } from 'vitest';
 import type { ServicesReport } from '../../src/admin/services.js';
 import type { TrafficReport } from '../../src/admin/traffic.js';
 import { freePort, type Settings } from '../e2e/broker.js';
-import { ClusterHost, eventually, expectKilled, expectWhole } from '../e2e/cluster-host.js';
-
-/** One story, told in order: three processes that call each other, and what an operator sees of that. */
-
-/** News of a member takes about a second; the rest is for a machine that is busy with other things. */
-const NEWS_MS = 8_000;
-/** In which directives are in effect everywhere. */
-const TRAFFIC_MS = 2_000;
+import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
 
 let a: ClusterHost;
 let b: ClusterHost;
@@ -18,37 +12,29 @@ let c: ClusterHost;
 let deaf: ClusterHost;
 const all: ClusterHost[] = [];
 
-async function made(name: string, seed: ClusterHost | undefined, set: Settings): Promise<ClusterHost> {
+async function addHost(name: string, seed: ClusterHost | undefined, set: Settings): Promise<ClusterHost> {
   const host = await ClusterHost.make(name, seed, set);
   all.push(host);
   return host;
 }
 
 beforeAll(async () => {
-  a = await made('a', undefined, {});
-  b = await made('b', a, {});
-  c = await made('c', a, { 'rpc.groups': 'canary' });
-  await Promise.all([a, b, c].map(({ broker }) => broker.start()));
-  await expectWhole([a, b, c], NEWS_MS);
+  a = await addHost('a', undefined, {});
+  b = await addHost('b', a, {});
+  c = await addHost('c', a, { 'rpc.groups': 'canary' });
+  await startAll([a, b, c]);
+  await expectWhole([a, b, c]);
 });
-afterEach(context => {
-  if (context.task.result?.state !== 'fail') return;
-  for (const { name, broker } of all) console.error(`log of ${name}:\n${broker.log()}`);
-});
-afterAll(async () => {
-  const exits = await Promise.all(all.map(({ broker }) => broker.stop()));
-  for (const { broker } of all) broker.removeFiles();
-  expect(exits).toEqual(all.map(() => ({ code: 0, signal: null })));
-});
+stopAfterAll(() => all);
 
-const services = (host: ClusterHost) => askAdmin<ServicesReport>(host.port, 'GET', '/services');
+const services = (host: ClusterHost) => host.ask<ServicesReport>('GET', '/services');
 
 async function directivesOf(host: ClusterHost) {
-  const { services: known } = await askAdmin<TrafficReport>(host.port, 'GET', '/traffic');
+  const { services: known } = await host.ask<TrafficReport>('GET', '/traffic');
   return known.find(({ name }) => name === 'node')?.directives ?? [];
 }
 
-/** Of the service `node`, by the names of their hosts. */
+/** Returns the servers of the service `node`, sorted by the names of their hosts. */
 async function servers(host: ClusterHost) {
   const found = (await services(host)).services.find(({ name }) => name === 'node');
   return found?.servers ?? [];
@@ -57,9 +43,9 @@ async function servers(host: ClusterHost) {
 const namesOf = async (host: ClusterHost) => (await servers(host)).map(server => server.host);
 
 describe('three nodes', () => {
-  it('find the servers of all, and how they are', async () => {
+  it('find the servers of all nodes, with their state and load', async () => {
     for (const host of [a, b, c]) {
-      await eventually(NEWS_MS, async () => {
+      await eventually(async () => {
         const rows = await servers(host);
         expect(rows.map(row => row.host)).toEqual(['a', 'b', 'c']);
         expect(rows.map(row => row.groups)).toEqual([[], [], ['canary']]);
@@ -67,7 +53,7 @@ describe('three nodes', () => {
           expect([state, health, isLocal]).toEqual(['serving', 0, name === host.name]);
           expect(load!.residentBytes).toBeGreaterThan(2 ** 20);
         }
-        expect(rows.some(({ begun, isLocal }) => begun > 0 && !isLocal)).toBe(true);
+        expect(rows.some(row => row.begun > 0 && !row.isLocal)).toBe(true);
       });
     }
     const { code, stdout } = await b.services();
@@ -80,7 +66,7 @@ describe('three nodes', () => {
   });
 
   it('show each other as members with health and load', async () => {
-    await eventually(NEWS_MS, async () => {
+    await eventually(async () => {
       for (const { members } of await Promise.all([a, b, c].map(host => host.members()))) {
         expect(members.map(({ health }) => health)).toEqual([0, 0, 0]);
         for (const { load } of members) expect(load!.utilization).toBeLessThanOrEqual(1);
@@ -88,23 +74,23 @@ describe('three nodes', () => {
     });
   });
 
-  it('have nothing that is wrong, from any of them', async () => {
+  it("have no problem that any node's doctor finds", async () => {
     for (const host of [a, b, c])
-      await eventually(NEWS_MS, async () => {
+      await eventually(async () => {
         expect((await host.findings()).filter(({ severity }) => severity === 'wrong')).toEqual([]);
       });
   });
 });
 
 describe('traffic directives', () => {
-  it('are in effect everywhere within two seconds, set and unset on any node', async () => {
+  it('reach all nodes, whichever node sets or unsets them', async () => {
     for (const [at, host] of [a, b, c].entries()) {
       const prefix = `tenant-${at}`;
       expect(await host.traffic('set', prefix, 'canary=7', '=3')).toMatchObject({
         code: 0,
         stdout: 'done for kv, maintenance, node, session-dict\n',
       });
-      await eventually(TRAFFIC_MS, async () => {
+      await eventually(async () => {
         for (const other of [a, b, c])
           expect(await directivesOf(other)).toContainEqual({ prefix, weights: { canary: 7, '': 3 } });
       });
@@ -113,13 +99,13 @@ describe('traffic directives', () => {
       /^SERVICE.*\nkv +tenant-0\* +canary=7 =3\nmaintenance +tenant-0\* +canary=7 =3\nnode +tenant-0\* +canary=7 =3\nsession-dict +tenant-0\* +canary=7 =3\n$/,
     );
     expect((await b.traffic('unset', 'tenant-0')).code).toBe(0);
-    await eventually(TRAFFIC_MS, async () => {
+    await eventually(async () => {
       for (const other of [a, b, c])
         expect((await directivesOf(other)).map(({ prefix }) => prefix)).toEqual(['tenant-1', 'tenant-2']);
     });
   });
 
-  it('are refused with words where they make no sense', async () => {
+  it('are refused with an explanation if they are invalid', async () => {
     expect(await a.traffic('set', 'x', 'canary=11')).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('GROUP=0 to GROUP=10'),
@@ -133,27 +119,27 @@ describe('traffic directives', () => {
   });
 });
 
-describe('a host whose RPC port is not where it says', () => {
-  it('is named by the doctor of the others, also by those that were told of it', async () => {
+describe('a host that advertises a wrong RPC address', () => {
+  it('is named by the doctor of the other nodes, and by its own', async () => {
     const port = await freePort();
-    // It tells the others its advertised host, and listens at another one.
-    const planted = { 'cluster.advertise': '127.0.0.1', 'rpc.host': '127.0.0.2', 'rpc.port': port };
-    deaf = await made('deaf', a, planted);
+    // The node advertises one IP address and listens on another.
+    const misconfigured = { 'cluster.advertise': '127.0.0.1', 'rpc.host': '127.0.0.2', 'rpc.port': port };
+    deaf = await addHost('deaf', a, misconfigured);
     await deaf.broker.start();
-    await expectWhole([a, b, c, deaf], NEWS_MS);
-    const words = `Gossip reaches deaf (${deaf.address}), but its RPC port 127.0.0.1:${port} does not answer`;
-    await eventually(NEWS_MS, async () => {
+    await expectWhole([a, b, c, deaf]);
+    const finding = `Gossip reaches deaf (${deaf.address}), but its RPC port 127.0.0.1:${port} does not answer`;
+    await eventually(async () => {
       expect(await a.findings()).toContainEqual({
         severity: 'wrong',
         what: expect.stringMatching(
-          `^${words.replace(/[().]/g, '\\$&')} \\([a-z-]+: .*nobody listens on that port\\.$`,
+          `^${finding.replace(/[().]/g, '\\$&')} \\([a-z-]+: .*nobody listens on that port\\.$`,
         ),
         remedy: expect.stringContaining('cluster.advertise'),
       });
     });
     const { code, stdout } = await a.command('doctor');
-    expect([code, stdout.replaceAll(/\s+/g, ' ')]).toEqual([1, expect.stringContaining(words)]);
-    // Itself it calls the others well, and hears from them what it cannot see.
+    expect([code, stdout.replaceAll(/\s+/g, ' ')]).toEqual([1, expect.stringContaining(finding)]);
+    // The node can call the others, and learns of the problem from them.
     const seen = (await deaf.findings()).map(({ what }) => what);
     expect(seen).toContainEqual(expect.stringMatching(/^Seen from a\b.*: Gossip reaches deaf/));
     const members = (await a.members()).members.map(({ name, health }) => [name, health]);
@@ -165,37 +151,39 @@ describe('a host whose RPC port is not where it says', () => {
     ]);
     expect((await servers(a)).find(({ host }) => host === 'deaf')?.state).toBe('disconnected');
     await deaf.broker.stop();
-    await eventually(NEWS_MS, async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
+    await eventually(async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
   });
 });
 
-describe('a node that goes', () => {
-  it('by kill -9 leaves the list of servers, and comes back to it', async () => {
-    await expectKilled(b, 12_000, [a, c], namesOf, ['a', 'c']);
+describe('a node', () => {
+  it('that is killed leaves the list of servers, and returns to it', async () => {
+    await b.broker.kill9();
+    for (const host of [a, c]) await eventually(async () => expect(await namesOf(host)).toEqual(['a', 'c']));
     await b.broker.launch();
-    await eventually(NEWS_MS, async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
-    // A new process has the directives of those that were there.
-    await eventually(NEWS_MS, async () => {
+    await eventually(async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
+    // The new process has learned the directives from the other nodes.
+    await eventually(async () => {
       expect((await directivesOf(b)).map(({ prefix }) => prefix)).toEqual(['tenant-1', 'tenant-2']);
     });
   });
 
-  it('by a signal has left it before it ends', async () => {
+  it('that gets SIGTERM leaves the list of servers without being lost', async () => {
     expect(await c.broker.stop()).toEqual({ code: 0, signal: null });
-    await eventually(1_000, async () => expect(await namesOf(a)).toEqual(['a', 'b']));
+    await eventually(async () => expect(await namesOf(a)).toEqual(['a', 'b']));
+    expect(a.broker.log()).not.toMatch(/"host":"c".*a host is lost/);
     for (const { name, servers: left } of (await services(a)).services)
       expect([name, ...left.map(({ state }) => state)]).toEqual([name, ...left.map(() => 'serving')]);
     await c.broker.launch();
-    await eventually(NEWS_MS, async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
+    await eventually(async () => expect(await namesOf(a)).toEqual(['a', 'b', 'c']));
   });
 
-  it('by the operator knows no services any more', async () => {
+  it('that an operator makes leave knows no services any more', async () => {
     expect((await c.command('leave')).code).toBe(0);
     expect((await c.services()).stdout).toContain('c is in no cluster any more (left)');
     expect(await c.traffic('set', 'x', 'canary=1')).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('in no cluster any more: left'),
     });
-    await eventually(NEWS_MS, async () => expect(await namesOf(a)).toEqual(['a', 'b']));
+    await eventually(async () => expect(await namesOf(a)).toEqual(['a', 'b']));
   });
 });

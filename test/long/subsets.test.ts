@@ -1,17 +1,11 @@
-/** Each module on a node of its own, in combinations that nobody would choose: any of them is a cluster. */
-import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
-import {
-  type ConnectOptions,
-  connect,
-  cutAllClients,
-  type TestClient,
-  unique,
-} from '../e2e/client/client.js';
-import { ClusterHost, eventually, expectWhole } from '../e2e/cluster-host.js';
+/** Nodes run unusual combinations of modules, and still form one cluster. */
+import { beforeAll, expect, it } from 'vitest';
+import { type ConnectOptions, connect, type TestClient, unique } from '../e2e/client/client.js';
+import { ClusterHost, expectWhole, stopAfterAll } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
 
-const NEWS_MS = 10_000;
 const MODULES = ['mqtt', 'inbox', 'retain', 'api'];
-/** What each node has; all have the administration port, by which the test looks at them. */
+/** The modules of each node. All nodes also have the administration port, through which the test queries them. */
 const NODES = { p: ['mqtt', 'inbox'], q: ['retain'], r: ['mqtt'], s: [] as string[] };
 
 const hosts = new Map<string, ClusterHost>();
@@ -27,22 +21,12 @@ beforeAll(async () => {
     hosts.set(name, await ClusterHost.make(name, hosts.get('p'), set));
   }
   await Promise.all([...hosts.values()].map(({ broker }) => broker.start()));
-  await expectWhole([...hosts.values()], NEWS_MS);
+  await expectWhole([...hosts.values()]);
 });
-afterEach(context => {
-  cutAllClients();
-  if (context.task.result?.state !== 'fail') return;
-  for (const { name, broker } of hosts.values()) console.error(`log of ${name}:\n${broker.log()}`);
-});
-afterAll(async () => {
-  const all = [...hosts.values()];
-  const exits = await Promise.all(all.map(({ broker }) => broker.stop()));
-  for (const { broker } of all) broker.removeFiles();
-  expect(exits).toEqual(all.map(() => ({ code: 0, signal: null })));
-});
+stopAfterAll(() => [...hosts.values()]);
 
-it('say what they have', async () => {
-  await eventually(NEWS_MS, async () => {
+it('the nodes report their modules', async () => {
+  await eventually(async () => {
     const { members } = await hosts.get('s')!.members();
     expect(members.map(({ name, modules }) => [name, modules])).toEqual(
       Object.entries(NODES).map(([name, has]) => [name, [...has, 'api']]),
@@ -50,12 +34,12 @@ it('say what they have', async () => {
   });
 });
 
-it.each(['p', 'r'])('keep sessions and retained messages for clients of %s', async at => {
-  const [topic, clientId] = [unique('all/'), unique('keeper')];
+it.each(['p', 'r'])('sessions and retained messages are stored for the clients of node %s', async at => {
+  const [topic, clientId] = [unique('all/'), unique('device')];
   const persistent = { clientId, clean: false, expiry: 600 };
-  const keeper = await client(at, persistent);
-  await keeper.subscribe(`${topic}/+`, { qos: 2 });
-  await keeper.disconnect();
+  const device = await client(at, persistent);
+  await device.subscribe(`${topic}/+`, { qos: 2 });
+  await device.disconnect();
   for (const [i, from] of ['p', 'r'].entries())
     await (await client(from)).publish(`${topic}/${from}`, `${i}`, { qos: 2, retain: true });
   for (const where of ['r', 'p']) {

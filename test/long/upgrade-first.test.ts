@@ -1,56 +1,61 @@
 /**
- * Nodes of the first release are replaced by today's on the directories that they have. They were brokers for themselves within
- * one cluster, so each brings sessions and retained messages of its own; clients go on at all of them meanwhile.
- * SHOALMQ_WRITES says when the process dies that takes them over.
+ * Nodes of the first release are upgraded on their data directories. They were independent brokers within one cluster, so
+ * each brings its own sessions and retained messages. Clients keep working on all of them meanwhile.
  */
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { packageVersion } from '../../src/node/process/version.js';
-import { Wanderers } from '../cluster/roaming-clients.js';
+import { RoamingClients } from '../cluster/roaming-clients.js';
+import {
+  expectEntries,
+  expectStored,
+  SHORT_EXPIRY_MS,
+  store,
+  storeEntries,
+} from '../cluster/stored/contents.js';
 import { settings, unpack } from '../cluster/stored/data.js';
-import { expectEntries, expectStored, store, storeEntries } from '../cluster/stored/holdings.js';
 import { writeBreaker } from '../e2e/breakage.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { sleep } from '../e2e/client/client.js';
-import { ClusterHost, eventually, expectWhole, NEWS_MS, SEED_MS } from '../e2e/cluster-host.js';
-import { commandOf, FIRST_RELEASE, missing } from './old-releases.js';
+import { ClusterHost, expectWhole, LARGE_QUEUES, PRODUCTION_TIMING } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
+import { randomFor } from '../seed.js';
+import { commandOf, FIRST_RELEASE, lacksCommit } from './old-releases.js';
 
-/** What is stored for a second is gone then. */
-const BRIEF_MS = 2_000;
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 500);
-/** The process that takes over what b has dies after so many writes of a thread, and so do those after it. */
+/** The processes that migrate the data of node b die one after another, each after one of these numbers of writes. */
 const WRITES = (process.env.SHOALMQ_WRITES ?? '10,6').split(',').map(Number);
-const SET = {
-  ...(await settings()),
-  'limits.queueMessagesMax': 1_000_000,
-  'limits.queueBytesMax': 1_000_000_000,
-};
-const REASON = missing(FIRST_RELEASE);
+const SET = { ...(await settings()), ...LARGE_QUEUES };
 
 const brokers = useBrokers();
 
-describe.skipIf(REASON !== undefined)(`from release ${FIRST_RELEASE}${REASON ? `: ${REASON}` : ''}`, () => {
-  let former = '';
+describe.skipIf(lacksCommit(FIRST_RELEASE))(`nodes of release ${FIRST_RELEASE}`, () => {
+  let previous = '';
   beforeAll(() => {
-    former = commandOf(FIRST_RELEASE);
+    previous = commandOf(FIRST_RELEASE);
   });
 
-  it('node after node, and one dies on the way: what each had is the cluster’s, and no message is lost', async () => {
+  it('are upgraded one by one and bring their data into the cluster, although one crashes meanwhile', async () => {
     const breaker = writeBreaker();
     breaker.dieAfter(Number.POSITIVE_INFINITY);
     const hosts: ClusterHost[] = [];
     for (const name of ['a', 'b', 'c'])
-      hosts.push(await ClusterHost.make(name, hosts[0], SET, name === 'b' ? breaker.env : {}));
+      hosts.push(
+        await ClusterHost.make(name, hosts[0], SET, {
+          ...PRODUCTION_TIMING,
+          ...(name === 'b' && breaker.env),
+        }),
+      );
     brokers.push(...hosts.map(({ broker }) => broker));
     const current = brokers[0]!.cli;
-    for (const broker of brokers) broker.cli = former;
+    for (const broker of brokers) broker.cli = previous;
     await Promise.all(brokers.map(broker => broker.start()));
-    await expectWhole(hosts, SEED_MS);
+    await expectWhole(hosts);
     await Promise.all(hosts.map(({ broker, name }) => store(broker, name)));
     await storeEntries(join(brokers[0]!.dataDir, 'data'), 'a');
-    await sleep(BRIEF_MS);
-    const clients = new Wanderers();
+    await sleep(SHORT_EXPIRY_MS);
+    const clients = new RoamingClients();
     for (const { name, broker } of hosts) {
       await clients.subscriber(name, () => broker);
       for (const qos of [1, 2] as const) clients.publisher(name, qos, () => broker);
@@ -68,24 +73,25 @@ describe.skipIf(REASON !== undefined)(`from release ${FIRST_RELEASE}${REASON ? `
         }
       breaker.dieAfter(Number.POSITIVE_INFINITY);
       await broker.launch();
-      if (name === 'a') await expectToldOf(hosts);
+      if (name === 'a') await expectOldNodesReported(hosts);
     }
-    await expectWhole(hosts, SEED_MS);
-    await eventually(NEWS_MS, async () => expect(await hosts[0]!.findings()).toEqual([]));
-    clients.move(() => brokers[Math.floor(Math.random() * brokers.length)]!);
-    await sleep(BETWEEN_MS);
+    await expectWhole(hosts);
+    await eventually(async () => expect(await hosts[0]!.findings()).toEqual([]));
+    const random = randomFor('upgrade');
+    clients.move(() => random.pick(brokers));
+    await clients.expectProgress();
     expect(await clients.settle()).toEqual([]);
     for (const [i, { name }] of hosts.entries()) await expectStored(brokers[(i + 1) % 3]!, name, 0);
     await expectEntries(join(brokers[1]!.dataDir, 'data'), 'a');
   });
 
-  it('and back to what a node had then, as docs/upgrade.md says', async () => {
+  it('can be rolled back to the data that they had before the upgrade', async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     brokers.push(broker);
     broker.prepare = dataDir => unpack('2', dataDir);
     await broker.start();
     await broker.stop();
-    broker.cli = former;
+    broker.cli = previous;
     await expect(broker.launch()).rejects.toThrow('SHOAL_STORAGE_VERSION');
     const dataDir = join(broker.dataDir, 'data');
     rmSync(join(dataDir, 'ranges'), { recursive: true });
@@ -95,9 +101,9 @@ describe.skipIf(REASON !== undefined)(`from release ${FIRST_RELEASE}${REASON ? `
   });
 });
 
-/** The first of today's says who is not, in the log and by the doctor. */
-async function expectToldOf([first]: readonly ClusterHost[]): Promise<void> {
-  await eventually(NEWS_MS, async () => {
+/** Checks that the first upgraded node names the older nodes in its log and in the doctor's findings. */
+async function expectOldNodesReported([first]: readonly ClusterHost[]): Promise<void> {
+  await eventually(async () => {
     expect(first!.broker.log().match(/that node runs an older release/g) ?? []).toHaveLength(2);
     const findings = await first!.findings();
     expect(findings.map(({ what }) => what)).toContainEqual(

@@ -1,7 +1,7 @@
 /**
- * A network of its own for a suite: a namespace for each host, and one more with the bridge that joins them, so that
- * nothing of it touches the machine's own network. Cuts and loss are iptables rules inside the hosts' namespaces.
- * Names carry the process that made them: what a killed run left behind is removed by the next one.
+ * A private network for a suite. Each host has a namespace, and one more namespace holds the bridge that joins them, so
+ * nothing touches the machine's own network. Cuts and packet loss are iptables rules inside the hosts' namespaces. All
+ * names contain the id of the process that made them, so the next run can remove what a killed run has left.
  */
 import { execFile } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
@@ -13,11 +13,11 @@ const execute = promisify(execFile);
 
 const MARK = 'shoalmq-netns';
 const SUBNET_BITS = 24;
-/** The hosts are in this part of the subnet, the bridge is outside: no rule ever hits those who only ask. */
+/** The hosts are in this part of the subnet and the bridge is outside it, so no rule drops the test's own queries. */
 const HOSTS = '10.83.0.0/25';
 const BRIDGE_IP = '10.83.0.254';
 const COMMAND_TIMEOUT_MS = 20_000;
-/** Where another process holds the lock of iptables. */
+/** iptables waits this long if another process holds its lock. */
 const LOCK_SECONDS = '10';
 
 export const ipOf = (host: number) => `10.83.0.${host}`;
@@ -29,16 +29,16 @@ async function run(file: string, ...args: string[]): Promise<string> {
 const iptablesIn = (namespace: string, ...rule: string[]) =>
   run('ip', 'netns', 'exec', namespace, 'iptables', '-w', LOCK_SECONDS, ...rule);
 
-/** One host's place in the network. */
+/** The namespace and address of one host. */
 export interface Place {
   readonly namespace: string;
   readonly ip: string;
-  /** The bridge's end of its cable. */
+  /** The name of the bridge's end of the host's veth pair. */
   readonly plug: string;
 }
 
 export class Network {
-  /** A directory for what the suite writes, removed with the network. */
+  /** A directory for the suite's files. It is removed with the network. */
   readonly files: string;
   readonly bridge: string;
   private readonly id: string;
@@ -50,7 +50,7 @@ export class Network {
     this.bridge = `${id}-bridge`;
   }
 
-  /** An empty one. Removes first what runs that were killed have left. */
+  /** Removes what killed runs have left, and returns a network without hosts. */
   static async make(): Promise<Network> {
     await sweep();
     const network = new Network(`${MARK}-${process.pid}-${startOf(process.pid)}`);
@@ -73,7 +73,7 @@ export class Network {
     await run('ip', '-n', bridge, 'link', 'set', 'br0', 'up');
   }
 
-  /** Its cable is not plugged in yet. Two places may have one address, then only one may be plugged in at a time. */
+  /** Adds a host that is not plugged in yet. Two hosts may share an address if only one is plugged in at a time. */
   async add(name: string, host: number): Promise<Place> {
     const { bridge } = this;
     const place = { namespace: `${this.id}-${name}`, ip: ipOf(host), plug: name };
@@ -99,12 +99,12 @@ export class Network {
     await run('ip', '-n', this.bridge, 'link', 'set', plug, 'down');
   }
 
-  /** Nothing from `sources` arrives at `place` any more; the way back is open. */
-  async deafen({ namespace }: Place, sources: readonly Place[]): Promise<void> {
+  /** Drops all packets from `sources` to the given host. The opposite direction stays open. */
+  async dropFrom({ namespace }: Place, sources: readonly Place[]): Promise<void> {
     for (const { ip } of sources) await iptablesIn(namespace, '-A', 'INPUT', '-s', ip, '-j', 'DROP');
   }
 
-  /** Nothing of that protocol passes between `place` and the others, in either direction. */
+  /** Drops all packets of `protocol` between `place` and `others`, in both directions. */
   async block(protocol: 'udp' | 'tcp', place: Place, others: readonly Place[]): Promise<void> {
     const drop = (at: Place, from: Place) =>
       iptablesIn(at.namespace, '-A', 'INPUT', '-s', from.ip, '-p', protocol, '-j', 'DROP');
@@ -114,28 +114,28 @@ export class Network {
   /** Cuts both directions between the two groups. */
   async cut(left: readonly Place[], right: readonly Place[]): Promise<void> {
     await Promise.all([
-      ...left.map(place => this.deafen(place, right)),
-      ...right.map(place => this.deafen(place, left)),
+      ...left.map(place => this.dropFrom(place, right)),
+      ...right.map(place => this.dropFrom(place, left)),
     ]);
   }
 
-  /** Of all that arrives from other hosts, this share is lost. */
+  /** Randomly drops this share of the packets that reach the given host from other hosts. */
   async lose({ namespace }: Place, share: number): Promise<void> {
     await iptablesIn(namespace, '-A', 'INPUT', '-i', 'eth0', '-s', HOSTS, ...randomly(share), '-j', 'DROP');
   }
 
-  /** Packets that did not get in at `place` since the last `heal`. */
+  /** Returns how many packets the given host has dropped since the last `heal`. */
   async dropped({ namespace }: Place): Promise<number> {
     const rules = await iptablesIn(namespace, '-L', 'INPUT', '-v', '-n', '-x');
     return [...rules.matchAll(/^ *(\d+) +\d+ +DROP /gm)].reduce((sum, [, count]) => sum + Number(count), 0);
   }
 
-  /** No cut and no loss any more. */
+  /** Removes all cuts and all packet loss. */
   async heal(): Promise<void> {
     await Promise.all(this.places.map(({ namespace }) => iptablesIn(namespace, '-F', 'INPUT')));
   }
 
-  /** Ends what still runs in it. */
+  /** Kills the processes that still run in the network, and removes it. */
   async close(): Promise<void> {
     await remove(name => name.startsWith(`${this.id}-`));
     if (process.env.E2E_KEEP === undefined) rmSync(this.files, { recursive: true, force: true });
@@ -146,10 +146,10 @@ function randomly(share: number): string[] {
   return ['-m', 'statistic', '--mode', 'random', '--probability', String(share)];
 }
 
-// -- What the machine allows -------------------------------------------------------------------------------
+// -- Support on this machine -------------------------------------------------------------------------------
 
-/** Why the machine has no such network, in words; undefined when it has. */
-export async function whatForbids(): Promise<string | undefined> {
+/** Returns why this machine cannot make such a network, or undefined if it can. */
+export async function whyNoNamespaces(): Promise<string | undefined> {
   if (process.platform !== 'linux') return 'there are network namespaces on Linux only';
   if (process.getuid?.() !== 0) return 'only root may make network namespaces';
   for (const [file, packet] of [
@@ -162,17 +162,17 @@ export async function whatForbids(): Promise<string | undefined> {
     );
     if (!found) return `there is no ${file} (Debian: ${packet})`;
   }
-  return tryIt();
+  return tryAllCommands();
 }
 
-/** Everything once that the suite does: a container may allow namespaces, and no bridge or no rules in them. */
-async function tryIt(): Promise<string | undefined> {
+/** Tries each command that the suites use, because a container may allow namespaces but no bridges or rules in them. */
+async function tryAllCommands(): Promise<string | undefined> {
   let network: Network | undefined;
   try {
     network = await Network.make();
     const place = await network.add('try', 1);
     await network.plugIn(place);
-    await network.deafen(place, [place]);
+    await network.dropFrom(place, [place]);
     await network.lose(place, 0.5);
     await network.heal();
     return undefined;
@@ -184,9 +184,12 @@ async function tryIt(): Promise<string | undefined> {
   }
 }
 
-// -- What killed runs leave --------------------------------------------------------------------------------
+// -- Cleanup after killed runs -----------------------------------------------------------------------------
 
-/** Clock ticks since boot at which the process began; it tells apart two that have one id. Empty when there is none. */
+/**
+ * Returns the start time of a process in clock ticks since boot, which tells apart two processes with the same id.
+ * Returns an empty string if there is no such process.
+ */
 function startOf(pid: number | string): string {
   try {
     const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
@@ -198,7 +201,7 @@ function startOf(pid: number | string): string {
   }
 }
 
-/** True for names made by a process that has ended. */
+/** Returns whether `name` was made by a process that has ended. */
 function isOrphan(name: string): boolean {
   const [, pid, start] = new RegExp(`^${MARK}-(\\d+)-(\\d+)(?:-|$)`).exec(name) ?? [];
   return pid !== undefined && startOf(pid) !== start;
@@ -214,8 +217,8 @@ async function list(): Promise<string[]> {
   return (await run('ip', 'netns', 'list')).split('\n').map(line => line.split(' ', 1)[0]!);
 }
 
-async function remove(isMeant: (namespace: string) => boolean): Promise<void> {
-  for (const name of (await list()).filter(isMeant)) {
+async function remove(isSelected: (namespace: string) => boolean): Promise<void> {
+  for (const name of (await list()).filter(isSelected)) {
     try {
       for (const pid of (await run('ip', 'netns', 'pids', name)).split('\n').filter(Boolean))
         end(Number(pid));
@@ -231,6 +234,6 @@ function end(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL');
   } catch {
-    // it has ended by itself
+    // The process has already ended.
   }
 }

@@ -1,23 +1,24 @@
-/** A broker in a namespace: the process, its log read as news of its cluster, and its administration port. */
+/** A node in a network namespace: its process, the membership events in its log, and its administration port. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
 import { dirname, join, resolve } from 'node:path';
 import type { Finding } from '../../../src/admin/finding.js';
 import type { MembersReport } from '../../../src/admin/members.js';
+import type { Settings } from '../../e2e/broker.js';
+import type { AdminTarget } from '../../e2e/cluster-host.js';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
 import type { Network, Place } from './network.js';
 
-export const CLI = resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js');
-export const CLUSTER_PORT = 4800;
-const ADMIN_PORT = 9465;
-const START_TIMEOUT_MS = 60_000;
-const STOP_TIMEOUT_MS = 20_000;
+const CLI = resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js');
+const CLUSTER_PORT = 4800;
+export const ADMIN_PORT = 9465;
 /** The doctor tries ports that may be silent. */
 const ANSWER_TIMEOUT_MS = 10_000;
 const LOG_LINES_MAX = 200;
 
-/** What a node says of another in its log, by the words that it uses. */
-const NEWS = {
+/** Maps the log messages about other hosts to kinds of event. */
+const EVENT_KINDS = {
   'a host is in the cluster': 'joined',
   'a host is lost: it does not answer any more; it is looked for': 'failed',
   'a host has left the cluster': 'left',
@@ -25,32 +26,34 @@ const NEWS = {
   'a host was evicted by an operator; it stays out until its process starts again': 'evicted',
 } as const;
 
-export interface News {
-  /** Wall clock; it is the same for all. */
+export interface MemberEvent {
+  /** The wall-clock time, which all processes of the machine share. */
   readonly atMs: number;
-  readonly kind: (typeof NEWS)[keyof typeof NEWS];
-  /** Name of whom it is about. */
+  readonly kind: (typeof EVENT_KINDS)[keyof typeof EVENT_KINDS];
+  /** The name of the host that the event is about. */
   readonly host: string;
 }
 
-export class NetnsNode {
+export class NetnsNode implements AdminTarget {
   readonly name: string;
   readonly place: Place;
-  /** Since its process started, which may be one of several. */
-  news: News[] = [];
+  /** The events that the node's current process has logged. */
+  events: MemberEvent[] = [];
   private readonly network: Network;
+  private readonly dataDir: string;
   private readonly settings: readonly string[];
   private child: ChildProcess | undefined;
   private exited: Promise<void> = Promise.resolve();
-  /** Lines of all its lives that tell of a thread's death. */
-  readonly deaths: string[] = [];
+  /** The log lines of all the node's processes that report the death of a thread. */
+  readonly threadDeaths: string[] = [];
   private lines: string[] = [];
-  private rest = '';
+  private partialLine = '';
 
-  constructor(network: Network, name: string, place: Place, seeds: readonly string[], more: object = {}) {
+  constructor(network: Network, name: string, place: Place, seeds: readonly string[], more: Settings = {}) {
     this.network = network;
     this.name = name;
     this.place = place;
+    this.dataDir = String(more['node.dataDir'] ?? join(network.files, name));
     const set = {
       'node.name': name,
       'node.dataDir': this.dataDir,
@@ -60,7 +63,7 @@ export class NetnsNode {
       'cluster.seeds': seeds.map(ip => `${ip}:${CLUSTER_PORT}`).join(','),
       'admin.host': place.ip,
       'admin.port': ADMIN_PORT,
-      // As little besides the cluster as there can be: five of them share the machine.
+      // The nodes run as few threads as possible, because up to seven of them share the machine.
       'threads.mqtt': 1,
       'threads.match': 1,
       'threads.apply': 1,
@@ -79,17 +82,13 @@ export class NetnsNode {
     return this.child !== undefined;
   }
 
-  private get dataDir(): string {
-    return join(this.network.files, this.name);
-  }
-
-  /** Until it has opened its ports. */
+  /** Resolves when the node has opened its ports. */
   async start(): Promise<void> {
     const args = ['netns', 'exec', this.place.namespace, process.execPath, CLI, 'start', ...this.settings];
     const env = { ...process.env, SHOALMQ_CLUSTER__KEY: `the secret of ${this.network.bridge}` };
     const child = spawn('ip', args, { stdio: ['ignore', 'pipe', 'pipe'], env });
     this.child = child;
-    this.news = [];
+    this.events = [];
     const gone = new Promise<void>(done => child.once('exit', () => done()));
     this.exited = gone.then(() => {
       if (this.child === child) this.child = undefined;
@@ -101,7 +100,7 @@ export class NetnsNode {
       });
     });
     child.stderr.on('data', (bytes: Buffer) => this.read(bytes.toString()));
-    const guard = setTimeout(() => child.kill('SIGKILL'), START_TIMEOUT_MS);
+    const guard = setTimeout(() => child.kill('SIGKILL'), DEADLINE_MS);
     const isReady = await Promise.race([announced.then(() => true), gone.then(() => false)]);
     clearTimeout(guard);
     if (!isReady) throw new Error(`${this.name} did not start:\n${this.log()}`);
@@ -111,38 +110,37 @@ export class NetnsNode {
     this.child?.kill(signal);
   }
 
-  /** Dies where it stands. */
   async kill9(): Promise<void> {
     this.child?.kill('SIGKILL');
     await this.exited;
   }
 
-  /** In order, with a goodbye. */
+  /** Stops the node in order, so that it leaves the cluster. */
   async stop(): Promise<void> {
     const { child } = this;
     if (child === undefined) return;
     child.kill('SIGTERM');
-    const guard = setTimeout(() => child.kill('SIGKILL'), STOP_TIMEOUT_MS);
+    const guard = setTimeout(() => child.kill('SIGKILL'), DEADLINE_MS);
     await this.exited;
     clearTimeout(guard);
   }
 
-  // -- What it says ------------------------------------------------------------------------------------------
+  // -- Log and administration port -------------------------------------------------------------------------
 
   private read(text: string): void {
-    const lines = (this.rest + text).split('\n');
-    this.rest = lines.pop()!;
+    const lines = (this.partialLine + text).split('\n');
+    this.partialLine = lines.pop()!;
     for (const line of lines) {
       this.keep(line);
       if (!line.startsWith('{')) continue;
       const { msg, time, host } = JSON.parse(line) as { msg?: string; time: number; host?: string };
-      const kind = NEWS[msg as keyof typeof NEWS];
-      if (kind !== undefined) this.news.push({ atMs: time, kind, host: host! });
+      const kind = EVENT_KINDS[msg as keyof typeof EVENT_KINDS];
+      if (kind !== undefined) this.events.push({ atMs: time, kind, host: host! });
     }
   }
 
   private keep(text: string): void {
-    if (text.includes('a thread died')) this.deaths.push(text);
+    if (text.includes('a thread died')) this.threadDeaths.push(text);
     this.lines.push(text.trimEnd());
     if (this.lines.length > LOG_LINES_MAX) this.lines = this.lines.slice(-LOG_LINES_MAX);
   }
@@ -164,8 +162,8 @@ export class NetnsNode {
     await this.ask('POST', '/cluster/evict', { name });
   }
 
-  /** Through the relay. */
-  private ask<T>(method: 'GET' | 'POST', path: string, body?: object): Promise<T> {
+  /** Sends a request to the administration port through the relay. */
+  async ask<T>(method: 'GET' | 'POST', path: string, body?: object): Promise<T> {
     const { ip } = this.place;
     const token = readFileSync(join(this.dataDir, 'admin.token'), 'utf8').trim();
     return new Promise((done, fail) => {
@@ -196,7 +194,7 @@ export class NetnsNode {
   }
 }
 
-/** The way to one port of all hosts, while it is open: a socket `IP.sock` in `files` for each. */
+/** Runs relay.ts, which makes one port of each host reachable as the Unix socket `IP.sock` in `files`. */
 export class Relay {
   private readonly child: ChildProcess;
 
@@ -204,11 +202,7 @@ export class Relay {
     this.child = child;
   }
 
-  static async open(
-    { bridge, files }: Pick<Network, 'bridge' | 'files'>,
-    ips: readonly string[],
-    port = ADMIN_PORT,
-  ): Promise<Relay> {
+  static async open(bridge: string, files: string, ips: readonly string[], port: number): Promise<Relay> {
     const script = join(dirname(CLI), 'test/cluster/netns/relay.js');
     const args = ['netns', 'exec', bridge, process.execPath, script, files, String(port), ...ips];
     const child = spawn('ip', args, { stdio: ['pipe', 'pipe', 'inherit'] });

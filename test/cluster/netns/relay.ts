@@ -1,7 +1,7 @@
 /**
- * `node relay.js DIRECTORY PORT IP...`, run in the bridge's namespace: a socket `DIRECTORY/IP.sock` for each host, which
- * leads to its port. Files are no part of a network namespace, so the suite can ask every host from where it is. Ends
- * with its standard input, hence with the suite.
+ * `node relay.js DIRECTORY PORT IP...` runs in the bridge's namespace, and forwards the Unix socket `DIRECTORY/IP.sock`
+ * to PORT of each host. Files belong to no network namespace, so the suite can reach every host through them. The relay
+ * exits when its standard input closes.
  */
 import { once } from 'node:events';
 import net from 'node:net';
@@ -13,7 +13,7 @@ const [directory = '', port = '', ...hosts] = process.argv.slice(2);
 for (const host of hosts) {
   const server = net.createServer(near => {
     const far = net.connect(Number(port), host);
-    // Whoever asks sees that its socket closes; why does not matter.
+    // The client sees that its socket closes, and the reason does not matter.
     pipeline(near, far, near, () => undefined);
   });
   server.listen(join(directory, `${host}.sock`));

@@ -1,19 +1,18 @@
-import { expect, it } from 'vitest';
 import { PEER } from '../../e2e/broker.js';
-import { whatForbids } from './network.js';
+import { lacks } from '../../requirements.js';
+import { whyNoNamespaces } from './network.js';
 
 /**
- * Why no scenario in network namespaces can run here, in words that it prints as well; undefined when they can. It is a
- * test that fails where `SHOALMQ_REQUIRE_NETNS=1` asks for them.
+ * Returns whether to skip a suite that needs network namespaces. Some CI machines forbid them, so `SHOALMQ_NO_SKIPS`
+ * allows this one skip. `SHOALMQ_REQUIRE_NETNS=1` forbids it.
  */
-export async function whatForbidsScenarios(): Promise<string | undefined> {
-  const forbidden =
-    PEER === 'shoalmq' ? await whatForbids() : `these are our own nodes, and E2E_PEER is ${PEER}`;
-  if (forbidden !== undefined) console.log(`network namespaces: NO scenario ran, because ${forbidden}`);
-  if (process.env.SHOALMQ_REQUIRE_NETNS === '1') {
-    it('runs here, as SHOALMQ_REQUIRE_NETNS asks', () => {
-      expect(forbidden).toBeUndefined();
-    });
-  }
-  return forbidden;
+export async function lacksNamespaces(): Promise<boolean> {
+  const cause = PEER === 'shoalmq' ? await whyNoNamespaces() : `E2E_PEER is ${PEER}`;
+  if (cause === undefined) return false;
+  const reason = `they need network namespaces, but ${cause}`;
+  if (process.env.SHOALMQ_REQUIRE_NETNS === '1')
+    throw new Error(`SHOALMQ_REQUIRE_NETNS forbids this skip: ${reason}`);
+  if (process.env.SHOALMQ_NO_SKIPS !== '1') return lacks(reason);
+  console.warn(`Tests are skipped: ${reason}`);
+  return true;
 }

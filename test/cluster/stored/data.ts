@@ -1,11 +1,11 @@
-/** Data directories as released builds have left them: test/data/storage/NAME.tar.gz. */
+/** Packs and unpacks the data directories that released builds have written: test/data/storage/NAME.tar.gz. */
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, expect } from 'vitest';
 import { runCli, type Settings } from '../../e2e/broker.js';
-import { SET, TENANT_USER } from './holdings.js';
+import { SET, TENANT_USER } from './contents.js';
 
 const FOLDER = resolve('test/data/storage');
 
@@ -20,7 +20,7 @@ export function unpack(name: string, dataDir: string): void {
   execFileSync('tar', ['xzf', join(FOLDER, `${name}.tar.gz`), '-C', dataDir]);
 }
 
-/** Settings with which a broker knows the users that have something stored. */
+/** Returns settings with which a broker knows the users who own the stored data. */
 export async function settings(): Promise<Settings> {
   const folder = mkdtempSync(join(tmpdir(), 'shoalmq-users-'));
   afterAll(() => rmSync(folder, { recursive: true }));

@@ -1,4 +1,7 @@
-/** A large data directory of storage version 2, quicker than by clients: one session and one message, many times. */
+/**
+ * Makes a large data directory of storage version 2 by copying one session and one message, which is faster than using
+ * clients.
+ */
 import { join } from 'node:path';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { Message, readMessage, writeMessage } from '../../../src/contract/message.js';
@@ -6,18 +9,18 @@ import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
 import { copyOf, ordered53, tenantKey } from '../../../src/kv/keys.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { topicKey } from '../../../src/retain/topic-key.js';
-import { EVERYWHERE } from './holdings.js';
+import { EVERYWHERE } from './contents.js';
 
-/** Services and kinds of that version. */
+/** The service and kind bytes of the keys in storage version 2. */
 const INBOX = 0x69;
 const RETAIN = 0x72;
 const SESSION = 0x73;
 const TOPIC = 0x74;
 const DATA = 0x64;
 const FILTER = 0x66;
-/** Above those that the directory has. */
+/** New sessions get instance numbers above those that the directory already has. */
 const INSTANCES_FROM = 1e9;
-const SHARE = 20_000;
+const BATCH = 20_000;
 
 /** Each session has one subscription and an empty queue. */
 export async function addMany(dataDir: string, sessions: number, messages: number): Promise<void> {
@@ -25,10 +28,10 @@ export async function addMany(dataDir: string, sessions: number, messages: numbe
   const key = new ByteWriter(256);
   const value = new ByteWriter(256);
   const put = (count: number, one: (i: number) => void) => {
-    for (let from = 0; from < count; from += SHARE)
+    for (let from = 0; from < count; from += BATCH)
       engine.write(
         () => {
-          for (let i = from; i < Math.min(from + SHARE, count); i++) one(i);
+          for (let i = from; i < Math.min(from + BATCH, count); i++) one(i);
         },
         () => undefined,
       );

@@ -2,44 +2,44 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { dirname, join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
+import { randomFor } from '../../seed.js';
 
 const CLI = resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js');
-const START_TIMEOUT_MS = 30_000;
-const ANSWER_TIMEOUT_MS = 40_000;
 const LOG_LINES_MAX = 200;
 
-/** What each command takes and gives. */
+/** The input and the result of each command. */
 export type CommandTable<C> = {
   readonly [K in keyof C]: { readonly with: unknown; readonly gives: unknown };
 };
 
-/** What the process writes: it is up, it tells something by itself, or it answers a command. */
-export type Line<Told = unknown> =
+/** A line of the process's output: it is ready, it reports an event, or it answers a command. */
+export type Line<Event = unknown> =
   | { readonly ready: true }
-  | { readonly told: Told }
+  | { readonly event: Event }
   | { readonly answer: number; readonly value: unknown };
 
-export abstract class ToldProcess<Settings extends { readonly name: string }, C extends CommandTable<C>> {
+export abstract class DrivenProcess<Settings extends { readonly name: string }, C extends CommandTable<C>> {
   readonly name: string;
   readonly settings: Settings;
   starts = 0;
-  /** Ended by itself, with this code, since it was started last. */
+  /** The exit code, if the process has ended since its last start. */
   ended: number | undefined;
   private readonly program: string;
-  /** What stands before `node`, such as `ip netns exec NAMESPACE`. */
-  private readonly within: readonly string[];
+  /** The command words before `node`, such as `ip netns exec NAMESPACE`. */
+  private readonly prefix: readonly string[];
   private child: ChildProcess | undefined;
   private exited: Promise<number | null> = Promise.resolve(null);
   private readonly waiting = new Map<number, (value: unknown) => void>();
   private number = 0;
-  private log: string[] = [];
+  private lines: string[] = [];
 
-  /** `program`: compiled, beside the CLI. */
-  constructor(program: string, settings: Settings, within: readonly string[]) {
+  /** `program` is the path of the compiled script, relative to the folder of the CLI. */
+  constructor(program: string, settings: Settings, prefix: readonly string[]) {
     this.name = settings.name;
     this.program = join(dirname(CLI), program);
     this.settings = settings;
-    this.within = within;
+    this.prefix = prefix;
   }
 
   get isRunning(): boolean {
@@ -47,7 +47,8 @@ export abstract class ToldProcess<Settings extends { readonly name: string }, C 
   }
 
   async start(): Promise<void> {
-    const [file, ...args] = [...this.within, process.execPath, this.program, JSON.stringify(this.settings)];
+    const settings = { ...this.settings, seed: randomFor(`${this.name} ${this.starts}`).u32() };
+    const [file, ...args] = [...this.prefix, process.execPath, this.program, JSON.stringify(settings)];
     const child = spawn(file!, args, { stdio: ['pipe', 'pipe', 'pipe'] });
     this.child = child;
     this.ended = undefined;
@@ -56,34 +57,34 @@ export abstract class ToldProcess<Settings extends { readonly name: string }, C 
     void this.exited.then(code => {
       if (this.child === child) this.ended = code ?? -1;
     });
-    // A command on its way to one that dies.
+    // A command may be written to a process that is dying.
     child.stdin.on('error', () => undefined);
     createInterface({ input: child.stderr }).on('line', line => this.keep(line));
     const ready = new Promise<boolean>(done => {
       createInterface({ input: child.stdout }).on('line', text => {
         const line = JSON.parse(text) as Line;
         if ('ready' in line) done(true);
-        else if ('told' in line) this.onTold(line.told);
+        else if ('event' in line) this.onEvent(line.event);
         else this.take(line.answer, line.value);
       });
     });
-    const guard = setTimeout(() => child.kill('SIGKILL'), START_TIMEOUT_MS);
+    const guard = setTimeout(() => child.kill('SIGKILL'), DEADLINE_MS);
     const isReady = await Promise.race([ready, this.exited.then(() => false)]);
     clearTimeout(guard);
-    if (!isReady) throw new Error(`${this.name} did not start:\n${this.words()}`);
+    if (!isReady) throw new Error(`${this.name} did not start:\n${this.log()}`);
   }
 
-  /** What it tells without being asked. */
-  protected onTold(_told: unknown): void {}
+  /** Handles an event that the process reports by itself. */
+  protected onEvent(_event: unknown): void {}
 
-  /** One that dies meanwhile does not answer. */
-  tell<K extends keyof C & string>(name: K, input: C[K]['with']): Promise<C[K]['gives']> {
+  /** Sends a command and returns its result. Fails at the deadline if the process dies before it answers. */
+  call<K extends keyof C & string>(name: K, input: C[K]['with']): Promise<C[K]['gives']> {
     const number = ++this.number;
     return new Promise((done, fail) => {
       const guard = setTimeout(() => {
         this.waiting.delete(number);
-        fail(new Error(`${this.name} does not answer ${name}:\n${this.words()}`));
-      }, ANSWER_TIMEOUT_MS);
+        fail(new Error(`${this.name} does not answer ${name}:\n${this.log()}`));
+      }, DEADLINE_MS);
       this.waiting.set(number, value => {
         clearTimeout(guard);
         done(value as C[K]['gives']);
@@ -102,20 +103,20 @@ export abstract class ToldProcess<Settings extends { readonly name: string }, C 
     this.child = undefined;
   }
 
-  /** In order; its exit code. Killed after `timeoutMs`. */
-  protected async terminate(timeoutMs: number): Promise<number | null> {
+  /** Sends SIGTERM and returns the exit code. Kills the process at the deadline. */
+  async stop(): Promise<number | null> {
     const { child } = this;
     if (child === undefined) return 0;
     child.kill('SIGTERM');
-    const guard = setTimeout(() => child.kill('SIGKILL'), timeoutMs);
+    const guard = setTimeout(() => child.kill('SIGKILL'), DEADLINE_MS);
     const code = await this.exited;
     clearTimeout(guard);
     this.child = undefined;
     return code;
   }
 
-  words(): string {
-    return this.log.map(line => `  | ${line}`).join('\n');
+  log(): string {
+    return this.lines.map(line => `  | ${line}`).join('\n');
   }
 
   private take(number: number, value: unknown): void {
@@ -124,7 +125,7 @@ export abstract class ToldProcess<Settings extends { readonly name: string }, C 
   }
 
   private keep(line: string): void {
-    this.log.push(line);
-    if (this.log.length > LOG_LINES_MAX) this.log.shift();
+    this.lines.push(line);
+    if (this.lines.length > LOG_LINES_MAX) this.lines.shift();
   }
 }

@@ -1,37 +1,34 @@
-/** Processes that call each other, and what has to be true of what they get to see. */
-import { setTimeout as sleep } from 'node:timers/promises';
+/** Processes that call each other, and the checks of what their callers observe. */
 import { expect } from 'vitest';
-import { eventually } from '../../e2e/cluster-host.js';
+import { eventually } from '../../e2e/deadline.js';
 import type { EchoProcess } from './echo-process.js';
-import type { Account, Lap, MethodName } from './echo-service.js';
+import type { MethodName, Outcomes, Sample } from './echo-service.js';
 
 const IDEMPOTENT = ['any', 'turn', 'keyed', 'line'] as const;
 const METHODS = [...IDEMPOTENT, 'once'] as const;
 const WORKERS = 2;
-/** No escape: the underlay is faster. */
-const DEADLINE_MS = 25_000;
-const WARM_MS = 1_500;
-/** For a host that is dead to be given up, for another to join, and for the news of that, on a busy machine. */
-const SETTLE_MS = 40_000;
+const ANSWERS_MIN = 10;
+/** A call that waits for a dead server is retried elsewhere long before this deadline of the call. */
+const CALL_DEADLINE_MS = 45_000;
 
-export type Laps = Partial<Record<MethodName, Lap>>;
+export type Samples = Partial<Record<MethodName, Sample>>;
 
-/** What callers have seen of some disturbance. */
-export interface Seen {
+/** A summary of what callers have observed during a fault. */
+export interface Summary {
   /** The longest that any idempotent call took. */
   readonly longestMs: number;
-  /** Calls that are not idempotent and whose outcome nobody knows. */
-  readonly doubtful: number;
-  readonly words: string;
+  /** The number of non-idempotent calls whose outcome is unknown. */
+  readonly unknownOutcomes: number;
+  readonly text: string;
 }
 
 export class EchoFleet {
   readonly all: readonly EchoProcess[];
   private readonly pauseMs: number;
-  /** Of loads that have ended, also of processes that were stopped since. */
-  private accounts: Account[] = [];
+  /** The outcomes of all loads that have ended, including those of stopped processes. */
+  private outcomeLists: Outcomes[] = [];
 
-  /** `pauseMs`: of each caller after each answer; five methods, two callers of each in a process. */
+  /** `pauseMs` is a worker's pause after each answer. A process has two workers for each of five methods. */
   constructor(all: readonly EchoProcess[], pauseMs: number) {
     this.all = all;
     this.pauseMs = pauseMs;
@@ -41,7 +38,7 @@ export class EchoFleet {
     return this.all.filter(({ isRunning }) => isRunning);
   }
 
-  /** Whatever there was before: all run and see each other, and just `servers` serve. */
+  /** Starts and stops processes until all run and see each other, and exactly `servers` serve. */
   async settle(servers: readonly EchoProcess[]): Promise<void> {
     for (const one of this.all) one.signal('SIGCONT');
     const serving = await this.serving();
@@ -56,22 +53,22 @@ export class EchoFleet {
     await this.agree(this.all, servers);
   }
 
-  /** Names of those that serve. */
+  /** Returns the names of the processes that serve. */
   private async serving(): Promise<Set<string>> {
-    const seen = await Promise.all(this.running.map(one => one.tell('servers', {})));
+    const seen = await Promise.all(this.running.map(one => one.call('servers', {})));
     const own = this.running.filter((_, at) => seen[at]!.some(({ isLocal }) => isLocal));
     return new Set(own.map(({ name }) => name));
   }
 
   async serve(one: EchoProcess): Promise<void> {
-    await one.tell('serve', { id: one.serverId });
+    await one.call('serve', { id: one.serverId });
   }
 
-  /** In order, after the end of its load. */
-  async stop(one: EchoProcess): Promise<Laps> {
-    const laps = await this.rest(one);
+  /** Stops the load of a process, and then the process in order. */
+  async stop(one: EchoProcess): Promise<Samples> {
+    const samples = await this.stopLoad(one);
     expect(await one.stop(), `the exit code of ${one.name}`).toBe(0);
-    return laps;
+    return samples;
   }
 
   async close(): Promise<void> {
@@ -80,18 +77,16 @@ export class EchoFleet {
     expect(codes).toEqual(this.all.map(() => 0));
   }
 
-  /** Each of `all` sees them and nobody else, and has just those servers in rotation; how long that took. */
-  async agree(
-    all: readonly EchoProcess[],
-    servers: readonly EchoProcess[],
-    withinMs = SETTLE_MS,
-  ): Promise<number> {
+  /**
+   * Waits until each of `all` sees exactly these hosts and has exactly `servers` in rotation. Returns the milliseconds.
+   */
+  async agree(all: readonly EchoProcess[], servers: readonly EchoProcess[]): Promise<number> {
     const sinceMs = performance.now();
     const names = all.map(({ name }) => name).sort();
     const ids = servers.map(({ serverId }) => serverId).sort();
-    await eventually(withinMs, async () => {
+    await eventually(async () => {
       for (const one of all) {
-        const [hosts, seen] = await Promise.all([one.tell('hosts', {}), one.tell('servers', {})]);
+        const [hosts, seen] = await Promise.all([one.call('hosts', {}), one.tell('servers', {})]);
         const inRotation = seen.filter(({ isBroken }) => !isBroken).map(({ id }) => id);
         expect([one.name, hosts, inRotation]).toEqual([one.name, names, ids]);
       }
@@ -101,42 +96,59 @@ export class EchoFleet {
 
   // -- Load --------------------------------------------------------------------------------------------------
 
-  /** What they saw while nothing was wrong. */
-  async load(callers: readonly EchoProcess[]): Promise<Laps[]> {
-    const load = { methods: METHODS, workers: WORKERS, pauseMs: this.pauseMs, deadlineMs: DEADLINE_MS };
-    await Promise.all(callers.map(one => one.tell('load', load)));
-    await sleep(WARM_MS);
-    return this.laps(callers);
+  /** Starts the load on `callers`, and waits until it is answered by each of `servers`. Returns the samples so far. */
+  async load(callers: readonly EchoProcess[], servers: readonly EchoProcess[]): Promise<Samples[]> {
+    const load = { methods: METHODS, workers: WORKERS, pauseMs: this.pauseMs, deadlineMs: CALL_DEADLINE_MS };
+    await Promise.all(callers.map(one => one.call('load', load)));
+    return this.expectAnswers(callers, servers);
   }
 
-  laps(callers: readonly EchoProcess[]): Promise<Laps[]> {
-    return Promise.all(callers.map(one => one.tell('lap', {})));
+  /** Waits until every method of every caller has further answers, and each of `servers` has given some. Returns the samples. */
+  async expectAnswers(callers: readonly EchoProcess[], servers: readonly EchoProcess[]): Promise<Samples[]> {
+    const taken = (await this.samples(callers)).map(first => [first]);
+    await eventually(async () => {
+      for (const [at, samples] of (await this.samples(callers)).entries()) taken[at]!.push(samples);
+      const fresh = taken.map(list => list.slice(1));
+      for (const list of fresh)
+        for (const method of METHODS) {
+          const answered = list.reduce((sum, samples) => sum + samples[method]!.answered, 0);
+          expect(answered, `answers of ${method}`).toBeGreaterThanOrEqual(ANSWERS_MIN);
+        }
+      expect(serversOf(fresh.flat())).toEqual(
+        expect.arrayContaining(servers.map(({ serverId }) => serverId)),
+      );
+    });
+    return taken.flat();
   }
 
-  rested(callers: readonly EchoProcess[]): Promise<Laps[]> {
-    return Promise.all(callers.map(one => this.rest(one)));
+  samples(callers: readonly EchoProcess[]): Promise<Samples[]> {
+    return Promise.all(callers.map(one => one.call('sample', {})));
   }
 
-  async rest(one: EchoProcess): Promise<Laps> {
-    const laps = await one.tell('rest', {});
-    const account = await one.tell('account', {});
-    this.accounts = [...this.accounts.filter(({ prefix }) => prefix !== account.prefix), account];
-    return laps;
+  stopLoads(callers: readonly EchoProcess[]): Promise<Samples[]> {
+    return Promise.all(callers.map(one => this.stopLoad(one)));
+  }
+
+  async stopLoad(one: EchoProcess): Promise<Samples> {
+    const samples = await one.call('stopLoad', {});
+    const outcomes = await one.call('outcomes', {});
+    this.outcomeLists = [...this.outcomeLists.filter(({ prefix }) => prefix !== outcomes.prefix), outcomes];
+    return samples;
   }
 
   /**
-   * Ends all loads. Every way in which what callers of `once` were told is not what servers have done; none if all is
-   * well.
+   * Stops all loads, and compares the outcomes that callers of `once` got with the servers' journals. Returns each
+   * mismatch.
    */
-  async untruths(): Promise<string[]> {
-    await this.rested(this.running);
+  async wrongOutcomes(): Promise<string[]> {
+    await this.stopLoads(this.running);
     const times = new Map<string, number>();
     for (const one of this.all)
-      for (const request of one.carriedOut()) times.set(request, (times.get(request) ?? 0) + 1);
+      for (const request of one.executed()) times.set(request, (times.get(request) ?? 0) + 1);
     const found: string[] = [];
     for (const [request, count] of times)
       if (count > 1) found.push(`${request} was carried out ${count} times`);
-    for (const { prefix, issued, refused, unknown } of this.accounts) {
+    for (const { prefix, issued, refused, unknown } of this.outcomeLists) {
       const unanswered = new Set([...refused, ...unknown]);
       for (const request of refused)
         if (times.has(request)) found.push(`${request} was refused and carried out`);
@@ -149,18 +161,21 @@ export class EchoFleet {
   }
 }
 
-/** That no idempotent call has failed and each method was answered; of the others only such whose outcome is not known. */
-export function unnoticed(laps: readonly Laps[]): Seen {
+/**
+ * Checks that every method was answered, that no idempotent call failed, and that other calls failed only with an
+ * unknown outcome.
+ */
+export function expectNoFailures(samples: readonly Samples[]): Summary {
   let longestMs = 0;
   const answered = { any: 0, turn: 0, keyed: 0, line: 0, once: 0 };
-  let doubtful = 0;
-  for (const lap of laps) {
+  let unknownOutcomes = 0;
+  for (const sample of samples) {
     for (const method of METHODS) {
-      const seen = lap[method]!;
+      const seen = sample[method]!;
       answered[method] += seen.answered;
       if (method === 'once') {
-        expect(seen.failures.filter(words => !words.startsWith('unknown-outcome: '))).toEqual([]);
-        doubtful += seen.failed;
+        expect(seen.failures.filter(text => !text.startsWith('unknown-outcome: '))).toEqual([]);
+        unknownOutcomes += seen.failed;
       } else {
         expect([method, seen.failed, seen.failures]).toEqual([method, 0, []]);
         longestMs = Math.max(longestMs, seen.longestMs);
@@ -170,20 +185,20 @@ export function unnoticed(laps: readonly Laps[]): Seen {
   expect(Math.min(...Object.values(answered)), 'answers of each method').toBeGreaterThan(0);
   const { once, ...idempotent } = answered;
   const sum = Object.values(idempotent).reduce((left, right) => left + right);
-  const others = `of ${once + doubtful} others ${doubtful} with an unknown outcome`;
-  const words = `longest wait ${Math.round(longestMs)} ms, 0 of ${sum} idempotent calls failed, ${others}`;
-  return { longestMs, doubtful, words };
+  const others = `of ${once + unknownOutcomes} others ${unknownOutcomes} with an unknown outcome`;
+  const text = `longest wait ${Math.round(longestMs)} ms, 0 of ${sum} idempotent calls failed, ${others}`;
+  return { longestMs, unknownOutcomes, text };
 }
 
-/** That each failure says whether the call was carried out, or that this cannot be known. */
-export function definite(laps: readonly Laps[]): void {
-  const all = laps.flatMap(lap => Object.values(lap).flatMap(({ failures }) => failures));
-  const others = all.filter(words => !/^(server-not-found|unavailable|unknown-outcome): /.test(words));
+/** Checks that each failure says either that the call was not executed, or that its outcome is unknown. */
+export function expectClearFailures(samples: readonly Samples[]): void {
+  const all = samples.flatMap(sample => Object.values(sample).flatMap(({ failures }) => failures));
+  const others = all.filter(text => !/^(server-not-found|unavailable|unknown-outcome): /.test(text));
   expect(others).toEqual([]);
 }
 
-/** Which servers have answered them. */
-export function serversOf(laps: readonly Laps[]): string[] {
-  const ids = laps.flatMap(lap => Object.values(lap).flatMap(({ by }) => Object.keys(by)));
+/** Returns the ids of the servers that have answered in `samples`. */
+export function serversOf(samples: readonly Samples[]): string[] {
+  const ids = samples.flatMap(sample => Object.values(sample).flatMap(({ by }) => Object.keys(by)));
   return [...new Set(ids)].sort();
 }

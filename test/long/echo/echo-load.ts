@@ -1,12 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Client } from '../../../src/rpc/client.js';
 import type { RpcResult } from '../../../src/rpc/failure.js';
-import type { Account, echo, Lap, LoadOptions, MethodName } from './echo-service.js';
+import type { echo, LoadOptions, MethodName, Outcomes, Sample } from './echo-service.js';
 
-const WORDS_MAX = 5;
+const FAILURES_MAX = 5;
 
-class LapCounter {
-  /** When those were asked that have no answer yet. */
+class SampleCounter {
+  /** The start times of the calls that are still open. */
   readonly open = new Set<{ readonly sinceMs: number }>();
   private answered = 0;
   private failed = 0;
@@ -14,35 +14,35 @@ class LapCounter {
   private by: Record<string, number> = {};
   private failures: string[] = [];
 
-  heard(result: RpcResult<string>, tookMs: number): void {
+  record(result: RpcResult<string>, tookMs: number): void {
     this.longestMs = Math.max(this.longestMs, tookMs);
     if (result.kind === 'ok') {
       this.answered++;
       this.by[result.value] = (this.by[result.value] ?? 0) + 1;
     } else {
       this.failed++;
-      if (this.failures.length < WORDS_MAX) this.failures.push(`${result.kind}: ${result.detail}`);
+      if (this.failures.length < FAILURES_MAX) this.failures.push(`${result.kind}: ${result.detail}`);
     }
   }
 
-  take(): Lap {
+  take(): Sample {
     const nowMs = performance.now();
     const waiting = [...this.open].map(({ sinceMs }) => nowMs - sinceMs);
     const { answered, failed, by, failures } = this;
-    const lap = { answered, failed, by, failures, longestMs: Math.max(this.longestMs, ...waiting) };
+    const sample = { answered, failed, by, failures, longestMs: Math.max(this.longestMs, ...waiting) };
     this.answered = 0;
     this.failed = 0;
     this.longestMs = 0;
     this.by = {};
     this.failures = [];
-    return lap;
+    return sample;
   }
 }
 
-/** Callers who ask and ask again, and what they get to see. */
+/** Workers that call the echo service in a loop and count the results. */
 export class Load {
   private readonly client: Client<typeof echo.methods>;
-  private readonly counters = new Map<MethodName, LapCounter>();
+  private readonly counters = new Map<MethodName, SampleCounter>();
   private readonly prefix: string;
   private readonly refused: string[] = [];
   private readonly unknown: string[] = [];
@@ -50,7 +50,7 @@ export class Load {
   private isOver = true;
   private workers: Promise<void>[] = [];
 
-  /** `prefix`: of requests to `once`, told apart from those of all other processes. */
+  /** `prefix` tells this process's requests of `once` from those of all other processes. */
   constructor(client: Client<typeof echo.methods>, prefix: string) {
     this.client = client;
     this.prefix = prefix;
@@ -59,23 +59,23 @@ export class Load {
   begin(options: LoadOptions): void {
     this.isOver = false;
     for (const method of options.methods) {
-      const counter = this.counters.get(method) ?? new LapCounter();
+      const counter = this.counters.get(method) ?? new SampleCounter();
       this.counters.set(method, counter);
       for (let at = 0; at < options.workers; at++) this.workers.push(this.work(method, at, counter, options));
     }
   }
 
-  lap(): Partial<Record<MethodName, Lap>> {
+  sample(): Partial<Record<MethodName, Sample>> {
     return Object.fromEntries([...this.counters].map(([method, counter]) => [method, counter.take()]));
   }
 
-  async rest(): Promise<void> {
+  async stopLoad(): Promise<void> {
     this.isOver = true;
     await Promise.all(this.workers);
     this.workers = [];
   }
 
-  account(): Account {
+  outcomes(): Outcomes {
     const { prefix, issued, refused, unknown } = this;
     return { prefix, issued, refused, unknown };
   }
@@ -83,13 +83,13 @@ export class Load {
   private async work(
     method: MethodName,
     at: number,
-    counter: LapCounter,
+    counter: SampleCounter,
     options: LoadOptions,
   ): Promise<void> {
     const { pauseMs, deadlineMs } = options;
     const line =
       method === 'line' ? this.client.line.open({ key: `${this.prefix}${at}`, deadlineMs }) : undefined;
-    // Not all at one time.
+    // The workers start at different times.
     await sleep((pauseMs * at) / options.workers);
     for (let turn = 0; !this.isOver; turn++) {
       const request = method === 'once' ? `${this.prefix}${this.issued++}` : `${at}.${turn}`;
@@ -98,14 +98,14 @@ export class Load {
       const result = await (line?.ask(request) ??
         this.client[method as Exclude<MethodName, 'line'>].ask(request, { deadlineMs }));
       counter.open.delete(open);
-      counter.heard(result, performance.now() - open.sinceMs);
-      if (method === 'once') this.book(request, result);
+      counter.record(result, performance.now() - open.sinceMs);
+      if (method === 'once') this.recordOutcome(request, result);
       await sleep(pauseMs);
     }
     line?.close();
   }
 
-  private book(request: string, { kind }: RpcResult<string>): void {
+  private recordOutcome(request: string, { kind }: RpcResult<string>): void {
     if (kind === 'unknown-outcome' || kind === 'deadline') this.unknown.push(request);
     else if (kind !== 'ok') this.refused.push(request);
   }

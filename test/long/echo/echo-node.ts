@@ -1,9 +1,8 @@
 /**
- * `node echo-node.js SETTINGS`: a host of a cluster that serves and calls `echo`, made of the pieces of which a node is
- * made (src/node/cluster/cluster.ts) and nothing else. Obeys lines on its standard input, and ends with it; ends in order when
- * it gets SIGTERM.
+ * `node echo-node.js SETTINGS` is a cluster host that serves and calls `echo`. It consists only of the parts that
+ * node/cluster/cluster.ts uses. It reads commands from standard input and exits when that closes. SIGTERM stops it in
+ * order.
  */
-import { randomInt } from 'node:crypto';
 import { closeSync, openSync, writeSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import type { Env } from '../../../src/base/env.js';
@@ -15,26 +14,36 @@ import type { Reply } from '../../../src/rpc/handler.js';
 import { UnderlayDriver } from '../../../src/underlay/io/driver.js';
 import { DEFAULT_TIMING } from '../../../src/underlay/timing.js';
 import { type HostEvent, Underlay } from '../../../src/underlay/underlay.js';
+import { SeededRandom } from '../../sim/random.js';
 import type { Line } from './driven-process.js';
 import { Load } from './echo-load.js';
-import { type CommandName, type Commands, type EchoSettings, echo, type Told } from './echo-service.js';
+import {
+  type CommandName,
+  type Commands,
+  type EchoSettings,
+  echo,
+  type MemberEvent,
+} from './echo-service.js';
 
 const VERSION = '0.0.0';
-/** A handler takes its time, so that there is always something under way when a server dies. */
+/** A handler takes this long, so that some call is always in progress when a server dies. */
 const SERVICE_MS = 2;
 const DRAIN_MS = 5_000;
 
+const settings = JSON.parse(process.argv[2] ?? '') as EchoSettings & { readonly seed: number };
+const random = new SeededRandom(settings.seed);
+
 const env: Env = {
   clock: { wallMs: () => Date.now(), monotonicMs: () => performance.now() },
-  random: { u32: () => randomInt(2 ** 32) },
-  log: { debug: () => undefined, info: say, warn: say, error: say },
+  random,
+  log: { debug: () => undefined, info: printLog, warn: printLog, error: printLog },
 };
 
-function say(fields: object, message: string): void {
+function printLog(fields: object, message: string): void {
   process.stderr.write(`${message} ${JSON.stringify(fields)}\n`);
 }
 
-function write(line: Line<Told>): void {
+function write(line: Line<MemberEvent>): void {
   process.stdout.write(`${JSON.stringify(line)}\n`);
 }
 
@@ -52,7 +61,7 @@ class EchoNode {
     this.settings = settings;
     this.journal = openSync(settings.journal, 'a');
     const clock = new HybridClock();
-    const id = randomInt(1, 2 ** 47);
+    const id = 1 + random.u32();
     const address = `${host}:${port}`;
     const underlay = new Underlay(
       { id, name, address, version: VERSION, environment: 'echo', timing: DEFAULT_TIMING },
@@ -124,15 +133,15 @@ class EchoNode {
       this.load.begin(options);
       return null;
     },
-    lap: () => this.load.lap(),
-    rest: async () => {
-      await this.load.rest();
-      return this.load.lap();
+    sample: () => this.load.sample(),
+    stopLoad: async () => {
+      await this.load.stopLoad();
+      return this.load.sample();
     },
-    account: () => this.load.account(),
+    outcomes: () => this.load.outcomes(),
   };
 
-  /** As the node itself does it (Cluster.sayGoodbye). */
+  /** Stops in the same order as a real node. */
   async stop(): Promise<void> {
     await this.services.drain(DRAIN_MS);
     await this.driver.leave();
@@ -156,11 +165,11 @@ class EchoNode {
 
   private onEvent(event: HostEvent): void {
     if (event.kind !== 'joined' && event.kind !== 'gone') return;
-    write({ told: { name: event.host.name, kind: event.kind, atMs: Date.now() } });
+    write({ event: { name: event.host.name, kind: event.kind, atMs: Date.now() } });
   }
 }
 
-const node = new EchoNode(JSON.parse(process.argv[2] ?? '') as EchoSettings);
+const node = new EchoNode(settings);
 await node.start();
 process.once('SIGTERM', () => void node.stop().then(() => process.exit(0)));
 const lines = createInterface({ input: process.stdin });

@@ -1,4 +1,4 @@
-/** The example service, and what a test and a process that runs it say to each other: lines of JSON. */
+/** Defines the example service, and the JSON commands with which a test drives a process that runs it. */
 import { type Codec, defineService, pipeline, unary } from '../../../src/rpc/service.js';
 
 const text: Codec<string> = {
@@ -8,14 +8,14 @@ const text: Codec<string> = {
 
 const idempotent = { request: text, response: text, idempotent: true } as const;
 
-/** Whoever is asked answers with the id of its server. */
+/** Every method answers with the id of its server. */
 export const echo = defineService('echo', {
   any: unary({ ...idempotent, balance: 'weighted-random' }),
   turn: unary({ ...idempotent, balance: 'weighted-round-robin' }),
   keyed: unary({ ...idempotent, balance: 'consistent-hash', key: request => request }),
   direct: unary({ ...idempotent, balance: 'direct', key: request => request }),
   line: pipeline({ ...idempotent, balance: 'consistent-hash' }),
-  /** Twice is not as good as once: who serves it writes each request down. */
+  /** This method is not idempotent. Its server appends each request to a journal. */
   once: unary({ request: text, response: text, balance: 'weighted-random' }),
 });
 
@@ -24,45 +24,48 @@ export type MethodName = UnaryName | 'line';
 
 export interface EchoSettings {
   readonly name: string;
-  /** Bound by the cluster and by calls. */
+  /** The IP address that the cluster port and the RPC port bind. */
   readonly host: string;
   readonly port: number;
   readonly rpcPort: number;
   readonly seeds: readonly string[];
-  /** File to which the requests of `once` are appended as they are carried out. */
+  /** The file to which the server appends each request of `once` that it executes. */
   readonly journal: string;
 }
 
 export interface LoadOptions {
   readonly methods: readonly MethodName[];
-  /** Of each method: each asks, waits for the answer, pauses, and asks again. */
+  /** The number of workers for each method. A worker calls, waits for the answer, pauses, and calls again. */
   readonly workers: number;
   readonly pauseMs: number;
   readonly deadlineMs: number;
 }
 
-/** Of one method, since the report before. */
-export interface Lap {
+/** The results of one method since the previous sample. */
+export interface Sample {
   readonly answered: number;
-  /** Which servers have answered, how often. */
+  /** The number of answers by server id. */
   readonly by: Readonly<Record<string, number>>;
-  /** Everything that was no answer: `kind: detail`, the first few of them in words. */
+  /** The number of failed calls. `failures` describes the first few as `kind: detail`. */
   readonly failed: number;
   readonly failures: readonly string[];
-  /** The longest that a caller has waited, also for an answer that has not come yet. */
+  /** The longest wait of a call, including calls that are still open. */
   readonly longestMs: number;
 }
 
-/** What became of the requests of `once`: `prefix` with 0 to `issued - 1`; all that are named nowhere were answered. */
-export interface Account {
+/**
+ * The outcomes of the requests of `once`, which are `prefix` followed by 0 to `issued - 1`. A request in neither list
+ * was answered.
+ */
+export interface Outcomes {
   readonly prefix: string;
   readonly issued: number;
-  /** Of these it is certain that nobody has carried them out. */
+  /** The requests that certainly no server has executed. */
   readonly refused: readonly string[];
   readonly unknown: readonly string[];
 }
 
-export interface ServerSeen {
+export interface ServerView {
   readonly id: string;
   readonly isLocal: boolean;
   readonly isBroken: boolean;
@@ -70,24 +73,24 @@ export interface ServerSeen {
 
 export interface Commands {
   serve: { with: { id: string }; gives: null };
-  /** Of the service, as this process sees them. */
-  servers: { with: object; gives: readonly ServerSeen[] };
-  /** Names of those in its view, with the state of those that are not alive. */
+  /** Lists the servers of the service that this process knows. */
+  servers: { with: object; gives: readonly ServerView[] };
+  /** Lists the names of the hosts in the view, with the state of each host that is not alive. */
   hosts: { with: object; gives: readonly string[] };
-  /** Asks all at once; yields the answers, or `kind: detail`. */
+  /** Sends all requests at once, and returns for each its answer or `kind: detail`. */
   ask: { with: { method: UnaryName; requests: readonly string[]; deadlineMs: number }; gives: string[] };
   load: { with: LoadOptions; gives: null };
-  lap: { with: object; gives: Partial<Record<MethodName, Lap>> };
-  /** The load ends when all is answered; the last lap. */
-  rest: { with: object; gives: Partial<Record<MethodName, Lap>> };
-  account: { with: object; gives: Account };
+  sample: { with: object; gives: Partial<Record<MethodName, Sample>> };
+  /** Stops the load, waits for all open calls, and returns the last sample. */
+  stopLoad: { with: object; gives: Partial<Record<MethodName, Sample>> };
+  outcomes: { with: object; gives: Outcomes };
 }
 
 export type CommandName = keyof Commands;
 
-export interface Told {
+export interface MemberEvent {
   readonly name: string;
   readonly kind: 'joined' | 'gone';
-  /** Wall clock, which is the same for all processes of a machine. */
+  /** The wall-clock time, which all processes of the machine share. */
   readonly atMs: number;
 }

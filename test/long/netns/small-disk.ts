@@ -1,4 +1,7 @@
-/** Small disks that can be filled: a tmpfs each, apart from all other files so that no sweep finds one mounted. */
+/**
+ * Small disks that a test can fill. Each is a tmpfs outside the network's folder, so that no cleanup of that folder
+ * meets a mount.
+ */
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -20,13 +23,13 @@ export class SmallDisk {
     this.filler = join(this.directory, 'filler');
   }
 
-  /** Not a byte is left. */
+  /** Takes all free space. */
   fill(): void {
     const { bavail, bsize } = statfsSync(this.directory);
     try {
       writeFileSync(this.filler, Buffer.alloc(bavail * bsize, 1));
     } catch (error) {
-      // Whoever writes meanwhile takes some of it.
+      // The node has taken some of the space meanwhile.
       if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error;
     }
   }
@@ -41,12 +44,12 @@ export class SmallDisk {
 }
 
 function remove(directory: string): void {
-  // Lazily: a process that was killed this moment may still hold a file.
+  // The unmount is lazy, because a process that was just killed may still hold a file.
   execFileSync('umount', ['--lazy', directory]);
   rmSync(directory, { recursive: true, force: true });
 }
 
-/** What runs that were killed have left. */
+/** Removes the disks that killed runs have left. */
 function sweep(): void {
   for (const name of readdirSync(tmpdir())) {
     const pid = new RegExp(`^${MARK}(\\d+)-`).exec(name)?.[1];

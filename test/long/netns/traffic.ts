@@ -1,21 +1,19 @@
-/** Messages between clients of all nodes, from a process within the network (traffic.mjs). */
+/** Drives traffic.mjs, the process that exchanges messages between clients of all nodes from inside the network. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import type { Network } from '../../cluster/netns/network.js';
 
-/** Of all messages from the clients of one host to those of another. */
+/** The counts of the messages from the publisher on one host to the subscriber on another. Messages count from 1. */
 export interface Flow {
   readonly sent: number;
   readonly acked: number;
-  /** Sent and acknowledged, and not heard. */
-  readonly missing: number;
+  /** The number of distinct messages that have arrived. */
+  readonly received: number;
   readonly disordered: number;
-  /** Since the last report. */
+  readonly highestAcked: number;
+  readonly highestReceived: number;
   readonly longestAckMs: number;
-  readonly longestSilenceMs: number;
 }
-
-export type Flows = ReadonlyMap<string, Flow>;
 
 export class Traffic {
   private readonly child: ChildProcess;
@@ -26,35 +24,34 @@ export class Traffic {
     this.lines = createInterface({ input: child.stdout! })[Symbol.asyncIterator]();
   }
 
-  /** Begins when each host has a client that hears. Flows are named `from>to`, by IP address. */
-  static async begin({ bridge }: Network, ips: readonly string[]): Promise<Traffic> {
+  /** Resolves when each host has a subscriber. */
+  static async start({ bridge }: Network, ips: readonly string[]): Promise<Traffic> {
     const script = new URL('./traffic.mjs', import.meta.url).pathname;
     const args = ['netns', 'exec', bridge, process.execPath, script, ...ips];
     const traffic = new Traffic(spawn('ip', args, { stdio: ['pipe', 'pipe', 'inherit'] }));
-    await traffic.line();
+    await traffic.readLine();
     return traffic;
   }
 
-  private async line(): Promise<string> {
+  private async readLine(): Promise<string> {
     const { value, done } = await this.lines.next();
-    if (done === true) throw new Error('the process with the clients has ended');
+    if (done === true) throw new Error('the process with the clients has exited');
     return value;
   }
 
-  async report(): Promise<Flows> {
+  /** Returns the flows by their names, which have the form `FROM_IP>TO_IP`. */
+  async report(): Promise<ReadonlyMap<string, Flow>> {
     this.child.stdin!.write('report\n');
-    return new Map(Object.entries(JSON.parse(await this.line()) as Record<string, Flow>));
+    return new Map(JSON.parse(await this.readLine()));
   }
 
-  /** Publishes nothing more, until `report`, and waits for what is under way. */
-  async rest(): Promise<void> {
-    this.child.stdin!.write('rest\n');
-    await this.line();
+  stopPublishing(): void {
+    this.child.stdin!.write('stop\n');
   }
 
   async end(): Promise<void> {
-    const gone = new Promise(done => this.child.once('exit', done));
+    const exited = new Promise(done => this.child.once('exit', done));
     this.child.stdin!.end();
-    await gone;
+    await exited;
   }
 }

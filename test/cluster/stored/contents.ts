@@ -1,8 +1,9 @@
 /**
- * Everything that a broker can be given to keep: how it is stored, and what a later release has to make of it. Beside each
- * other, so that neither is forgotten.
+ * Lists everything that a broker can store. Each item has the steps that store it and the checks that a later release
+ * must pass, side by side so that neither is forgotten.
  *
- * Whoever looks at a session takes what waits there. So all is stored in `COPIES`, under names of their own.
+ * A check consumes the queued messages of its sessions, so everything is stored several times (`COPIES`) under
+ * different names.
  */
 import { expect } from 'vitest';
 import { runCli } from '../../e2e/broker.js';
@@ -13,24 +14,26 @@ import {
   type TestClient,
 } from '../../e2e/client/client.js';
 import type { Target } from '../../e2e/client/wire.js';
-import { eventually } from '../../e2e/cluster-host.js';
+import { eventually } from '../../e2e/deadline.js';
 
-/** In seconds, 95 years: the tests mean the same for as long. */
-const FAR = 3_000_000_000;
+/** An expiry of 95 years, so that the stored archives stay valid. */
+const FAR_SECONDS = 3_000_000_000;
+/** After this time the sessions and messages that `store` leaves with an expiry of one second have expired. */
+export const SHORT_EXPIRY_MS = 3_000;
 export const COPIES = [0, 1, 2] as const;
 
-/** Users of a tenant of their own. */
+/** A user who belongs to another tenant than the default one. */
 export const TENANT_USER = { username: 'acme/carol', password: 'tenancy' } as const;
-/** For brokers that write and read. */
+/** The settings of the brokers that write and read these contents. */
 export const SET = { 'limits.sessionExpirySecondsMax': 0xffff_ffff, 'auth.anonymous': true } as const;
 
-/** What a copy is stored under: topics begin with it, client ids too. */
+/** A broker and the name of one copy. The copy's topics and client ids begin with that name. */
 interface Place {
   readonly target: Target;
   readonly name: string;
 }
 
-interface Holding {
+interface Content {
   readonly what: string;
   store(place: Place): Promise<void>;
   check(place: Place): Promise<void>;
@@ -38,20 +41,20 @@ interface Holding {
 
 function session({ target, name }: Place, id: string, options: ConnectOptions = {}): Promise<TestClient> {
   const { version = 5 } = options;
-  const life = version === 5 ? { expiry: FAR } : {};
-  return connect(target, { version, clean: false, clientId: `${name}-${id}`, ...life, ...options });
+  const expiry = version === 5 ? { expiry: FAR_SECONDS } : {};
+  return connect(target, { version, clean: false, clientId: `${name}-${id}`, ...expiry, ...options });
 }
 
-/** A session that was stored. */
-async function former(place: Place, id: string, options: ConnectOptions = {}): Promise<TestClient> {
+/** Connects to a stored session, and expects it to be present. */
+async function resume(place: Place, id: string, options: ConnectOptions = {}): Promise<TestClient> {
   const client = await session(place, id, options);
-  // MQTT 3.1 does not tell.
+  // The CONNACK of MQTT 3.1 has no Session Present flag.
   if (client.version !== 3) expect(client.connack.sessionPresent, `${client.clientId} is there`).toBe(true);
   return client;
 }
 
-/** Does something by a client that leaves nothing. */
-async function briefly(
+/** Runs `work` with a clean session, and disconnects it. */
+async function withClient(
   { target }: Place,
   work: (client: TestClient) => Promise<unknown>,
   options: ConnectOptions = {},
@@ -67,7 +70,7 @@ function bytes(count: number): Buffer {
 
 const RICH: PublishProperties = {
   payloadFormatIndicator: true,
-  messageExpiryInterval: FAR,
+  messageExpiryInterval: FAR_SECONDS,
   contentType: 'text/plain; charset=utf-8',
   responseTopic: 'antworten/für/dich',
   correlationData: Buffer.from([0, 1, 254, 255]),
@@ -82,8 +85,8 @@ function expectRich(properties: PublishProperties | undefined): void {
   expect(properties!.messageExpiryInterval).toBeLessThanOrEqual(messageExpiryInterval!);
 }
 
-const queues: Holding = {
-  what: 'messages that wait, for all protocol versions',
+const queues: Content = {
+  what: 'queued messages, for all protocol versions',
   async store(place) {
     for (const version of [3, 4, 5] as const) {
       const reader = await session(place, `queue${version}`, { version });
@@ -91,7 +94,7 @@ const queues: Holding = {
       await reader.subscribe([`${place.name}/queue/#`, `${place.name}/now/${version}`], { qos: 2, ...id });
       await reader.disconnect();
     }
-    await briefly(place, async client => {
+    await withClient(place, async client => {
       for (const [topic, payload, qos] of QUEUED)
         await client.publish(`${place.name}/queue/${topic}`, payload, { qos });
       await client.publish(`${place.name}/queue/rich`, 'mit Eigenschaften', { qos: 1, properties: RICH });
@@ -103,7 +106,7 @@ const queues: Holding = {
   },
   async check(place) {
     for (const version of [3, 4, 5] as const) {
-      const reader = await former(place, `queue${version}`, { version });
+      const reader = await resume(place, `queue${version}`, { version });
       for (const [topic, payload, qos] of QUEUED) {
         const message = await reader.receive({
           topic: `${place.name}/queue/${topic}`,
@@ -115,7 +118,7 @@ const queues: Holding = {
       }
       const { properties } = await reader.receive({ payload: 'mit Eigenschaften' });
       if (version === 5) expectRich(properties);
-      await briefly(place, client => client.publish(`${place.name}/now/${version}`, 'new', { qos: 1 }));
+      await withClient(place, client => client.publish(`${place.name}/now/${version}`, 'new', { qos: 1 }));
       await reader.receive({ topic: `${place.name}/now/${version}`, payload: 'new' });
       await reader.expectNothing(50);
       await reader.disconnect();
@@ -130,14 +133,14 @@ const QUEUED = [
   ['large', bytes(100_000), 2],
 ] as const;
 
-const underWay: Holding = {
-  what: 'messages that are under way to a client',
+const inFlight: Content = {
+  what: 'messages in flight to a client',
   async store(place) {
     for (const version of [4, 5] as const) {
       const reader = await session(place, `way${version}`, { version });
       const topic = `${place.name}/way/${version}`;
       await reader.subscribe(topic, { qos: 2 });
-      await briefly(place, async client => {
+      await withClient(place, async client => {
         await client.publish(topic, 'PUBREC has come', { qos: 2 });
         await client.publish(topic, 'not acknowledged', { qos: 2 });
         await client.publish(topic, 'not acknowledged', { qos: 1 });
@@ -154,7 +157,7 @@ const underWay: Holding = {
   },
   async check(place) {
     for (const version of [4, 5] as const) {
-      const reader = await former(place, `way${version}`, { version });
+      const reader = await resume(place, `way${version}`, { version });
       await reader.expect('pubrel', { messageId: 1 });
       reader.send({ cmd: 'pubcomp', messageId: 1 });
       await reader.receive({ messageId: 2, qos: 2, dup: true, payload: 'not acknowledged' });
@@ -165,7 +168,7 @@ const underWay: Holding = {
   },
 };
 
-const received: Holding = {
+const received: Content = {
   what: 'QoS 2 messages that came from a client and are not released',
   async store(place) {
     const reader = await session(place, 'received');
@@ -182,7 +185,7 @@ const received: Holding = {
   },
   async check(place) {
     for (const version of [4, 5] as const) {
-      const writer = await former(place, `writer${version}`, { version });
+      const writer = await resume(place, `writer${version}`, { version });
       writer.post(`${place.name}/received`, 'once more', { qos: 2, messageId: 7, dup: true });
       await writer.expect('pubrec', { messageId: 7 });
       for (const messageId of [7, 65_535]) {
@@ -192,7 +195,7 @@ const received: Holding = {
       }
       await writer.disconnect();
     }
-    const reader = await former(place, 'received');
+    const reader = await resume(place, 'received');
     const texts = await reader.receiveTexts(4);
     expect(texts).toEqual(['7 of 4', '65535 of 4', '7 of 5', '65535 of 5']);
     await reader.expectNothing(50);
@@ -200,7 +203,7 @@ const received: Holding = {
   },
 };
 
-const options: Holding = {
+const options: Content = {
   what: 'the options of subscriptions',
   async store(place) {
     const reader = await session(place, 'options');
@@ -211,7 +214,7 @@ const options: Holding = {
     await reader.disconnect();
   },
   async check(place) {
-    const reader = await former(place, 'options');
+    const reader = await resume(place, 'options');
     const at = (name: string) => `${place.name}/options/${name}`;
     // A subscription without an identifier matches beside one with.
     await reader.publish(at('own'), 'mine', { qos: 2 });
@@ -219,7 +222,7 @@ const options: Holding = {
     await reader.expectNothing(50);
     await reader.unsubscribe(at('+'));
     await reader.publish(at('own'), 'mine', { qos: 2 });
-    await briefly(place, async client => {
+    await withClient(place, async client => {
       await client.publish(at('own'), 'yours', { qos: 2, retain: true });
       await client.publish(at('plain'), 'plain', { qos: 2 });
       await client.publish(at('own'), '', { qos: 0, retain: true });
@@ -233,45 +236,48 @@ const options: Holding = {
 
 const SHARES = ['$share/gruppe-ä', '$oshare/ordered'];
 
-const shared: Holding = {
+const shared: Content = {
   what: 'shared subscriptions',
   async store(place) {
     for (const [i, share] of SHARES.entries()) {
       const reader = await session(place, `share${i}`);
       await reader.subscribe(`${share}/${place.name}/share/${i}/#`, { qos: 1, id: 5 });
       await reader.disconnect();
-      await briefly(place, client => client.publish(`${place.name}/share/${i}`, 'waits', { qos: 1 }));
+      await withClient(place, client => client.publish(`${place.name}/share/${i}`, 'waits', { qos: 1 }));
     }
   },
   async check(place) {
     for (const i of SHARES.keys()) {
-      const reader = await former(place, `share${i}`);
+      const reader = await resume(place, `share${i}`);
       await reader.receive({ payload: 'waits', properties: { subscriptionIdentifier: 5 } });
-      await briefly(place, client => client.publish(`${place.name}/share/${i}/now`, 'new', { qos: 1 }));
+      await withClient(place, client => client.publish(`${place.name}/share/${i}/now`, 'new', { qos: 1 }));
       await reader.receive({ payload: 'new' });
       await reader.disconnect();
     }
   },
 };
 
-const wills: Holding = {
-  what: 'a will that waits, and none of whoever came back',
+const wills: Content = {
+  what: 'a delayed will, and none of a client that came back',
   async store(place) {
     const will = {
-      ...{ topic: `${place.name}/wills`, payload: Buffer.from('lebt wohl'), qos: 2 as const, retain: true },
-      properties: { willDelayInterval: FAR, contentType: 'text/plain' },
+      topic: `${place.name}/wills`,
+      payload: Buffer.from('lebt wohl'),
+      qos: 2 as const,
+      retain: true,
+      properties: { willDelayInterval: FAR_SECONDS, contentType: 'text/plain' },
     };
     (await session(place, 'will', { will })).drop();
     (await session(place, 'back', { will })).drop();
     await (await session(place, 'back')).disconnect();
   },
   async check(place) {
-    await briefly(place, async reader => {
+    await withClient(place, async reader => {
       await reader.subscribe(`${place.name}/wills`, { qos: 2 });
-      await (await former(place, 'back')).disconnect();
+      await (await resume(place, 'back')).disconnect();
       await reader.expectNothing(50);
-      // With its session a will's delay ends.
-      await briefly(place, async () => undefined, { clientId: `${place.name}-will`, clean: true });
+      // The end of a session also ends the delay of its will.
+      await withClient(place, async () => undefined, { clientId: `${place.name}-will`, clean: true });
       await reader.receive({ payload: 'lebt wohl', qos: 2, properties: { contentType: 'text/plain' } });
       await reader.expectNothing(50);
     });
@@ -286,12 +292,12 @@ const RETAINED = [
   ['large', bytes(100_000), 1],
 ] as const;
 
-const retained: Holding = {
+const retained: Content = {
   what: 'retained messages',
   async store(place) {
     const at = (topic: string) => `${place.name}/retained/${topic}`;
     const kept = { qos: 1, retain: true } as const;
-    await briefly(place, async client => {
+    await withClient(place, async client => {
       await client.publish(at('1'), 'replaced', kept);
       await client.publish(at('deleted'), 'x', kept);
       await client.publish(at('deleted'), '', kept);
@@ -303,7 +309,7 @@ const retained: Holding = {
   },
   async check(place) {
     const at = (topic: string) => `${place.name}/retained/${topic}`;
-    await briefly(place, async client => {
+    await withClient(place, async client => {
       await client.subscribe(at('#'), { qos: 2 });
       const found = new Map<string, Awaited<ReturnType<TestClient['receive']>>>();
       while (found.size < RETAINED.length + 1) {
@@ -321,28 +327,28 @@ const retained: Holding = {
   },
 };
 
-const lives: Holding = {
-  what: 'sessions for ever, and for a second',
+const expiries: Content = {
+  what: 'a session that never expires, and one that has expired',
   async store(place) {
-    for (const [id, expiry] of LIVES) {
+    for (const [id, expiry] of EXPIRIES) {
       const client = await session(place, id, { expiry });
       await client.subscribe(`${place.name}/lives`, { qos: 1 });
       await client.disconnect();
     }
   },
   async check(place) {
-    await (await former(place, 'for-ever')).disconnect();
+    await (await resume(place, 'for-ever')).disconnect();
     const { connack } = await session(place, 'second', { expiry: 0 });
     expect(connack.sessionPresent).toBe(false);
   },
 };
 
-const LIVES = [
+const EXPIRIES = [
   ['for-ever', 0xffff_ffff],
   ['second', 1],
 ] as const;
 
-const tenants: Holding = {
+const tenants: Content = {
   what: 'tenants: the same client id and topic, and other messages',
   async store(place) {
     for (const user of [{}, TENANT_USER]) {
@@ -351,13 +357,13 @@ const tenants: Holding = {
       await reader.disconnect();
       const text = 'username' in user ? 'of acme' : 'of nobody';
       const kept = { qos: 1, retain: true } as const;
-      await briefly(place, client => client.publish(`${place.name}/tenants`, text, kept), user);
+      await withClient(place, client => client.publish(`${place.name}/tenants`, text, kept), user);
     }
   },
   async check(place) {
     for (const user of [{}, TENANT_USER]) {
       const payload = 'username' in user ? 'of acme' : 'of nobody';
-      const reader = await former(place, 'tenants', user);
+      const reader = await resume(place, 'tenants', user);
       await reader.receive({ payload, retain: false });
       await reader.subscribe(`${place.name}/tenants`, { qos: 1 });
       await reader.receive({ payload, retain: true });
@@ -367,36 +373,41 @@ const tenants: Holding = {
   },
 };
 
-const HOLDINGS = [queues, underWay, received, options, shared, wills, retained, lives, tenants];
+const CONTENTS = [queues, inFlight, received, options, shared, wills, retained, expiries, tenants];
 
-/** One session that nodes of several names all have: it subscribes to what differs, and one message waits there. */
+/** The client id of a session that exists in every archive, each time with other subscriptions and queued messages. */
 export const EVERYWHERE = 'everywhere';
 
 export async function store(target: Target, name: string): Promise<void> {
   for (const copy of COPIES)
-    for (const holding of HOLDINGS) await holding.store({ target, name: `${name}/${copy}` });
+    for (const content of CONTENTS) await content.store({ target, name: `${name}/${copy}` });
   const place = { target, name };
-  const client = await connect(target, { version: 5, clientId: EVERYWHERE, clean: false, expiry: FAR });
+  const client = await connect(target, {
+    version: 5,
+    clientId: EVERYWHERE,
+    clean: false,
+    expiry: FAR_SECONDS,
+  });
   await client.subscribe([`${EVERYWHERE}/all`, `${EVERYWHERE}/${name}`], { qos: 1 });
   await client.disconnect();
-  await briefly(place, async publisher => {
+  await withClient(place, async publisher => {
     await publisher.publish(`${EVERYWHERE}/all`, `for all, at ${name}`, { qos: 1, retain: true });
     await publisher.publish(`${EVERYWHERE}/${name}`, `only at ${name}`, { qos: 1 });
   });
 }
 
-/** Each copy can be looked at once. */
+/** Checks all contents of one copy. Each copy can be checked only once. */
 export async function expectStored(
   target: Target,
   name: string,
   copy: (typeof COPIES)[number],
 ): Promise<void> {
-  const looks = HOLDINGS.map(({ what, check }) =>
+  const checks = CONTENTS.map(({ what, check }) =>
     check({ target, name: `${name}/${copy}` }).catch(error => {
       throw new Error(`${what}, of ${name}/${copy}: ${error.message}`, { cause: error });
     }),
   );
-  await Promise.all(looks);
+  await Promise.all(checks);
 }
 
 /** Entries of the map, which `shoalmq kv` puts and gets. */
@@ -406,16 +417,13 @@ const ENTRIES = [
   ['long', 'x'.repeat(5000)],
 ] as const;
 
-/** For the map to have its first range. */
-const BEGINNING_MS = 40_000;
-
 function kv(dataDir: string, ...args: string[]) {
   return runCli(['kv', ...args, '--set', `node.dataDir=${dataDir}`]);
 }
 
 export async function storeEntries(dataDir: string, name: string): Promise<void> {
   for (const [key, value] of [...ENTRIES, ['deleted', 'x']] as const)
-    await eventually(BEGINNING_MS, async () => {
+    await eventually(async () => {
       const { code, stderr } = await kv(dataDir, 'put', `${name}/${key}`, value);
       expect(code, stderr).toBe(0);
     });

@@ -1,0 +1,88 @@
+/** Nodes crash while they migrate the data directories of released builds. Everything stored is still served once. */
+import { expect, it } from 'vitest';
+import { EVERYWHERE, expectStored } from '../cluster/stored/contents.js';
+import { settings, unpack } from '../cluster/stored/data.js';
+import { writeBreaker } from '../e2e/breakage.js';
+import { Broker, useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import { ClusterHost, expectWhole } from '../e2e/cluster-host.js';
+import { HUNG_MS } from '../hung.js';
+
+/** The number of data directories. The first crashes again and again, and each further one once, a write later. */
+const DIRECTORIES = Number(process.env.E2E_OLD_DATA_CRASHED ?? 1);
+const WRITES_MAX = 100;
+/** The crashing node of the cluster dies after the first number of writes, and its next process after the second. */
+const CLUSTER_WRITES = (process.env.E2E_OLD_DATA_WRITES ?? '40,20').split(',').map(Number);
+const SET = await settings();
+
+const brokers = useBrokers();
+const breaker = writeBreaker();
+
+function ignoreKill(error: Error): void {
+  if (!error.message.includes('signal SIGKILL')) throw error;
+}
+
+it('a single node may crash after any write of its migration', {
+  timeout: HUNG_MS + 120_000 * DIRECTORIES,
+}, async () => {
+  for (let round = 0; round < DIRECTORIES; round++) {
+    const name = round % 2 === 0 ? '2' : '1';
+    let writes = Math.max(round, 1);
+    breaker.dieAfter(writes);
+    const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 }, env: breaker.env });
+    broker.prepare = dataDir => unpack(name, dataDir);
+    brokers.push(broker);
+    await broker.start().catch(ignoreKill);
+    // Each process dies one write later than the last, until one becomes ready.
+    while (round === 0 && broker.process === undefined && writes < WRITES_MAX) {
+      breaker.dieAfter(++writes);
+      await broker.launch().catch(ignoreKill);
+    }
+    await broker.kill9();
+    breaker.dieAfter(Number.POSITIVE_INFINITY);
+    await broker.launch();
+    await expectStored(broker, name, 0);
+    await broker.kill9();
+  }
+});
+
+/**
+ * A client that had a session on several nodes has one session afterwards, with all subscriptions and all queued messages.
+ * One of the retained messages of a topic remains.
+ */
+it('a cluster merges the old data of all its nodes, although one of them crashes', async () => {
+  const names = ['1', '2', '2b'];
+  const [firstWrites, ...laterWrites] = CLUSTER_WRITES;
+  breaker.dieAfter(firstWrites);
+  const hosts: ClusterHost[] = [];
+  for (const [at, name] of names.entries()) {
+    hosts.push(await ClusterHost.make(`node-${at}`, hosts[0], SET, at === 1 ? breaker.env : {}));
+    hosts[at].broker.prepare = dataDir => unpack(name, dataDir);
+    brokers.push(hosts[at].broker);
+  }
+  await Promise.all(brokers.map(broker => broker.start().catch(ignoreKill)));
+  const crashing = hosts[1].broker;
+  for (const writes of [...laterWrites, Number.POSITIVE_INFINITY]) {
+    await crashing.kill9();
+    breaker.dieAfter(writes);
+    await crashing.launch().catch(ignoreKill);
+  }
+  await expectWhole(hosts);
+  for (const [at, name] of names.entries()) await expectStored(hosts[(at + 1) % 3].broker, name, 0);
+  const client = await connect(hosts[0].broker, {
+    version: 5,
+    clientId: EVERYWHERE,
+    clean: false,
+    expiry: 60,
+  });
+  expect(client.connack.sessionPresent).toBe(true);
+  const queued = names.flatMap(name => [`for all, at ${name}`, `only at ${name}`]);
+  expect((await client.receiveTexts(queued.length)).sort()).toEqual(queued.sort());
+  const publisher = await connect(crashing, { version: 5 });
+  for (const name of names) await publisher.publish(`${EVERYWHERE}/${name}`, `now ${name}`, { qos: 1 });
+  expect(await client.receiveTexts(names.length)).toEqual(names.map(name => `now ${name}`));
+  await publisher.subscribe(`${EVERYWHERE}/all`);
+  expect(names.map(name => `for all, at ${name}`)).toContain((await publisher.receiveTexts(1))[0]);
+  await publisher.expectNoMoreRetained();
+  await client.expectNoMore();
+});

@@ -1,0 +1,55 @@
+/**
+ * Writes a data directory with everything in cluster/stored/contents.ts, and reads it back after a restart.
+ *
+ * With E2E_STORE=NAME it instead saves the directory as test/data/storage/NAME.tar.gz. Use the build of the release whose
+ * format is to be kept:
+ *
+ *   SHOALMQ_CLI=../release/dist/cli.js E2E_STORE=NAME npx vitest run --config test/vitest.config.ts write-data
+ *
+ * For measurements, E2E_STORE_MANY=N adds N sessions and 5 N retained messages, and leaves the directory at the path NAME.
+ *
+ * When a release raises STORAGE_VERSION (kv/io/data-dir.ts), save the directory of the release before it, and add its name
+ * to the list in cluster/old-data.test.ts.
+ */
+import { cpSync } from 'node:fs';
+import { it } from 'vitest';
+import {
+  expectEntries,
+  expectStored,
+  SHORT_EXPIRY_MS,
+  store,
+  storeEntries,
+} from '../cluster/stored/contents.js';
+import { pack, settings } from '../cluster/stored/data.js';
+import { addMany } from '../cluster/stored/many.js';
+import { runCli, useBrokers } from '../e2e/broker.js';
+import { sleep } from '../e2e/client/client.js';
+import { ClusterHost } from '../e2e/cluster-host.js';
+
+const NAME = process.env.E2E_STORE;
+const MANY = Number(process.env.E2E_STORE_MANY ?? 0);
+const SET = await settings();
+
+const brokers = useBrokers();
+
+it('writes a data directory', async () => {
+  const name = NAME ?? 'current';
+  // The node forms a cluster of one, because a node without a cluster has no map.
+  const host = await ClusterHost.make('writer', undefined, SET);
+  const { broker } = host;
+  brokers.push(broker);
+  await broker.start();
+  await store(broker, name);
+  if ((await runCli(['kv', '--help'])).stdout.includes('kv put')) await storeEntries(host.dataDir, name);
+  await sleep(SHORT_EXPIRY_MS);
+  await broker.stop();
+  if (NAME === undefined) {
+    await broker.launch();
+    await expectStored(broker, name, 0);
+    await expectEntries(host.dataDir, name);
+  } else if (MANY === 0) pack(host.dataDir, NAME);
+  else {
+    await addMany(host.dataDir, MANY, 5 * MANY);
+    cpSync(host.dataDir, NAME, { recursive: true });
+  }
+});

@@ -44,7 +44,7 @@ export class Registrar {
   }
 
   counts(): Readonly<Record<string, number>> {
-    return { entry: this.entries.size, closes: this.closes.size };
+    return { registrations: this.entries.size, closes: this.closes.size };
   }
 
   /** Handles CLAIM, REGISTER or RELEASE from an owner. */

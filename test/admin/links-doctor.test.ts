@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { formerFindings, lateFindings, linkFindings } from '../../src/admin/links-doctor.js';
+import { lateFindings, linkFindings, oldReleaseFindings } from '../../src/admin/links-doctor.js';
 import type { MembersReport } from '../../src/admin/members.js';
 
 const report = { atMs: 100_000 } as MembersReport;
@@ -52,7 +52,7 @@ describe('nodes of a release that passed no messages on', () => {
       member('d', ['kv'], 98_000),
       member('e', []),
     ];
-    const [found, ...others] = formerFindings({ report: { ...report, members } as MembersReport });
+    const [found, ...others] = oldReleaseFindings({ report: { ...report, members } as MembersReport });
     expect(found!.what).toContain('b, c run an older release of ShoalMQ. Each is a separate broker');
     expect(others).toEqual([]);
   });

@@ -18,8 +18,8 @@ class Nodes implements MaintenanceSource {
   lost = 0;
   /** Balancers that an operator has stopped. */
   stopped: string[] = [];
-  /** One that only keeps what is stored. */
-  keeper = 0;
+  /** The node that runs only the storage modules. */
+  storageOnly = 0;
 
   nodes() {
     return [1, 2, 3].map(id => ({ id, name: 'abc'[id - 1]! }));
@@ -37,7 +37,11 @@ class Nodes implements MaintenanceSource {
     const machine = this.machines[host - 1]!;
     machine.apply(request.decode(request.encode({ host, order: wanted }))!.order, 0);
     const { phase, isForGood, isShedding } = machine;
-    const figures = { takesClients: host !== this.keeper, clients: this.clients[host - 1]!, stores: [host] };
+    const figures = {
+      takesClients: host !== this.storageOnly,
+      clients: this.clients[host - 1]!,
+      stores: [host],
+    };
     const report = { phase, isForGood, isShedding, ...figures };
     return { kind: 'ok', value: response.decode(response.encode(report))! };
   }
@@ -87,7 +91,7 @@ describe('a drain', () => {
   });
 
   it('of a node without the mqtt module needs no other mqtt node, and such a node cannot take over clients', async () => {
-    nodes.keeper = 3;
+    nodes.storageOnly = 3;
     await post('/node/drain', { node: 'a', ...RATE });
     expect(await refused('/node/drain', { node: 'b', ...RATE })).toMatch(/^b is the last node that serves/);
     await post('/node/undrain', { node: 'a' });
@@ -97,7 +101,7 @@ describe('a drain', () => {
   it('of a node without which there is no majority is refused, unless it is forced', async () => {
     nodes.lost = 3;
     expect(await refused('/node/drain', { node: 'b', ...RATE })).toMatch(
-      /^b is needed: without it there is no majority for ranges of map, .* with --force/,
+      /^b is needed: without it there is no majority for ranges of map, .* With --force/,
     );
     const forced = await post('/node/drain', { node: 'b', forced: true, ...RATE });
     expect(forced.body).toMatchObject({ phase: 'announced', missedBy: ['map'] });

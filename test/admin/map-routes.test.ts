@@ -14,7 +14,7 @@ const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 /** A map of one range, which answers or does not. */
 class Access implements MapAccess {
   readonly range = new OneRange(7);
-  /** What becomes of the next calls instead. */
+  /** Overrides the outcome of the following calls. */
   end: ((sink: CallSink) => void) | undefined;
   isFull = false;
   readonly asked: number[] = [];
@@ -95,7 +95,7 @@ describe('the map, at the administration port', () => {
     access.end = sink => sink.done(Uint8Array.of(99, 99));
     expect(await ask('put', { key: 'a', value })).toMatchObject([
       200,
-      { outcome: 'not-done', why: expect.stringContaining('no sense') },
+      { outcome: 'not-done', why: expect.stringContaining('invalid answer') },
     ]);
     access.isFull = true;
     expect(await ask('get', { key: 'a' })).toMatchObject([
@@ -105,7 +105,7 @@ describe('the map, at the administration port', () => {
   });
 
   it.each([
-    ['get', { key: '' }, 'not empty'],
+    ['get', { key: '' }, 'not be empty'],
     ['get', { key: 7 }, 'has to be a text'],
     ['put', { key: 'k'.repeat(513), value }, 'at most 512 bytes'],
     ['put', { key: 'a' }, 'Base64'],
@@ -114,7 +114,7 @@ describe('the map, at the administration port', () => {
     ['get', { key: 'a', timeoutMs: 60_000 }, 'timeoutMs'],
     ['list', { prefix: 7 }, 'prefix'],
     ['list', { entriesMax: 0 }, 'entriesMax'],
-    ['list', { after: '' }, 'not empty'],
+    ['list', { after: '' }, 'not be empty'],
   ])('%s refuses %o', async (word, body, why) => {
     expect(await ask(word, body)).toEqual([400, { error: expect.stringContaining(why) }]);
     expect(access.asked).toEqual([]);

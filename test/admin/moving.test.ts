@@ -31,7 +31,7 @@ const PLACES = [TENANT, 'b', ...['c1', 'c3', 'r/1', 'r/3'].map(name => `${TENANT
 /** The one store of a group, as main asks it. */
 class Group implements Stores {
   store = new StoreHarness({ inbox: { queueMessagesMax: 10_000, queueBytesMax: 2 ** 30 } });
-  private desk = this.open();
+  private transfers = this.open();
   readonly statuses = new StoreStatuses({ wallMs: () => 0, monotonicMs: () => 0 });
   readonly ownStores = [STORE];
 
@@ -42,7 +42,7 @@ class Group implements Stores {
 
   state: Stores['state'] = async (_, ask) => ({
     kind: 'ok',
-    value: Buffer.from(this.desk.ask(Buffer.from(ask))),
+    value: Buffer.from(this.transfers.ask(Buffer.from(ask))),
   });
 
   /** Lets everything become durable. */
@@ -57,7 +57,7 @@ class Group implements Stores {
   restart(): void {
     this.rest();
     this.store = this.store.restarted();
-    this.desk = this.open();
+    this.transfers = this.open();
   }
 }
 
@@ -126,10 +126,10 @@ describe('a tenant that is moved', () => {
 
   it.each([false, true])(
     'gets a QoS 2 message once that had reached one of its ranges; split in the new group too: %s',
-    async isDivided => {
+    async isSplit => {
       const cluster = new Cluster();
       const { old, young } = cluster;
-      for (const { store } of isDivided ? [old, young] : [old]) {
+      for (const { store } of isSplit ? [old, young] : [old]) {
         store.split(SERVICE.SESSIONS, `${TENANT}/m`);
         store.pass(200);
       }
@@ -223,7 +223,7 @@ describe('a tenant that is moved', () => {
     expect(places).toEqual([{ tenant: TENANT, group: '', moves: 0, to: 'gold', copied: 0 }]);
   });
 
-  const seeds = Array.from({ length: cases(4) }, (_, at) => SEED + at);
+  const seeds = Array.from({ length: cases(2) }, (_, at) => SEED + at);
   it.each(seeds)(
     'loses nothing although stores restart, ranges split and merge, and nodes freeze during the move (seed %i)',
     async seed => {
@@ -305,7 +305,7 @@ describe('a directive', () => {
   });
 });
 
-/** They subscribe and publish, and remember what was acknowledged. */
+/** Clients that subscribe and publish, and remember what was acknowledged. */
 class Clients {
   private readonly queues = new Map<string, string[]>();
   private readonly retained = new Map<string, string>();

@@ -10,7 +10,7 @@ import { StoreManagers } from '../kv/balance/store-managers.js';
 
 const RANGE = 40;
 
-/** Real stores and their managers, as main of some node sees them: whatever is ordered, time passes then. */
+/** Real stores and their managers, as a node's main thread sees them. Time passes after every order. */
 class Operated implements KvSource {
   readonly world = new StoreManagers(4);
   readonly statuses: StoreStatuses;
@@ -19,7 +19,7 @@ class Operated implements KvSource {
   /** Stores that do not answer. */
   readonly mute = new Set<number>();
   steered = 0;
-  /** What each order is followed by. */
+  /** Runs after each order, and by default lets time pass. */
   afterwards = () => this.pass();
 
   constructor() {
@@ -71,7 +71,7 @@ let nowMs: number;
 beforeEach(() => {
   kv = new Operated();
   nowMs = 0;
-  // Whoever waits for something to be seen looks at the clock each time.
+  // A route that polls for an effect reads the clock each time.
   routes = kvRoutes(kv, { monotonicMs: () => (nowMs += 1_000), wallMs: () => 5 }, TIMERS);
 });
 

@@ -170,7 +170,7 @@ describe('tables', () => {
       silent: ['apply-0@c'],
     });
     expect(text.split('\n').slice(1)).toEqual([
-      'merge     stopped                             0       0  -',
+      'merge     stopped                                   0       0  -',
       'split     running, backing off at apply-0@a         3       1  14: split (apply-0@a, 5 s ago)',
       'Did not answer, and are not counted: apply-0@c.',
     ]);

@@ -163,7 +163,7 @@ describe('traffic', () => {
     });
   });
 
-  it('has a bound', async () => {
+  it('is limited to a number of directives', { tags: 'long' }, async () => {
     for (let at = 0; at < DIRECTIVES_MAX; at++) cluster.changeTraffic('node', `t${at}`, { a: 1 });
     expect(await ask('POST /traffic/set', { prefix: 'more', weights: { a: 1 } })).toMatchObject({
       status: 409,

@@ -6,7 +6,7 @@ import {
 } from '../../src/kv/balance/cluster-view.js';
 import { SERVICE } from '../../src/kv/keys.js';
 
-/** ClusterPictures to be looked at: stores 1, 2, 3 … called apply-0@a, apply-0@b, apply-0@c …. */
+/** Builds cluster views for tests. The stores 1, 2, 3 … are called apply-0@a, apply-0@b, apply-0@c …. */
 export const NOW_MS = 1_000_000;
 
 export interface RangeSpec {

@@ -61,16 +61,14 @@ class Machine {
   meet(...others: Machine[]): void {
     for (const other of others) this.others.set(HOST_PEER + other.id, other);
     const hosts = [...this.others.values()].map(({ id }) => ({
-      ...{
-        number: id,
-        id,
-        name: `n${id}`,
-        address: '',
-        matchPort: 1,
-        mqttPorts: [1],
-        storePort: 1,
-        level: 1,
-      },
+      number: id,
+      id,
+      name: `n${id}`,
+      address: '',
+      matchPort: 1,
+      mqttPorts: [1],
+      storePort: 1,
+      frameVersion: 1,
     }));
     const list: HostList = { kind: 'hosts', self: { id: this.id, name: `n${this.id}` }, newest: 9, hosts };
     this.interest.hosts(list);
@@ -304,7 +302,8 @@ describe('a host that was declared dead', () => {
     a.others.clear();
     a.meet(...others.values());
     carry(a, b);
-    // Only now it hears that the other one has begun a new link: what came over that seems to be of a former life.
+    // It learns only now that the other node has opened a new link, so it discards the frames that already came over
+    // it.
     b.interest.reset(HOST_PEER + a.id);
     carry(a, b);
     a.add(shardRoute('late', 0));

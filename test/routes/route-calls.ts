@@ -30,7 +30,7 @@ export interface Sent {
   readonly body: Buffer;
 }
 
-/** What a topic's publisher is told. */
+/** The receivers that the match thread reports for a topic. */
 export interface Matched {
   readonly routes: Route[];
   readonly hosts: HostRoute[];

@@ -12,7 +12,7 @@ interface Kick {
   connection: number;
 }
 
-/** The directory with hands for eyes: what it sent is kept until a test answers. */
+/** Wraps a session dictionary, and records the frames that it sends so that a test can answer them. */
 class Fixture {
   readonly granted: { peer: number; callId: number }[] = [];
   /** Claims that another one has overtaken. */
@@ -116,7 +116,7 @@ describe('session directory', () => {
     const [stale] = fixture.kicks.splice(0);
     fixture.dict.peerLost(1);
     expect(fixture.takeGrants()).toEqual([second]);
-    fixture.answerKick(stale!); // an answer from before: of nobody's interest
+    fixture.answerKick(stale!); // A stale reply is ignored.
     expect(fixture.takeGrants()).toEqual([]);
     expect(fixture.dict.size).toBe(1);
     fixture.dict.peerLost(2);
@@ -142,7 +142,7 @@ describe('session directory', () => {
     const clientIds = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'];
     const calls = clientIds.map((clientId, at) => fixture.claim(1, clientId, at + 1));
     const granted = fixture.takeGrants();
-    expect(granted.length).toBeLessThan(calls.length); // the other node keeps some, and says nothing
+    expect(granted.length).toBeLessThan(calls.length); // The other node is the registrar of some ids, and never answers.
     const gone = calls.indexOf(granted[0]!);
     fixture.release(1, clientIds[gone]!, gone + 1);
     fixture.dict.part();
@@ -177,7 +177,7 @@ describe('session directory', () => {
             if (claim.peer === peer && claim.connection === connection) claims.delete(callId);
         };
         const answerKick = (kick: Kick) => {
-          ended(kick); // the shard's word: that connection is gone
+          ended(kick); // The shard confirms that the connection has ended.
           fixture.answerKick(kick);
         };
         for (const { act, peer, client, pick } of steps) {

@@ -18,11 +18,11 @@ const THREAD = 1;
 const GRACE_MS = 3_000;
 const WILL_BYTES_MAX = 1_048_576;
 
-/** The directory of a node in a cluster whose other nodes are the test. */
+/** The session dictionary of one node. The test plays the other nodes of the cluster. */
 class Node {
   nowMs = 1_000;
   readonly warnings: string[] = [];
-  /** Wills that it has given to a thread, by the numbers of the calls. */
+  /** The wills that were passed to a thread for publication, by call id. */
   readonly published = new Map<number, string>();
   readonly kicks: { connection: number; why: number }[] = [];
   readonly answers = new Map<number, number>();
@@ -108,7 +108,7 @@ class Node {
     this.frame(OP.DICT_RELEASE, 0, writer => writeOwnership(writer, { tenant: 't', clientId, connection }));
   }
 
-  /** What another node says of its clients. */
+  /** Delivers a batch from another node. */
   receive(from: number, messages: readonly Partial<DictMessage>[], epoch = 1): void {
     const sequence = (this.sequences.get(`${from} ${epoch}`) ?? 0) + 1;
     this.sequences.set(`${from} ${epoch}`, sequence);
@@ -128,7 +128,7 @@ class Node {
     this.run();
   }
 
-  /** Answers all that were given to a thread. */
+  /** Answers all pending publications, and returns their wills. */
   takePublished(status: number = STATUS.OK): string[] {
     const wills = [...this.published];
     this.published.clear();

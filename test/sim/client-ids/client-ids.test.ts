@@ -2,11 +2,16 @@ import { describe, expect, it } from 'vitest';
 import { HostLinks, InboundLink } from '../../../src/session-dict/links.js';
 import { Registrar } from '../../../src/session-dict/registrar.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
+import { SEED } from '../../seed.js';
 import { mustHold, mustRepeat } from '../replay.js';
 import { IDS_SCENARIOS, playIds } from './scenarios.js';
 
-const SEEDS: Readonly<Record<string, number>> = { 'ids-chaos': 6 };
+/** The number of further seeds that the long tier plays of a scenario, if it is more than one. */
+const LONG_SEEDS: Readonly<Record<string, number>> = { 'ids-chaos': 20 };
+/** Mutants play the fixed seeds 1 to this, because not every seed exposes every mutant. */
 const SEEDS_OF_A_MUTANT = 12;
+/** These scenarios take seconds each, so only the long tier plays them. */
+const EXPENSIVE: ReadonlySet<string> = new Set(['race', 'ids-split']);
 
 function scenario(name: string) {
   return IDS_SCENARIOS.find(one => one.name === name)!;
@@ -14,14 +19,16 @@ function scenario(name: string) {
 
 describe('client ids in a cluster', () => {
   for (const one of IDS_SCENARIOS) {
-    it(`${one.name}: ${one.about}`, () => {
-      const { name, hosts } = one;
-      for (let seed = 1; seed <= (SEEDS[name] ?? 1); seed++)
-        mustHold(playIds(one, { seed, hosts }), `--suite client-ids --scenario ${name} --seed ${seed}`);
+    const { name, hosts, about } = one;
+    const play = (seed: number) =>
+      mustHold(playIds(one, { seed, hosts }), `--suite client-ids --scenario ${name} --seed ${seed}`);
+    it(`${name}: ${about}`, { tags: EXPENSIVE.has(name) ? ['long'] : [] }, () => play(SEED));
+    it(`${name}, with further seeds`, { tags: 'long' }, () => {
+      for (let at = 1; at <= (LONG_SEEDS[name] ?? 1); at++) play(SEED + at);
     });
   }
 
-  it('are played the same way each time', () => {
+  it('are played the same way each time', { tags: 'long' }, () => {
     mustRepeat(seed => playIds(scenario('ids-chaos'), { seed, hosts: 3 }));
   });
 });
@@ -32,12 +39,12 @@ interface Mutant {
   readonly about: string;
   readonly of: { readonly prototype: object };
   readonly method: string;
-  /** Gets the method as it should be. */
+  /** Builds the broken method from the correct one. */
   readonly put: (right: (...args: unknown[]) => unknown) => (this: never, ...args: never[]) => unknown;
   readonly scenario: string;
 }
 
-/** Directories that break one rule each: who does not see them proves nothing. */
+/** Each mutant breaks one rule of the session dictionary, to show that the simulation would notice. */
 const MUTANTS: readonly Mutant[] = [
   {
     about: 'a registrar grants a claim without closing the other connections',
@@ -119,10 +126,10 @@ const MUTANTS: readonly Mutant[] = [
   },
 ];
 
-/** Level 1, all is well, no notes. */
+/** A response of version 1 with status OK and no messages. */
 const EMPTY_RESPONSE = Uint8Array.of(1, 0, 0);
 
-describe('variants that break a rule are caught', () => {
+describe('variants that break a rule are caught', { tags: 'long' }, () => {
   for (const { about, of, method, put, scenario: name } of MUTANTS) {
     it(about, () => {
       const methods = of.prototype as Methods;

@@ -14,46 +14,46 @@ export interface SimConnection {
   readonly peer: number;
   readonly id: number;
   readonly clientId: string;
-  /** Unlike that of any other connection; '' none. */
+  /** The connection's will, which is unique among all connections, or '' if it has none. */
   readonly will: string;
   readonly claimedMs: number;
-  /** Time that its host was frozen before. */
+  /** The total time for which the host had been frozen when the claim was made. */
   readonly frozenMs: number;
   phase: Phase;
-  /** The client is gone; it is let go when the claim has been answered. */
+  /** True if the client left during its claim. The id is released once the claim has been answered. */
   isAbandoned: boolean;
-  /** Kicks that wait until it has gone. */
+  /** The replies to kicks, which are sent when the connection has ended. */
   readonly kicks: (() => void)[];
 }
 
 export interface HostEvents {
   onOpen(connection: SimConnection): void;
-  /** Closed by the broker: the client may come back. */
+  /** Reports that the broker closed the connection. The client may reconnect. */
   onThrownOut(connection: SimConnection): void;
-  /** A will is out; `by` published it. */
+  /** Reports that the host `by` has published a will. */
   onWill(will: string, by: IdsHost): void;
 }
 
 const THREADS = 2;
 const TICK_MS = 100;
 const RING_MS = 0.1;
-/** From the end of a connection until its will is out and its inbox detached. */
+/** The longest time from the end of a connection until its will is published and its inbox detached. */
 const LEAVE_MS_MAX = 40;
 const WILL_BYTES_MAX = 16 * 1_048_576;
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 
-/** A node: the real directory of its main thread, and mqtt threads that do what theirs do with its frames. */
+/** A simulated node: the real session dictionary, and models of the mqtt threads that exchange frames with it. */
 export class IdsHost implements Receiver {
   readonly id: number;
   readonly dict: SessionDict;
   readonly connections = new Map<number, SimConnection>();
-  /** Of the release before: it knows nothing of wills. */
+  /** True if the host plays a release without will backups. */
   readonly isPreviousRelease: boolean;
   isDead = false;
   private readonly time: World;
   private readonly events: HostEvents;
   private frozenUntilMs = 0;
-  /** Of all times that it was frozen, also what is still to come of the last one. */
+  /** The total length of all freezes, including the remainder of the current one. */
   private frozenTotalMs = 0;
   private waiting: (() => void)[] = [];
   private isScheduled = false;
@@ -65,7 +65,7 @@ export class IdsHost implements Receiver {
     this.isPreviousRelease = isPreviousRelease;
     this.time = time;
     this.events = events;
-    // No two clocks show the same, and none shows the time.
+    // Every host's clock has its own offset and speed.
     const offsetMs = time.random.below(1e9);
     const speed = time.random.between(0.9999, 1.0001);
     this.dict = new SessionDict((peer, bytes, start, end) =>
@@ -92,7 +92,7 @@ export class IdsHost implements Receiver {
     else call();
   }
 
-  /** How long it has stood still so far. */
+  /** The total time for which the host has been frozen so far. */
   get frozenMs(): number {
     return this.frozenTotalMs - Math.max(0, this.frozenUntilMs - this.time.nowMs);
   }
@@ -127,7 +127,7 @@ export class IdsHost implements Receiver {
     this.when(() => this.dict.hosts(others));
   }
 
-  /** Another one has left the cluster, or is held for dead. */
+  /** Reports that another host has left the cluster or was declared dead. */
   gone(host: number, isDead: boolean): void {
     this.when(() => this.dict.gone(host, isDead));
   }
@@ -161,7 +161,7 @@ export class IdsHost implements Receiver {
     return connection;
   }
 
-  /** The client goes by itself, in good order. */
+  /** Disconnects a client gracefully. */
   disconnect(connection: SimConnection): void {
     if (connection.phase === 'claiming') connection.isAbandoned = true;
     else if (connection.phase === 'open') this.leave(connection, false);

@@ -1,6 +1,6 @@
 import type { World } from '../world.js';
 
-/** What can go wrong between two hosts. Probabilities of a batch or an answer; milliseconds. */
+/** The probabilities that a batch or a response is lost or delayed, and the longest delay. */
 export interface NetworkFaults {
   readonly lost: number;
   readonly late: number;
@@ -9,20 +9,23 @@ export interface NetworkFaults {
 
 export const NO_FAULTS: NetworkFaults = { lost: 0, late: 0, lateMsMax: 0 };
 
-/** As the caller's deadline: then it hears that there was no answer. */
+/** A sender is told after this time that no response came, as in session-dict/streams.ts. */
 const DEADLINE_MS = 1_000;
 
-/** Who receives batches; null when nobody lives there. */
+/** A host that receives batches. */
 export interface Receiver {
   receive(batch: Uint8Array): Uint8Array | undefined;
-  /** Calls as soon as the host runs: a frozen one takes what has come when it thaws. */
+  /** Runs `call` now, or when the host thaws if it is frozen. */
   when(call: () => void): void;
 }
 
-/** Calls between hosts: each brought at most once, answered once, and not always the one where it was the other. */
+/**
+ * Delivers each batch at most once, and calls its sender back exactly once. A batch may arrive although its sender gets
+ * no response.
+ */
 export class IdsNetwork {
   faults = NO_FAULTS;
-  /** What a host sends takes so much longer. */
+  /** An extra delay for everything that a host sends, by host id. */
   readonly slowMs = new Map<number, number>();
   private readonly time: World;
   private readonly hosts = new Map<number, Receiver>();
@@ -40,7 +43,7 @@ export class IdsNetwork {
     this.hosts.delete(id);
   }
 
-  /** One way. */
+  /** Cuts or restores the link in one direction. */
   cut(from: number, to: number, isCut: boolean): void {
     if (isCut) this.cuts.add(`${from} ${to}`);
     else this.cuts.delete(`${from} ${to}`);

@@ -10,7 +10,7 @@ export interface IdsScenario {
   readonly hostsMin: number;
   /** Client ids that are fought over. */
   readonly ids: number;
-  /** How many of the first hosts are of the release before. */
+  /** The number of hosts that play a release without will backups. */
   readonly previousRelease?: number;
   readonly live: (world: IdsWorld) => void;
 }
@@ -31,7 +31,7 @@ function churnClients(world: IdsWorld, forMs: number, meanMs: number): void {
   next();
 }
 
-/** All connect once more, one after the other: the last one is there, alone. */
+/** Connects every client once more, and checks that only this last connection survives. */
 function lastOnes(world: IdsWorld): void {
   const { time, clientIds } = world;
   const { random } = time;
@@ -58,7 +58,7 @@ function chaos(world: IdsWorld): void {
     const [one, other] = random.sample(world.living, 2);
     const fault = random.pick([
       'freeze',
-      'weather',
+      'faults',
       'short cut',
       'one way',
       'halves',
@@ -66,9 +66,9 @@ function chaos(world: IdsWorld): void {
       'kill',
       'doubt',
     ]);
-    time.trace.note('event', 'storm', fault);
+    time.trace.note('event', 'fault', fault);
     if (fault === 'freeze') one!.freeze(random.between(50, 4_000));
-    else if (fault === 'weather')
+    else if (fault === 'faults')
       network.faults = random.chance(0.3)
         ? NO_FAULTS
         : {
@@ -122,15 +122,17 @@ function halves(world: IdsWorld, forMs: number): void {
   });
 }
 
-/** The first hosts notice a death after a second, and clients have three more. */
+/**
+ * A client that reconnects within this time has no will published: one second to detect a death, and three of grace.
+ */
 const IN_TIME_MS = 3_900;
 
-/** Some of its clients come back, a few of them but for a moment; the wills of all others are out once. */
+/** Kills a host and reconnects some of its clients, a few only briefly. All other wills must be published once. */
 function death(world: IdsWorld, host: IdsHost): void {
   const { time } = world;
   const { random } = time;
   const clients = [...host.connections.values()].filter(({ phase }) => phase === 'open');
-  // A keeper of the release before tells nobody of those.
+  // A registrar of the previous release does not report brief connections to will backups.
   const mayBeBrief = !world.hosts.some(({ isPreviousRelease }) => isPreviousRelease);
   world.kill(host);
   const back = clients.filter(() => random.chance(0.4));
@@ -166,7 +168,7 @@ function deaths(world: IdsWorld): void {
   world.mustRest();
 }
 
-/** The others hold `lone` for dead, and it lives: its clients have to notice, and nobody else's. */
+/** Has the other hosts wrongly declare `lone` dead. Its clients must be disconnected, and no others. */
 function declaredDead(world: IdsWorld, lone: IdsHost, live: (others: readonly IdsHost[]) => void): void {
   const { time, clientIds } = world;
   const others = world.living.filter(host => host !== lone);

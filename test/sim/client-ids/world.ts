@@ -4,7 +4,7 @@ import { World } from '../world.js';
 import { IdsHost, type SimConnection } from './host.js';
 import { IdsNetwork } from './network.js';
 
-/** Of a claim beyond what it waits for other nodes: the tick that ends it, and whoever leaves its own node first. */
+/** A claim may take this much longer than its wait for other nodes, for the next tick and for local kicks. */
 const WITHIN_MS = 250;
 /** Time in which everything has to come to rest. */
 const REST_MS = 20_000;
@@ -20,7 +20,7 @@ export function check(holds: boolean, what: string): void {
 export interface IdsSettings {
   readonly seed: number;
   readonly hosts: number;
-  /** How many of the first hosts are of the release before. */
+  /** The number of hosts that play a release without will backups. */
   readonly previousRelease?: number | undefined;
 }
 
@@ -32,7 +32,7 @@ export class IdsWorld {
   readonly clientIds: readonly string[];
   /** Clients that were thrown out come back with this chance, anywhere. */
   fight = 0;
-  /** No two may ever be let in side by side. */
+  /** True while no fault is injected, so that two connections of one client id must never overlap. */
   isCalm = false;
   claims = 0;
   takeovers = 0;
@@ -40,11 +40,11 @@ export class IdsWorld {
   slowestMs = 0;
   private lastHost = 0;
   private readonly views = new Map<number, Set<number>>();
-  /** All connections that have left a will, by that. */
+  /** All connections, by the text of their will. */
   private readonly byWill = new Map<string, SimConnection>();
   /** How often each will was published. */
   readonly wills = new Map<string, number>();
-  /** Who was last let in under an id. */
+  /** The last granted connection of each client id. */
   private readonly last = new Map<string, SimConnection>();
 
   constructor(
@@ -94,7 +94,7 @@ export class IdsWorld {
     );
   }
 
-  /** `host` sees `other`, or does not any more. */
+  /** Adds `other` to the view of `host`, or removes it. */
   see(host: IdsHost, other: IdsHost, isSeen: boolean): void {
     const view = this.views.get(host.id)!;
     if (host.isDead || view.has(other.id) === isSeen || (isSeen && other.isDead)) return;
@@ -105,7 +105,7 @@ export class IdsWorld {
     if (!isSeen) host.gone(other.id, true);
   }
 
-  /** Both will see it so, each in its own time. */
+  /** Changes the views of two hosts of each other, each after its own random delay. */
   seeLater(one: IdsHost, other: IdsHost, isSeen: boolean, withinMs: number): void {
     const { random } = this.time;
     this.time.after(random.between(0, withinMs), () => this.see(one, other, isSeen));
@@ -188,7 +188,7 @@ export class IdsWorld {
 
   // -- rest --------------------------------------------------------------------------------------------------
 
-  /** Everybody sees everybody, nobody comes any more: now it must hold. */
+  /** Restores all views, lets the cluster settle without new clients, and checks the invariants. */
   mustRest(): void {
     this.fight = 0;
     for (const host of this.living) for (const other of this.living) this.see(host, other, true);
@@ -210,7 +210,7 @@ export class IdsWorld {
     const counts: Record<string, number> = {};
     for (const { dict } of this.living)
       for (const [name, count] of Object.entries(dict.counts())) counts[name] = (counts[name] ?? 0) + count;
-    const { entries, kept, wills, willCopies, ...underWay } = counts;
+    const { entries, registrations, wills, willCopies, ...underWay } = counts;
     const pending = Object.entries(underWay).filter(([, count]) => count > 0);
     check(
       pending.length === 0,
@@ -228,13 +228,16 @@ export class IdsWorld {
       .flatMap(({ connections }) => [...connections.values()])
       .filter(({ will }) => will);
     check(wills === left.length, `nothing leaks: ${wills} wills of ${left.length} connections`);
-    // After a cut of two connections the older one may stay, when the younger one has taken its will away.
+    // After a partition the older of two connections may survive although the younger one has deleted its will's copy.
     if (this.isCalm && this.living.filter(({ isPreviousRelease }) => !isPreviousRelease).length > 1)
       check(
         willCopies === wills,
         `nothing leaks: ${willCopies} wills are with others, and there are ${wills}`,
       );
     if (this.living.length > 1)
-      check(kept === ids.size, `nothing leaks: ${kept} ids are kept, ${ids.size} are used`);
+      check(
+        registrations === ids.size,
+        `nothing leaks: ${registrations} ids are registered, ${ids.size} are used`,
+      );
   }
 }

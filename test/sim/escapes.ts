@@ -4,4 +4,10 @@ export interface Escape {
 }
 
 /** The mutants that no simulation is known to catch, by name. */
-export const ESCAPES: Readonly<Record<string, Escape>> = {};
+export const ESCAPES: Readonly<Record<string, Escape>> = {
+  'begins-twice': { test: 'test/sim/escapes.test.ts' },
+  'looks-at-once': { test: 'test/sim/escapes.test.ts' },
+  'refused-goes-on': { test: 'test/kv/propose/proposal-queue.test.ts' },
+  'shares-forgotten': { test: 'test/inbox/state/delivered-set.test.ts' },
+  'unheard-refusal-releases': { test: 'test/sim/escapes.test.ts' },
+};

@@ -41,7 +41,10 @@ export function itCatches(suite: string, mutation: Mutation): void {
 }
 
 /** Words that an edit may use although the edited file does not. */
-const FOREIGN_WORDS = new Set(['true', 'false', 'Set', 'VOTE_ANSWER', 'hashKeys']);
+const FOREIGN_WORDS = ['true', 'false', 'Set', 'VOTE_ANSWER', 'hashKeys', 'ended', 'members'];
+const COMMENT = /\/\*[\s\S]*?\*\/|\/\/.*/g;
+
+const wordsOf = (code: string) => code.match(/\b[A-Za-z]\w*/g) ?? [];
 
 /** Checks cheaply that the edits of each mutant still apply to the source. */
 export function describeAnchors(suite: string, scenarios: readonly Playable[]): void {
@@ -54,12 +57,13 @@ export function describeAnchors(suite: string, scenarios: readonly Playable[]): 
       expect(names).toContain(caught?.[0] ?? scenario);
       applyEdits(edits);
       // A name that was renamed in the source would make the mutant fail for the wrong reason.
-      for (const { file, to } of edits)
-        for (const [word] of to.matchAll(/\b[A-Za-z]\w*/g))
-          if (!FOREIGN_WORDS.has(word))
-            expect(new RegExp(`\\b${word}\\b`).test(sourceOf(file)), `${word} occurs in ${file}.ts`).toBe(
-              true,
-            );
+      for (const { file, to } of edits) {
+        const known = new Set([...FOREIGN_WORDS, ...wordsOf(sourceOf(file).replace(COMMENT, ''))]);
+        expect(
+          wordsOf(to).filter(word => !known.has(word)),
+          `names that ${file}.ts does not use`,
+        ).toEqual([]);
+      }
     });
 
     it('have distinct names', () => {

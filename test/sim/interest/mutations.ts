@@ -12,7 +12,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'second-unawaited',
     about: 'a second subscriber does not wait for a filter that is still being announced',
     scenario: 'interest-calm',
-    edits: [edit('src/routes/origin', 'standing.announced > this.need', 'standing.announced > this.seq')],
+    edits: [edit('src/routes/origin', 'state.announced > this.requiredSeq', 'state.announced > this.seq')],
   },
   {
     name: 'seen-before-caches',
@@ -22,8 +22,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/routes/service',
-        'this.caches.tell(changed, -1, done);',
-        'this.caches.tell(changed, -1, null), done();',
+        'this.caches.invalidate(changed, -1, done);',
+        'this.caches.invalidate(changed, -1, null), done();',
       ),
     ],
   },
@@ -75,14 +75,18 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'changes that happen while a filter set is being sent are not announced',
     scenario: 'interest-returns',
     edits: [
-      edit('src/routes/interest', '!stream.isTold || stream.isBehind', '!stream.isSaid || stream.isBehind'),
+      edit(
+        'src/routes/interest',
+        '!stream.getsChanges || stream.isBehind',
+        '!stream.isSetSent || stream.isBehind',
+      ),
     ],
   },
   {
     name: 'part-is-whole',
     about: 'changes are confirmed while parts of the filter set are still missing',
     scenario: 'interest-restarts',
-    edits: [edit('src/routes/interest', 'stream.isWhole ? seq : 0', 'seq')],
+    edits: [edit('src/routes/interest', 'stream.hasFullSet ? seq : 0', 'seq')],
   },
   {
     name: 'former-set-dropped',
@@ -112,7 +116,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'greeted-again',
     about: 'a match thread that was replaced does not get the filter set again',
     scenario: 'interest-restarts',
-    edits: [edit('src/routes/interest', 'isAgain && this.isTold', 'false')],
+    edits: [edit('src/routes/interest', 'isRepeated && this.isSynced', 'false')],
   },
   {
     name: 'silent-awaited',
@@ -124,13 +128,15 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'resumes-unasked',
     about: 'a match thread that was paused continues without asking the other nodes for changes',
     scenario: 'interest-freezes',
-    edits: [edit('src/routes/interest', 'gapMs <= STANDSTILL_MS', 'gapMs <= 1e9')],
+    edits: [edit('src/routes/interest', 'gapMs <= STALL_MS', 'gapMs <= 1e9')],
   },
   {
     name: 'answers-behind',
     about: 'a node answers a resumed peer before it has sent that peer all changes',
     scenario: 'interest-chaos',
-    edits: [edit('src/routes/interest', '!stream.hasAll || stream.askedMs < 0', 'stream.askedMs < 0')],
+    edits: [
+      edit('src/routes/interest', '!stream.hasAll || stream.pendingBeatMs < 0', 'stream.pendingBeatMs < 0'),
+    ],
   },
   {
     name: 'stranger-is-silent',
@@ -139,8 +145,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/routes/interest',
-        'hasSpoken ? SILENT_TICKS : OVERDUE_TICKS',
-        'hasSpoken ? SILENT_TICKS : SILENT_TICKS',
+        'hasSentFrame ? SILENT_TICKS : OVERDUE_TICKS',
+        'hasSentFrame ? SILENT_TICKS : SILENT_TICKS',
       ),
     ],
   },
@@ -166,13 +172,13 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'trusts-for-ever',
     about: 'an mqtt thread trusts its cache even if the match thread is unresponsive',
     scenario: 'interest-threads',
-    edits: [edit('src/mqtt/routing/cache-lease', 'nowMs < this.trustedUntilMs', 'true')],
+    edits: [edit('src/mqtt/routing/cache-lease', 'nowMs < this.validUntilMs', 'true')],
   },
   {
     name: 'trusts-old-answers',
     about: 'an mqtt thread accepts an answer that arrived while the thread was paused',
     scenario: 'interest-threads',
-    edits: [edit('src/mqtt/routing/cache-lease', 'askedMs < this.resumedMs', 'false')],
+    edits: [edit('src/mqtt/routing/cache-lease', 'requestedMs < this.resumedMs', 'false')],
   },
   {
     name: 'trusts-old-receivers',

@@ -21,7 +21,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
-        'this.pauseMs = Math.min(this.pauseMs * 2, REPEAT_MS_MAX);',
+        'this.pauseMs = Math.min(this.pauseMs * 2, RETRY_MS_MAX);',
         'return;',
       ),
     ],
@@ -30,7 +30,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-last-alone',
     about: 'when an entry is applied, a proposal queue does not answer the callers of earlier entries',
     scenario: 'range-crashes',
-    edits: [edit('src/kv/propose/proposal-queue', 'this.finish(undefined);', 'this.underWay.shift();')],
+    edits: [edit('src/kv/propose/proposal-queue', 'this.finish(undefined);', 'this.inFlight.shift();')],
   },
   {
     name: 'lane-refuses-one',
@@ -39,8 +39,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
-        'const kept = batch.isLate ?',
-        'const kept = batch.isLate || batch.dueMs > this.clock.monotonicMs() ?',
+        'const kept = batch.isTimedOut ?',
+        'const kept = batch.isTimedOut || batch.dueMs > this.clock.monotonicMs() ?',
       ),
     ],
   },
@@ -59,8 +59,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
-        'this.askers.length === 0) {',
-        'this.lastNumber === 0 && this.askers.length === 0) {',
+        'this.callers.length === 0) {',
+        'this.lastNumber === 0 && this.callers.length === 0) {',
       ),
     ],
   },
@@ -151,8 +151,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/kv/replicated/reconfigurer',
-        ': held.epoch > targetEpoch || held.membersAt > targetMembersAt;',
-        ': held.epoch >= targetEpoch;',
+        ': targetDescriptor.epoch > targetEpoch || targetDescriptor.membersAt > targetMembersAt;',
+        ': targetDescriptor.epoch >= targetEpoch;',
       ),
     ],
   },

@@ -27,8 +27,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/inbox/state/lifecycle',
-        'const lastAttachment = this.own.nextNumber();',
-        'const lastAttachment = this.own.nextNumber() + (this.sessions.hashKeys[0] & 1);',
+        'const lastAttachment = this.meta.nextNumber();',
+        'const lastAttachment = this.meta.nextNumber() + (this.sessions.hashKeys[0] & 1);',
       ),
     ],
   },
@@ -48,14 +48,14 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'begins-twice',
     about: 'every node writes to its range at start, even if it has no sessions to detach',
     scenario: 'session-birth',
-    edits: [edit('src/inbox/service/service', 'if (!isLeft)', 'if (self < 0)')],
+    edits: [edit('src/inbox/service/service', 'if (!hasAny)', 'if (self < 0)')],
   },
   {
     name: 'former-life-kept',
     about:
       'a restarted node does not detach the clients of its previous incarnation, so their wills are never published',
     scenario: 'session-crashes',
-    edits: [edit('src/inbox/service/service', 'if (!isLeft)', 'if (self > 0)')],
+    edits: [edit('src/inbox/service/service', 'if (!hasAny)', 'if (self > 0)')],
   },
   {
     name: 'will-outlives-return',
@@ -64,7 +64,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/inbox/state/lifecycle',
-        'this.unscheduleWill(session, writer);\n        writer.remove(this.willKey(KIND.WILL, session));\n        session.hasWill = session.isWillPutOff = false;',
+        'this.unscheduleWill(session, writer);\n        writer.remove(this.willKey(KIND.WILL, session));\n        session.hasWill = session.isWillDeferred = false;',
         '',
       ),
     ],
@@ -73,7 +73,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'refused-is-dropped',
     about: 'the end of a connection is not recorded if there is no majority at the time',
     scenario: 'session-freezes',
-    edits: [edit('src/inbox/service/service', 'return !WANTED.has(kind);', 'return false;')],
+    edits: [edit('src/inbox/service/service', 'return !CANCELLABLE.has(kind);', 'return false;')],
   },
   {
     name: 'clean-keeps-queue',
@@ -124,8 +124,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/retain/service',
-        'this.options.fence.after(() => this.looks.push(look))',
-        'this.looks.push(look)',
+        'this.options.writeBarrier.after(() => this.lookups.push(lookup))',
+        'this.lookups.push(lookup)',
       ),
     ],
   },
@@ -142,8 +142,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/inbox/service/chunked-fanout',
-        '++wide.sharesDone > wide.bounds!.length',
-        '++wide.sharesDone >= wide.bounds!.length',
+        '++job.chunksDone > job.bounds!.length',
+        '++job.chunksDone >= job.bounds!.length',
       ),
     ],
   },
@@ -181,13 +181,13 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'reach-forgotten',
     about: 'a range does not record which sessions have received a QoS 2 message from another range',
     scenario: 'session-ambushes',
-    edits: [edit('src/inbox/state/insertion', 'publishers.reach(stamp, packetId,', 'void (')],
+    edits: [edit('src/inbox/state/insertion', 'publishers.addDelivered(stamp, packetId,', 'void (')],
   },
   {
     name: 'shares-forgotten',
     about: 'a session does not record which chunks of a fan-out have received its QoS 2 message',
     scenario: 'session-ambushes',
-    edits: [edit('src/inbox/state/insertion', 'join(readDeliveredSet(mark),', 'join(NOBODY,')],
+    edits: [edit('src/inbox/state/insertion', 'join(readDeliveredSet(mark),', 'join(NO_RECEIVERS,')],
   },
   {
     name: 'will-forgotten',
@@ -213,7 +213,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'merge-counts-back',
     about: 'a merged range continues with the counters of its lower half',
     scenario: 'session-ambushes',
-    edits: [edit('src/inbox/inbox', 'this.own.absorb(absorbed, writer);', '')],
+    edits: [edit('src/inbox/inbox', 'this.meta.absorb(absorbed, writer);', '')],
   },
   {
     name: 'merge-waits-for-dead',

@@ -6,7 +6,9 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { loadConfig } from '../../src/config/config.js';
 import { parsePasswords } from '../../src/plugin/credentials.js';
+import { lacksProgram } from '../requirements.js';
 import { COMMAND, type Outcome, RunningCommand } from './command.js';
+import { runInProcess } from './in-process.js';
 
 let directory: string;
 beforeAll(() => {
@@ -15,7 +17,11 @@ beforeAll(() => {
 afterAll(() => rmSync(directory, { recursive: true }));
 
 function run(args: string[], input = '', env: NodeJS.ProcessEnv = {}): Promise<Outcome> {
-  const command = new RunningCommand(process.execPath, [COMMAND, ...args], directory, env);
+  return runInProcess(args, directory, input, env);
+}
+
+function runAsProcess(args: string[], input = ''): Promise<Outcome> {
+  const command = new RunningCommand(process.execPath, [COMMAND, ...args], directory);
   command.child.stdin.end(input);
   return command.outcome();
 }
@@ -23,7 +29,7 @@ function run(args: string[], input = '', env: NodeJS.ProcessEnv = {}): Promise<O
 const packageJson = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8'));
 
 describe('shoalmq', () => {
-  it('teaches by examples', async () => {
+  it('shows examples in its help', async () => {
     for (const args of [['--help'], ['start', '--help']]) {
       const { code, stdout } = await run(args);
       expect(code).toBe(0);
@@ -34,7 +40,7 @@ describe('shoalmq', () => {
   });
 
   it('prints its version', async () => {
-    expect((await run(['version'])).stdout).toBe(`${packageJson.version}\n`);
+    expect((await runAsProcess(['version'])).stdout).toBe(`${packageJson.version}\n`);
     expect((await run(['--version'])).stdout).toBe(`${packageJson.version}\n`);
   });
 
@@ -81,15 +87,25 @@ describe('check-config', () => {
     [['--set', 'auth.plugin=none.mjs'], 'SHOAL_AUTH_PLUGIN: cannot load none.mjs'],
     [
       [
-        ...['--set', 'listeners.tls.enabled=true', '--set', 'listeners.tls.certFile=none.pem'],
-        ...['--set', `listeners.tls.keyFile=${fileURLToPath(import.meta.url)}`],
+        '--set',
+        'listeners.tls.enabled=true',
+        '--set',
+        'listeners.tls.certFile=none.pem',
+        '--set',
+        `listeners.tls.keyFile=${fileURLToPath(import.meta.url)}`,
       ],
       'SHOAL_TLS_CERTIFICATE: tls: cannot read the certificate file none.pem (ENOENT)',
     ],
     [
       [
-        ...['--set', 'listeners.tls.enabled=true', '--set', 'listeners.tls.certFile=c.pem'],
-        ...['--set', 'listeners.tls.keyFile=k.pem', '--set', 'listeners.tls.passphraseFile=none.txt'],
+        '--set',
+        'listeners.tls.enabled=true',
+        '--set',
+        'listeners.tls.certFile=c.pem',
+        '--set',
+        'listeners.tls.keyFile=k.pem',
+        '--set',
+        'listeners.tls.passphraseFile=none.txt',
       ],
       'SHOAL_TLS_CERTIFICATE: tls: cannot read the passphrase file none.txt (ENOENT)',
     ],
@@ -115,7 +131,7 @@ describe('config-keys', () => {
     expect(page).toContain(`<!-- config:begin -->\n${stdout}<!-- config:end -->`);
   });
 
-  it('does not mind a reader that leaves', async () => {
+  it('ends quietly when the reader of its pipe leaves', async () => {
     const command = new RunningCommand(
       '/bin/sh',
       ['-c', `"${process.execPath}" "${COMMAND}" config-keys | head -1`],
@@ -131,7 +147,7 @@ describe('passwd', () => {
   const users = () => parsePasswords(readFileSync(file(), 'utf8'), 'passwords');
 
   it('reads a password from standard input, for both kinds', async () => {
-    expect(await run(['passwd', '--stdin', 'passwords', 'alice'], 'secret\nrest')).toMatchObject({
+    expect(await runAsProcess(['passwd', '--stdin', 'passwords', 'alice'], 'secret\nrest')).toMatchObject({
       code: 0,
       stderr: '',
     });
@@ -142,7 +158,7 @@ describe('passwd', () => {
     expect(users().get('acme/bob')?.scram?.iterations).toBe(4096);
     expect(await run(['passwd', '--delete', 'passwords', 'alice'])).toMatchObject({ code: 0 });
     expect([...users().keys()]).toEqual(['acme/bob']);
-    const again = await run(['passwd', '--delete', 'passwords', 'alice']);
+    const again = await runAsProcess(['passwd', '--delete', 'passwords', 'alice']);
     expect(again).toMatchObject({
       code: 1,
       stderr: expect.stringContaining('passwords has no user "alice"'),
@@ -169,7 +185,7 @@ describe('passwd', () => {
     return command.outcome();
   }
 
-  it('asks twice at a terminal and shows nothing of it', async () => {
+  it.skipIf(lacksProgram('script'))('asks twice at a terminal and does not echo the password', async () => {
     const { code, stdout } = await typed('hunteX\u007fr2\r', 'hunter2\r');
     expect(code).toBe(0);
     expect(stdout).not.toMatch(/hunt|r2/);

@@ -10,7 +10,10 @@ import { openAdminServer } from '../../src/admin/io/server.js';
 import { announceUrl } from '../../src/admin/io/token.js';
 import { member, report } from '../admin/member-rows.js';
 import { freePort } from '../e2e/broker.js';
+import { rotate } from '../e2e/rotation.js';
+import { lacksProgram } from '../requirements.js';
 import { COMMAND, type Outcome, RunningCommand } from './command.js';
+import { runInProcess } from './in-process.js';
 
 const SECRET = 'correct horse battery staple';
 const FREE_PORTS = [
@@ -28,40 +31,44 @@ beforeAll(() => {
 afterAll(() => rmSync(directory, { recursive: true }));
 
 function run(...args: string[]): Promise<Outcome> {
-  return new RunningCommand(process.execPath, [COMMAND, ...args], directory).outcome();
+  return runInProcess(args, directory);
 }
 
-/** Of a `start` that has to be refused. */
+/** Runs a `start` that must be refused, and returns its error line. */
 async function refusal(...set: string[]): Promise<string> {
   const args = [...FREE_PORTS, ...set].flatMap(entry => ['--set', entry]);
-  const { code, stdout, stderr } = await run('start', ...args);
+  const { code, stdout, stderr } = await new RunningCommand(
+    process.execPath,
+    [COMMAND, 'start', ...args],
+    directory,
+  ).outcome();
   expect([code, stdout]).toEqual([1, '']);
-  const told = stderr.split('\n').filter(line => line !== '' && !line.startsWith('{'));
-  expect(told).toHaveLength(1);
-  expect(told[0]).toMatch(/^shoalmq: SHOAL_[A-Z_]+: .*\. Remedy: /);
-  return told[0]!;
+  const lines = stderr.split('\n').filter(line => line !== '' && !line.startsWith('{'));
+  expect(lines).toHaveLength(1);
+  expect(lines[0]).toMatch(/^shoalmq: SHOAL_[A-Z_]+: .*\. Remedy: /);
+  return lines[0]!;
 }
 
 describe('shoalmq cluster', () => {
-  it('teaches by examples', async () => {
+  it('shows examples in its help', async () => {
     for (const args of [[], ['members'], ['evict'], ['leave'], ['doctor']]) {
       const { code, stdout } = await run('cluster', ...args, '--help');
       expect([code, stdout]).toEqual([0, expect.stringContaining('$ shoalmq cluster members --watch --set')]);
     }
     expect((await run('--help')).stdout).toContain('openssl rand -base64 32 > cluster.key');
-  }, 30_000);
+  });
 
-  it('teaches services and traffic by examples', async () => {
+  it('shows examples in the help of services and traffic', async () => {
     expect((await run('services', '--help')).stdout).toContain('$ shoalmq services --json');
     for (const args of [[], ['set'], ['get'], ['unset']]) {
       const { code, stdout } = await run('traffic', ...args, '--help');
-      expect([code, stdout]).toEqual([0, expect.stringContaining('$ shoalmq traffic set acme canary=1 =9')]);
+      expect([code, stdout]).toEqual([0, expect.stringContaining('$ shoalmq traffic set acme gold=1 =9')]);
     }
     const wrong = await run('traffic', 'set', 'acme', 'canary');
     expect([wrong.code, wrong.stderr]).toEqual([1, expect.stringContaining('GROUP=0 to GROUP=10')]);
     const nobody = await run('services', '--set', 'node.dataDir=nowhere');
     expect([nobody.code, nobody.stderr]).toEqual([1, expect.stringContaining('SHOAL_ADMIN_UNREACHABLE')]);
-  }, 30_000);
+  });
 
   it.each([['members'], ['doctor'], ['leave'], ['evict', 'x']])(
     '%s without a node says how to name one',
@@ -74,7 +81,7 @@ describe('shoalmq cluster', () => {
     },
   );
 
-  it('takes the address and the token of a node outright, and says what is wrong with them', async () => {
+  it('takes the address and the token of a node as options, and says what is wrong with them', async () => {
     const token = join(directory, 'token');
     const url = `http://127.0.0.1:${await freePort()}`;
     const at = ['--url', url, '--token-file', token];
@@ -87,6 +94,9 @@ describe('shoalmq cluster', () => {
 });
 
 describe('a start as a host of a cluster', () => {
+  // A node finds a taken port only after it has started its threads, which is slow.
+  const tiers = new Map(rotate('taken cluster port', ['rpc', 'cluster', 'admin']));
+
   it('is refused where strangers could join', async () => {
     const line = await refusal('cluster.host=0.0.0.0');
     expect(line).toContain(
@@ -101,11 +111,15 @@ describe('a start as a host of a cluster', () => {
     expect(line).toContain('rpc.tls.certFile');
   });
 
-  it('is refused where another program has the port for calls', async () => {
+  it('is refused where another program has the RPC port', tiers.get('rpc')!, async () => {
     const server = createServer();
     await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
     const { port } = server.address() as { port: number };
-    const line = await refusal('cluster.enabled=true', `rpc.port=${port}`);
+    const line = await refusal(
+      'cluster.enabled=true',
+      `cluster.port=${await freePort()}`,
+      `rpc.port=${port}`,
+    );
     expect(line).toContain(`SHOAL_LISTEN_IN_USE: rpc: cannot listen on 127.0.0.1:${port}`);
     await new Promise(resolve => server.close(resolve));
   });
@@ -114,10 +128,10 @@ describe('a start as a host of a cluster', () => {
     expect(await refusal('cluster.key=hunter2')).not.toContain('hunter2');
   });
 
-  it('is refused where another program has the port, by TCP or UDP', async () => {
+  it('is refused where another program has the port, by TCP or UDP', tiers.get('cluster')!, async () => {
     const server = createServer();
-    await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
-    const { port } = server.address() as { port: number };
+    const port = await freePort();
+    await new Promise<void>(resolve => server.listen(port, '127.0.0.1', resolve));
     const taken = expect.stringContaining(`SHOAL_LISTEN_IN_USE: cluster: 127.0.0.1:${port} is in use`);
     expect(await refusal(`cluster.port=${port}`)).toEqual(taken);
     await new Promise(resolve => server.close(resolve));
@@ -125,13 +139,13 @@ describe('a start as a host of a cluster', () => {
     await new Promise<void>(resolve => socket.bind(port, '127.0.0.1', resolve));
     expect(await refusal(`cluster.port=${port}`)).toEqual(taken);
     await new Promise<void>(resolve => socket.close(resolve));
-  }, 30_000);
+  });
 
-  it('is refused where another node has the port for administration', async () => {
+  it('is refused where another node has the admin port', tiers.get('admin')!, async () => {
     const server = createServer();
     await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
     const { port } = server.address() as { port: number };
-    const other = 14_000 + (port % 1_000);
+    const other = await freePort();
     expect(await refusal(`cluster.port=${other}`, `admin.port=${port}`)).toContain(
       `SHOAL_LISTEN_IN_USE: admin: 127.0.0.1:${port} is in use`,
     );
@@ -155,7 +169,7 @@ describe('check-config', () => {
     ]);
     const open = await run('check-config', '--set', 'cluster.host=::');
     expect([open.code, open.stderr]).toEqual([1, expect.stringContaining('SHOAL_INSECURE_CLUSTER')]);
-  }, 30_000);
+  });
 });
 
 describe('evict at a terminal', () => {
@@ -188,7 +202,7 @@ describe('evict at a terminal', () => {
     return command.outcome();
   }
 
-  it('asks back, and does nothing but for a yes', async () => {
+  it.skipIf(lacksProgram('script'))('asks for confirmation, and evicts only after a yes', async () => {
     for (const [answer, code] of [
       ['n\r', 1],
       ['\r', 1],
@@ -200,9 +214,9 @@ describe('evict at a terminal', () => {
     const yes = await typed('y\r');
     expect([yes.code, yes.stdout]).toEqual([0, expect.stringContaining('evicted b (10.0.0.98:4800, id 98)')]);
     expect(evicted.splice(0)).toEqual([{ id: 98 }]);
-  }, 40_000);
+  });
 
-  it('does not ask in a script, and takes an id where a name is not clear', async () => {
+  it('does not ask in a script, and takes an id where a name is ambiguous', async () => {
     const { code, stderr } = await run('cluster', 'evict', 'c', '--set', 'node.dataDir=.');
     expect([code, stderr]).toEqual([
       1,

@@ -12,7 +12,7 @@ export interface Outcome {
   readonly stderr: string;
 }
 
-/** A running `shoalmq`; what it writes is collected. */
+/** A child process whose output is collected. */
 export class RunningCommand {
   stdout = '';
   stderr = '';
@@ -42,7 +42,7 @@ export class RunningCommand {
     return this.ended;
   }
 
-  /** For `afterEach`: nothing outlives its test. */
+  /** Kills the process and waits for its end. Call it in `afterEach`. */
   async kill(): Promise<void> {
     this.child.kill('SIGKILL');
     await this.ended;

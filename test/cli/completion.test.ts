@@ -1,7 +1,9 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { rotate } from '../e2e/rotation.js';
+import { lacksProgram } from '../requirements.js';
 import { COMMAND, RunningCommand } from './command.js';
 
 let directory: string;
@@ -12,7 +14,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(directory, { recursive: true }));
 
-/** What bash offers behind a line; nothing of ours means files. */
+/** Returns the completions that bash offers at the end of a line. If there are none, bash offers files. */
 async function offered(line: string): Promise<string> {
   const script = `source <(shoalmq completion bash)
     COMP_WORDS=(${line}); COMP_CWORD=$((\${#COMP_WORDS[@]} - 1))
@@ -22,13 +24,17 @@ async function offered(line: string): Promise<string> {
   return stdout.trimEnd().replaceAll('\n', ' ');
 }
 
-it.each([
+const CASES = [
   ['shoalmq cl', 'cluster'],
   ["shoalmq cluster ''", 'members doctor evict leave help'],
   ['shoalmq start --set log.level=warn --set node.', 'node.name= node.dataDir='],
   ['shoalmq cluster evict b --y', '--yes'],
   ["shoalmq completion ''", 'bash zsh fish'],
   ["shoalmq start --config ''", ''],
-])('completes %s', async (line, words) => {
-  expect(await offered(line)).toBe(words);
+] as const;
+
+describe.skipIf(lacksProgram('bash'))('bash', () => {
+  for (const [[line, words], tier] of rotate('completion', CASES)) {
+    it(`completes ${line}`, tier, async () => expect(await offered(line)).toBe(words));
+  }
 });

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import mqtt from 'mqtt';
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { eventually } from '../e2e/deadline.js';
 import { COMMAND, RunningCommand } from './command.js';
 
 let directory: string;
@@ -23,7 +24,7 @@ function run(...args: string[]): RunningCommand {
   return command;
 }
 
-/** What a client gets until it has `count` messages, and one more from itself. */
+/** Returns all messages that a client receives: at least `count`, and any others that precede its own marker. */
 async function received(port: number, count: number, options: object, filter?: string): Promise<string[]> {
   const client = mqtt.connect({
     host: '127.0.0.1',
@@ -36,14 +37,14 @@ async function received(port: number, count: number, options: object, filter?: s
   client.on('message', (topic, payload) => messages.push(`${topic}: ${payload}`));
   await once(client, 'connect');
   await client.subscribeAsync(filter === undefined ? ['last'] : [filter, 'last']);
-  await expect.poll(() => messages.length, { timeout: 10_000 }).toBeGreaterThanOrEqual(count);
+  await eventually(() => expect(messages.length).toBeGreaterThanOrEqual(count));
   await client.publishAsync('last', '', { qos: 1 });
-  await expect.poll(() => messages).toContain('last: ');
+  await eventually(() => expect(messages).toContain('last: '));
   await client.endAsync();
   return messages.filter(message => message !== 'last: ').sort();
 }
 
-it('takes over a mosquitto: its configuration, sessions and retained messages', async () => {
+it('imports the configuration, sessions and retained messages of a mosquitto', async () => {
   copyFileSync(new URL('../data/mosquitto/mosquitto.db', import.meta.url), join(directory, 'mosquitto.db'));
   writeFileSync(
     join(directory, 'mosquitto.conf'),
@@ -78,9 +79,9 @@ it('takes over a mosquitto: its configuration, sessions and retained messages', 
     'jobs/2: two',
     'jobs/3: new',
   ]);
-}, 120_000);
+});
 
-it('writes over nothing, and says what it cannot read', async () => {
+it('overwrites nothing, and says what it cannot read', async () => {
   writeFileSync(join(directory, 'm.conf'), 'allow_anonymous maybe\n');
   expect((await run('import', 'm.conf').outcome()).stderr).toMatch(
     /"maybe" is neither.* Remedy: Correct the line/,
@@ -91,4 +92,4 @@ it('writes over nothing, and says what it cannot read', async () => {
   expect(readFileSync(join(directory, 'shoalmq.yaml'), 'utf8')).toBe('mine');
   expect((await run('import', 'none.conf').outcome()).stderr).toContain('cannot read none.conf');
   expect(existsSync(join(directory, 'data'))).toBe(false);
-}, 60_000);
+});

@@ -2,7 +2,8 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { afterEach, expect, it } from 'vitest';
-import { RunningCommand } from '../cli/command.js';
+import { lacks } from '../requirements.js';
+import { RunningCommand } from './command.js';
 
 const MODULE = new URL('../../dist/src/cli/signals.js', import.meta.url);
 const QUIET = '{ debug() {}, info() {}, warn() {}, error() {} }';
@@ -26,7 +27,7 @@ async function waiting(stop: string, timeoutMs: number, within: string[] = []): 
 }
 
 it('exits with 0 when the stop is done', async () => {
-  const running = await waiting('async () => {}', 5000);
+  const running = await waiting('async () => {}', 60_000);
   running.child.kill('SIGTERM');
   expect(await running.outcome()).toMatchObject({ code: 0, stderr: '' });
 });
@@ -40,7 +41,7 @@ it('kills itself, with a line, when the stop takes too long', async () => {
 });
 
 it('exits with 1 when the stop fails', async () => {
-  const running = await waiting("async () => { throw new Error('disk') }", 5000);
+  const running = await waiting("async () => { throw new Error('disk') }", 60_000);
   running.child.kill('SIGTERM');
   expect(await running.outcome()).toMatchObject({ code: 1, stderr: expect.stringContaining('disk') });
 });
@@ -57,8 +58,8 @@ it.each(['SIGTERM', 'SIGINT'] as const)('dies at once by a second signal, %s', a
 const AS_FIRST = ['unshare', '--pid', '--fork', '--kill-child'];
 const mayUnshare = spawnSync(AS_FIRST[0]!, [...AS_FIRST.slice(1), 'true']).status === 0;
 
-it.runIf(mayUnshare)(
-  'ends also as the first process of a container, which no signal of its own kills',
+it.skipIf(lacks(mayUnshare ? undefined : 'they need the right to make a PID namespace'))(
+  'also ends as PID 1 of a container, which its own signals cannot kill',
   async () => {
     const running = await waiting(HANGS, 100, AS_FIRST);
     const outer = running.child.pid!;

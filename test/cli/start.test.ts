@@ -3,7 +3,9 @@ import { createServer, type Server } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { rotate } from '../e2e/rotation.js';
 import { COMMAND, RunningCommand } from './command.js';
+import { runInProcess } from './in-process.js';
 
 let directory: string;
 let running: RunningCommand[];
@@ -31,8 +33,8 @@ function listening(): Promise<Server> {
 }
 
 describe('shoalmq start', () => {
-  it('prints one line per listener and how to try it', async () => {
-    const command = start('node.name=n1');
+  it('announces its listeners, locks its data directory, survives SIGHUP and stops on SIGINT', async () => {
+    const command = start('node.name=n1', 'log.format=json');
     await command.waitFor(/^ws .*\n/m);
     expect(command.stdout).toMatch(/^ShoalMQ \d+\.\d+\.\d+, node n1, data in \.\/data$/m);
     expect(command.stdout).toMatch(
@@ -41,19 +43,28 @@ describe('shoalmq start', () => {
     expect(command.stdout).toMatch(
       /^ws {3}127\.0\.0\.1:(\d+) +MQTT\.js: mqtt\.connect\('ws:\/\/127\.0\.0\.1:\1\/mqtt'\)$/m,
     );
-  });
 
-  it('says it in a JSON log, too', async () => {
-    const command = start('log.format=json');
-    await command.waitFor(/"msg":"started"/, 'stderr');
-    const entries = command.stderr
+    const second = await start('log.level=silent').outcome();
+    expect(second.code).toBe(1);
+    expect(second.stderr).toMatch(/^shoalmq: SHOAL_DATA_DIR_LOCKED: [^\n]+ Remedy: [^\n]+\n$/);
+
+    command.child.kill('SIGHUP');
+    await command.waitFor(/"msg":"[^"]*SIGHUP/, 'stderr');
+    command.child.kill('SIGINT');
+    const { code, stderr } = await command.outcome();
+    expect(code).toBe(0);
+    const entries = stderr
       .trim()
       .split('\n')
       .map(line => JSON.parse(line));
     const listening = { host: '127.0.0.1', port: expect.any(Number), msg: 'listening' };
-    expect(entries).toContainEqual(expect.objectContaining({ ...listening, listener: 'tcp' }));
-    expect(entries).toContainEqual(expect.objectContaining({ ...listening, listener: 'ws' }));
-    await command.waitFor(/^ws .*\n/m);
+    for (const entry of [
+      { ...listening, listener: 'tcp' },
+      { ...listening, listener: 'ws' },
+      { msg: 'started' },
+      { msg: 'stopped' },
+    ])
+      expect(entries).toContainEqual(expect.objectContaining(entry));
   });
 
   it.each([
@@ -64,42 +75,25 @@ describe('shoalmq start', () => {
     [['--log-level'], '--set log.level=VALUE'],
     [['shoalmq.yaml'], '--config shoalmq.yaml'],
     [['mosquitto.conf'], 'shoalmq import mosquitto.conf'],
-  ])('says what is meant by %j', async (args, meant) => {
-    const command = new RunningCommand(process.execPath, [COMMAND, 'start', ...args], directory);
-    const { code, stderr } = await command.outcome();
+  ])('suggests the right option for %j', async (args, meant) => {
+    const { code, stderr } = await runInProcess(['start', ...args], directory);
     expect([code, stderr]).toEqual([1, expect.stringContaining(`; did you mean ${meant}?\n`)]);
   });
 
-  it.each(['SIGTERM', 'SIGINT'] as const)('stops in order on %s, with exit code 0', async signal => {
-    const command = start('log.format=json');
-    await command.waitFor(/^ws .*\n/m);
-    command.child.kill(signal);
-    const { code, stderr } = await command.outcome();
-    expect(code).toBe(0);
-    expect(stderr).toMatch(/"msg":"stopped"/);
-  });
-
-  it('writes nothing when it is to keep all in memory', async () => {
+  it('writes nothing with storage.kind=memory, and stops on SIGTERM', async () => {
     const command = start('storage.kind=memory');
     await command.waitFor(/^ws .*\n/m);
     expect(command.stdout).toMatch(/^ShoalMQ .*, data in memory alone$/m);
     expect(readdirSync(directory)).toEqual([]);
     command.child.kill('SIGTERM');
-    expect(await command.outcome()).toMatchObject({ code: 0 });
+    expect(await command.outcome()).toMatchObject({
+      code: 0,
+      stderr: expect.stringContaining('"msg":"stopped"'),
+    });
   });
 
-  it('survives SIGHUP without a terminal', async () => {
-    const command = start('log.format=json');
-    await command.waitFor(/^ws .*\n/m);
-    command.child.kill('SIGHUP');
-    await command.waitFor(/SIGHUP: files of passwords/, 'stderr');
-    command.child.kill('SIGTERM');
-    expect(await command.outcome()).toMatchObject({ code: 0 });
-  });
-
-  it.each(['listeners.tcp.port', 'listeners.ws.port', 'metrics.port'])(
-    'says in one line that %s is taken',
-    async key => {
+  for (const [key, tier] of rotate('taken port', ['listeners.tcp.port', 'listeners.ws.port', 'metrics.port']))
+    it(`says in one line that ${key} is taken`, tier, async () => {
       const server = await listening();
       const address = server.address();
       const port = typeof address === 'object' ? address?.port : 0;
@@ -108,16 +102,7 @@ describe('shoalmq start', () => {
       expect(code).toBe(1);
       expect(stderr).toMatch(/^shoalmq: SHOAL_LISTEN_IN_USE: [^\n]+ Remedy: [^\n]+\n$/);
       expect(stderr).toContain(String(port));
-    },
-  );
-
-  it('says in one line that the data directory is in use', async () => {
-    const first = start();
-    await first.waitFor(/^ws .*\n/m);
-    const { code, stderr } = await start('log.level=silent').outcome();
-    expect(code).toBe(1);
-    expect(stderr).toMatch(/^shoalmq: SHOAL_DATA_DIR_LOCKED: [^\n]+ Remedy: [^\n]+\n$/);
-  });
+    });
 
   it('refuses to open to other machines by accident', async () => {
     const { code, stderr, stdout } = await start('listeners.ws.host=0.0.0.0').outcome();
@@ -125,14 +110,15 @@ describe('shoalmq start', () => {
     expect(stderr).toMatch(/^shoalmq: SHOAL_INSECURE_LISTENER: listeners\.ws [^\n]+\n$/);
   });
 
-  it.each([
+  for (const [[what, files], tier] of rotate('missing TLS file', [
     ['key', ['certFile=none.pem', 'keyFile=none.key']],
     ['passphrase', ['certFile=c.pem', 'keyFile=c.key', 'passphraseFile=none.txt']],
-  ])('says in one line that the file of a %s is missing', async (what, files) => {
-    const tls = ['enabled=true', 'port=0', ...files].map(entry => `listeners.tls.${entry}`);
-    const { code, stderr } = await start(...tls, 'log.level=silent').outcome();
-    expect(code).toBe(1);
-    expect(stderr).toMatch(/^shoalmq: SHOAL_TLS_CERTIFICATE: [^\n]+ Remedy: [^\n]+\n$/);
-    expect(stderr).toContain(`cannot read the ${what} file none.`);
-  });
+  ]))
+    it(`says in one line that the file of a ${what} is missing`, tier, async () => {
+      const tls = ['enabled=true', 'port=0', ...files].map(entry => `listeners.tls.${entry}`);
+      const { code, stderr } = await start(...tls, 'log.level=silent').outcome();
+      expect(code).toBe(1);
+      expect(stderr).toMatch(/^shoalmq: SHOAL_TLS_CERTIFICATE: [^\n]+ Remedy: [^\n]+\n$/);
+      expect(stderr).toContain(`cannot read the ${what} file none.`);
+    });
 });

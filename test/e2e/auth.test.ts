@@ -2,21 +2,22 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { runCli, useBroker } from './broker.js';
-import { attempt, connackCode, connect, sleep, unique, VERSIONS } from './client/client.js';
+import { setPassword } from '../../src/plugin/io/password-edit.js';
+import { useBroker } from './broker.js';
+import { attempt, connackCode, connect, open, unique, VERSIONS } from './client/client.js';
+import { eventually } from './deadline.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-auth-'));
 const passwordFile = join(directory, 'passwords');
 const aclFile = join(directory, 'acl');
 
-async function setPassword(user: string, password: string): Promise<void> {
-  const { code, stderr } = await runCli(['passwd', '--stdin', passwordFile, user], password);
-  expect(code, stderr).toBe(0);
-}
+const alice = { username: 'alice', password: 'wonderland' };
+const bob = { username: 'bob', password: 'builder' };
+const carol = { username: 'acme/carol', password: 'tenancy' };
+const admin = { username: 'admin', password: 'anything' };
 
-await setPassword('alice', 'wonderland');
-await setPassword('bob', 'builder');
-await setPassword('acme/carol', 'tenancy');
+for (const { username, password } of [alice, bob, carol, admin])
+  await setPassword(passwordFile, username, password, 'argon2');
 writeFileSync(
   aclFile,
   [
@@ -28,6 +29,8 @@ writeFileSync(
     'user bob',
     'topic read home/#',
     'topic read log/#',
+    'user admin',
+    'topic #',
     'user acme/carol',
     'topic #',
     'pattern readwrite device/%c/#',
@@ -36,40 +39,42 @@ writeFileSync(
 );
 afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
-const alice = { username: 'alice', password: 'wonderland' };
-const bob = { username: 'bob', password: 'builder' };
+const broker = useBroker({
+  transports: ['tcp', 'ws'],
+  set: { 'auth.passwordFile': passwordFile, 'auth.aclFile': aclFile },
+});
 
 describe('passwords', () => {
-  const broker = useBroker({ transports: ['tcp', 'ws'], set: { 'auth.passwordFile': passwordFile } });
+  it.each(VERSIONS)(
+    'protocol level %i: the right one is accepted, and a wrong one is refused with a code (3.2.2)',
+    async version => {
+      await (await connect(broker, { version, ...alice })).ping();
+      const refused = version === 5 ? [0x86, 0x87] : [4, 5];
+      for (const wrong of [
+        { username: 'alice', password: 'Wonderland' },
+        { username: 'alice', password: '' },
+        { username: 'mallory', password: 'wonderland' },
+        { username: 'alice' },
+        {},
+      ]) {
+        const client = await attempt(broker, { version, ...wrong });
+        expect(refused).toContain(connackCode(client));
+        expect(client.connack.sessionPresent).toBe(false);
+        await client.expectClosed();
+      }
+    },
+  );
 
-  it.each(VERSIONS)('level %i: the right one is let in, others hear why not (3.2.2)', async version => {
-    await (await connect(broker, { version, ...alice })).ping();
-    const refused = version === 5 ? [0x86, 0x87] : [4, 5];
-    for (const wrong of [
-      { username: 'alice', password: 'Wonderland' },
-      { username: 'alice', password: '' },
-      { username: 'mallory', password: 'wonderland' },
-      { username: 'alice' },
-      {},
-    ]) {
-      const client = await attempt(broker, { version, ...wrong });
-      expect(refused).toContain(connackCode(client));
-      expect(client.connack.sessionPresent).toBe(false);
-      await client.expectClosed();
-    }
-  });
-
-  it('what follows a refused CONNECT is not processed [MQTT-3.1.4-6]', async () => {
-    const watching = await connect(broker, alice);
+  it('packets after a refused CONNECT are not processed [MQTT-3.1.4-6]', async () => {
+    const watching = await connect(broker, admin);
     const topic = unique('t');
     await watching.subscribe(topic);
-    const { open } = await import('./client/client.js');
     const client = await open(broker);
-    client.sendConnect({ username: 'alice', password: 'wrong' });
+    client.sendConnect({ username: 'admin', password: 'wrong' });
     client.post(topic, 'smuggled');
     await client.expect('connack', { returnCode: 4 }).catch(() => undefined);
     await client.ended();
-    await watching.expectNothing();
+    await watching.expectNoMore();
   });
 
   it('a refused CONNECT does not take the session of another over', async () => {
@@ -79,12 +84,12 @@ describe('passwords', () => {
     await client.ping();
   });
 
-  it('over WebSocket too', async () => {
+  it('are checked over WebSocket too', async () => {
     await connect(broker, { transport: 'ws', ...alice });
     expect(connackCode(await attempt(broker, { transport: 'ws' }))).not.toBe(0);
   });
 
-  it('a hundred clients at once are verified in the end', async () => {
+  it('a hundred clients that connect at once are all verified', async () => {
     const clients = await Promise.all(Array.from({ length: 100 }, () => connect(broker, bob)));
     await Promise.all(clients.map(client => client.ping()));
   });
@@ -92,40 +97,34 @@ describe('passwords', () => {
   it('tenants do not see each other, though topics and client identifiers are the same', async () => {
     const clientId = unique('same');
     const topic = unique('t');
-    const carol = await connect(broker, { clientId, username: 'acme/carol', password: 'tenancy' });
-    const plain = await connect(broker, { clientId, ...alice });
-    await carol.ping();
-    await carol.subscribe('#', { qos: 1 });
+    const acme = await connect(broker, { clientId, ...carol });
+    const plain = await connect(broker, { clientId, ...admin });
+    await acme.subscribe('#', { qos: 1 });
     await plain.subscribe('#', { qos: 1 });
     await plain.publish(topic, 'from default', { qos: 1, retain: true });
     await plain.receive({ payload: 'from default' });
-    await carol.expectNothing();
-    await carol.publish(topic, 'from acme', { qos: 1 });
-    await carol.receive({ payload: 'from acme' });
-    await plain.expectNothing();
+    await acme.publish(topic, 'from acme', { qos: 1 });
+    await acme.receive({ payload: 'from acme' });
+    for (const client of [plain, acme]) {
+      await client.unsubscribe('#');
+      await client.expectNoMore();
+    }
   });
 
-  it('a password that is changed counts within seconds', async () => {
-    await setPassword('dave', 'first');
-    let code = -1;
-    for (let wait = 0; wait < 100 && code !== 0; wait++) {
-      code = connackCode(await attempt(broker, { username: 'dave', password: 'first' }));
-      if (code !== 0) await sleep(100);
-    }
-    expect(code).toBe(0);
+  it('a changed password file takes effect without a restart', async () => {
+    await setPassword(passwordFile, 'dave', 'first', 'argon2');
+    await eventually(() => connect(broker, { username: 'dave', password: 'first' }));
   });
 });
 
 describe('access control', () => {
-  const broker = useBroker({ set: { 'auth.passwordFile': passwordFile, 'auth.aclFile': aclFile } });
-
   it('a subscription that is not allowed gets 0x87, in 3.1.1 0x80, the rest of the packet is served', async () => {
-    const young = await connect(broker, { version: 5, ...alice });
-    expect(await young.subscribe(['home/alice/x', 'home/bob/x', 'public/#', '#'])).toEqual(
+    const v5 = await connect(broker, { version: 5, ...alice });
+    expect(await v5.subscribe(['home/alice/x', 'home/bob/x', 'public/#', '#'])).toEqual(
       [0, 0x87, 0, 0x87].map((code, index) => (index === 2 ? expect.any(Number) : code)),
     );
-    const old = await connect(broker, alice);
-    expect(await old.subscribe(['home/bob/x', 'home/alice/x'])).toEqual([0x80, 0]);
+    const v4 = await connect(broker, alice);
+    expect(await v4.subscribe(['home/bob/x', 'home/alice/x'])).toEqual([0x80, 0]);
   });
 
   it('deny wins: a filter that reaches into it is refused', async () => {
@@ -136,28 +135,32 @@ describe('access control', () => {
   it.each([1, 2] as const)(
     'a publish that is not allowed at QoS %i is answered 0x87 and goes nowhere',
     async qos => {
-      const watching = await connect(broker, { version: 5, ...bob });
+      const watching = await connect(broker, { version: 5, ...admin });
       await watching.subscribe('home/#', { qos: 2 });
       const client = await connect(broker, { version: 5, ...alice });
       expect(await client.publish('home/bob/x', 'x', { qos })).toBe(0x87);
       expect(await client.publish('home/alice/secret/y', 'x', { qos })).toBe(0x87);
       expect(await client.publish('home/alice/x', 'fine', { qos })).toBeLessThan(0x80);
       await watching.receive({ payload: 'fine' });
-      await watching.expectNothing();
+      await watching.expectNoMore();
     },
   );
 
-  it('at QoS 0, and in 3.1.1, it goes nowhere, and the client is not told more than the protocol can', async () => {
-    const watching = await connect(broker, { version: 5, ...bob });
+  it('a QoS 0 publish that is not allowed goes nowhere, in every version', async () => {
+    const watching = await connect(broker, { version: 5, ...admin });
     await watching.subscribe(['home/#', 'log/#'], { qos: 2 });
     for (const version of VERSIONS) {
       const client = await connect(broker, { version, ...alice });
       client.post('home/bob/x', 'x');
       client.post('log/alice', 'fine');
-      await sleep(50);
-      if (client.closed === undefined) await watching.receive({ payload: 'fine' });
+      // The broker may close the connection of an MQTT 3 client instead of dropping its message.
+      const isOpen = await client.ping().then(
+        () => true,
+        () => false,
+      );
+      if (isOpen) await watching.receive({ payload: 'fine' });
     }
-    await watching.expectNothing();
+    await watching.expectNoMore();
   });
 
   it('write without read: alice may log but not listen', async () => {
@@ -166,22 +169,26 @@ describe('access control', () => {
     expect(await client.publish('log/alice', 'x', { qos: 1 })).toBeLessThan(0x80);
   });
 
-  it('a pattern names the client', async () => {
+  it('a pattern can contain the client identifier', async () => {
     const clientId = unique('dev');
     const client = await connect(broker, { version: 5, clientId, ...bob });
     expect(await client.publish(`device/${clientId}/state`, 'x', { qos: 1 })).toBeLessThan(0x80);
     expect(await client.publish('device/other/state', 'x', { qos: 1 })).toBe(0x87);
   });
 
-  it('a will where the client may not publish goes nowhere', async () => {
-    const watching = await connect(broker, { version: 5, ...bob });
+  it('a will on a topic that the client may not publish to goes nowhere', async () => {
+    const watching = await connect(broker, { version: 5, ...admin });
     await watching.subscribe('home/#', { qos: 1 });
     const client = await attempt(broker, {
       ...alice,
       will: { topic: 'home/bob/will', payload: 'x', qos: 1 },
     });
-    client.drop();
-    await watching.expectNothing(300);
+    await client.hangUp();
+    (
+      await connect(broker, { ...alice, will: { topic: 'home/alice/will', payload: 'marker', qos: 1 } })
+    ).drop();
+    await watching.receive({ payload: 'marker' });
+    await watching.expectNoMore();
   });
 
   it('a shared subscription is judged by its filter', async () => {

@@ -4,12 +4,11 @@ import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { afterAll } from 'vitest';
-import { sleep } from './client/client.js';
 
 /** A publish to this topic breaks the mqtt thread that the publisher is connected to, under {@link breakingPlugin}. */
 export const BREAKING_TOPIC = 'break/thread';
 
-/** Asked whether anybody may publish to that topic, it throws later, in nobody's call. */
+/** When it authorizes a publish to BREAKING_TOPIC, this plugin throws an uncaught error from a timer. */
 const PLUGIN = `
 export const hooks = {
   authorizer: {
@@ -23,7 +22,7 @@ export const hooks = {
 };
 `;
 
-/** A file that is gone after the tests of this suite. */
+/** Writes a temporary file that is removed after the surrounding suite. */
 function writtenFile(name: string, content: (folder: string) => string): string {
   const folder = mkdtempSync(join(tmpdir(), 'shoal-breakage-'));
   afterAll(() => rmSync(folder, { recursive: true }));
@@ -32,7 +31,7 @@ function writtenFile(name: string, content: (folder: string) => string): string 
   return file;
 }
 
-/** A plugin with a bug, for `auth.plugin`. */
+/** Returns the path of a plugin with a bug, for `auth.plugin`. */
 export function breakingPlugin(): string {
   return writtenFile('broken.mjs', () => PLUGIN);
 }
@@ -43,13 +42,13 @@ const LMDB = createRequire(import.meta.url).resolve('lmdb');
 export interface ThreadBreaker {
   readonly env: Readonly<Record<string, string>>;
   break(thread: number): void;
-  /** Has it terminated, as one that is out of memory is, while a transaction of LMDB is open in it: it never ends. */
+  /** Terminates the thread, as running out of memory would, while it has an LMDB transaction open. It then never exits. */
   hang(thread: number): void;
 }
 
 /**
- * Loaded by every thread of the process, it looks for an order to break, and throws in nobody's call; or for one to hang,
- * and has main terminate it.
+ * Preloads a script into every thread of the broker. The script polls a file for an order: to throw an uncaught error, or to
+ * open a transaction and have the main thread terminate it.
  */
 export function threadBreaker(): ThreadBreaker {
   let order = '';
@@ -71,17 +70,17 @@ const given = words => {
   rmSync(order);
   return true;
 };
-const look = () => {
+const poll = () => {
   if (given(threadId + ' breaks')) throw new Error('a bug');
   if (!given(threadId + ' hangs')) return;
   const database = require(${JSON.stringify(LMDB)}).open({ path: ${JSON.stringify(join(folder, 'database'))} });
   database.transactionSync(() => ({ then() {} }));
   writeFileSync(order, threadId + ' is terminated');
 };
-if (!isMainThread) setInterval(look, 5).unref();
+if (!isMainThread) setInterval(poll, 20).unref();
 else process.on('worker', worker => {
   const { threadId } = worker;
-  setInterval(() => given(threadId + ' is terminated') && worker.terminate(), 5).unref();
+  setInterval(() => given(threadId + ' is terminated') && worker.terminate(), 20).unref();
 });
 `;
   });
@@ -95,7 +94,7 @@ else process.on('worker', worker => {
 /** Kills a broker that is started with `env`, at a moment that can be repeated. */
 export interface WriteBreaker {
   readonly env: Readonly<Record<string, string>>;
-  /** Once a thread has written to disk so often: commits, and files that got or lost their name. Infinity: never. */
+  /** Kills the broker after this many commits, renames and removals in one thread. Infinity means never. */
   dieAfter(writes: number): void;
 }
 
@@ -129,13 +128,4 @@ syncBuiltinESMExports();
     env: { NODE_OPTIONS: `--import ${hook}` },
     dieAfter: writes => writeFileSync(order, `${writes}`),
   };
-}
-
-/** Waits until `check` says yes. */
-export async function until(what: string, check: () => Promise<boolean>): Promise<void> {
-  for (let i = 0; i < 100; i++) {
-    if (await check()) return;
-    await sleep(50);
-  }
-  throw new Error(`not within five seconds: ${what}`);
 }

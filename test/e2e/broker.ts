@@ -1,7 +1,7 @@
 /**
- * A broker process for a suite: its own data directory, its own ports on 127.0.0.1, its log kept and printed
- * when a test fails. By default the one built into `dist/`; with `E2E_PEER=mosquitto` Debian's mosquitto, to
- * tell a fault of a test from a fault of ours.
+ * Runs a broker process for tests, with its own data directory and its own ports on 127.0.0.1. Its log is printed when a
+ * test fails. The broker is the one built into `dist/`. With `E2E_PEER=mosquitto` it is Debian's mosquitto, which helps to
+ * tell a fault in a test from a fault in ShoalMQ.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
@@ -9,10 +9,11 @@ import http from 'node:http';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { afterAll, afterEach, beforeAll, expect } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect } from 'vitest';
 import { type Certificates, makeCertificates, removeCertificates } from './certificates.js';
 import { cutAllClients, sleep } from './client/client.js';
 import type { Target, Transport } from './client/wire.js';
+import { DEADLINE_MS, eventually } from './deadline.js';
 import { mosquittoConfig } from './peer-mosquitto.js';
 
 export type Settings = Readonly<Record<string, string | number | boolean>>;
@@ -22,29 +23,27 @@ export interface BrokerOptions {
   readonly set?: Settings;
   /** Listeners to open; TCP only by default. */
   readonly transports?: readonly Transport[];
-  /** Files that the process may have open. */
+  /** Limit of open files for the process. */
   readonly openFilesMax?: number;
-  /** Environment variables besides our own. */
+  /** Environment variables in addition to those of the test process. */
   readonly env?: Readonly<Record<string, string>>;
+  /** The tests provoke errors, so `useBroker` accepts them in the log. */
+  readonly logsErrors?: boolean;
 }
 
 export const PEER = process.env.E2E_PEER ?? 'shoalmq';
 
 const CLI = resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js');
-const START_TIMEOUT_MS = 60_000;
-const STOP_TIMEOUT_MS = 15_000;
 const START_ATTEMPTS = 4;
 const LOG_LINES_MAX = 300;
-/** For a broker to let go of what its clients had. */
-const CALM_TIMEOUT_MS = 6000;
-/** Threads of libuv's pool, which come when they are first needed; each may bring a descriptor or two. */
+/** libuv starts the threads of its pool on first use, and each may open a descriptor or two. */
 const LAZY_THREADS = 4;
 const LAZY_FILES = 8;
 const PORT_FIRST = 10_000;
 const PORT_LAST = 32_000;
 const SLICE_PORTS = 100;
 
-/** Whether nobody listened on it; `keep` goes on listening as long as this process lives, without keeping it alive. */
+/** Returns whether the port was free. With `keep`, holds the port until this process ends, without delaying its end. */
 function listenOnce(port: number, keep = false): Promise<boolean> {
   return new Promise(done => {
     const server = net.createServer();
@@ -59,10 +58,10 @@ function listenOnce(port: number, keep = false): Promise<boolean> {
 let slice: Promise<number> | undefined;
 let taken = 0;
 
-/** The first port of a slice that is this process's own: whoever listens on the first port has the others. */
+/** Reserves a slice of ports for this process by listening on its first port, and returns that port. */
 async function claimSlice(): Promise<number> {
   const slices = (PORT_LAST - PORT_FIRST) / SLICE_PORTS;
-  const start = Math.floor(Math.random() * slices);
+  const start = process.pid % slices;
   for (let i = 0; i < slices; i++) {
     const first = PORT_FIRST + ((start + i) % slices) * SLICE_PORTS;
     if (await listenOnce(first, true)) return first;
@@ -70,10 +69,7 @@ async function claimSlice(): Promise<number> {
   throw new Error('no free slice of ports found');
 }
 
-/**
- * A port that nobody listens on and that no other suite is given, whichever run it belongs to; outside the range that the
- * kernel hands to outgoing connections.
- */
+/** Returns a free port that no other test process is given. It lies below the range for outgoing connections. */
 export async function freePort(): Promise<number> {
   slice ??= claimSlice();
   const first = await slice;
@@ -87,20 +83,28 @@ export async function freePort(): Promise<number> {
 /** GET on 127.0.0.1. */
 export function get(port: number, path: string): Promise<{ status: number; type: string; body: string }> {
   return new Promise((done, fail) => {
-    const request = http.get({ host: '127.0.0.1', port, path, agent: false, timeout: 5000 }, response => {
-      const parts: Buffer[] = [];
-      response.on('data', part => parts.push(part));
-      response.on('end', () =>
-        done({
-          status: response.statusCode ?? 0,
-          type: response.headers['content-type'] ?? '',
-          body: Buffer.concat(parts).toString(),
-        }),
-      );
-    });
+    const request = http.get(
+      { host: '127.0.0.1', port, path, agent: false, timeout: DEADLINE_MS },
+      response => {
+        const parts: Buffer[] = [];
+        response.on('data', part => parts.push(part));
+        response.on('end', () =>
+          done({
+            status: response.statusCode ?? 0,
+            type: response.headers['content-type'] ?? '',
+            body: Buffer.concat(parts).toString(),
+          }),
+        );
+      },
+    );
     request.on('error', fail);
     request.on('timeout', () => request.destroy(new Error(`no answer from ${path}`)));
   });
+}
+
+/** Tests bring their own authorities, and loading further ones costs a start of Node.js 0.15 s of CPU. */
+function environment(extra: BrokerOptions['env'] = {}): NodeJS.ProcessEnv {
+  return { ...process.env, NODE_EXTRA_CA_CERTS: undefined, ...extra };
 }
 
 export interface Exit {
@@ -115,16 +119,16 @@ export class Broker implements Target {
   ca = '';
   certificates!: Certificates;
   dataDir = '';
-  /** Fills the data directory before the first start. */
+  /** Runs before the first start, when the certificates exist. It may fill the data directory. */
   prepare: (dataDir: string) => void = () => undefined;
-  /** The command that is started: another release's, if that is set. */
+  /** The program to start. Upgrade tests point it at another release. */
   cli = CLI;
   process: ChildProcess | undefined;
-  /** What the process held when it was ready. */
-  private atStart: Holdings | undefined;
+  /** The sockets, files and threads of the process when it became ready. */
+  private atStart: Resources | undefined;
   exited: Promise<Exit> | undefined;
   readonly options: BrokerOptions;
-  /** Settings that are other ones from the next start on. */
+  /** Settings that override `options.set` from the next start on. */
   changed: Settings = {};
   private lines: string[] = [];
 
@@ -136,24 +140,24 @@ export class Broker implements Target {
   async start(): Promise<void> {
     const transports = this.options.transports ?? ['tcp'];
     this.dataDir = mkdtempSync(join(tmpdir(), 'shoalmq-e2e-'));
-    this.prepare(join(this.dataDir, 'data'));
     if (transports.includes('tls') || transports.includes('wss')) {
       this.certificates = makeCertificates();
       this.ca = this.certificates.ca;
     }
+    this.prepare(join(this.dataDir, 'data'));
     for (let attempt = 1; ; attempt++) {
       for (const transport of transports) this.ports[transport] = await freePort();
       this.metricsPort = await freePort();
       try {
         return await this.launch();
       } catch (error) {
-        // Between the choice and the start another suite may have taken the port.
+        // Another program may have taken a port since it was chosen.
         if (attempt === START_ATTEMPTS || !String(error).includes('SHOAL_LISTEN_IN_USE')) throw error;
       }
     }
   }
 
-  /** The command line keys in effect. */
+  /** Returns the configuration keys that the next start gets. */
   settings(): Settings {
     const set: Record<string, string | number | boolean> = {
       'node.dataDir': join(this.dataDir, 'data'),
@@ -175,7 +179,7 @@ export class Broker implements Target {
     return { ...set, ...this.options.set, ...this.changed };
   }
 
-  /** The settings as arguments of `shoalmq start`, with some replaced. */
+  /** Returns the settings as arguments of `shoalmq start`, with some replaced. */
   startArguments(replaced: Settings = {}): string[] {
     const settings = { ...this.settings(), ...replaced };
     return ['start', ...Object.entries(settings).flatMap(([key, value]) => ['--set', `${key}=${value}`])];
@@ -198,10 +202,12 @@ export class Broker implements Target {
   /** Starts the process on the directory and the ports that are chosen already. */
   async launch(): Promise<void> {
     const [file, args] = this.command();
-    const env = { ...process.env, ...this.options.env };
-    const child = spawn(file, args, { stdio: ['ignore', 'pipe', 'pipe'], env });
+    const child = spawn(file, args, {
+      stdio: ['ignore', 'pipe', 'pipe'],
+      env: environment(this.options.env),
+    });
     this.process = child;
-    this.exited = new Promise(done => child.once('exit', (code, signal) => done({ code, signal })));
+    this.exited = new Promise(done => child.once('close', (code, signal) => done({ code, signal })));
     this.exited.then(exit => {
       if (this.process === child) this.process = undefined;
       this.keep(`[exit code ${exit.code}, signal ${exit.signal}]`);
@@ -209,17 +215,18 @@ export class Broker implements Target {
     child.stdout!.on('data', (bytes: Buffer) => this.keep(bytes.toString()));
     child.stderr!.on('data', (bytes: Buffer) => this.keep(bytes.toString()));
     await this.ready(child);
-    this.atStart = holdings(child.pid!);
+    this.atStart = resourcesOf(child.pid!);
   }
 
   private async ready(child: ChildProcess): Promise<void> {
-    const deadline = Date.now() + START_TIMEOUT_MS;
+    const deadline = Date.now() + DEADLINE_MS;
     while (Date.now() < deadline) {
       if (child.exitCode !== null || child.signalCode !== null) break;
       if (await this.isReady()) return;
-      await sleep(25);
+      await sleep(50);
     }
     child.kill('SIGKILL');
+    await this.exited;
     throw new Error(`the broker did not become ready:\n${this.log()}`);
   }
 
@@ -242,7 +249,7 @@ export class Broker implements Target {
     if (this.lines.length > LOG_LINES_MAX) this.lines = this.lines.slice(-LOG_LINES_MAX);
   }
 
-  /** The sum over threads of the metric's values whose labels match. */
+  /** Returns the sum of a metric's samples whose labels match, over all threads. */
   async metric(name: string, labels = /(?:)/): Promise<number> {
     const { body } = await get(this.metricsPort, '/metrics');
     let sum = 0;
@@ -260,14 +267,14 @@ export class Broker implements Target {
   }
 
   /**
-   * With all clients gone, the broker has to come to hold what it held when it was ready: no connection, no session
-   * of one, no more sockets, files and threads.
+   * Waits until the broker has released all resources of its clients, which must be gone: it has no connection, no online
+   * session, and no more sockets, files and threads than when it became ready.
    */
   async expectCalm(): Promise<void> {
     const { process: child, atStart } = this;
     if (child === undefined || atStart === undefined || PEER !== 'shoalmq') return;
     const excess = async () => {
-      const now = holdings(child.pid!);
+      const now = resourcesOf(child.pid!);
       return {
         connections: await this.metric('shoalmq_connections'),
         sessions: await this.metric('shoalmq_sessions', /kind="(transient|persistent_online)"/),
@@ -276,41 +283,37 @@ export class Broker implements Target {
         threads: Math.max(0, now.threads - atStart.threads - LAZY_THREADS),
       };
     };
-    const deadline = Date.now() + CALM_TIMEOUT_MS;
-    let found = await excess();
-    while (Object.values(found).some(count => count !== 0) && Date.now() < deadline) {
-      await sleep(50);
-      found = await excess();
-    }
     const nothing = { connections: 0, sessions: 0, sockets: 0, files: 0, threads: 0 };
-    expect(found, 'left in the broker when all clients were gone').toEqual(nothing);
+    await eventually(async () =>
+      expect(await excess(), 'left in the broker without clients').toEqual(nothing),
+    );
   }
 
-  /** SIGTERM; yields how the process ended, and kills it when it does not. */
+  /** Sends SIGTERM and returns how the process ended. Kills it at the deadline. */
   async stop(): Promise<Exit> {
     const child = this.process;
     if (child === undefined) return { code: 0, signal: null };
     child.kill('SIGTERM');
-    const guard = setTimeout(() => child.kill('SIGKILL'), STOP_TIMEOUT_MS);
+    const guard = setTimeout(() => child.kill('SIGKILL'), DEADLINE_MS);
     const exit = await this.exited!;
     clearTimeout(guard);
     return exit;
   }
 
-  /** Dies where it stands. */
+  /** Kills the process with SIGKILL. */
   async kill9(): Promise<void> {
     this.process?.kill('SIGKILL');
     await this.exited;
   }
 
-  /** An orderly stop and a start on the same directory and ports. */
+  /** Stops the broker in order and starts it on the same directory and ports. */
   async restart(): Promise<void> {
     const exit = await this.stop();
     if (exit.code !== 0) throw new Error(`stop ended with ${exit.code} ${exit.signal}:\n${this.log()}`);
     await this.launch();
   }
 
-  /** Removes what the suite has written, unless `E2E_KEEP` asks to keep it for a look at it. */
+  /** Removes the data directory and the certificates, unless `E2E_KEEP` is set. */
   removeFiles(): void {
     if (process.env.E2E_KEEP !== undefined) return;
     if (this.dataDir !== '') rmSync(this.dataDir, { recursive: true, force: true });
@@ -318,14 +321,14 @@ export class Broker implements Target {
   }
 }
 
-/** What a process holds. */
-interface Holdings {
+/** The operating system resources of a process. */
+interface Resources {
   readonly sockets: number;
   readonly files: number;
   readonly threads: number;
 }
 
-function holdings(pid: number): Holdings {
+function resourcesOf(pid: number): Resources {
   let sockets = 0;
   const descriptors = readdirSync(`/proc/${pid}/fd`);
   for (const descriptor of descriptors) {
@@ -339,10 +342,10 @@ function holdings(pid: number): Holdings {
   return { sockets, files: descriptors.length - sockets, threads };
 }
 
-/** Runs the command to its end, as for a broker that cannot start. */
+/** Runs `shoalmq` with `args` until it exits. */
 export function runCli(args: string[], input = ''): Promise<Exit & { stdout: string; stderr: string }> {
   return new Promise(done => {
-    const child = spawn(process.execPath, [CLI, ...args], { stdio: 'pipe' });
+    const child = spawn(process.execPath, [CLI, ...args], { stdio: 'pipe', env: environment() });
     const parts = { stdout: '', stderr: '' };
     child.stdout.on('data', bytes => {
       parts.stdout += bytes;
@@ -350,7 +353,7 @@ export function runCli(args: string[], input = ''): Promise<Exit & { stdout: str
     child.stderr.on('data', bytes => {
       parts.stderr += bytes;
     });
-    const guard = setTimeout(() => child.kill('SIGKILL'), START_TIMEOUT_MS);
+    const guard = setTimeout(() => child.kill('SIGKILL'), DEADLINE_MS);
     child.once('close', (code, signal) => {
       clearTimeout(guard);
       done({ code, signal, ...parts });
@@ -360,33 +363,52 @@ export function runCli(args: string[], input = ''): Promise<Exit & { stdout: str
 }
 
 /**
- * A broker for the tests of the surrounding block. After each test all connections are cut, after the last the broker
- * has to hold no more than at its start, and to exit with 0 on SIGTERM.
+ * Starts a broker for the tests of the surrounding block. No test may make it log an error. All connections are cut after
+ * each test, except between concurrent tests. At the end the broker must have leaked nothing, and must exit with 0 on SIGTERM.
  */
 export function useBroker(options: BrokerOptions = {}): Broker {
   const broker = new Broker(options);
-  beforeAll(() => broker.start(), START_TIMEOUT_MS + 5000);
-  afterEach(context => {
-    cutAllClients();
-    if (context.task.result?.state === 'fail') console.error(`broker log:\n${broker.log()}`);
+  const expectNoError = (log: string) => {
+    if (options.logsErrors !== true) expect(log, 'the log of the broker').not.toMatch(/"level":[56]0/);
+  };
+  beforeAll(() => broker.start());
+  afterEach(({ task }) => {
+    if (task.concurrent !== true) cutAllClients();
+    const log = broker.log();
     broker.clearLog();
+    if (task.result?.state === 'fail') console.error(`broker log:\n${log}`);
+    expectNoError(log);
   });
-  afterAll(
-    async () => {
-      cutAllClients();
-      const calm = await broker.expectCalm().catch(error => error as Error);
-      const exit = await broker.stop();
-      const log = broker.log();
-      broker.removeFiles();
-      expect(exit, `the broker ends in order on SIGTERM\n${log}`).toEqual({ code: 0, signal: null });
-      if (calm !== undefined) throw calm;
-    },
-    STOP_TIMEOUT_MS + CALM_TIMEOUT_MS + 5000,
-  );
+  afterAll(async () => {
+    cutAllClients();
+    const leak = await broker.expectCalm().catch(error => error as Error);
+    const exit = await broker.stop();
+    const log = broker.log();
+    broker.removeFiles();
+    expect(exit, `the broker stops in order on SIGTERM\n${log}`).toEqual({ code: 0, signal: null });
+    expectNoError(log);
+    if (leak !== undefined) throw leak;
+  });
   return broker;
 }
 
-/** Whatever brokers a test puts into the list are killed after it, and their logs printed if it has failed. */
+/** Declares suites that take turns on one broker. The broker is checked for leaks after each, so a leak names its suite. */
+export function describeSuites(
+  broker: Broker,
+  suites: Readonly<Record<string, (broker: Broker) => void>>,
+): void {
+  for (const [name, suite] of Object.entries(suites)) {
+    describe(name, () => {
+      afterAll(() => {
+        cutAllClients();
+        return broker.expectCalm();
+      });
+      suite(broker);
+    });
+  }
+}
+
+/** Returns a list for brokers that live for one test. They are killed after it, and their logs are printed if it failed. */
 export function useBrokers(): Broker[] {
   const brokers: Broker[] = [];
   afterEach(async context => {
@@ -396,6 +418,6 @@ export function useBrokers(): Broker[] {
         console.error(`log of ${broker.options.set?.['node.name'] ?? 'the broker'}:\n${broker.log()}`);
     await Promise.all(brokers.map(broker => broker.kill9()));
     for (const broker of brokers.splice(0)) broker.removeFiles();
-  }, START_TIMEOUT_MS);
+  });
   return brokers;
 }

@@ -1,72 +1,115 @@
-import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+/** X.509 certificates (RFC 5280) for tests. Node.js can sign but not write them, so the few DER forms are encoded here. */
+import { createPrivateKey, generateKeyPairSync, type KeyObject, sign } from 'node:crypto';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-/** Paths of PEM files made for one test run: an authority, a server for localhost, two clients. */
+/** A certificate and its private key, both as PEM. */
+export interface Identity {
+  readonly cert: string;
+  readonly key: string;
+}
+
+/** An authority, a server certificate for localhost and 127.0.0.1, and two client certificates. */
 export interface Certificates {
   readonly directory: string;
   readonly caFile: string;
   readonly certFile: string;
   readonly keyFile: string;
-  /** A client that the authority knows, and one that another authority signed. */
-  readonly client: { readonly cert: string; readonly key: string };
-  readonly stranger: { readonly cert: string; readonly key: string };
+  /** Signed by the authority, with the common name `device-7`. */
+  readonly client: Identity;
+  /** Signed by another authority. */
+  readonly stranger: Identity;
+  /** The authority's certificate as PEM. */
   readonly ca: string;
 }
 
-function openssl(directory: string, ...args: string[]): void {
-  execFileSync('openssl', args, { cwd: directory, stdio: 'pipe' });
+const DAY_MS = 86_400_000;
+
+function der(tag: number, ...parts: Uint8Array[]): Buffer {
+  const body = Buffer.concat(parts);
+  const size = body.length;
+  const length = size < 0x80 ? [size] : size < 0x100 ? [0x81, size] : [0x82, size >>> 8, size & 0xff];
+  return Buffer.concat([Buffer.from([tag, ...length]), body]);
 }
 
-function authority(directory: string, name: string): void {
-  openssl(directory, 'ecparam', '-name', 'prime256v1', '-genkey', '-noout', '-out', `${name}.key`);
-  openssl(
-    directory,
-    ...['req', '-x509', '-new', '-key', `${name}.key`, '-days', '2', '-subj', `/CN=${name}`],
-    ...['-out', `${name}.pem`],
-  );
+const hex = (text: string) => Buffer.from(text, 'hex');
+const sequence = (...parts: Uint8Array[]) => der(0x30, ...parts);
+const objectId = (encoded: string) => der(0x06, hex(encoded));
+const extension = (id: string, value: Buffer) => sequence(objectId(id), der(0x04, value));
+const commonName = (name: string) =>
+  sequence(der(0x31, sequence(objectId('550403'), der(0x0c, Buffer.from(name)))));
+/** UTCTime, written as YYMMDDHHMMSSZ. */
+const time = (ms: number) =>
+  der(0x17, Buffer.from(new Date(ms).toISOString().replace(/^..|[-:T]|\.\d+/g, '')));
+
+const ECDSA_WITH_SHA256 = sequence(objectId('2a8648ce3d040302'));
+const VERSION_3 = der(0xa0, der(0x02, hex('02')));
+/** basicConstraints: CA:TRUE */
+export const IS_AUTHORITY = extension('551d13', sequence(der(0x01, hex('ff'))));
+/** subjectAltName: DNS:localhost, IP:127.0.0.1 */
+const IS_LOCALHOST = extension(
+  '551d11',
+  sequence(der(0x82, Buffer.from('localhost')), der(0x87, hex('7f000001'))),
+);
+/** extendedKeyUsage: clientAuth */
+const IS_CLIENT = extension('551d25', sequence(objectId('2b06010505070302')));
+
+export interface Issued {
+  readonly name: string;
+  readonly privateKey: KeyObject;
+  readonly identity: Identity;
 }
 
-function signed(directory: string, name: string, issuer: string, subject: string, extension: string): void {
-  writeFileSync(join(directory, `${name}.ext`), extension);
-  openssl(directory, 'ecparam', '-name', 'prime256v1', '-genkey', '-noout', '-out', `${name}.key`);
-  openssl(directory, 'req', '-new', '-key', `${name}.key`, '-subj', subject, '-out', `${name}.csr`);
-  openssl(
-    directory,
-    ...['x509', '-req', '-in', `${name}.csr`, '-CA', `${issuer}.pem`, '-CAkey', `${issuer}.key`],
-    ...['-CAcreateserial', '-days', '2', '-extfile', `${name}.ext`, '-out', `${name}.pem`],
+let lastSerial = 0;
+
+/** Creates a P-256 key and a certificate for it. Without an `issuer` the certificate is self-signed. */
+export function issue(name: string, purpose: Buffer, issuer?: Issued): Issued {
+  const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'prime256v1' });
+  const signed = sequence(
+    VERSION_3,
+    der(0x02, hex((0x1000_0000 + ++lastSerial).toString(16))),
+    ECDSA_WITH_SHA256,
+    commonName(issuer?.name ?? name),
+    sequence(time(Date.now() - DAY_MS), time(Date.now() + 2 * DAY_MS)),
+    commonName(name),
+    publicKey.export({ type: 'spki', format: 'der' }),
+    der(0xa3, sequence(purpose)),
   );
+  const signature = der(0x03, hex('00'), sign('sha256', signed, issuer?.privateKey ?? privateKey));
+  const base64 = sequence(signed, ECDSA_WITH_SHA256, signature).toString('base64');
+  const cert = `-----BEGIN CERTIFICATE-----\n${base64.match(/.{1,64}/g)!.join('\n')}\n-----END CERTIFICATE-----\n`;
+  const key = privateKey.export({ type: 'sec1', format: 'pem' }).toString();
+  return { name, privateKey, identity: { cert, key } };
 }
 
 export function makeCertificates(): Certificates {
   const directory = mkdtempSync(join(tmpdir(), 'shoalmq-tls-'));
-  authority(directory, 'ca');
-  authority(directory, 'other');
-  signed(directory, 'server', 'ca', '/CN=localhost', 'subjectAltName=DNS:localhost,IP:127.0.0.1\n');
-  signed(directory, 'client', 'ca', '/CN=device-7', 'extendedKeyUsage=clientAuth\n');
-  signed(directory, 'stranger', 'other', '/CN=stranger', 'extendedKeyUsage=clientAuth\n');
-  const read = (name: string) => readFileSync(join(directory, name), 'utf8');
+  const ca = issue('ca', IS_AUTHORITY);
+  const other = issue('other', IS_AUTHORITY);
+  const server = issue('localhost', IS_LOCALHOST, ca);
+  const client = issue('device-7', IS_CLIENT, ca);
+  const stranger = issue('stranger', IS_CLIENT, other);
+  for (const [name, { identity }] of Object.entries({ ca, other, server, client, stranger })) {
+    writeFileSync(join(directory, `${name}.pem`), identity.cert);
+    writeFileSync(join(directory, `${name}.key`), identity.key, { mode: 0o600 });
+  }
   return {
     directory,
     caFile: join(directory, 'ca.pem'),
     certFile: join(directory, 'server.pem'),
     keyFile: join(directory, 'server.key'),
-    client: { cert: read('client.pem'), key: read('client.key') },
-    stranger: { cert: read('stranger.pem'), key: read('stranger.key') },
-    ca: read('ca.pem'),
+    client: client.identity,
+    stranger: stranger.identity,
+    ca: ca.identity.cert,
   };
 }
 
-/** Encrypts the server's private key where it is; the passphrase is the first line of a file. */
-export function protectKey({ directory, keyFile }: Certificates, passphraseFile: string): void {
-  openssl(
-    directory,
-    ...['pkcs8', '-topk8', '-v2', 'aes-256-cbc', '-in', keyFile, '-out', 'protected.key'],
-    ...['-passout', `file:${passphraseFile}`],
-  );
-  renameSync(join(directory, 'protected.key'), keyFile);
-  if (!readFileSync(keyFile, 'utf8').includes('ENCRYPTED')) throw new Error('the key is not protected');
+/** Encrypts the server's private key in place, with the first line of `passphraseFile` as the passphrase. */
+export function protectKey({ keyFile }: Certificates, passphraseFile: string): void {
+  const [passphrase] = readFileSync(passphraseFile, 'utf8').split('\n');
+  const key = createPrivateKey(readFileSync(keyFile));
+  writeFileSync(keyFile, key.export({ type: 'pkcs8', format: 'pem', cipher: 'aes-256-cbc', passphrase }));
 }
 
 export function removeCertificates(certificates: Certificates): void {

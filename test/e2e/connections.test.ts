@@ -1,16 +1,18 @@
-import { readFileSync } from 'node:fs';
 import net from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
-import { BREAKING_TOPIC, breakingPlugin, until } from './breakage.js';
-import { useBroker } from './broker.js';
+import { BREAKING_TOPIC, breakingPlugin } from './breakage.js';
+import { get, useBroker } from './broker.js';
 import { attempt, connackCode, connect, open, sleep, type TestClient, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
+import { until } from './deadline.js';
+import { LONG } from './rotation.js';
 
 const MAX = 12;
 
 describe(`limits.connectionsMax ${MAX}, three threads, four transports`, () => {
   const broker = useBroker({
     transports: TRANSPORTS,
+    logsErrors: true,
     set: {
       'threads.mqtt': 3,
       'limits.connectionsMax': MAX,
@@ -20,9 +22,9 @@ describe(`limits.connectionsMax ${MAX}, three threads, four transports`, () => {
   });
   const taken = () => broker.metric('shoalmq_connections');
 
-  /** As many clients as there is room for, spread over the transports. */
+  /** Connects as many clients as the limit allows, spread over the transports. */
   async function fill(): Promise<TestClient[]> {
-    await until('all places free', async () => (await taken()) === 0);
+    await until('no client is connected', async () => (await taken()) === 0);
     const clients: TestClient[] = [];
     for (let i = 0; i < MAX; i++)
       clients.push(await connect(broker, { transport: TRANSPORTS[i % 4]!, version: 5 }));
@@ -30,7 +32,7 @@ describe(`limits.connectionsMax ${MAX}, three threads, four transports`, () => {
   }
 
   it.each(TRANSPORTS)(
-    'one more over %s is told 0x97, or 0x03 in MQTT 3, and closed [MQTT-3.1.4-2]',
+    'one more over %s is refused with 0x97, or 0x03 in MQTT 3, and closed [MQTT-3.1.4-2]',
     async transport => {
       const clients = await fill();
       const refused = await attempt(broker, { transport, version: 5 });
@@ -42,14 +44,14 @@ describe(`limits.connectionsMax ${MAX}, three threads, four transports`, () => {
       await old.expectClosed();
       for (const client of clients) await client.ping();
       clients[0]!.drop();
-      await until('a place is free', async () => (await taken()) < MAX);
+      await until('a slot is free', async () => (await taken()) < MAX);
       const next = await connect(broker, { transport, version: 5 });
       await next.ping();
       expect(connackCode(await attempt(broker, { transport, version: 5 }))).toBe(0x97);
     },
   );
 
-  it('is shown by metrics', async () => {
+  it('the metrics show the limit and the refusals', async () => {
     await fill();
     const refused = () => broker.metric('shoalmq_connect_refusals_total', /reason="limit"/);
     const before = await refused();
@@ -62,7 +64,7 @@ describe(`limits.connectionsMax ${MAX}, three threads, four transports`, () => {
     });
   });
 
-  it('closes unheard those who come when too many are being refused', async () => {
+  it('closes new sockets without a CONNACK while too many are being refused', async () => {
     const clients = await fill();
     const silent = await Promise.all(Array.from({ length: 3 * 64 + 40 }, () => open(broker)));
     await until('the rest is closed', async () => silent.filter(({ closed }) => closed).length >= 40);
@@ -73,31 +75,38 @@ describe(`limits.connectionsMax ${MAX}, three threads, four transports`, () => {
     await until('all of them are counted', async () => (await shed()) >= 40);
   });
 
-  it('a thread that dies gives its places back', async () => {
+  it('a thread that dies frees its slots', async () => {
     const clients = await fill();
     const publisher = clients.pop()!;
     await publisher.publish(BREAKING_TOPIC, 'now');
     await publisher.ended();
     await until('the thread is back', async () => (await broker.metric('shoalmq_thread_restarts_total')) > 0);
-    await until('it counts', async () => (await taken()) < MAX);
+    await until('its connections are no longer counted', async () => (await taken()) < MAX);
     const gone = MAX - (await taken());
     for (let i = 0; i < gone; i++) await connect(broker, { version: 5, transport: TRANSPORTS[i % 4]! });
     expect(connackCode(await attempt(broker, { version: 5 }))).toBe(0x97);
   });
 });
 
-describe('with few descriptors', () => {
+describe('with few descriptors', LONG, () => {
   const LIMIT = 420;
-  const broker = useBroker({ transports: ['tcp', 'ws'], openFilesMax: LIMIT, set: { 'threads.mqtt': 2 } });
+  const broker = useBroker({
+    transports: ['tcp', 'ws'],
+    openFilesMax: LIMIT,
+    logsErrors: true,
+    set: { 'threads.mqtt': 2 },
+  });
   const sockets: net.Socket[] = [];
   afterEach(() => {
     for (const socket of sockets.splice(0)) socket.destroy();
   });
 
-  /** CPU time of the broker, milliseconds. */
-  function cpuMs(): number {
-    const fields = readFileSync(`/proc/${broker.process!.pid}/stat`, 'utf8').split(') ')[1]!.split(' ');
-    return (Number(fields[11]) + Number(fields[12])) * 10;
+  /** Returns whether all mqtt threads report mostly idle event loops. A thread that retries accept() in a loop never does. */
+  async function isIdle(): Promise<boolean> {
+    const { body } = await get(broker.metricsPort, '/metrics');
+    const samples = [...body.matchAll(/^shoalmq_event_loop_utilization\{thread="mqtt-\d"\} (\S+)$/gm)];
+    expect(samples).toHaveLength(2);
+    return samples.every(([, value]) => Number(value) < 0.3);
   }
 
   async function flood(transport: 'tcp' | 'ws', client: TestClient): Promise<void> {
@@ -110,9 +119,9 @@ describe('with few descriptors', () => {
       sockets.push(socket);
     }
     await until('the rest is closed', async () => closed >= 2 * LIMIT - most - 2 * 64);
-    const before = cpuMs();
-    await sleep(1000);
-    expect(cpuMs() - before, 'CPU time of an idle second').toBeLessThan(300);
+    // Utilization is sampled once a second, so this lets a sample from before the flood pass.
+    await sleep(2000);
+    await until('the threads are idle', isIdle);
     await client.ping();
     expect(await broker.metric('process_open_fds')).toBeLessThan(LIMIT - 32);
     for (const socket of sockets.splice(0)) socket.destroy();
@@ -126,12 +135,12 @@ describe('with few descriptors', () => {
     await client.receive({ payload: 'x' });
   }
 
-  it('a flood of sockets neither exhausts nor busies it, and is said once a minute with the remedy', async () => {
+  it('a flood of sockets neither exhausts the descriptors nor keeps a thread busy, and is logged once a minute', async () => {
     const client = await connect(broker, { version: 5 });
     await flood('tcp', client);
     await flood('ws', client);
-    const said = broker.log().match(/connections are refused.*limit of open files/g) ?? [];
-    expect(said.length, 'lines of two threads').toBeGreaterThanOrEqual(1);
-    expect(said.length, 'lines of two threads').toBeLessThanOrEqual(2);
+    const logged = broker.log().match(/connections are refused.*limit of open files/g) ?? [];
+    expect(logged.length, 'lines of two threads').toBeGreaterThanOrEqual(1);
+    expect(logged.length, 'lines of two threads').toBeLessThanOrEqual(2);
   });
 });

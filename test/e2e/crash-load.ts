@@ -1,11 +1,12 @@
 /**
- * Clients that go on by themselves through crashes of the broker and remember what they are owed: publishers
- * resend what is not acknowledged, subscribers keep the packet-identifier state of a session, as the
- * specification demands of clients, so that whatever is missing, doubled or out of order is the broker's.
+ * Clients that keep their session state through crashes of the broker, as the specification demands: publishers resend
+ * unacknowledged messages, and subscribers remember QoS 2 packet identifiers. Any message that is missing, duplicated or out
+ * of order is therefore the broker's fault.
  */
 import type { IPublishPacket, QoS } from 'mqtt-packet';
 import { connect, type Received, sleep, type TestClient } from './client/client.js';
 import type { Target } from './client/wire.js';
+import { DEADLINE_MS } from './deadline.js';
 
 const WINDOW = 16;
 const EXPIRY_SECONDS = 3600;
@@ -40,7 +41,7 @@ export class Publisher {
     return `crash/${this.retain ? 'kept' : 'flow'}/${this.name}`;
   }
 
-  /** What is not acknowledged yet, for messages. */
+  /** Describes the unacknowledged messages, for the text of a failure. */
   get owed(): string {
     const parts = [...this.pending].map(
       ([id, { index, released }]) => `${released ? 'PUBREL' : 'PUBLISH'} ${index} (${id})`,
@@ -80,7 +81,7 @@ export class Publisher {
     this.running = false;
   }
 
-  /** Sends nothing new any more, whatever connects it again. */
+  /** Stops publishing for good; `run` has no effect afterwards. */
   end(): void {
     this.hasEnded = true;
     this.running = false;
@@ -137,7 +138,7 @@ export class Subscriber {
   /** Per publisher, the indexes in the order of their first arrival. */
   readonly arrived = new Map<string, number[]>();
   private readonly highest = new Map<string, number>();
-  /** QoS 2 packet identifiers between PUBLISH and PUBREL, with what they stand for. */
+  /** QoS 2 packet identifiers between PUBLISH and PUBREL, with their payloads. */
   private readonly held = new Map<number, string>();
   private client: TestClient | undefined;
   private isNew = true;
@@ -168,7 +169,7 @@ export class Subscriber {
     return this.client !== undefined && this.client.closed === undefined;
   }
 
-  /** The connection is gone, whoever ended it. */
+  /** Drops the connection, if it is still open, and marks the subscriber as offline. */
   leave(): void {
     this.isOnline = false;
     this.client?.drop();
@@ -226,11 +227,11 @@ export class Subscriber {
   }
 }
 
-/** A member of a shared group. What counts is what the group has got; one member alone sees no order without gaps. */
+/** A member of a shared group. It records messages for the whole group, because each member's own sequence has gaps. */
 export class Member extends Subscriber {
   private readonly group: Map<string, Set<number>>;
 
-  /** `group`: what its members have got of each publisher. */
+  /** `group` holds the indexes that the members have received, by publisher. */
   constructor(name: string, filter: string, group: Map<string, Set<number>>) {
     super(name, filter);
     this.group = group;
@@ -247,8 +248,8 @@ export class Member extends Subscriber {
   }
 }
 
-/** Waits until `done`; false at the time-out. */
-export async function eventually(done: () => boolean, timeoutMs: number): Promise<boolean> {
+/** Waits until `done` returns true. Returns false at the time-out. */
+export async function eventually(done: () => boolean, timeoutMs = DEADLINE_MS): Promise<boolean> {
   const deadline = Date.now() + timeoutMs;
   while (!done()) {
     if (Date.now() > deadline) return false;

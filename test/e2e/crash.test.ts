@@ -1,20 +1,20 @@
 import { describe, expect, it } from 'vitest';
+import { randomFor } from '../seed.js';
 import { type Broker, useBroker } from './broker.js';
 import { connect, cutAllClients, sleep } from './client/client.js';
 import { eventually, Member, Publisher, Subscriber } from './crash-load.js';
-import { seeded } from './seeded.js';
+import { LONG } from './rotation.js';
 
-const ROUNDS = Number(process.env.CRASH_ROUNDS ?? 22);
-const SEED = Number(process.env.CRASH_SEED ?? Math.floor(Math.random() * 2 ** 31));
+/** Every so many kills, and after the last, all clients catch up and their messages are counted. */
 const CHECK_EVERY = 11;
-const DRAIN_TIMEOUT_MS = 20_000;
+const LONG_ROUNDS = Number(process.env.CRASH_ROUNDS ?? 22);
 
 interface Load {
   readonly flow: Publisher[];
   readonly kept: Publisher[];
   readonly subscribers: Subscriber[];
   readonly members: Member[];
-  /** What the members of the shared group have got together, of each publisher. */
+  /** The indexes that the members of the shared group have received together, by publisher. */
   readonly group: Map<string, Set<number>>;
 }
 
@@ -22,7 +22,7 @@ function faultsOf({ flow, kept, subscribers, members }: Load): string[] {
   return [...flow, ...kept, ...subscribers, ...members].flatMap(client => client.faults).slice(0, 20);
 }
 
-/** A new subscriber sees of each retained topic the last acknowledged value, or one sent after it. */
+/** Expects each retained topic to hold the last acknowledged value, or one that was sent after it. */
 async function checkRetained(broker: Broker, kept: Publisher[], where: string): Promise<void> {
   for (const publisher of kept) {
     if (publisher.acknowledged < 0) continue;
@@ -38,13 +38,13 @@ async function checkRetained(broker: Broker, kept: Publisher[], where: string): 
   }
 }
 
-/** Everything is acknowledged and has arrived everywhere, in order, and what is QoS 2 once. */
+/** Waits until every message is acknowledged and has reached every subscriber, in order, and at QoS 2 only once. */
 async function settleAll(broker: Broker, load: Load, where: string): Promise<void> {
   const publishers = [...load.flow, ...load.kept];
   for (const publisher of publishers) publisher.pause();
   for (const subscriber of [...load.subscribers, ...load.members])
     if (!subscriber.isOnline) await subscriber.connect(broker);
-  await eventually(() => publishers.every(publisher => publisher.isIdle), DRAIN_TIMEOUT_MS);
+  await eventually(() => publishers.every(publisher => publisher.isIdle));
   const owing = publishers.filter(publisher => !publisher.isIdle).map(publisher => publisher.owed);
   expect([...owing, ...faultsOf(load)], `${where}: every message is acknowledged in the end`).toEqual([]);
   const shared = ({ name }: Publisher) => load.group.get(name)?.size ?? 0;
@@ -53,7 +53,7 @@ async function settleAll(broker: Broker, load: Load, where: string): Promise<voi
     load.subscribers.every(subscriber =>
       load.flow.every(publisher => subscriber.count(publisher.name) === publisher.sent),
     );
-  await eventually(complete, DRAIN_TIMEOUT_MS);
+  await eventually(complete);
   const missing = load.subscribers.flatMap(subscriber =>
     load.flow
       .filter(publisher => subscriber.count(publisher.name) !== publisher.sent)
@@ -62,64 +62,67 @@ async function settleAll(broker: Broker, load: Load, where: string): Promise<voi
   for (const publisher of load.flow)
     if (shared(publisher) !== publisher.sent)
       missing.push(`the group has ${shared(publisher)} of ${publisher.sent} from ${publisher.name}`);
-  expect(missing, `${where}: what was acknowledged arrives`).toEqual([]);
+  expect(missing, `${where}: acknowledged messages arrive`).toEqual([]);
   expect(faultsOf(load), where).toEqual([]);
 }
 
-describe('kill -9', () => {
-  const broker = useBroker({
-    set: { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 },
-  });
+for (const [rounds, tier] of [
+  [2, {}],
+  [LONG_ROUNDS, LONG],
+] as const)
+  describe(`kill -9, ${rounds} times`, tier, () => {
+    const broker = useBroker({
+      set: { 'limits.queueMessagesMax': 1_000_000, 'limits.queueBytesMax': 1_000_000_000 },
+    });
 
-  it(`${ROUNDS} times: nothing acknowledged is lost, order holds, QoS 2 comes once (seed ${SEED})`, async () => {
-    const random = seeded(SEED);
-    const group = new Map<string, Set<number>>();
-    const load: Load = {
-      flow: [
-        new Publisher('one', 1),
-        new Publisher('two', 2),
-        new Publisher('uno', 1),
-        new Publisher('due', 2),
-      ],
-      kept: [new Publisher('keep1', 1, true), new Publisher('keep2', 2, true)],
-      subscribers: [
-        new Subscriber('always', 'crash/flow/+'),
-        new Subscriber('sometimes', 'crash/#'),
-        new Subscriber('rarely', 'crash/flow/#'),
-      ],
-      members: ['left', 'right'].map(name => new Member(name, '$share/pair/crash/flow/+', group)),
-      group,
-    };
-    const subscribers = [...load.subscribers, ...load.members];
-    for (const subscriber of subscribers) await subscriber.connect(broker);
-    load.subscribers[2]!.leave();
-    for (let round = 1; round <= ROUNDS; round++) {
-      const where = `seed ${SEED}, round ${round}`;
-      for (const publisher of [...load.flow, ...load.kept]) {
-        await publisher.connect(broker);
-        publisher.run();
+    it('loses nothing acknowledged, keeps the order, and delivers QoS 2 once', async () => {
+      const random = randomFor(`crash ${rounds}`);
+      const group = new Map<string, Set<number>>();
+      const load: Load = {
+        flow: [
+          new Publisher('one', 1),
+          new Publisher('two', 2),
+          new Publisher('uno', 1),
+          new Publisher('due', 2),
+        ],
+        kept: [new Publisher('keep1', 1, true), new Publisher('keep2', 2, true)],
+        subscribers: [
+          new Subscriber('always', 'crash/flow/+'),
+          new Subscriber('sometimes', 'crash/#'),
+          new Subscriber('rarely', 'crash/flow/#'),
+        ],
+        members: ['left', 'right'].map(name => new Member(name, '$share/pair/crash/flow/+', group)),
+        group,
+      };
+      const subscribers = [...load.subscribers, ...load.members];
+      for (const subscriber of subscribers) await subscriber.connect(broker);
+      load.subscribers[2]!.leave();
+      for (let round = 1; round <= rounds; round++) {
+        const where = `round ${round}`;
+        for (const publisher of [...load.flow, ...load.kept]) {
+          await publisher.connect(broker);
+          publisher.run();
+        }
+        await sleep(20 + random.below(350));
+        await broker.kill9();
+        for (const publisher of [...load.flow, ...load.kept]) publisher.pause();
+        for (const subscriber of subscribers) subscriber.leave();
+        cutAllClients();
+        await broker.launch();
+        await checkRetained(broker, load.kept, where);
+        await load.subscribers[0]!.connect(broker);
+        if (random.chance(0.5)) await load.subscribers[1]!.connect(broker);
+        if (random.chance(0.1)) await load.subscribers[2]!.connect(broker);
+        for (const member of load.members) if (random.chance(0.5)) await member.connect(broker);
+        expect(faultsOf(load), where).toEqual([]);
+        if (round % CHECK_EVERY !== 0 && round < rounds) continue;
+        for (const publisher of [...load.flow, ...load.kept]) await publisher.connect(broker);
+        await settleAll(broker, load, where);
+        for (const publisher of [...load.flow, ...load.kept])
+          expect(publisher.sent, where).toBeGreaterThan(0);
+        cutAllClients();
+        for (const subscriber of subscribers) subscriber.leave();
+        for (const subscriber of load.subscribers.slice(0, 2)) await subscriber.connect(broker);
       }
-      await sleep(Math.floor(20 + random() * 350));
-      await broker.kill9();
-      for (const publisher of [...load.flow, ...load.kept]) publisher.pause();
-      for (const subscriber of subscribers) subscriber.leave();
-      cutAllClients();
-      await broker.launch();
-      await checkRetained(broker, load.kept, where);
-      await load.subscribers[0]!.connect(broker);
-      if (random() < 0.5) await load.subscribers[1]!.connect(broker);
-      if (random() < 0.1) await load.subscribers[2]!.connect(broker);
-      for (const member of load.members) if (random() < 0.5) await member.connect(broker);
-      expect(faultsOf(load), where).toEqual([]);
-      if (round % CHECK_EVERY !== 0) continue;
-      for (const publisher of [...load.flow, ...load.kept]) await publisher.connect(broker);
-      await settleAll(broker, load, where);
-      for (const publisher of [...load.flow, ...load.kept]) expect(publisher.sent, where).toBeGreaterThan(0);
-      cutAllClients();
-      for (const subscriber of subscribers) subscriber.leave();
-      for (const subscriber of load.subscribers.slice(0, 2)) await subscriber.connect(broker);
-    }
-    const total = load.flow.reduce((sum, publisher) => sum + publisher.sent, 0);
-    console.log(`crash: seed ${SEED}, ${ROUNDS} kills, ${total} messages to ${subscribers.length} sessions`);
+    });
   });
-});

@@ -5,7 +5,7 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { useBroker } from './broker.js';
 import { open, type TestClient, unique } from './client/client.js';
 
-/** Two steps of question and answer: the client has to turn round what it is asked. */
+/** Sends two challenges, each of which the client must return reversed. */
 const PLUGIN = `
 export const hooks = {
   authenticator: {
@@ -54,7 +54,7 @@ describe('enhanced authentication (4.12)', () => {
     answer(client, 'zyx');
   }
 
-  it('goes question by question to CONNACK, which names method and data [MQTT-4.12.0-6]', async () => {
+  it('goes through both challenges to a CONNACK with method and data [MQTT-4.12.0-6]', async () => {
     const client = await begin();
     await finish(client);
     const connack = await client.expect('connack', { reasonCode: 0 });
@@ -80,7 +80,7 @@ describe('enhanced authentication (4.12)', () => {
     await client.expectClosed();
   });
 
-  it('re-authenticates while messages flow, and says success (4.12.1)', async () => {
+  it('re-authenticates while messages flow, and reports success (4.12.1)', async () => {
     const client = await begin();
     await finish(client);
     await client.expect('connack', { reasonCode: 0 });

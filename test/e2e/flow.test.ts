@@ -1,7 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { useBroker } from './broker.js';
-import { connect, sleep, unique } from './client/client.js';
+import { connect, type TestClient, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
+import { until } from './deadline.js';
+import { LONG, rotate } from './rotation.js';
 
 const broker = useBroker({
   transports: TRANSPORTS,
@@ -11,6 +13,17 @@ const broker = useBroker({
     'limits.queueMessagesMax': 100_000,
   },
 });
+
+/** Returns how many packets `client` has not read, after a QoS 0 marker, which passes a full window, has reached it. */
+async function countUnread(client: TestClient, publisher: TestClient): Promise<number> {
+  const topic = unique('marker');
+  await client.subscribe(topic);
+  publisher.post(topic, '');
+  const place = () => client.unread.findIndex(item => item.cmd === 'publish' && item.topic === topic);
+  await until('the marker has arrived', () => place() >= 0);
+  client.unread.splice(place(), 1);
+  return client.unread.length;
+}
 
 describe('Receive Maximum of the client', () => {
   it.each([1, 3, 20])(
@@ -23,8 +36,7 @@ describe('Receive Maximum of the client', () => {
       for (let index = 0; index < 60; index++) {
         await publisher.publish(topic, `${index}`, { qos: index % 2 === 0 ? 1 : 2 });
       }
-      await sleep(100);
-      expect(subscriber.unread.length).toBe(most);
+      expect(await countUnread(subscriber, publisher)).toBe(most);
       const texts: string[] = [];
       for (let index = 0; index < 60; index++) {
         const message = await subscriber.receive();
@@ -48,23 +60,22 @@ describe('Receive Maximum of the client', () => {
     await publisher.publish(`${topic}/0`, 'c');
     await client.expect('publish', { payload: 'c', qos: 0 });
     await client.ping();
-    await client.subscribe(unique('t'));
-    await client.expectNothing();
+    expect(await countUnread(client, publisher)).toBe(0);
   });
 
-  it('a PUBREC with an error frees its place (4.9)', async () => {
+  it('a PUBREC with an error frees its slot (4.9)', async () => {
     const client = await connect(broker, { version: 5, properties: { receiveMaximum: 1 } });
     const publisher = await connect(broker);
     const topic = unique('t');
     await client.subscribe(topic, { qos: 2 });
     for (const payload of ['a', 'b']) await publisher.publish(topic, payload, { qos: 2 });
     const { messageId } = await client.expect('publish', { payload: 'a' });
-    await client.expectNothing();
+    expect(await countUnread(client, publisher)).toBe(0);
     client.send({ cmd: 'pubrec', messageId: messageId!, reasonCode: 0x83 });
     await client.receive({ payload: 'b' });
   });
 
-  it('QoS 2 holds its place until PUBCOMP (4.9)', async () => {
+  it('QoS 2 holds its slot until PUBCOMP (4.9)', async () => {
     const client = await connect(broker, { version: 5, properties: { receiveMaximum: 1 } });
     const publisher = await connect(broker);
     const topic = unique('t');
@@ -73,14 +84,14 @@ describe('Receive Maximum of the client', () => {
     const { messageId } = await client.expect('publish', { payload: 'a' });
     client.send({ cmd: 'pubrec', messageId: messageId! });
     await client.expect('pubrel');
-    await client.expectNothing();
+    expect(await countUnread(client, publisher)).toBe(0);
     client.send({ cmd: 'pubcomp', messageId: messageId! });
     await client.receive({ payload: 'b' });
   });
 });
 
 describe('Receive Maximum of the broker', () => {
-  it('as many QoS 2 in flight as told are served; one more is refused with 0x93 (3.3.4)', async () => {
+  it('as many QoS 2 in flight as announced are served; one more is refused with 0x93 (3.3.4)', async () => {
     const client = await connect(broker, { version: 5 });
     const most = client.connack.properties!.receiveMaximum!;
     expect(most).toBe(10);
@@ -93,7 +104,7 @@ describe('Receive Maximum of the broker', () => {
     await client.expectRefused(0x93);
   });
 
-  it('places are free again after PUBCOMP', async () => {
+  it('slots are free again after PUBCOMP', async () => {
     const client = await connect(broker, { version: 5 });
     for (let round = 0; round < 30; round++)
       expect(await client.publish(unique('t'), 'x', { qos: 2 })).toBeLessThan(0x80);
@@ -121,7 +132,7 @@ describe('Maximum Packet Size of the client', () => {
       await publisher.publish(topic, `fits ${qos}`, { qos });
       await client.receive({ payload: `fits ${qos}`, qos });
     }
-    await client.expectNothing();
+    await client.expectNoMore();
   });
 
   it('others with the same subscription get it', async () => {
@@ -132,7 +143,7 @@ describe('Maximum Packet Size of the client', () => {
     await large.subscribe(topic);
     await large.publish(topic, 'x'.repeat(500));
     await large.receive({ payload: 'x'.repeat(500) });
-    await small.expectNothing();
+    await small.expectNoMore();
   });
 
   it('a retained or waiting message beyond it is left out as well', async () => {
@@ -153,68 +164,73 @@ describe('Maximum Packet Size of the client', () => {
     });
     await back.receive({ payload: 'fits' });
     await back.subscribe(`${topic}/r`, { qos: 1 });
-    await back.expectNothing();
+    await back.expectNoMoreRetained();
     await back.disconnect();
     const again = await connect(broker, { version: 5, clientId, clean: false, expiry: 0 });
-    await again.expectNothing();
+    await again.expectNoMore();
   });
 });
 
-describe.each(TRANSPORTS)('a consumer that does not read, over %s', transport => {
-  it('loses QoS 0 beyond its buffer, and nobody else notices', async () => {
-    const slow = await connect(broker, { transport });
-    const lively = await connect(broker, { transport });
-    const publisher = await connect(broker);
-    const topic = unique('t');
-    for (const client of [slow, lively]) await client.subscribe(topic);
-    slow.wire.pause();
-    const payload = Buffer.alloc(4096, 'x');
-    const count = 8000;
-    for (let batch = 0; batch < count; batch += 8) {
-      for (let index = 0; index < 8; index++) publisher.post(topic, payload);
-      for (let index = 0; index < 8; index++) await lively.receive({ topic });
-    }
-    await publisher.publish(topic, 'last', { qos: 1 });
-    slow.wire.resume();
-    let got = 0;
-    await slow.ping();
-    await sleep(200);
-    for (const item of slow.unread) if (item.cmd === 'publish') got++;
-    expect(got).toBeLessThan(count);
-    slow.unread.length = 0;
-    await publisher.publish(topic, 'after', { qos: 1 });
-    await slow.receive({ payload: 'after' });
+for (const [transport, tier] of rotate('slow consumer', TRANSPORTS))
+  describe(`a consumer that does not read, over ${transport}`, tier, () => {
+    it('loses QoS 0 beyond its buffer, and nobody else notices', async () => {
+      const slow = await connect(broker, { transport });
+      const fast = await connect(broker, { transport });
+      const publisher = await connect(broker);
+      const topic = unique('t');
+      for (const client of [slow, fast]) await client.subscribe(topic);
+      slow.wire.pause();
+      const payload = Buffer.alloc(4096, 'x');
+      const count = 8000;
+      for (let batch = 0; batch < count; batch += 8) {
+        for (let index = 0; index < 8; index++) publisher.post(topic, payload);
+        for (let index = 0; index < 8; index++) await fast.receive({ topic });
+      }
+      await publisher.publish(topic, 'last', { qos: 1 });
+      slow.wire.resume();
+      let got = 0;
+      await slow.ping();
+      for (const item of slow.unread) if (item.cmd === 'publish') got++;
+      expect(got).toBeLessThan(count);
+      slow.unread.length = 0;
+      await publisher.publish(topic, 'after', { qos: 1 });
+      // The marker `last` may still have been on its way.
+      while ((await slow.receive()).payload.toString() !== 'after');
+    });
+
+    it('keeps QoS 1 in order and whole', async () => {
+      const slow = await connect(broker, { transport });
+      const publisher = await connect(broker);
+      const topic = unique('t');
+      await slow.subscribe(topic, { qos: 1 });
+      slow.wire.pause();
+      const pad = 'x'.repeat(4096);
+      for (let index = 0; index < 1000; index++)
+        await publisher.publish(topic, `${index} ${pad}`, { qos: 1 });
+      slow.wire.resume();
+      const texts = await slow.receiveTexts(1000);
+      expect(texts.map(text => Number(text.split(' ')[0]))).toEqual(
+        Array.from({ length: 1000 }, (_, index) => index),
+      );
+      await slow.expectNoMore();
+    });
   });
 
-  it('keeps QoS 1 in order and whole', async () => {
-    const slow = await connect(broker, { transport });
-    const publisher = await connect(broker);
-    const topic = unique('t');
-    await slow.subscribe(topic, { qos: 1 });
-    slow.wire.pause();
-    const pad = 'x'.repeat(4096);
-    for (let index = 0; index < 1000; index++) await publisher.publish(topic, `${index} ${pad}`, { qos: 1 });
-    slow.wire.resume();
-    const texts = await slow.receiveTexts(1000, 20_000);
-    expect(texts.map(text => Number(text.split(' ')[0]))).toEqual(
-      Array.from({ length: 1000 }, (_, index) => index),
-    );
-    await slow.expectNothing(50);
-  });
-});
-
-describe('a publisher that outruns everything', () => {
-  it('is slowed down, and no QoS 1 message is lost', async () => {
-    const subscriber = await connect(broker);
-    const publisher = await connect(broker);
-    const topic = unique('t');
-    await subscriber.subscribe(topic, { qos: 1 });
-    const count = 20_000;
-    const receiving = (async () => {
-      for (let index = 0; index < count; index++) await subscriber.receive({ payload: `${index}` }, 30_000);
-    })();
-    for (let index = 0; index < count; index++) publisher.post(topic, `${index}`, { qos: 1 });
-    for (let index = 0; index < count; index++) await publisher.expect('puback', {}, 30_000);
-    await receiving;
-  });
+describe('a publisher that never waits for acknowledgements', () => {
+  for (const [count, tier] of [
+    [4000, {}],
+    [20_000, LONG],
+  ] as const)
+    it(`is slowed down, and none of ${count} QoS 1 messages is lost`, tier, async () => {
+      const subscriber = await connect(broker);
+      const publisher = await connect(broker);
+      const topic = unique('t');
+      await subscriber.subscribe(topic, { qos: 1 });
+      const receiving = (async () => {
+        for (let index = 0; index < count; index++) await subscriber.receive({ payload: `${index}` });
+      })();
+      for (let index = 0; index < count; index++) publisher.post(topic, `${index}`, { qos: 1 });
+      for (let index = 0; index < count; index++) await publisher.expect('puback');
+      await receiving;
+    });
 });

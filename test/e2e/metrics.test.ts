@@ -1,12 +1,11 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { get, useBroker } from './broker.js';
 import { packet } from './client/bytes.js';
-import { attempt, connect, sleep, unique } from './client/client.js';
+import { attempt, connect, unique } from './client/client.js';
+import { eventually } from './deadline.js';
 
 const THREADS = ['main', 'mqtt-0', 'mqtt-1', 'match-0', 'apply-0'];
 const QUEUE_MAX = 5;
-/** Threads copy what their rings have counted, and look at their memory, once a second. */
-const SAMPLE_MS = 1300;
 
 const broker = useBroker({
   transports: ['tcp', 'ws'],
@@ -18,12 +17,12 @@ const broker = useBroker({
   },
 });
 
-// What the clients of the test before still leave would be counted.
+// The disconnects of the previous test must not be counted in this one.
 beforeEach(() => broker.expectCalm());
 
 type Scrape = (name: string, labels?: string) => number;
 
-/** All values at one moment; asked for a name and a part of the labels, the sum of the samples that have both. */
+/** Reads all metrics once. The returned function sums the samples that have a name and contain a part of the labels. */
 async function scrape(): Promise<Scrape> {
   const { body } = await get(broker.metricsPort, '/metrics');
   const samples = [...body.matchAll(/^(\w+)(?:\{(.*)\})? (\S+)$/gm)];
@@ -34,18 +33,25 @@ async function scrape(): Promise<Scrape> {
   };
 }
 
-/** What each measure (a name without our prefix, and a part of the labels) rose by. */
-async function rises(measures: readonly string[], act: () => Promise<void>): Promise<Record<string, number>> {
+/**
+ * Runs `act`, and waits until `check` accepts how much each measure has risen. A measure is a metric's name without the
+ * prefix, and optionally a part of its labels. Some metrics are sampled only once a second.
+ */
+async function expectRises(
+  measures: readonly string[],
+  check: (rises: Record<string, number>) => void,
+  act: () => Promise<void>,
+): Promise<void> {
   const before = await scrape();
   await act();
-  await sleep(SAMPLE_MS);
-  const after = await scrape();
-  return Object.fromEntries(
-    measures.map(measure => {
+  await eventually(async () => {
+    const after = await scrape();
+    const rises = measures.map(measure => {
       const [name, labels] = measure.split(' ') as [string, string?];
       return [measure, after(`shoalmq_${name}`, labels) - before(`shoalmq_${name}`, labels)];
-    }),
-  );
+    });
+    check(Object.fromEntries(rises));
+  });
 }
 
 describe('/metrics', () => {
@@ -76,18 +82,18 @@ describe('/metrics', () => {
         2 * (2 + 2 + topic.length + 1 + 1) + 4 * (2 + 2 + topic.length + 2 + 1 + 1),
       'bytes_sent_total type="puback"': 8,
     } as const;
-    const found = await rises(Object.keys(measures), async () => {
+    const check = (rises: object) => expect(rises).toEqual(measures);
+    await expectRises(Object.keys(measures), check, async () => {
       const subscriber = await connect(broker, { version: 5, clientId, expiry: 60 });
       await subscriber.subscribe(topic, { qos: 2 });
       const publisher = await connect(broker, { version: 5, transport: 'ws' });
       for (const qos of [0, 1, 2, 0, 1, 2] as const) await publisher.publish(topic, 'x', { qos });
       await subscriber.receiveTexts(6);
     });
-    expect(found).toEqual(measures);
     await (await connect(broker, { version: 5, clientId, expiry: 0 })).disconnect();
   });
 
-  it('counts what is dropped, by its reason', async () => {
+  it('counts dropped messages by reason', async () => {
     const [topic, clientId] = [unique('t'), unique('c')];
     const publisher = await connect(broker, { version: 5 });
     const sleeper = await connect(broker, { version: 5, clientId, expiry: 60 });
@@ -98,30 +104,33 @@ describe('/metrics', () => {
     const slow = await connect(broker);
     await slow.subscribe(`${topic}/flood`);
     slow.wire.pause();
-    const found = await rises(
+    const check = (rises: Record<string, number>) => {
+      expect(rises).toMatchObject({
+        'drops_total reason="queue_full"': 3,
+        'drops_total reason="no_receiver"': 4,
+        'drops_total reason="too_large"': 1,
+        'drops_total reason="not_authorized"': 1,
+      });
+      expect(rises['drops_total reason="slow_consumer"']).toBeGreaterThan(0);
+    };
+    await expectRises(
       ['queue_full', 'no_receiver', 'too_large', 'slow_consumer', 'not_authorized'].map(
         reason => `drops_total reason="${reason}"`,
       ),
+      check,
       async () => {
         for (let index = 0; index < QUEUE_MAX + 3; index++)
           await publisher.publish(`${topic}/kept`, 'x', { qos: 1 });
         for (let index = 0; index < 4; index++) await publisher.publish(`${topic}/nobody`, 'x', { qos: 1 });
         await publisher.publish(`${topic}/large`, 'x'.repeat(500), { qos: 1 });
-        for (let index = 0; index < 800; index++) publisher.post(`${topic}/flood`, 'x'.repeat(60_000));
+        for (let index = 0; index < 300; index++) publisher.post(`${topic}/flood`, 'x'.repeat(60_000));
         await publisher.publish('$SYS/broker/mine', 'x', { qos: 1 });
       },
     );
-    expect(found).toMatchObject({
-      'drops_total reason="queue_full"': 3,
-      'drops_total reason="no_receiver"': 4,
-      'drops_total reason="too_large"': 1,
-      'drops_total reason="not_authorized"': 1,
-    });
-    expect(found['drops_total reason="slow_consumer"']).toBeGreaterThan(0);
     await (await connect(broker, { version: 5, clientId, expiry: 0 })).disconnect();
   });
 
-  it('counts how connections end, what clients did wrong, takeovers, wills and redeliveries', async () => {
+  it('counts disconnects, protocol violations, takeovers, wills and redeliveries', async () => {
     const [topic, clientId] = [unique('t'), unique('c')];
     const measures = {
       session_takeovers_total: 1,
@@ -137,7 +146,8 @@ describe('/metrics', () => {
       retained_messages: 1,
       retain_scans_total: 1,
     } as const;
-    const found = await rises(Object.keys(measures), async () => {
+    const check = (rises: object) => expect(rises).toEqual(measures);
+    await expectRises(Object.keys(measures), check, async () => {
       const first = await connect(broker, { version: 5, clientId, expiry: 60 });
       await first.subscribe(topic, { qos: 1, rh: 0 });
       await first.publish(topic, 'kept', { qos: 1, retain: true });
@@ -151,10 +161,9 @@ describe('/metrics', () => {
       await rude.expectRefused(0x81);
       await attempt(broker, { version: 5, properties: { authenticationMethod: 'NOPE' } });
     });
-    expect(found).toEqual(measures);
   });
 
-  it('tells of every thread how it is, and of matching, storage and rings what they do', async () => {
+  it('reports the load of every thread, and the work of matching, storage and rings', async () => {
     const topic = unique('t');
     const storing = [
       'commits_total',
@@ -176,8 +185,11 @@ describe('/metrics', () => {
       'socket_writes_total',
       'listener_events_total transport="tcp",event="accepted"',
     ];
-    const found = await rises(measures, async () => {
-      // Which thread accepts a client is for the kernel to say.
+    const check = (rises: Record<string, number>) => {
+      for (const measure of measures) expect(rises[measure], measure).toBeGreaterThan(0);
+    };
+    await expectRises(measures, check, async () => {
+      // The kernel chooses the thread that accepts a client, so many are needed to reach both.
       for (let index = 0; index < 40; index++) {
         const client = await connect(broker, { version: 5, expiry: 5 });
         await client.subscribe(topic, { qos: 1 });
@@ -185,7 +197,6 @@ describe('/metrics', () => {
         await client.disconnect(0, { sessionExpiryInterval: 0 });
       }
     });
-    for (const measure of measures) expect(found[measure], measure).toBeGreaterThan(0);
     const now = await scrape();
     for (const thread of THREADS) {
       const label = `thread="${thread}"`;

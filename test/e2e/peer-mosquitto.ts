@@ -1,6 +1,6 @@
 import type { Settings } from './broker.js';
 
-/** The nearest mosquitto.conf to a set of our configuration keys; what has no counterpart is left out. */
+/** Translates configuration keys into a mosquitto.conf. Keys without a counterpart are left out. */
 export function mosquittoConfig(settings: Settings): string {
   const lines = [
     'user root',

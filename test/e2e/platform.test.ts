@@ -1,14 +1,15 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, describe, expect, it } from 'vitest';
 import { runCli, useBroker } from './broker.js';
-import { connect, open, sleep, unique } from './client/client.js';
+import { connect, open, unique } from './client/client.js';
 import type { Transport } from './client/wire.js';
+import { LONG } from './rotation.js';
 
 /**
- * What has to work on each version of Node.js and each system, in a minute: every transport, each native part, several
- * threads on one port, and a restart. `.ci/run` runs it by all versions.
+ * Covers what depends on the version of Node.js and on the system: every transport, each native module, several threads on
+ * one port, and a restart. `.ci/run` runs the whole file with every supported version.
  */
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-platform-'));
 afterAll(() => rmSync(directory, { recursive: true, force: true }));
@@ -36,11 +37,11 @@ describe(`Node.js ${process.version}, ${process.platform} ${process.arch}`, asyn
     }
   });
 
-  it('hears what a client says at once before it goes', async () => {
+  it('handles packets that arrive together with the end of the connection', async () => {
     const topic = unique('t');
     const listening = await connect(broker, alice);
     await listening.subscribe(topic);
-    // uWebSockets.js loses it when TLS and the socket end with it.
+    // wss is left out: uWebSockets.js drops data that arrives together with the end of TLS and of the socket.
     for (const transport of ['tcp', 'tls', 'ws'] as const) {
       const client = await open(broker, { transport, version: 5 });
       const parts = [
@@ -54,12 +55,12 @@ describe(`Node.js ${process.version}, ${process.platform} ${process.arch}`, asyn
     }
   });
 
-  it('keeps sessions and retained messages over a restart and a kill -9', async () => {
+  it('keeps sessions and retained messages over a restart and a kill -9', LONG, async () => {
     const topic = unique('t');
     const session = { ...alice, clientId: unique('c'), clean: false, expiry: 600 };
-    const keeper = await connect(broker, session);
-    await keeper.subscribe(topic, { qos: 1 });
-    await keeper.disconnect();
+    const subscriber = await connect(broker, session);
+    await subscriber.subscribe(topic, { qos: 1 });
+    await subscriber.disconnect();
     const publisher = await connect(broker, { ...alice, transport: 'wss' });
     await publisher.publish(topic, 'kept', { qos: 1, retain: true });
     await broker.restart();
@@ -75,8 +76,5 @@ describe(`Node.js ${process.version}, ${process.platform} ${process.arch}`, asyn
     await late.receive({ payload: 'kept', retain: true });
   });
 
-  it('says nothing that worries', async () => {
-    await sleep(100);
-    expect(broker.log()).not.toMatch(/"level":[456]0|Warning/);
-  });
+  afterEach(() => expect(broker.log(), 'no warning is logged').not.toMatch(/"level":[456]0|Warning/));
 });

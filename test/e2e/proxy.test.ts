@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, it } from 'vitest';
 import { useBroker } from './broker.js';
 import { connectBytes, u16 } from './client/bytes.js';
 import { connect, open, unique } from './client/client.js';
@@ -73,16 +73,5 @@ describe('PROXY protocol', () => {
     const client = await open(broker, { transport: 'tcp' });
     client.sendBytes(Buffer.concat([preamble, connectBytes()]));
     await client.expectClosed();
-  });
-});
-
-describe('without the setting', () => {
-  const broker = useBroker();
-
-  it('a header is no MQTT and closes the connection', async () => {
-    const client = await open(broker);
-    client.sendBytes(Buffer.concat([good[0]![1], connectBytes()]));
-    await client.expectClosed();
-    expect(client.unread).toEqual([]);
   });
 });

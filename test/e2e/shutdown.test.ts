@@ -1,99 +1,104 @@
-import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { Broker, get, runCli } from './broker.js';
-import { connect, cutAllClients, open, sleep, unique } from './client/client.js';
+import { afterAll, describe, expect, it } from 'vitest';
+import { Broker, type BrokerOptions, get, runCli, type Settings, useBroker, useBrokers } from './broker.js';
+import { connect, open, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
+import { until } from './deadline.js';
+import { offline, resume } from './protocol/sessions.js';
+import { LONG, rotate } from './rotation.js';
 
-let broker: Broker;
+const brokers = useBrokers();
 
-function begin(options: ConstructorParameters<typeof Broker>[0] = {}): () => Promise<void> {
-  return async () => {
-    broker = new Broker(options);
-    await broker.start();
-  };
+/** Starts a broker that is killed after the test. */
+async function start(options: BrokerOptions = {}): Promise<Broker> {
+  const broker = new Broker(options);
+  brokers.push(broker);
+  await broker.start();
+  return broker;
 }
 
-async function end(): Promise<void> {
-  cutAllClients();
-  await broker.kill9();
-  broker.removeFiles();
-}
+/** Each of these tests starts its broker twice. */
+const tiers = new Map(rotate('stop and start', ['flood', 'wills', 'no wills']));
 
 describe('SIGTERM', () => {
-  beforeEach(begin({ transports: TRANSPORTS }));
-  afterEach(end);
-
-  it.each(TRANSPORTS)('says 0x8B to MQTT 5 clients over %s, closes all, exits 0 (4.13)', async transport => {
-    const young = await connect(broker, { transport, version: 5 });
-    const old = await connect(broker, { transport, version: 4 });
-    const silent = await open(broker, { transport });
+  it('sends 0x8B to MQTT 5 clients, closes all connections on every transport, and exits with 0 (4.13)', async () => {
+    const broker = await start({ transports: TRANSPORTS });
+    const clients = [];
+    for (const transport of TRANSPORTS) {
+      // This client never sends CONNECT, and must be closed without a packet.
+      clients.push(await open(broker, { transport }));
+      for (const version of [4, 5] as const) clients.push(await connect(broker, { transport, version }));
+    }
     const stopping = broker.stop();
-    await young.expectRefused(0x8b);
-    await old.expectClosed();
-    await silent.expectClosed();
+    for (const client of clients) await client.expectRefused(0x8b);
     expect(await stopping).toEqual({ code: 0, signal: null });
-    await expect(open(broker, { transport })).rejects.toThrow();
+    for (const transport of TRANSPORTS) await expect(open(broker, { transport })).rejects.toThrow();
     await expect(get(broker.metricsPort, '/healthz')).rejects.toThrow();
   });
 
-  it('exits 0 in time while clients publish with all their might, and loses nothing acknowledged', async () => {
-    const topic = unique('t');
-    const clientId = unique('c');
-    const subscriber = await connect(broker, { version: 5, clientId, expiry: 600 });
-    await subscriber.subscribe(topic, { qos: 1 });
-    await subscriber.disconnect();
-    const publisher = await connect(broker);
-    let acknowledged = 0;
-    publisher.handler = packet => {
-      if (packet.cmd === 'puback') acknowledged++;
-    };
-    let sent = 0;
-    const pump = setInterval(() => {
-      for (let index = 0; index < 20 && publisher.closed === undefined; index++) {
-        publisher.post(topic, `${sent++}`, { qos: 1 });
-      }
-    }, 2);
-    await sleep(300);
-    const exit = await broker.stop();
-    clearInterval(pump);
-    expect(exit).toEqual({ code: 0, signal: null });
-    expect(acknowledged).toBeGreaterThan(0);
-    await broker.launch();
-    const back = await connect(broker, { version: 5, clientId, clean: false, expiry: 0 });
-    const texts = await back.receiveTexts(Math.min(acknowledged, 1000));
-    expect(texts).toEqual(Array.from({ length: texts.length }, (_, index) => `${index}`));
-  });
+  it(
+    'exits with 0 under a flood of messages, and loses nothing acknowledged',
+    tiers.get('flood')!,
+    async () => {
+      const broker = await start();
+      const [clientId, topic] = [unique('c'), unique('t')];
+      await offline(broker, clientId, topic, 5, 1);
+      const publisher = await connect(broker);
+      let acknowledged = 0;
+      publisher.handler = packet => {
+        if (packet.cmd === 'puback') acknowledged++;
+      };
+      let sent = 0;
+      const pump = setInterval(() => {
+        for (let index = 0; index < 20 && publisher.closed === undefined; index++) {
+          publisher.post(topic, `${sent++}`, { qos: 1 });
+        }
+      }, 2);
+      await until('messages are acknowledged', () => acknowledged >= 500);
+      const exit = await broker.stop();
+      clearInterval(pump);
+      expect(exit).toEqual({ code: 0, signal: null });
+      await broker.launch();
+      const back = await resume(broker, clientId, { expiry: 0 });
+      const texts = await back.receiveTexts(Math.min(acknowledged, 1000));
+      expect(texts).toEqual(Array.from({ length: texts.length }, (_, index) => `${index}`));
+    },
+  );
 
-  it('SIGINT does the same', async () => {
+  // test/cli covers both signals in `npm test`.
+  it('SIGINT does the same', LONG, async () => {
+    const broker = await start();
     await connect(broker);
     broker.process!.kill('SIGINT');
     expect(await broker.exited).toEqual({ code: 0, signal: null });
   });
 
-  it('a second signal ends at once', async () => {
+  it('a second signal ends the process at once', LONG, async () => {
+    const broker = await start();
     const child = broker.process!;
     child.kill('SIGTERM');
     child.kill('SIGINT');
     const exit = await broker.exited!;
-    // By the signal, unless the orderly stop was done first.
+    // The signal ends the process, unless the orderly stop finished first.
     if (exit.code === null) expect(['SIGINT', 'SIGTERM']).toContain(exit.signal);
     else expect(exit.code).toBe(0);
   });
 });
 
 describe('a stop that cannot finish', () => {
-  /** Hangs a thread in its own code, or at its end. */
+  /** Its `close` never resolves, and a publish to the topic `hang` blocks the thread. */
   const HANGING_PLUGIN = `
+import { writeSync } from 'node:fs';
 import { isMainThread } from 'node:worker_threads';
 export const hooks = {
   authorizer: {
     version: 1,
     maySubscribe: () => true,
     mayPublish(identity, topic) {
+      if (topic === 'hang') writeSync(2, 'hanging now\\n');
       while (topic === 'hang') {}
       return true;
     },
@@ -106,59 +111,58 @@ export const hooks = {
   writeFileSync(plugin, HANGING_PLUGIN);
   afterAll(() => rmSync(folder, { recursive: true }));
   const set = { 'shutdown.timeoutMs': 300, 'auth.plugin': plugin, 'auth.anonymous': true };
-  beforeEach(begin({ transports: TRANSPORTS, set: { ...set, 'threads.mqtt': 2 } }));
-  afterEach(end);
 
-  it.each([
+  for (const [[cause, topic], tier] of rotate('stuck stop', [
     ['a hook that never resolves', undefined],
     ['a thread that is stuck', 'hang'],
-  ])('for %s is killed after shutdown.timeoutMs, with one line', async (_name, topic) => {
-    for (const transport of TRANSPORTS) await connect(broker, { transport });
-    const publisher = await connect(broker, { transport: 'ws' });
-    if (topic !== undefined) {
-      publisher.post(topic, 'x', { qos: 1 });
-      await sleep(50);
-    }
-    const began = performance.now();
-    broker.process!.kill('SIGTERM');
-    expect(await broker.exited).toEqual({ code: null, signal: 'SIGKILL' });
-    expect(performance.now() - began).toBeLessThan(3000);
-    const said = broker
-      .log()
-      .split('\n')
-      .filter(line => !line.includes('"level"'));
-    expect(said.filter(line => line.includes('not stopped within shutdown.timeoutMs'))).toHaveLength(1);
-    expect(broker.log()).not.toMatch(/FATAL|Native stack|\| +at /i);
-    await broker.launch();
-    await (await connect(broker)).ping();
-  });
+  ]))
+    it(`because of ${cause} ends in SIGKILL after shutdown.timeoutMs, with one line`, tier, async () => {
+      const broker = await start({ transports: TRANSPORTS, set: { ...set, 'threads.mqtt': 2 } });
+      for (const transport of TRANSPORTS) await connect(broker, { transport });
+      const publisher = await connect(broker, { transport: 'ws' });
+      if (topic !== undefined) {
+        publisher.post(topic, 'x', { qos: 1 });
+        await until('the thread hangs', () => broker.log().includes('hanging now'));
+      }
+      broker.process!.kill('SIGTERM');
+      expect(await broker.exited).toEqual({ code: null, signal: 'SIGKILL' });
+      const lines = broker
+        .log()
+        .split('\n')
+        .filter(line => !line.includes('"level"'));
+      expect(lines.filter(line => line.includes('not stopped within shutdown.timeoutMs'))).toHaveLength(1);
+      expect(broker.log()).not.toMatch(/FATAL|Native stack|\| +at /i);
+      await broker.launch();
+      await (await connect(broker)).ping();
+    });
 });
 
-describe.each([true, false])('wills at a stop, with shutdown.publishWills %s', publishWills => {
-  beforeEach(begin({ set: { 'shutdown.publishWills': publishWills } }));
-  afterEach(end);
-
-  it('those of clients online reach a waiting session, or not', async () => {
-    const topic = unique('w');
-    const clientId = unique('c');
-    const waiting = await connect(broker, { version: 5, clientId, expiry: 600 });
-    await waiting.subscribe(topic, { qos: 1 });
-    await waiting.disconnect();
-    await connect(broker, { version: 5, will: { topic, payload: 'swept away', qos: 1 } });
-    expect((await broker.stop()).code).toBe(0);
-    await broker.launch();
-    const back = await connect(broker, { version: 5, clientId, clean: false, expiry: 0 });
-    if (publishWills) await back.receive({ payload: 'swept away' });
-    else await back.expectNothing();
-  });
+describe('the wills of connected clients at a stop', () => {
+  for (const publishWills of [true, false]) {
+    const outcome = publishWills ? 'reach an offline session' : 'are dropped';
+    it(
+      `${outcome} with shutdown.publishWills=${publishWills}`,
+      tiers.get(publishWills ? 'wills' : 'no wills')!,
+      async () => {
+        const broker = await start({ set: { 'shutdown.publishWills': publishWills } });
+        const [clientId, topic] = [unique('c'), unique('w')];
+        await offline(broker, clientId, topic, 5, 1);
+        await connect(broker, { version: 5, will: { topic, payload: 'stopped', qos: 1 } });
+        await broker.restart();
+        const back = await resume(broker, clientId, { expiry: 0 });
+        if (publishWills) await back.receive({ payload: 'stopped' });
+        else await back.expectNoMore();
+      },
+    );
+  }
 });
 
-describe('what cannot start says so in one line and exits 1', () => {
-  beforeEach(begin());
-  afterEach(end);
+// test/cli/start.test.ts covers the common refusals in `npm test`.
+describe('a broker that cannot start prints one line and exits with 1', LONG, () => {
+  const broker = useBroker();
 
-  /** Starts another broker with these settings; yields its complaint. */
-  async function complaint(set: Record<string, string | number | boolean>): Promise<string> {
+  /** Starts a second broker with some settings replaced, and returns its error line. */
+  async function complaint(set: Settings): Promise<string> {
     const { code, stderr, stdout } = await runCli(broker.startArguments(set));
     expect({ code, stdout }, stderr).toMatchObject({ code: 1 });
     const lines = stderr.split('\n').filter(line => line !== '' && !line.startsWith('{'));
@@ -227,19 +231,19 @@ describe('what cannot start says so in one line and exits 1', () => {
     expect(line).toContain('SHOAL_INSECURE_LISTENER');
   });
 
-  it('a torn database', async () => {
+  it('a truncated database', async () => {
     const client = await connect(broker, { version: 5, clientId: unique('c'), expiry: 600 });
     await client.subscribe(unique('t'), { qos: 1 });
     for (let index = 0; index < 200; index++) {
       await client.publish(unique('r'), 'x'.repeat(1000), { qos: 1, retain: true });
     }
     await broker.kill9();
-    const found = spawnSync('find', [broker.dataDir, '-name', '*.mdb', '-size', '+8k'], { encoding: 'utf8' });
-    const files = found.stdout.split('\n').filter(line => line.includes('data') || line.endsWith('.mdb'));
+    const files = (readdirSync(broker.dataDir, { recursive: true }) as string[])
+      .map(name => join(broker.dataDir, name))
+      .filter(file => file.endsWith('.mdb') && statSync(file).size > 8192);
     expect(files.length).toBeGreaterThan(0);
     for (const file of files) truncateSync(file, 8192);
     const line = await complaint({ 'listeners.tcp.port': 0, 'metrics.port': 0 });
     expect(line).toContain('SHOAL_STORAGE_CORRUPT');
-    rmSync(broker.dataDir, { recursive: true, force: true });
   });
 });

@@ -1,13 +1,22 @@
 import { describe, expect, it } from 'vitest';
 import { get, useBroker } from './broker.js';
-import { connect, sleep, unique } from './client/client.js';
+import { connect, unique } from './client/client.js';
+import { eventually } from './deadline.js';
 
 const broker = useBroker({ transports: ['tcp', 'ws'], set: { 'sys.intervalSeconds': 1 } });
+
+/** Waits until the broker has begun `count` more rounds of $SYS messages. */
+async function nextRounds(count: number): Promise<void> {
+  const client = await connect(broker, { version: 5 });
+  await client.subscribe('$SYS/broker/uptime', { rh: 2 });
+  await client.receiveTexts(count);
+  await client.disconnect();
+}
 
 describe('$SYS', () => {
   it('the usual topics are retained and renewed', async () => {
     const client = await connect(broker);
-    await sleep(1500);
+    await nextRounds(2);
     await client.subscribe('$SYS/broker/#');
     const names = [
       'version',
@@ -38,7 +47,7 @@ describe('$SYS', () => {
     }
   });
 
-  it('says what is stored for clients that are away, and counts payloads', async () => {
+  it('counts offline sessions, their queued messages, and payload bytes', async () => {
     const watcher = await connect(broker);
     const waitFor = async (name: string, value: number) => {
       await watcher.subscribe(`$SYS/broker/${name}`);
@@ -54,7 +63,7 @@ describe('$SYS', () => {
     const away = await connect(broker, { clientId: unique('away'), clean: false });
     const topic = unique('away');
     await away.subscribe(topic, { qos: 1 });
-    await sleep(2200);
+    await nextRounds(2);
     const [stored, received] = [await read('store/messages/count'), await read('publish/bytes/received')];
     await away.disconnect();
     await waitFor('clients/disconnected', 1);
@@ -66,7 +75,9 @@ describe('$SYS', () => {
   it('# does not deliver them [MQTT-4.7.2-1]', async () => {
     const client = await connect(broker);
     await client.subscribe(['#', '+/broker/uptime']);
-    await client.expectNothing(1500);
+    await nextRounds(1);
+    await client.unsubscribe(['#', '+/broker/uptime']);
+    await client.expectNoMore();
   });
 
   it('clients cannot write there', async () => {
@@ -80,7 +91,7 @@ describe('$SYS', () => {
 });
 
 describe('HTTP', () => {
-  it('/healthz and /readyz say yes', async () => {
+  it('/healthz and /readyz answer 200', async () => {
     for (const path of ['/healthz', '/readyz'])
       expect((await get(broker.metricsPort, path)).status).toBe(200);
   });
@@ -89,7 +100,7 @@ describe('HTTP', () => {
     expect((await get(broker.metricsPort, '/etc/passwd')).status).toBe(404);
   });
 
-  /** The sum of all samples whose name begins so. */
+  /** Returns the sum of all samples that begin with `prefix`. */
   async function sample(prefix: string): Promise<number> {
     const { body } = await get(broker.metricsPort, '/metrics');
     let sum = 0;
@@ -113,6 +124,7 @@ describe('HTTP', () => {
   });
 
   it('connections and publishes are counted', async () => {
+    await broker.expectCalm();
     const connections = await sample('shoalmq_connections{');
     const publishes = await sample('shoalmq_publishes_total');
     const clients = [await connect(broker), await connect(broker, { transport: 'ws' })];
@@ -120,11 +132,11 @@ describe('HTTP', () => {
     await clients[0]!.subscribe(topic, { qos: 1 });
     for (let index = 0; index < 10; index++) await clients[1]!.publish(topic, 'x', { qos: 1 });
     await clients[0]!.receiveTexts(10);
-    await sleep(100);
-    expect((await sample('shoalmq_connections{')) - connections).toBe(2);
-    expect((await sample('shoalmq_publishes_total')) - publishes).toBe(10);
+    await eventually(async () => {
+      expect((await sample('shoalmq_connections{')) - connections).toBe(2);
+      expect((await sample('shoalmq_publishes_total')) - publishes).toBe(10);
+    });
     for (const client of clients) await client.disconnect();
-    await sleep(100);
-    expect((await sample('shoalmq_connections{')) - connections).toBe(0);
+    await eventually(async () => expect(await sample('shoalmq_connections{')).toBe(connections));
   });
 });

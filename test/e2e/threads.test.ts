@@ -1,9 +1,10 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
+import { lacks } from '../requirements.js';
 import { useBroker } from './broker.js';
 import { connect, unique } from './client/client.js';
 
-/** Which CPUs each thread of a process may run on, as the kernel writes it. */
+/** Returns the CPUs that each thread of a process may run on, in the kernel's list format. */
 function allowedCpus(pid: number | 'self'): string[] {
   return readdirSync(`/proc/${pid}/task`).map(thread => {
     const status = readFileSync(`/proc/${pid}/task/${thread}/status`, 'utf8');
@@ -14,7 +15,7 @@ function allowedCpus(pid: number | 'self'): string[] {
 const [allowed] = allowedCpus('self');
 const cpu = allowed!.match(/^\d+/)![0];
 
-describe.skipIf(allowed === cpu)('threads.pin', () => {
+describe.skipIf(lacks(allowed === cpu ? 'pinning needs two CPUs' : undefined))('threads.pin', () => {
   const broker = useBroker({ set: { 'threads.mqtt': 2, 'threads.pin': `[${cpu}]` } });
 
   it('binds the mqtt, match and apply threads to the CPUs of the list, and no other thread', async () => {

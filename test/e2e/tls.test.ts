@@ -1,150 +1,84 @@
+/** TLS settings. protocol/tls.suite.ts covers listeners with the defaults. */
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { describe, expect, it } from 'vitest';
-import { Broker, useBroker } from './broker.js';
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
+import { useBroker } from './broker.js';
 import { makeCertificates, protectKey, removeCertificates } from './certificates.js';
-import { connect, cutAllClients, open, unique } from './client/client.js';
+import { connect, unique } from './client/client.js';
+import { eventually } from './deadline.js';
+import { LONG, rotate } from './rotation.js';
 
 const SECURE = ['tls', 'wss'] as const;
 
-describe('TLS without client certificates', () => {
-  const broker = useBroker({ transports: ['tcp', ...SECURE] });
+const directory = mkdtempSync(join(tmpdir(), 'shoalmq-key-'));
+afterAll(() => rmSync(directory, { recursive: true }));
 
-  it.each(SECURE)('%s presents a certificate that the authority vouches for', async transport => {
-    const client = await connect(broker, { transport });
-    await client.ping();
-    await expect(
-      open({ ...pick(broker), ca: broker.certificates.stranger.cert }, { transport }),
-    ).rejects.toThrow();
-  });
+for (const [required, tier] of rotate('client certificates', SECURE)) {
+  const optional = required === 'tls' ? 'wss' : 'tls';
 
-  it.each(SECURE)('plain MQTT on the %s port disturbs nobody', async transport => {
-    const port = broker.ports[transport]!;
-    const plain = await open({ host: broker.host, ports: { tcp: port } }, { transport: 'tcp' });
-    plain.sendConnect();
-    await plain.ended();
-    await (await connect(broker, { transport })).ping();
-  });
-
-  it('TLS 1.1 is not spoken', async () => {
-    const { connect: dial } = await import('node:tls');
-    const outcome = await new Promise<string>(done => {
-      const socket = dial({
-        host: broker.host,
-        port: broker.ports.tls!,
-        ca: broker.ca,
-        maxVersion: 'TLSv1.1',
-        minVersion: 'TLSv1',
-        ciphers: 'ALL:@SECLEVEL=0',
-        servername: 'localhost',
-      });
-      socket.once('secureConnect', () => done('connected'));
-      socket.once('error', error => done(error.message));
+  describe(`client certificates required on ${required} and optional on ${optional}`, tier, () => {
+    const passphraseFile = join(directory, required);
+    const broker = useBroker({
+      transports: ['tcp', ...SECURE],
+      set: {
+        [`listeners.${required}.clientCertificate`]: 'required',
+        [`listeners.${optional}.clientCertificate`]: 'optional',
+        'listeners.tls.passphraseFile': passphraseFile,
+        'listeners.wss.passphraseFile': passphraseFile,
+      },
     });
-    expect(outcome).not.toBe('connected');
-  });
-});
-
-describe('a private key that a passphrase protects', () => {
-  it.each(SECURE)('%s is served with the right one, from a file', async transport => {
-    const directory = mkdtempSync(join(tmpdir(), 'shoalmq-key-'));
-    const passphraseFile = join(directory, 'passphrase');
-    const broker = new Broker({
-      transports: ['tcp', transport],
-      set: { [`listeners.${transport}.passphraseFile`]: passphraseFile },
-    });
-    try {
+    broker.prepare = () => {
       writeFileSync(passphraseFile, 'two words\n');
-      await broker.start();
-      await broker.stop();
       protectKey(broker.certificates, passphraseFile);
-      await broker.launch();
-      const client = await connect(broker, { transport });
-      await client.ping();
-      await client.disconnect();
-      expect((await broker.stop()).code).toBe(0);
+    };
 
-      writeFileSync(passphraseFile, 'two words more\n');
-      await expect(broker.launch()).rejects.toThrow(/SHOAL_TLS_CERTIFICATE/);
-    } finally {
-      cutAllClients();
-      await broker.kill9();
-      broker.removeFiles();
-      rmSync(directory, { recursive: true });
-    }
-  });
-});
+    it.each(SECURE)('%s serves with a private key that a passphrase protects', async transport => {
+      await (await connect(broker, { transport, ...broker.certificates.client })).ping();
+    });
 
-describe.each(SECURE)('client certificates of %s', transport => {
-  const required = useBroker({
-    transports: ['tcp', transport],
-    set: { [`listeners.${transport}.clientCertificate`]: 'required' },
-  });
-  const optional = useBroker({
-    transports: ['tcp', transport],
-    set: { [`listeners.${transport}.clientCertificate`]: 'optional' },
-  });
+    it('required: a certificate from the authority is accepted', async () => {
+      const client = await connect(broker, { transport: required, ...broker.certificates.client });
+      const topic = unique('t');
+      await client.subscribe(topic, { qos: 1 });
+      await client.publish(topic, 'x', { qos: 1 });
+      await client.receive({ payload: 'x' });
+    });
 
-  it('required: one from the authority is let in', async () => {
-    const client = await connect(required, { transport, ...required.certificates.client });
-    const topic = unique('t');
-    await client.subscribe(topic, { qos: 1 });
-    await client.publish(topic, 'x', { qos: 1 });
-    await client.receive({ payload: 'x' });
-  });
+    it('required: a client without a certificate is refused', async () => {
+      await expect(connect(broker, { transport: required })).rejects.toThrow();
+    });
 
-  it.each(['none', 'stranger'] as const)('required: %s is refused before any MQTT', async which => {
-    const identity = which === 'none' ? {} : required.certificates.stranger;
-    const outcome = await connect(required, { transport, ...identity }).then(
-      () => 'connected',
-      () => 'refused',
-    );
-    expect(outcome).toBe('refused');
-  });
+    it('optional: a client without a certificate is accepted', async () => {
+      await (await connect(broker, { transport: optional })).ping();
+    });
 
-  it('optional: with, and without', async () => {
-    await (await connect(optional, { transport })).ping();
-    await (await connect(optional, { transport, ...optional.certificates.client })).ping();
-  });
+    it.each(SECURE)('%s refuses a certificate from another authority', async transport => {
+      await expect(connect(broker, { transport, ...broker.certificates.stranger })).rejects.toThrow();
+    });
 
-  it('optional: one from another authority is refused', async () => {
-    const outcome = await connect(optional, { transport, ...optional.certificates.stranger }).then(
-      () => 'connected',
-      () => 'refused',
-    );
-    expect(outcome).toBe('refused');
-  });
-});
-
-describe('certificates that are renewed on disk', () => {
-  const broker = useBroker({ transports: ['tcp', ...SECURE] });
-
-  it('are shown to newcomers within seconds; who is connected stays', async () => {
-    const early = [];
-    for (const transport of SECURE) early.push(await connect(broker, { transport }));
-    const next = makeCertificates();
-    try {
-      copyFileSync(next.keyFile, broker.certificates.keyFile);
-      copyFileSync(next.certFile, broker.certificates.certFile);
-      const target = { ...pick(broker), ca: next.ca };
-      for (const transport of SECURE) {
-        await expect
-          .poll(() => connect(target, { transport }).then(client => client.ping(), String), {
-            timeout: 15_000,
-          })
-          .toBeUndefined();
-      }
+    it('certificates renewed on disk are shown to new clients, and connected clients stay', async () => {
+      const { client: identity, keyFile, certFile } = broker.certificates;
+      const early = await Promise.all(SECURE.map(transport => connect(broker, { transport, ...identity })));
+      const next = makeCertificates();
+      onTestFinished(() => removeCertificates(next));
+      protectKey(next, passphraseFile);
+      copyFileSync(next.keyFile, keyFile);
+      copyFileSync(next.certFile, certFile);
+      const target = { host: broker.host, ports: broker.ports, ca: next.ca };
+      for (const transport of SECURE)
+        await (await eventually(() => connect(target, { transport, ...identity }))).ping();
       for (const client of early) await client.ping();
-    } finally {
-      removeCertificates(next);
-    }
-  });
-});
+      // A poll between the two copies finds a key that does not fit the certificate, and logs an error.
+      broker.clearLog();
+    });
 
-function pick({ host, ports }: { host: string; ports: Record<string, number> | object }): {
-  host: string;
-  ports: Record<string, number>;
-} {
-  return { host, ports: ports as Record<string, number> };
+    it(`${required} does not start with a wrong passphrase`, LONG, async () => {
+      await broker.stop();
+      const wrong = join(directory, 'wrong');
+      writeFileSync(wrong, 'two words more\n');
+      broker.changed = { [`listeners.${required}.passphraseFile`]: wrong };
+      await expect(broker.launch()).rejects.toThrow(/SHOAL_TLS_CERTIFICATE/);
+    });
+  });
 }

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connectAsync, type IClientOptions, type MqttClient } from 'mqtt';
 import { startBroker } from 'shoalmq';
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { Broker, BrokerOptions, ReceivedMessage } from '../../src/embed/broker.js';
 import { setPassword } from '../../src/plugin/io/password-edit.js';
-import { until } from '../contract/transport.contract.js';
+import { DEADLINE_MS, until } from '../e2e/deadline.js';
 
 const brokers: Broker[] = [];
 const clients: MqttClient[] = [];
@@ -19,7 +19,11 @@ async function start(options: BrokerOptions = {}): Promise<Broker> {
   return broker;
 }
 
-async function enter({ port }: Broker, options: IClientOptions = {}, scheme = 'mqtt'): Promise<MqttClient> {
+async function connectTo(
+  { port }: Broker,
+  options: IClientOptions = {},
+  scheme = 'mqtt',
+): Promise<MqttClient> {
   const url = `${scheme}://127.0.0.1:${port}${scheme === 'ws' ? '/mqtt' : ''}`;
   const client = await connectAsync(url, { protocolVersion: 5, reconnectPeriod: 0, ...options });
   client.on('error', () => undefined);
@@ -27,7 +31,7 @@ async function enter({ port }: Broker, options: IClientOptions = {}, scheme = 'm
   return client;
 }
 
-/** 'taken', or why not. */
+/** Returns 'taken' if the work succeeds, and otherwise the message of its error. */
 function outcome(work: Promise<unknown>): Promise<string> {
   return work.then(
     () => 'taken',
@@ -43,41 +47,41 @@ afterEach(async () => {
 describe('messages', () => {
   it('go between TCP, WebSocket and the program, at every QoS', async () => {
     const broker = await start({ webSocketPort: 0 });
-    const device = await enter(broker);
-    const browser = await enter({ port: broker.webSocketPort! } as Broker, {}, 'ws');
+    const device = await connectTo(broker);
+    const browser = await connectTo({ port: broker.webSocketPort! } as Broker, {}, 'ws');
     const heard: string[] = [];
     for (const client of [device, browser]) {
       client.on('message', (topic, payload) => heard.push(`${topic} ${payload}`));
       await client.subscribeAsync('to/#', { qos: 2 });
     }
     const received: ReceivedMessage[] = [];
-    const leave = await broker.subscribe('from/+', message => received.push(message), { qos: 2 });
+    const unsubscribe = await broker.subscribe('from/+', message => received.push(message), { qos: 2 });
     for (const qos of [0, 1, 2] as const) await broker.publish('to/all', `${qos}`, { qos });
     const properties = { responseTopic: 'to/you', correlationData: Buffer.from('7') };
     for (const qos of [0, 1, 2] as const)
       await device.publishAsync('from/device', 'hello', { qos, properties });
-    await until(() => heard.length === 6 && received.length === 3, 'the messages');
+    await until('the messages have arrived', () => heard.length === 6 && received.length === 3);
     expect(heard.sort()).toEqual(['0', '0', '1', '1', '2', '2'].map(text => `to/all ${text}`));
     const message = { topic: 'from/device', payload: Buffer.from('hello'), retain: false };
     expect(received).toEqual(
       [0, 1, 2].map(qos => ({ ...message, qos, properties: expect.objectContaining(properties) })),
     );
-    leave();
+    unsubscribe();
     await device.publishAsync('from/device', 'nobody hears', { qos: 1 });
     expect(received).toHaveLength(3);
   });
 
-  it('of the program may be more than a client may have open, and keep their order', async () => {
+  it('from the program may exceed the in-flight limit of a client, and keep their order', async () => {
     const broker = await start({ settings: { 'limits.inflightInboundMax': 8 } });
     const heard: number[] = [];
     await broker.subscribe('n', ({ payload }) => heard.push(Number(payload)));
     const numbers = Array.from({ length: 3000 }, (_, i) => i);
     await Promise.all(numbers.map(n => broker.publish('n', `${n}`, { qos: (n % 3) as 0 | 1 | 2 })));
-    await until(() => heard.length === numbers.length, 'all messages');
+    await until('all messages have arrived', () => heard.length === numbers.length);
     expect(heard).toEqual(numbers);
   });
 
-  it('that no broker could take are refused in words, and the next one is taken', async () => {
+  it('that are invalid are refused with a reason, and the next one is accepted', async () => {
     const broker = await start({ settings: { 'limits.packetBytesMax': 2000 } });
     expect(await outcome(broker.publish('a/#', ''))).toMatch(/topic name/);
     expect(await outcome(broker.publish('a', Buffer.alloc(3000)))).toMatch(/larger than/);
@@ -86,37 +90,37 @@ describe('messages', () => {
   });
 });
 
-describe('functions of the program', () => {
+describe('authenticate and authorize', () => {
   const soon = <T>(value: T) => sleep(5, value);
 
-  it('say who may come in and what they may do, when they have found out', async () => {
+  it('decide asynchronously who may connect, publish and subscribe', async () => {
     const broker = await start({
       authenticate: ({ username }, password) => soon(username === 'alice' && `${password}` === 'wonderland'),
       authorize: ({ username }, action, topic) =>
         soon(action === 'subscribe' ? topic !== 'secret' : topic.startsWith(`${username}/`)),
     });
     const alice = { username: 'alice', password: 'wonderland' };
-    expect(await outcome(enter(broker, { username: 'alice', password: 'x' }))).toMatch(/Not authorized/);
+    expect(await outcome(connectTo(broker, { username: 'alice', password: 'x' }))).toMatch(/Not authorized/);
     const will = { topic: 'bob/gone', payload: '' } as const;
-    expect(await outcome(enter(broker, { ...alice, will }))).toMatch(/Not authorized/);
-    const client = await enter(broker, alice);
+    expect(await outcome(connectTo(broker, { ...alice, will }))).toMatch(/Not authorized/);
+    const client = await connectTo(broker, alice);
     const heard: string[] = [];
     await broker.subscribe('#', ({ topic }) => heard.push(topic));
-    // Said in one breath: each waits until the one before is decided.
+    // These are sent at once, so each must wait for the decision about the previous one.
     const topics = ['alice/1', 'bob/1', 'alice/2', 'bob/2', 'alice/3'];
     const outcomes = topics.map((topic, i) =>
       outcome(client.publishAsync(topic, 'x'.repeat(10_000), { qos: ((i % 2) + 1) as 1 | 2 })),
     );
     const refused = expect.stringMatching(/Not authorized/);
     expect(await Promise.all(outcomes)).toEqual(['taken', refused, 'taken', refused, 'taken']);
-    await until(() => heard.length === 3, 'the messages');
+    await until('the messages have arrived', () => heard.length === 3);
     expect(heard).toEqual(['alice/1', 'alice/2', 'alice/3']);
     const granted = await client.subscribeAsync(['open', 'secret', '$share/g/secret']).catch(error => error);
     expect(`${granted}`).toMatch(/Not authorized/);
     await client.publishAsync('alice/1', 'still here', { qos: 1 });
   });
 
-  it('are asked each time, and about subscriptions to which a client comes back', async () => {
+  it('are called for every action, and for the subscriptions of a resumed session', async () => {
     let isOpen = true;
     const asked: string[] = [];
     const broker = await start({
@@ -126,31 +130,31 @@ describe('functions of the program', () => {
       },
     });
     const session = { clientId: 'c', clean: false, properties: { sessionExpiryInterval: 60 } };
-    const first = await enter(broker, session);
+    const first = await connectTo(broker, session);
     await first.subscribeAsync(['news', 'jobs'], { qos: 1 });
     expect(await outcome(first.publishAsync('t', '', { qos: 1 }))).toBe('taken');
     isOpen = false;
     expect(await outcome(first.publishAsync('t', '', { qos: 1 }))).toMatch(/Not authorized/);
     await first.endAsync();
-    const again = await enter(broker, session);
+    const again = await connectTo(broker, session);
     const heard: string[] = [];
     again.on('message', topic => heard.push(topic));
     for (const topic of ['jobs', 'news']) await broker.publish(topic, '');
-    await until(() => heard.length > 0, 'a message');
+    await until('a message has arrived', () => heard.length > 0);
     expect(heard).toEqual(['news']);
     const subscriptions = ['c subscribe news', 'c subscribe jobs'];
     expect(asked.slice(0, 4)).toEqual([...subscriptions, 'c publish t', 'c publish t']);
     expect(asked.slice(4).sort()).toEqual(subscriptions.sort());
   });
 
-  it('are not the only ones who guard it: settings do, too', async () => {
+  it('are optional: a password file works too, and an open listener needs one of them', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'shoalmq-test-'));
     try {
       const file = join(directory, 'passwords');
       await setPassword(file, 'alice', 'wonderland', 'argon2');
       const broker = await start({ settings: { 'auth.passwordFile': file } });
-      expect(await outcome(enter(broker))).toMatch(/Not authorized/);
-      await enter(broker, { username: 'alice', password: 'wonderland' });
+      expect(await outcome(connectTo(broker))).toMatch(/Not authorized/);
+      await connectTo(broker, { username: 'alice', password: 'wonderland' });
       await broker.publish('t', 'the program needs no password');
     } finally {
       rmSync(directory, { recursive: true });
@@ -158,7 +162,7 @@ describe('functions of the program', () => {
     await expect(startBroker({ host: '0.0.0.0' })).rejects.toMatchObject({ code: 'SHOAL_INSECURE_LISTENER' });
   });
 
-  it('refuse by failing', async () => {
+  it('refuse when they throw or reject', async () => {
     const fail = () => {
       throw new Error('on purpose');
     };
@@ -168,14 +172,14 @@ describe('functions of the program', () => {
         action === 'publish' ? Promise.reject(new Error('on purpose')) : fail(),
       settings: { 'log.level': 'silent' },
     });
-    expect(await outcome(enter(broker, { clientId: 'out' }))).toMatch(/Not authorized/);
-    const client = await enter(broker, { clientId: 'in' });
+    expect(await outcome(connectTo(broker, { clientId: 'out' }))).toMatch(/Not authorized/);
+    const client = await connectTo(broker, { clientId: 'in' });
     expect(await outcome(client.publishAsync('t', '', { qos: 1 }))).toMatch(/Not authorized/);
     expect(await outcome(client.subscribeAsync('t'))).toMatch(/Not authorized/);
   });
 });
 
-it('tells who comes, goes, subscribes and publishes, and sends a client away', async () => {
+it('emits events for connects, disconnects, subscriptions and publishes, and kicks a client', async () => {
   const broker = await start();
   const events: unknown[] = [];
   broker.on('connect', ({ id }) => events.push(['connect', id]));
@@ -185,7 +189,7 @@ it('tells who comes, goes, subscribes and publishes, and sends a client away', a
   broker.on('publish', ({ id }, { topic, payload, qos }) =>
     events.push(['publish', id, topic, `${payload}`, qos]),
   );
-  const client = await enter(broker, { clientId: '', username: 'u' });
+  const client = await connectTo(broker, { clientId: '', username: 'u' });
   const { id } = broker.clients[0]!;
   expect(broker.clients).toEqual([
     {
@@ -203,7 +207,7 @@ it('tells who comes, goes, subscribes and publishes, and sends a client away', a
   const gone = new Promise(resolve => client.once('disconnect', ({ reasonCode }) => resolve(reasonCode)));
   expect([broker.kick('nobody'), broker.kick(id)]).toEqual([false, true]);
   expect(await gone).toBe(0x98);
-  await until(() => events.length === 5, 'the events');
+  await until('the events have arrived', () => events.length === 5);
   expect(events).toEqual([
     ['connect', id],
     ['subscribe', id, ['a', 'b/#']],
@@ -215,20 +219,20 @@ it('tells who comes, goes, subscribes and publishes, and sends a client away', a
 });
 
 describe('storage', () => {
-  const session = { clientId: 'keeper', clean: false, properties: { sessionExpiryInterval: 600 } };
+  const session = { clientId: 'worker', clean: false, properties: { sessionExpiryInterval: 600 } };
 
   for (const [name, options] of [
     ['memory keeps sessions while the broker runs', {}],
-    ['a disk keeps them for the next one', { storage: 'disk' }],
-    ['so it does from threads of its own', { storage: 'disk', threads: 3 }],
+    ['a disk keeps sessions for the next broker', { storage: 'disk' }],
+    ['a disk keeps sessions when the broker has its own threads', { storage: 'disk', threads: 3 }],
   ] as const) {
     it(name, async () => {
       const dataDir = join(mkdtempSync(join(tmpdir(), 'shoalmq-test-')), 'data');
       try {
         let broker = await start({ ...options, dataDir });
-        const keeper = await enter(broker, session);
-        await keeper.subscribeAsync('jobs', { qos: 1 });
-        await keeper.endAsync();
+        const first = await connectTo(broker, session);
+        await first.subscribeAsync('jobs', { qos: 1 });
+        await first.endAsync();
         await broker.publish('jobs', 'kept', { retain: true });
         expect(existsSync(dataDir)).toBe('storage' in options);
         if ('storage' in options) {
@@ -240,9 +244,9 @@ describe('storage', () => {
         const client = await again;
         clients.push(client);
         client.on('message', (_topic, payload) => heard.push(`${payload}`));
-        await until(() => heard.length === 1, 'the message');
+        await until('the message has arrived', () => heard.length === 1);
         await broker.subscribe('jobs', ({ retain }) => heard.push(`retained: ${retain}`));
-        await until(() => heard.length === 2, 'the retained message');
+        await until('the retained message has arrived', () => heard.length === 2);
         expect(heard).toEqual(['kept', 'retained: true']);
       } finally {
         await brokers.at(-1)!.close();
@@ -253,25 +257,31 @@ describe('storage', () => {
 });
 
 describe('one process', () => {
-  it('has room for several brokers, which know nothing of each other', async () => {
+  it('can run several independent brokers', async () => {
     const several = await Promise.all([start(), start(), start()]);
     expect(new Set(several.map(({ port }) => port)).size).toBe(3);
     const heard: string[] = [];
     for (const [i, broker] of several.entries()) {
-      const client = await enter(broker, { clientId: 'the same' });
+      const client = await connectTo(broker, { clientId: 'the same' });
       client.on('message', (_topic, payload) => heard.push(`${i} ${payload}`));
       await client.subscribeAsync('t', { qos: 1 });
     }
     for (const [i, broker] of several.entries()) await broker.publish('t', `${i}`);
-    await until(() => heard.length === 3, 'the messages');
+    await until('the messages have arrived', () => heard.length === 3);
     expect(heard.sort()).toEqual(['0 0', '1 1', '2 2']);
   });
 
   it('is left as it was, with clients connected, and when a broker cannot start', async () => {
-    const before = readdirSync(tmpdir()).length;
+    // Other test files write to the shared temporary folder at the same time.
+    const temporary = mkdtempSync(join(tmpdir(), 'shoalmq-test-'));
+    vi.stubEnv('TMPDIR', temporary);
+    onTestFinished(() => {
+      vi.unstubAllEnvs();
+      rmSync(temporary, { recursive: true });
+    });
     const listeners = process.eventNames().map(name => [name, process.listenerCount(name)]);
     const broker = await start({ webSocketPort: 0 });
-    const client = await enter(broker);
+    const client = await connectTo(broker);
     const gone = new Promise(resolve => client.once('close', resolve));
     await expect(startBroker({ port: broker.port })).rejects.toMatchObject({ code: 'SHOAL_LISTEN_IN_USE' });
     await expect(startBroker({ settings: { 'no.such': 1 } })).rejects.toMatchObject({
@@ -280,10 +290,10 @@ describe('one process', () => {
     await Promise.all([broker.close(), broker.close(), gone]);
     expect(await outcome(broker.publish('t', ''))).toBe('the broker is closed');
     expect(process.eventNames().map(name => [name, process.listenerCount(name)])).toEqual(listeners);
-    expect(readdirSync(tmpdir()).length).toBeLessThanOrEqual(before);
+    expect(readdirSync(temporary)).toEqual([]);
   });
 
-  it('opens few files before its broker serves: each takes time', () => {
+  it('loads few files before its broker serves, because each slows the start', () => {
     const load = 'export const load = (url, context, next) => (process._rawDebug(url), next(url, context));';
     const program = `
       import { register } from 'node:module';
@@ -307,7 +317,7 @@ describe('one process', () => {
       await broker.close();`;
     const { stdout, stderr, status } = spawnSync(process.execPath, ['--input-type=module', '-e', program], {
       encoding: 'utf8',
-      timeout: 15_000,
+      timeout: DEADLINE_MS,
     });
     expect([stdout, stderr, status]).toEqual(['heard\n', '', 0]);
   });

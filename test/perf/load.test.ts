@@ -3,11 +3,11 @@ import { type AddressInfo, createServer, type Server } from 'node:net';
 import path from 'node:path';
 import mqtt, { type Packet } from 'mqtt-packet';
 import { afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { lacksProgram } from '../requirements.js';
 
 const NATIVE = path.resolve(import.meta.dirname, '../../native-bench');
-const compiler = spawnSync('sh', ['-c', 'command -v make && command -v gcc']).status === 0;
 
-interface Accounts {
+interface Counts {
   sent: number;
   received: number;
   lost: number;
@@ -18,19 +18,19 @@ interface Accounts {
   clearsReceived?: number;
 }
 
-/** What the relay below did to messages on their way to subscribers. */
-interface Done {
+/** Counts of the faults that the relay has injected. */
+interface Injected {
   published: number;
   dropped: number;
   repeated: number;
   overtaken: number;
 }
 
-/** Decides by a message's number what becomes of it. */
-type Mischief = (number: number) => 'deliver' | 'drop' | 'repeat' | 'hold';
+/** Chooses the fault for a message by its number. */
+type Fault = (number: number) => 'deliver' | 'drop' | 'repeat' | 'hold';
 
-/** A broker of one subscriber that treats messages as `mischief` says; a held one follows its successor. */
-function relay(mischief: Mischief, done: Done): Server {
+/** A broker for one subscriber that injects the faults that `fault` chooses. A held message is sent after the next one. */
+function relay(fault: Fault, injected: Injected): Server {
   let subscriber: ((packet: Packet) => void) | undefined;
   let held: Packet | undefined;
   let messageId = 0;
@@ -41,8 +41,8 @@ function relay(mischief: Mischief, done: Done): Server {
     const forward = (payload: Buffer | string, topic: string) => {
       messageId = (messageId % 65_535) + 1;
       const packet: Packet = { cmd: 'publish', topic, payload, qos: 1, messageId, dup: false, retain: false };
-      const fate = mischief(done.published++);
-      if (fate === 'drop') done.dropped++;
+      const fate = fault(injected.published++);
+      if (fate === 'drop') injected.dropped++;
       if (fate === 'drop') return;
       if (fate === 'hold' && held === undefined) {
         held = packet;
@@ -50,11 +50,11 @@ function relay(mischief: Mischief, done: Done): Server {
       }
       subscriber?.(packet);
       if (fate === 'repeat') {
-        done.repeated++;
+        injected.repeated++;
         subscriber?.(packet);
       }
       if (held === undefined) return;
-      done.overtaken++;
+      injected.overtaken++;
       subscriber?.(held);
       held = undefined;
     };
@@ -72,7 +72,7 @@ function relay(mischief: Mischief, done: Done): Server {
   });
 }
 
-/** A broker that keeps retained messages for one reader, who is sent a message of somebody else's besides. */
+/** A broker that keeps retained messages for one reader, and also sends it one message from an unknown publisher. */
 function retainer(): Server {
   const kept = new Map<string, Buffer | string>();
   let reader: ((packet: Packet) => void) | undefined;
@@ -102,7 +102,7 @@ function retainer(): Server {
   });
 }
 
-function run(args: readonly string[]): Promise<{ accounts: Accounts }> {
+function run(args: readonly string[]): Promise<{ accounts: Counts }> {
   return new Promise((resolve, reject) => {
     execFile(path.join(NATIVE, 'build/load'), args, (error, stdout) => {
       if (error === null) resolve(JSON.parse(stdout));
@@ -111,22 +111,21 @@ function run(args: readonly string[]): Promise<{ accounts: Accounts }> {
   });
 }
 
-/** The generator is C; where there is no compiler there is nothing to test. */
-describe.skipIf(!compiler)('the load generator', () => {
+describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', () => {
   let server: Server | undefined;
 
   beforeAll(() => {
     expect(spawnSync('make', ['-s', '-C', NATIVE], { encoding: 'utf8' }).stderr).toBe('');
-  }, 60_000);
+  });
 
   afterEach(async () => {
     await new Promise(resolve => (server === undefined ? resolve(null) : server.close(resolve)));
     server = undefined;
   });
 
-  async function load(mischief: Mischief): Promise<{ accounts: Accounts; done: Done }> {
-    const done: Done = { published: 0, dropped: 0, repeated: 0, overtaken: 0 };
-    server = relay(mischief, done);
+  async function load(fault: Fault): Promise<{ accounts: Counts; injected: Injected }> {
+    const injected: Injected = { published: 0, dropped: 0, repeated: 0, overtaken: 0 };
+    server = relay(fault, injected);
     await new Promise<void>(resolve => server!.listen(0, '127.0.0.1', resolve));
     const address = server.address();
     if (address === null || typeof address === 'string') throw new Error('no port');
@@ -141,12 +140,12 @@ describe.skipIf(!compiler)('the load generator', () => {
       String(address.port),
       ...times,
     ]);
-    return { accounts, done };
+    return { accounts, injected };
   }
 
-  it('finds nothing wrong with an honest broker', async () => {
-    const { accounts, done } = await load(() => 'deliver');
-    expect(accounts.sent).toBe(done.published);
+  it('finds nothing wrong with a correct broker', async () => {
+    const { accounts, injected } = await load(() => 'deliver');
+    expect(accounts.sent).toBe(injected.published);
     expect(accounts.sent).toBeGreaterThan(64);
     expect(accounts).toMatchObject({
       received: accounts.sent,
@@ -158,21 +157,21 @@ describe.skipIf(!compiler)('the load generator', () => {
     expect(accounts.unacknowledged).toBe(0);
   });
 
-  it('counts each lost, repeated and overtaken message of a dishonest one', async () => {
-    const { accounts, done } = await load(number => {
+  it('counts each lost, repeated and overtaken message of a faulty broker', async () => {
+    const { accounts, injected } = await load(number => {
       if (number % 10 === 3) return 'drop';
       if (number % 10 === 5) return 'repeat';
       return number % 10 === 7 ? 'hold' : 'deliver';
     });
-    expect(done.dropped).toBeGreaterThan(5);
-    const heldAtTheEnd = accounts.lost - done.dropped;
+    expect(injected.dropped).toBeGreaterThan(5);
+    const heldAtTheEnd = accounts.lost - injected.dropped;
     expect(heldAtTheEnd === 0 || heldAtTheEnd === 1).toBe(true);
-    expect(accounts.duplicates).toBe(done.repeated);
-    expect(accounts.disordered).toBe(done.overtaken);
+    expect(accounts.duplicates).toBe(injected.repeated);
+    expect(accounts.disordered).toBe(injected.overtaken);
     expect(accounts.received).toBe(accounts.sent - accounts.lost + accounts.duplicates);
   });
 
-  it('tells the empty messages that clear retained ones from those of strangers', async () => {
+  it('tells the empty messages that clear retained ones from those of unknown publishers', async () => {
     server = retainer();
     await new Promise<void>(resolve => server!.listen(0, '127.0.0.1', resolve));
     const { port } = server.address() as AddressInfo;

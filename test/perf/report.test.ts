@@ -84,7 +84,7 @@ describe('tables', () => {
     expect(table.split('\n')).toEqual(['name      n', '------  ---', 'a       100', 'longer    7']);
   });
 
-  it('have a markdown twin that names the machine', () => {
+  it('are also written as Markdown, with the machine named', () => {
     const machine = {
       cpu: 'X',
       cores: 2,

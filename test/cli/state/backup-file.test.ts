@@ -40,8 +40,8 @@ function refusal(code: string, words: string) {
   return expect.objectContaining({ code, message: expect.stringContaining(words) });
 }
 
-describe('a file of a backup', () => {
-  it('gives back what was put into it', async () => {
+describe('a backup file', () => {
+  it('returns the records that were written', async () => {
     const large = 'x'.repeat(1_000_000);
     await write('one', '', large);
     const { head, counts } = await checkBackup(file);
@@ -54,13 +54,13 @@ describe('a file of a backup', () => {
     expect(readdirSync(folder)).toEqual(['backup']);
   });
 
-  it('takes the place of no other', async () => {
+  it('never overwrites another file', async () => {
     writeFileSync(file, 'precious');
     await expect(write('one')).rejects.toEqual(refusal('SHOAL_BACKUP_FILE', 'is there already'));
     expect(readFileSync(file, 'utf8')).toBe('precious');
   });
 
-  it('is not there before it is whole', async () => {
+  it('does not exist until it is complete', async () => {
     const writer = await BackupWriter.create(file);
     await writer.write(record('one'));
     expect(readdirSync(folder)).toEqual(['backup.part']);
@@ -91,8 +91,8 @@ describe('a file of a backup', () => {
     await expect(checkBackup(file)).rejects.toEqual(torn);
   });
 
-  it('is refused when it is none, or of a newer release', async () => {
-    const none = refusal('SHOAL_BACKUP_FILE', 'no backup');
+  it('is refused when it is another kind of file, or from a newer release', async () => {
+    const none = refusal('SHOAL_BACKUP_FILE', 'not a ShoalMQ backup');
     for (const text of ['', 'x', 'x'.repeat(1000)]) {
       writeFileSync(file, text);
       await expect(checkBackup(file)).rejects.toEqual(none);
@@ -103,7 +103,7 @@ describe('a file of a backup', () => {
   });
 });
 
-it('records come out of pieces of any size', () => {
+it('records are read from chunks of any size', () => {
   const bodies = ['', 'a', 'x'.repeat(300), 'end'];
   const all = Buffer.concat(bodies.map(record));
   for (const size of [1, 2, 3, 5, 64, 1000]) {

@@ -3,7 +3,7 @@ import { alignedTable, findingsText, membersText } from '../../../src/cli/tables
 import { LOAD, member, NOW_MS, report } from '../../admin/member-rows.js';
 
 describe('alignedTable', () => {
-  it('lines up, numbers at their end', () => {
+  it('aligns text to the left and numbers to the right', () => {
     const rows = [
       ['NAME', 'N'],
       ['a', '1'],
@@ -16,7 +16,7 @@ describe('alignedTable', () => {
     ]);
   });
 
-  it('shortens what is endless and shows nothing that steers a terminal', () => {
+  it('shortens long cells and removes terminal control characters', () => {
     const [, line] = alignedTable(
       [
         ['A', 'B'],
@@ -34,7 +34,7 @@ describe('membersText', () => {
   );
   const columns = (line: string) => line.slice(3).split(/ {2,}/);
 
-  it('shows all that is known of each, and marks the asked node', () => {
+  it('shows all columns for each member, and marks the asked node', () => {
     const others = [
       member('node-b', { roundTripMs: 0.4567, incarnation: 12, health: 3, load: LOAD }),
       member('c', { state: 'suspect', oneWay: true, roundTripMs: null }),

@@ -32,7 +32,7 @@ const row: ServiceRow = { name: 'node', isFollowed: true, hosts: ['a', 'b'], ser
 describe('servicesText', () => {
   const cells = (line: string) => line.split(/ {2,}/);
 
-  it('shows all servers, and how they are', () => {
+  it('shows all servers, and their state', () => {
     const servers = [
       server('a', { health: 0, load: LOAD }),
       server('b\u001b', { groups: ['x', 'y'], state: 'disconnected' }),
@@ -72,7 +72,7 @@ describe('trafficText', () => {
     ]);
     expect(trafficText(all, 'ac').split('\n')).toHaveLength(2);
     expect(trafficText(all, 'x')).toBe('No traffic directives for prefixes that begin with x.');
-    expect(trafficText({ services: [] }, '')).toContain('untagged servers');
+    expect(trafficText({ services: [] }, '')).toContain('No traffic directives.');
   });
 });
 

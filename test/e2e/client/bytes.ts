@@ -1,4 +1,5 @@
-/** Packets by the byte, for those that no well-behaved generator would write. */
+/** Builds packets byte by byte, including malformed ones that an MQTT library refuses to write. */
+import { unique } from './client.js';
 
 export const u8 = (value: number): Buffer => Buffer.from([value]);
 
@@ -36,7 +37,7 @@ export function properties(...parts: Uint8Array[]): Buffer {
   return Buffer.concat([varint(body.length), body]);
 }
 
-/** A whole packet: the first byte as given, the remaining length as it is. */
+/** Builds a packet from its first byte and its body, with the correct remaining length. */
 export function packet(first: number, ...parts: Uint8Array[]): Buffer {
   const body = Buffer.concat(parts);
   return Buffer.concat([u8(first), varint(body.length), body]);
@@ -46,7 +47,7 @@ export function userProperty(name: string, value: string): Buffer {
   return Buffer.concat([u8(0x26), field(name), field(value)]);
 }
 
-/** CONNECT with every byte open to choice. */
+/** Builds a CONNECT in which every field can be overridden. */
 export function connectBytes(
   overrides: {
     first?: number;
@@ -66,6 +67,6 @@ export function connectBytes(
     u8(overrides.flags ?? 0x02),
     u16(overrides.keepalive ?? 0),
     overrides.properties ?? (level === 5 ? properties() : Buffer.alloc(0)),
-    ...(overrides.payload ?? [field(`raw-${Math.random().toString(36).slice(2)}`)]),
+    ...(overrides.payload ?? [field(unique('raw'))]),
   );
 }

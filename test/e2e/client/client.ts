@@ -1,8 +1,7 @@
 /**
- * A raw MQTT client for tests. It does nothing by itself: no keep-alive, no acknowledgement, no reconnect. A
- * test says what is sent and what has to come. Packets that came are kept by kind until `expect` takes them,
- * so an acknowledgement and a delivery may overtake each other, while order within a kind is checked.
- * Every failure message carries the whole conversation.
+ * A raw MQTT client for tests. It sends no keep-alive or acknowledgement and never reconnects by itself: the test says what
+ * to send and what must arrive. Received packets wait by type until `expect` takes them, so an acknowledgement and a
+ * delivery may overtake each other, while the order within a type is checked. A failure shows the last packets exchanged.
  */
 import {
   generate,
@@ -15,6 +14,7 @@ import {
   parser,
   type QoS,
 } from 'mqtt-packet';
+import { DEADLINE_MS } from '../deadline.js';
 import { describePacket, matches } from './match.js';
 import { openWire, type Target, type Transport, type Wire, type WireOptions } from './wire.js';
 
@@ -66,13 +66,13 @@ export interface SubscribeOptions {
   readonly id?: number;
 }
 
-const WAIT_MS = Number(process.env.E2E_WAIT_MS ?? 5000);
+const HISTORY_LINES = 30;
 const QUIET_MS = 150;
 
-const living = new Set<TestClient>();
+const openClients = new Set<TestClient>();
 let counter = 0;
 
-/** A client identifier or topic part that no other test uses. */
+/** Returns a client identifier or topic level that no other test uses. */
 export function unique(prefix: string): string {
   return `${prefix}${process.pid}x${++counter}`;
 }
@@ -81,13 +81,13 @@ export function sleep(ms: number): Promise<void> {
   return new Promise(resolve => setTimeout(resolve, ms));
 }
 
-/** Cuts whatever connections tests have left open. */
+/** Cuts all connections that tests have left open. */
 export function cutAllClients(): void {
-  for (const client of living) client.drop();
-  living.clear();
+  for (const client of openClients) client.drop();
+  openClients.clear();
 }
 
-/** One MQTT packet off the front of `bytes`, or undefined while it is incomplete. */
+/** Splits the first MQTT packet off `bytes`. Returns undefined while the packet is incomplete. */
 function takePacket(bytes: Buffer): { packet: Buffer; rest: Buffer } | undefined {
   let size = 0;
   for (let index = 1; index <= 4 && index < bytes.length; index++) {
@@ -109,11 +109,14 @@ export class TestClient {
   connack!: IConnackPacket;
   /** Why the connection ended; undefined while it is open. */
   closed: string | undefined;
-  /** Packets that came and that no `expect` has taken yet. */
+  /** Received packets that no `expect` has taken yet. */
   readonly unread: Received[] = [];
-  /** Takes packets as they come, instead of `unread`; for clients that run by themselves. */
+  /** If set, receives all packets in place of `unread`. Load generators use it. */
   handler: ((packet: Received) => void) | undefined;
-  private readonly log: string[] = [];
+  /** The last events, formatted only when a test fails. */
+  private readonly history: (() => string)[] = [];
+  private readonly reader: ReturnType<typeof parser>;
+  private parsed: Packet | Error | undefined;
   private pending: Buffer = Buffer.alloc(0);
   private fault: string | undefined;
   private wakers: (() => void)[] = [];
@@ -122,14 +125,17 @@ export class TestClient {
   constructor(wire: Wire, version: Version, paused: boolean) {
     this.wire = wire;
     this.version = version;
+    this.reader = parser({ protocolVersion: version });
+    this.reader.on('packet', packet => (this.parsed = packet));
+    this.reader.on('error', error => (this.parsed = error));
     wire.onData = bytes => this.take(bytes);
     wire.onClose = reason => {
       this.closed = reason;
-      living.delete(this);
-      this.note(`closed (${reason})`);
+      openClients.delete(this);
+      this.note(() => `closed (${reason})`);
       this.wake();
     };
-    living.add(this);
+    openClients.add(this);
     if (!paused) wire.resume();
   }
 
@@ -139,9 +145,9 @@ export class TestClient {
     for (const waker of wakers) waker();
   }
 
-  private note(line: string): void {
-    if (this.log.length === 200) this.log.shift();
-    this.log.push(line);
+  private note(line: () => string): void {
+    if (this.history.length === HISTORY_LINES) this.history.shift();
+    this.history.push(line);
   }
 
   private take(bytes: Buffer): void {
@@ -152,38 +158,32 @@ export class TestClient {
         const packet = this.parse(next.packet);
         if (this.handler !== undefined) this.handler(packet);
         else {
-          this.note(`<- ${describePacket(packet)}`);
+          this.note(() => `<- ${describePacket(packet)}`);
           this.unread.push(packet);
         }
       }
     } catch (error) {
       this.fault ??= `the broker sent what is not MQTT: ${String(error)}`;
-      this.note(this.fault);
+      this.note(() => String(error));
     }
     this.wake();
   }
 
   private parse(raw: Buffer): Received {
-    const reader = parser({ protocolVersion: this.version });
-    let packet: Packet | undefined;
-    reader.on('packet', parsed => {
-      packet = parsed;
-    });
-    reader.on('error', error => {
-      throw new Error(`${error.message}: ${raw.toString('hex')}`);
-    });
-    reader.parse(raw);
-    if (packet === undefined) throw new Error(`cannot be parsed: ${raw.toString('hex')}`);
+    this.reader.parse(raw);
+    const packet = this.parsed;
+    this.parsed = undefined;
+    if (packet === undefined || packet instanceof Error)
+      throw new Error(`${packet?.message ?? 'cannot be parsed'}: ${raw.toString('hex')}`);
     return Object.assign(packet, { raw });
   }
 
   private failure(text: string): Error {
-    const shown = this.log.slice(-30).map(line => `    ${line}`);
-    const error = new Error(`${this.clientId || 'client'}: ${text}\n${shown.join('\n')}`);
-    return error;
+    const shown = this.history.map(line => `    ${line()}`);
+    return new Error(`${this.clientId || 'client'}: ${text}\n${shown.join('\n')}`);
   }
 
-  /** Waits until `ready` yields something; undefined at the time-out. */
+  /** Waits until `ready` returns a value. Returns undefined at the time-out. */
   private async until<T>(ready: () => T | undefined, timeoutMs: number): Promise<T | undefined> {
     const deadline = Date.now() + timeoutMs;
     for (;;) {
@@ -201,24 +201,24 @@ export class TestClient {
     }
   }
 
-  // What the client sends.
+  // Sending
 
-  /** The wire form of a packet in this client's protocol version. */
+  /** Encodes a packet in this client's protocol version. */
   encode(packet: Packet): Buffer {
     return generate(packet, { protocolVersion: this.version });
   }
 
   send(packet: Packet): void {
-    if (this.handler === undefined) this.note(`-> ${describePacket(packet)}`);
+    if (this.handler === undefined) this.note(() => `-> ${describePacket(packet)}`);
     this.wire.write(this.encode(packet));
   }
 
   sendBytes(bytes: Uint8Array): void {
-    this.note(`-> 0x${Buffer.from(bytes).toString('hex', 0, 40)} (${bytes.length} bytes)`);
+    this.note(() => `-> 0x${Buffer.from(bytes).toString('hex', 0, 40)} (${bytes.length} bytes)`);
     this.wire.write(bytes);
   }
 
-  /** Each piece as a segment or frame of its own, with a pause so that they arrive as such. */
+  /** Sends each piece as its own segment or frame, with pauses so that the pieces arrive separately. */
   async sendPieces(pieces: Uint8Array[], pauseMs = 2): Promise<void> {
     for (const piece of pieces) {
       this.sendBytes(piece);
@@ -251,7 +251,7 @@ export class TestClient {
     return this.lastId;
   }
 
-  /** Sends a PUBLISH and nothing more; yields its packet identifier. */
+  /** Sends a PUBLISH and nothing more, and returns its packet identifier. */
   post(topic: string, payload: string | Buffer, options: PublishOptions = {}): number {
     const qos = options.qos ?? 0;
     const packet: IPublishPacket = {
@@ -268,7 +268,7 @@ export class TestClient {
     return packet.messageId ?? 0;
   }
 
-  /** Publishes and goes through the whole acknowledgement; yields the last reason code (0 at QoS 0). */
+  /** Publishes and goes through the whole acknowledgement, and returns the last reason code (0 at QoS 0). */
   async publish(topic: string, payload: string | Buffer, options: PublishOptions = {}): Promise<number> {
     const messageId = this.post(topic, payload, options);
     if ((options.qos ?? 0) === 0) return 0;
@@ -288,7 +288,7 @@ export class TestClient {
     for (let done = 0; done < count; done++) await this.expect('pubcomp');
   }
 
-  /** Subscribes with the same options to every filter; yields the codes of the SUBACK. */
+  /** Subscribes with the same options to every filter, and returns the codes of the SUBACK. */
   async subscribe(filters: string | string[], options: SubscribeOptions = {}): Promise<number[]> {
     const { qos = 0, nl = false, rap = false, rh = 0 } = options;
     const list = typeof filters === 'string' ? [filters] : filters;
@@ -304,7 +304,7 @@ export class TestClient {
     return (suback as unknown as { granted: number[] }).granted;
   }
 
-  /** Unsubscribes; yields the codes of the UNSUBACK (none before MQTT 5). */
+  /** Unsubscribes, and returns the codes of the UNSUBACK (none before MQTT 5). */
   async unsubscribe(filters: string | string[]): Promise<number[]> {
     const unsubscriptions = typeof filters === 'string' ? [filters] : filters;
     const messageId = this.nextId();
@@ -313,7 +313,7 @@ export class TestClient {
     return (unsuback as unknown as { granted?: number[] }).granted ?? [];
   }
 
-  /** Says goodbye and waits for the end of the connection. */
+  /** Sends DISCONNECT and waits for the end of the connection. */
   async disconnect(reasonCode = 0, properties?: { sessionExpiryInterval?: number }): Promise<void> {
     this.send(
       properties === undefined
@@ -323,39 +323,45 @@ export class TestClient {
     await this.ended();
   }
 
-  /** Cuts the cable: the broker sees a connection that fails. */
+  /** Destroys the socket, so that the broker sees a failed connection. */
   drop(): void {
-    living.delete(this);
+    openClients.delete(this);
     this.wire.destroy();
   }
 
-  // What has to come.
+  /** Closes the socket without a DISCONNECT, and waits until the broker has closed its side. */
+  async hangUp(): Promise<void> {
+    this.wire.end();
+    await this.ended();
+  }
+
+  // Expecting
 
   /**
-   * The first packet of kind `cmd` that no one has taken yet. Fails at the time-out, when the connection ends
-   * before, or when that packet is not as `want` says.
+   * Takes the first unread packet of type `cmd`. Fails at the time-out, if the connection ends first, or if the
+   * packet does not match `want`.
    */
   async expect<C extends PacketCmd>(
     cmd: C,
     want: Want = {},
-    timeoutMs = WAIT_MS,
+    timeoutMs = DEADLINE_MS,
   ): Promise<Extract<Packet, { cmd: C }> & { raw: Buffer }> {
     const find = () => this.unread.find(packet => packet.cmd === cmd);
     const found = await this.until(() => find() ?? (this.closed || this.fault ? null : undefined), timeoutMs);
-    const wanted = describePacket({ cmd, ...want });
+    const wanted = () => describePacket({ cmd, ...want });
     if (found === null || found === undefined) {
       const why = this.fault ?? (this.closed ? 'but the connection ended' : `but not within ${timeoutMs} ms`);
-      throw this.failure(`expected ${wanted}, ${why}. So far:`);
+      throw this.failure(`expected ${wanted()}, ${why}. So far:`);
     }
     this.unread.splice(this.unread.indexOf(found), 1);
     if (!matches(found, want)) {
-      throw this.failure(`expected ${wanted}\n  but got  ${describePacket(found)}. So far:`);
+      throw this.failure(`expected ${wanted()}\n  but got  ${describePacket(found)}. So far:`);
     }
     return found as never;
   }
 
-  /** The next PUBLISH, acknowledged to the end as its QoS demands. */
-  async receive(want: Want = {}, timeoutMs = WAIT_MS): Promise<IPublishPacket & { raw: Buffer }> {
+  /** Takes the next PUBLISH and acknowledges it as its QoS demands. */
+  async receive(want: Want = {}, timeoutMs = DEADLINE_MS): Promise<IPublishPacket & { raw: Buffer }> {
     const packet = await this.expect('publish', want, timeoutMs);
     await this.acknowledge(packet);
     return packet;
@@ -370,20 +376,52 @@ export class TestClient {
     this.send({ cmd: 'pubcomp', messageId });
   }
 
-  /** The payloads of the next `count` messages, acknowledged. */
-  async receiveTexts(count: number, timeoutMs = WAIT_MS): Promise<string[]> {
+  /** Receives and acknowledges `count` messages, and returns their payloads. */
+  async receiveTexts(count: number, timeoutMs = DEADLINE_MS): Promise<string[]> {
     const texts: string[] = [];
     while (texts.length < count) texts.push((await this.receive({}, timeoutMs)).payload.toString());
     return texts;
   }
 
-  /** A PINGREQ answered: whatever this client sent before has been read by the broker. */
+  /** Waits for a PINGRESP, which shows that the broker has read all that this client sent before. */
   async ping(): Promise<void> {
     this.send({ cmd: 'pingreq' });
     await this.expect('pingresp');
   }
 
-  /** Nothing unread, nothing within `ms`, and the connection stays. */
+  /**
+   * Receives all messages that are on their way, by publishing a marker to itself and reading up to it. The marker takes the
+   * same path as other QoS 1 messages, so it needs room in the client's receive window.
+   */
+  async receiveRest(): Promise<IPublishPacket[]> {
+    const topic = unique('marker');
+    await this.subscribe(topic, { qos: 1 });
+    await this.publish(topic, topic, { qos: 1 });
+    const rest: IPublishPacket[] = [];
+    for (let next = await this.receive(); next.payload.toString() !== topic; next = await this.receive())
+      rest.push(next);
+    await this.unsubscribe(topic);
+    return rest;
+  }
+
+  /** Expects that no packet is unread and that no message is on its way. */
+  async expectNoMore(): Promise<void> {
+    if ((await this.receiveRest()).length > 0) throw this.failure('expected no message before the marker:');
+    await this.expectNothing(0);
+  }
+
+  /** Like `expectNoMore`, for retained messages. A session's lookups run in order, so a retained marker follows them all. */
+  async expectNoMoreRetained(): Promise<void> {
+    const topic = unique('marker');
+    await this.publish(topic, 'marker', { qos: 1, retain: true });
+    await this.subscribe(topic, { qos: 1 });
+    await this.receive({ payload: 'marker', retain: true });
+    await this.unsubscribe(topic);
+    await this.publish(topic, '', { qos: 1, retain: true });
+    await this.expectNothing(0);
+  }
+
+  /** Fails if a packet is unread or arrives within `ms`, or if the connection ends. Prefer a marker where one is possible. */
   async expectNothing(ms = QUIET_MS): Promise<void> {
     await this.until(() => (this.unread.length > 0 || this.closed || this.fault ? true : undefined), ms);
     if (this.unread.length > 0) throw this.failure('expected nothing, but something came:');
@@ -393,22 +431,22 @@ export class TestClient {
   }
 
   /** Waits for the end of the connection, whatever came before. */
-  async ended(timeoutMs = WAIT_MS): Promise<void> {
+  async ended(timeoutMs = DEADLINE_MS): Promise<void> {
     if ((await this.until(() => this.closed, timeoutMs)) === undefined) {
       throw this.failure(`expected the connection to be closed, but not within ${timeoutMs} ms. So far:`);
     }
   }
 
-  /** The broker ends the connection and says nothing more before. */
-  async expectClosed(timeoutMs = WAIT_MS): Promise<void> {
+  /** Expects the broker to close the connection without a further packet. */
+  async expectClosed(timeoutMs = DEADLINE_MS): Promise<void> {
     await this.ended(timeoutMs);
     if (this.fault !== undefined || this.unread.length > 0) {
       throw this.failure('expected the connection to be closed without further packets. So far:');
     }
   }
 
-  /** The broker ends the connection: with DISCONNECT and this reason in MQTT 5, wordlessly before. */
-  async expectRefused(reasonCode: number | number[], timeoutMs = WAIT_MS): Promise<void> {
+  /** Expects the broker to close the connection, in MQTT 5 after a DISCONNECT with one of these reason codes. */
+  async expectRefused(reasonCode: number | number[], timeoutMs = DEADLINE_MS): Promise<void> {
     if (this.version === 5) {
       const packet = await this.expect('disconnect', {}, timeoutMs);
       const allowed = typeof reasonCode === 'number' ? [reasonCode] : reasonCode;
@@ -425,7 +463,7 @@ function reasonOf(packet: { reasonCode?: number }): number {
   return packet.reasonCode ?? 0;
 }
 
-/** Opens the wire; no packet is sent. */
+/** Opens a connection without sending a packet. */
 export async function open(target: Target, options: OpenOptions = {}): Promise<TestClient> {
   const wire = await openWire(target, options.transport ?? 'tcp', options);
   return new TestClient(wire, options.version ?? 4, options.paused ?? false);

@@ -1,6 +1,6 @@
 /** Partial comparison of packets, and their short form for messages. */
 
-/** True when all that `want` names is so in `have`; a string matches a buffer with the same text. */
+/** Returns whether every field of `want` has the same value in `have`. A string matches a buffer with the same text. */
 export function matches(have: unknown, want: unknown): boolean {
   if (Buffer.isBuffer(have)) {
     if (Buffer.isBuffer(want)) return have.equals(want);
@@ -27,7 +27,7 @@ function short(value: unknown): unknown {
   return text.length > TEXT_MAX ? `${text.slice(0, TEXT_MAX)}… (${value.length} bytes)` : text;
 }
 
-/** One line for a packet; what is noise in a message is left out. */
+/** Formats a packet as one line, without the fields that mean nothing for its type. */
 export function describePacket(packet: object): string {
   const { cmd, raw, length, payload, ...rest } = packet as Record<string, unknown>;
   const shown: Record<string, unknown> = {};

@@ -4,6 +4,7 @@
  */
 import net from 'node:net';
 import tls from 'node:tls';
+import { DEADLINE_MS } from '../deadline.js';
 import { WebWire, type WebWireOptions } from './web-wire.js';
 
 export type Transport = 'tcp' | 'tls' | 'ws' | 'wss';
@@ -12,7 +13,7 @@ export const TRANSPORTS: readonly Transport[] = ['tcp', 'tls', 'ws', 'wss'];
 
 /** Where a broker listens and what a client needs to reach it. */
 export interface Target {
-  /** Or the path of a socket that leads there. */
+  /** A host, or the path of a Unix socket that is relayed to the broker. */
   readonly host: string;
   readonly ports: Readonly<Partial<Record<Transport, number>>>;
   /** Authority that signed the broker's certificate, PEM. */
@@ -25,7 +26,7 @@ export interface WireOptions extends WebWireOptions {
   readonly key?: string;
   /** Bytes that precede everything else on the socket, even the TLS handshake (a PROXY protocol header). */
   readonly preamble?: Uint8Array;
-  /** Receive buffer of the socket is left full: nothing is read until `resume`. */
+  /** Nothing is read from the socket until `resume` is called. */
   readonly paused?: boolean;
 }
 
@@ -38,11 +39,9 @@ export interface Wire {
   resume(): void;
   /** Orderly end: FIN, or a close frame. */
   end(): void;
-  /** The cable is cut: no MQTT or WebSocket farewell. */
+  /** Destroys the socket without a DISCONNECT or a close frame. */
   destroy(): void;
 }
-
-const OPEN_TIMEOUT_MS = 5000;
 
 class StreamWire implements Wire {
   onData: (bytes: Buffer) => void = () => {};
@@ -115,7 +114,7 @@ export async function openWire(
   const port = target.ports[transport];
   if (port === undefined) throw new Error(`the broker was started without a ${transport} listener`);
   const raw = await dial(target.host, port);
-  raw.setTimeout(OPEN_TIMEOUT_MS, () => raw.destroy(new Error(`${transport} handshake took too long`)));
+  raw.setTimeout(DEADLINE_MS, () => raw.destroy(new Error(`${transport} handshake took too long`)));
   if (options.preamble !== undefined) raw.write(options.preamble);
   const isSecure = transport === 'tls' || transport === 'wss';
   const socket = isSecure ? await secure(raw, target, options) : raw;

@@ -1,43 +1,22 @@
-import { describe, expect, it } from 'vitest';
-import { useBroker } from './broker.js';
-import { connect, sleep, type TestClient, unique, VERSIONS } from './client/client.js';
+import { expect, it } from 'vitest';
+import type { Broker } from '../broker.js';
+import { connect, type TestClient, unique, VERSIONS } from '../client/client.js';
+import { until } from '../deadline.js';
 
-/** Payloads that have come to each client and were not taken, in order; QoS 1 is acknowledged. */
-function drain(clients: TestClient[]): string[][] {
-  return clients.map(client => {
-    const texts: string[] = [];
-    for (const item of client.unread) {
-      if (item.cmd !== 'publish') continue;
-      texts.push(item.payload.toString());
-      if (item.qos === 1) client.send({ cmd: 'puback', messageId: item.messageId! });
-    }
-    client.unread.length = 0;
-    return texts;
-  });
-}
-
+/** Receives and acknowledges messages until the clients have `count` together and no more are on their way. */
 async function drainUntil(clients: TestClient[], count: number): Promise<string[][]> {
-  const all: string[][] = clients.map(() => []);
-  for (let wait = 0; wait < 200; wait++) {
-    const part = drain(clients);
-    for (const [index, texts] of part.entries()) all[index]!.push(...texts);
-    if (all.flat().length >= count) break;
-    await sleep(25);
-  }
-  await sleep(50);
-  for (const [index, texts] of drain(clients).entries()) all[index]!.push(...texts);
-  return all;
+  await until(
+    `${count} messages have arrived`,
+    () => clients.flatMap(client => client.unread).length >= count,
+  );
+  const messages = await Promise.all(clients.map(client => client.receiveRest()));
+  return messages.map(own => own.map(({ payload }) => payload.toString()));
 }
 
 const range = (count: number) => Array.from({ length: count }, (_, index) => `${index}`);
 const numeric = (texts: string[]) => [...texts].sort((left, right) => Number(left) - Number(right));
 
-describe.each([
-  ['one mqtt thread', 1],
-  ['three mqtt threads', 3],
-])('shared subscriptions with %s', (_name, threads) => {
-  const broker = useBroker({ set: { 'threads.mqtt': threads } });
-
+export function sharedSubscriptionSuite(broker: Broker): void {
   it.each([0, 1, 2] as const)(
     'each message goes to one member, and all members get some, QoS %i (4.8.2)',
     async qos => {
@@ -53,7 +32,7 @@ describe.each([
     },
   );
 
-  it.each(VERSIONS)('level %i may subscribe to it as well', async version => {
+  it.each(VERSIONS)('protocol level %i may subscribe to it as well', async version => {
     const topic = unique('s');
     const members = [await connect(broker, { version }), await connect(broker, { version })];
     for (const member of members) await member.subscribe(`$share/g/${topic}/#`, { qos: 1 });
@@ -85,7 +64,7 @@ describe.each([
     expect(ids.sort()).toEqual([1, 2]);
   });
 
-  it('a member that goes is no longer chosen, a member that leaves the group neither', async () => {
+  it('a member that disconnects or unsubscribes is no longer chosen', async () => {
     const topic = unique('s');
     const members = await Promise.all([1, 2, 3].map(() => connect(broker)));
     for (const member of members) await member.subscribe(`$share/g/${topic}`, { qos: 1 });
@@ -96,25 +75,24 @@ describe.each([
     expect((await drainUntil([members[2]!, members[1]!], 30))[0]).toEqual(range(30));
   });
 
-  it('a member whose cable is cut loses nothing for those that stay', async () => {
+  it('after a member loses its connection, the others get all messages', async () => {
     const topic = unique('s');
     const members = await Promise.all([1, 2].map(() => connect(broker)));
     for (const member of members) await member.subscribe(`$share/g/${topic}`, { qos: 1 });
-    members[0]!.drop();
-    await sleep(200);
+    await members[0]!.hangUp();
     const publisher = await connect(broker);
     for (let index = 0; index < 30; index++) await publisher.publish(topic, `${index}`, { qos: 1 });
     expect((await drainUntil([members[1]!], 30))[0]).toEqual(range(30));
   });
 
-  it('a member over its window is passed over while another has room', async () => {
+  it('a member with a full receive window is skipped while another has room', async () => {
     const topic = unique('s');
     const stuck = await connect(broker, { version: 5, properties: { receiveMaximum: 2 } });
-    const lively = await connect(broker, { version: 5 });
-    for (const member of [stuck, lively]) await member.subscribe(`$share/g/${topic}`, { qos: 1 });
+    const fast = await connect(broker, { version: 5 });
+    for (const member of [stuck, fast]) await member.subscribe(`$share/g/${topic}`, { qos: 1 });
     const publisher = await connect(broker);
     for (let index = 0; index < 60; index++) await publisher.publish(topic, `${index}`, { qos: 1 });
-    const taken = (await drainUntil([lively], 58))[0]!;
+    const taken = (await drainUntil([fast], 58))[0]!;
     expect(stuck.unread.length).toBeLessThanOrEqual(2);
     expect(taken.length).toBeGreaterThanOrEqual(58);
   });
@@ -137,7 +115,7 @@ describe.each([
     const client = await connect(broker, { version: 5 });
     await client.publish(topic, 'kept', { retain: true, qos: 1 });
     await client.subscribe(`$share/g/${topic}`);
-    await client.expectNothing();
+    await client.expectNoMoreRetained();
     await client.publish(topic, '', { retain: true, qos: 1 });
   });
 
@@ -186,10 +164,10 @@ describe.each([
     const got = await drainUntil(members, 160);
     expect(got.flat().length).toBe(160);
     for (let which = 0; which < 8; which++) {
-      const holders = got.filter(texts => texts.some(text => text.startsWith(`${which}:`)));
-      expect(holders.length).toBe(1);
-      const own = holders[0]!.filter(text => text.startsWith(`${which}:`));
+      const receivers = got.filter(texts => texts.some(text => text.startsWith(`${which}:`)));
+      expect(receivers.length).toBe(1);
+      const own = receivers[0]!.filter(text => text.startsWith(`${which}:`));
       expect(own).toEqual(range(20).map(index => `${which}:${index}`));
     }
   });
-});
+}

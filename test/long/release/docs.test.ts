@@ -1,27 +1,20 @@
-/** The commands of the documentation, copied and pasted: all `sh` blocks of a page in their order (shell.ts). */
-import { execFile, execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+/**
+ * Pastes the examples of the documentation into a shell (shell.ts). Each test picks the fenced blocks of a page by language and
+ * position, and checks the output for the lines that the page promises.
+ */
+import { execFile } from 'node:child_process';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { packageVersion } from '../../src/node/process/version.js';
-import { whatForbidsScenarios } from './netns/required.js';
-import { MACHINES, paste as runPasted } from './shell.js';
+import { packageVersion } from '../../../src/node/process/version.js';
+import { blocks } from '../../markdown.js';
+import { lacksProgram } from '../../requirements.js';
+import { lacksShell, MACHINES, paste as runPasted } from './shell.js';
 
-const START_PAUSE = 'sleep 15';
-/** Instead of the page's seconds for three nodes to start and find each other: a busy machine takes longer. */
-const JOINED = `until (: </dev/tcp/localhost/1884 && : </dev/tcp/localhost/1881) 2>/dev/null &&
-  npx shoalmq cluster members --set node.dataDir=data/a 2>/dev/null | grep -q '^3 hosts'; do command sleep 0.2; done`;
-
-const forbidden = await whatForbidsScenarios();
+const noShell = await lacksShell();
 let directory: string;
-
-function blocks(page: string, language = 'sh'): string[] {
-  const text = readFileSync(resolve(page), 'utf8');
-  const all = [...text.matchAll(/^```(\w*)\n(.*?)^```$/gms)];
-  return all.filter(([, name]) => name === language).map(([, , block]) => block!);
-}
 
 const paste = (script: string) => runPasted(script, directory);
 
@@ -32,29 +25,31 @@ afterEach(() => {
   rmSync(directory, { recursive: true, force: true });
 });
 
-describe.skipIf(forbidden !== undefined)('commands of the documentation', () => {
+describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of the documentation', () => {
   it('README and tour: a broker, and clients that talk to each other', async () => {
     const [start, ...talk] = blocks('README.md');
     expect(start).toContain('npm start');
-    const tour = [...talk, ...blocks('docs/tour.md')].join('\nsleep 0.5\n');
+    const tour = [...talk, ...blocks('docs/tour.md')].join('\n');
     const output = await paste(`(${start}) >broker.log 2>&1 &\nup\n${tour}`);
     for (const line of ['demo/hello it works', 'on', 'kept for you', 'one', 'two', packageVersion()])
       expect(output).toMatch(new RegExp(`^(?:ShoalMQ |shoalmq )?${line}`, 'm'));
     expect(output).toMatch(/^shoalmq_deliveries/m);
   });
 
-  it('cluster, maintenance, storage: three nodes are one broker, one is emptied, and all are looked at', async () => {
-    const [nodes, steer] = blocks('docs/cluster.md') as [string, string];
-    expect(nodes).toContain(START_PAUSE);
+  it('cluster, maintenance, storage: three nodes are one broker, one is drained, and all are inspected', async () => {
+    const [nodes, steer, stop] = blocks('docs/cluster.md');
     const stored = blocks('docs/storage.md', 'console')[0]!.match(/(?<=^\$ ).*/gm)!;
-    const replicated = `until ${stored[0]} | grep -q 'apply-0@a apply-0@b apply-0@c'; do command sleep 0.1; done`;
+    const replicated = `until ${stored[0]} | grep -q 'apply-0@a apply-0@b apply-0@c'; do sleep 0.1; done`;
     const output = await paste(
       [
-        nodes.replace(START_PAUSE, JOINED),
+        nodes,
         ...blocks('docs/maintenance.md'),
-        ...[replicated, ...stored, 'echo'],
-        // It ends the cluster.
+        replicated,
+        ...stored,
+        'echo',
+        // These commands take the cluster apart.
         steer,
+        stop,
       ].join('\n'),
     );
     expect(output).toMatch(/^hello from b$/m);
@@ -67,46 +62,40 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
   });
 
   it('cluster: two machines with a secret and certificates are one broker', async () => {
-    const [, , secrets, start] = blocks('docs/cluster.md');
+    const [, , , secrets, start] = blocks('docs/cluster.md');
     const output = await paste(`${MACHINES}
       ${secrets}
       for name in one two; do mkdir $name; cp cluster.key host.key host.pem ca.pem $name; done
       machine one 10.0.0.1; machine two 10.0.0.2
       for name in one two; do on $name 'cd $HOSTNAME; ${start}' 2>$name.log & done
       on one up; on two up
-      until on one 'npx shoalmq cluster members --set node.dataDir=one/data' | grep '^2 hosts'; do command sleep 0.2; done
-      on one 'mosquitto_sub -t news -C 1' & heard=$!
-      command sleep 0.5
-      on two 'mosquitto_pub -t news -m "from the other machine"'
-      wait $heard`);
+      until on one 'npx shoalmq cluster members --set node.dataDir=one/data' | grep '^2 hosts'; do sleep 0.2; done
+      on one 'mosquitto_sub -c -i reader -q 1 -t news -E'
+      on two 'mosquitto_pub -q 1 -t news -m "from the other machine"'
+      on one 'mosquitto_sub -c -i reader -q 1 -t news -C 1'`);
     expect(output).toMatch(/^from the other machine$/m);
   });
 
   it('deployments: a session is kept by a node that serves no clients', async () => {
-    const [nodes] = blocks('docs/deployments.md');
-    const found = JOINED.replace('1884', '1882').replace('data/a', 'data/left');
-    const output = await paste(nodes!.replace('sleep 15', found));
+    const output = await paste(blocks('docs/deployments.md')[0]!);
     expect(output).toMatch(/^kept for you$/m);
     expect(output).toMatch(/^\W*left .* mqtt api$/m);
     expect(output).toMatch(/^\W*store .* inbox retain api$/m);
   });
 
-  it('backup: what one node had another one serves', async () => {
-    const open =
-      'until (: </dev/tcp/localhost/1883 && : </dev/tcp/localhost/1884) 2>/dev/null; do command sleep 0.2; done';
-    const output = await paste(blocks('docs/backup.md')[0]!.replace('sleep 5', open));
+  it('backup: a second node serves the data of the first', async () => {
+    const output = await paste(blocks('docs/backup.md')[0]!);
     expect(output).toMatch(/^home\.backup has 0 sessions and 1 retained message: /m);
     expect(output).toMatch(/^0 sessions and 1 retained message of .* are restored$/m);
     expect(output).toMatch(/^on$/m);
   });
 
-  it('tenants: one is moved to a group of stores with what it has', async () => {
-    const output = await paste(blocks('docs/tenants.md')[0]!.replace('sleep 5', 'up'));
+  it('tenants: a tenant moves to a group of stores with its data', async () => {
+    const output = await paste(blocks('docs/tenants.md')[0]!);
     expect(output).toMatch(/^default +gold +kept there\non$/m);
   });
 
-  it('security: who has a password does what the rules say', async () => {
-    writeFileSync(join(directory, 'acl'), blocks('docs/security.md', '')[0]!);
+  it('security: passwords and access rules are enforced', async () => {
     const output = await paste(`(${blocks('docs/security.md')[0]}) >broker.log 2>&1 &
       up
       alice="-V 5 -q 1 -u alice -P wonderland"
@@ -155,13 +144,12 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
     expect(output).not.toMatch(/^(?:tcp|ws) /m);
   });
 
-  it('from mosquitto: what it had retained is there', async () => {
+  it('from mosquitto: its retained messages are imported', async () => {
     const [move] = blocks('docs/from-mosquitto.md');
     const output = await paste(`mkdir db
       printf '%s\\n' 'listener 1883' 'allow_anonymous true' 'user root' 'persistence true' "persistence_location $PWD/db/" >mosquitto.conf
       mosquitto -c mosquitto.conf 2>/dev/null &
-      sleep 0.3
-      mosquitto_pub -r -q 1 -t demo -m kept
+      until mosquitto_pub -r -q 1 -t demo -m kept 2>/dev/null; do sleep 0.1; done
       kill $!; wait $! || true
       (${move!.replace('/etc/mosquitto/', '')}) >broker.log 2>&1 &
       up
@@ -171,29 +159,7 @@ describe.skipIf(forbidden !== undefined)('commands of the documentation', () => 
 });
 
 it('programs of the documentation run, and end', async () => {
-  const [, program] = /^```js\n(.*?)^```$/ms.exec(readFileSync('docs/from-aedes.md', 'utf8'))!;
+  const [program] = blocks('docs/from-aedes.md', 'js');
   const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program!]);
   expect(stdout).toBe('alice/greeting: hello\n');
-});
-
-describe('links of the documentation', () => {
-  it('lead somewhere', () => {
-    const pages = execFileSync('git', ['ls-files', '*.md'], { encoding: 'utf8' }).trim().split('\n');
-    const broken = pages.flatMap(page => {
-      const text = readFileSync(page, 'utf8');
-      const folder = resolve(page, '..');
-      return [...text.matchAll(/\]\((?!https?:|#)([^)#]+)/g)]
-        .map(([, target]) => target!)
-        .filter(target => {
-          try {
-            readFileSync(join(folder, target));
-            return false;
-          } catch {
-            return true;
-          }
-        })
-        .map(target => `${page}: ${target}`);
-    });
-    expect(broken).toEqual([]);
-  });
 });

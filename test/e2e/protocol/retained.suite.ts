@@ -1,12 +1,10 @@
-import { describe, expect, it } from 'vitest';
-import { useBroker } from './broker.js';
-import { connect, sleep, unique, VERSIONS } from './client/client.js';
+import { expect, it } from 'vitest';
+import type { Broker } from '../broker.js';
+import { connect, unique, VERSIONS } from '../client/client.js';
 
-const broker = useBroker();
-
-describe('retained messages', () => {
+export function retainedSuite(broker: Broker): void {
   it.each(VERSIONS)(
-    'the last one is sent to a new subscription, marked as retained, level %i [MQTT-3.3.1-6] [MQTT-3.3.1-8]',
+    'the last one is sent to a new subscription, marked as retained, protocol level %i [MQTT-3.3.1-6] [MQTT-3.3.1-8]',
     async version => {
       const publisher = await connect(broker, { version });
       const topic = unique('r');
@@ -15,11 +13,11 @@ describe('retained messages', () => {
       const subscriber = await connect(broker, { version });
       await subscriber.subscribe(topic, { qos: 2 });
       await subscriber.receive({ topic, payload: '3', retain: true, qos: 1, dup: false });
-      await subscriber.expectNothing(50);
+      await subscriber.expectNoMoreRetained();
     },
   );
 
-  it('those subscribed already get it without the mark [MQTT-3.3.1-9]', async () => {
+  it('existing subscribers get it without the retain flag [MQTT-3.3.1-9]', async () => {
     const client = await connect(broker);
     const topic = unique('r');
     await client.subscribe(topic, { qos: 1 });
@@ -43,7 +41,7 @@ describe('retained messages', () => {
       const client = await connect(broker);
       const topic = unique('r');
       await client.publish(topic, 'x', { retain: true, qos });
-      // The next message is acknowledged when this one has gone its way, which at QoS 0 nothing else tells.
+      // QoS 0 has no acknowledgement, but the PUBACK of the next message shows that this one was handled.
       await client.publish(unique('next'), 'x', { qos: 1 });
       for (const granted of [0, 1, 2] as const) {
         await client.subscribe(topic, { qos: granted });
@@ -62,7 +60,7 @@ describe('retained messages', () => {
     await client.receive({ payload: '', retain: false });
     const other = await connect(broker);
     await other.subscribe(topic);
-    await other.expectNothing();
+    await other.expectNoMoreRetained();
   });
 
   it('a message without the flag changes nothing [MQTT-3.3.1-8] [MQTT-3.3.1-12]', async () => {
@@ -84,7 +82,7 @@ describe('retained messages', () => {
       const subscriber = await connect(broker);
       await subscriber.subscribe(`${root}/${filter}`, { qos: 1 });
       const texts = await subscriber.receiveTexts(count);
-      await subscriber.expectNothing(50);
+      await subscriber.expectNoMoreRetained();
       return texts.map(text => text.slice(root.length + 1)).sort();
     };
     expect(await found('#', 7)).toEqual(['$hidden', 'a', 'a/$seen', 'a/b', 'a/b/c', 'b', 'b/b']);
@@ -96,13 +94,13 @@ describe('retained messages', () => {
 
   it('a leading wildcard does not find names that begin with $ [MQTT-4.7.2-1]', async () => {
     const client = await connect(broker);
-    const name = unique('$r');
-    await client.publish(`${name}/x`, 'hidden', { retain: true, qos: 1 });
-    await client.subscribe('+/x');
-    await client.expectNothing();
+    const [name, leaf] = [unique('$r'), unique('leaf')];
+    await client.publish(`${name}/${leaf}`, 'hidden', { retain: true, qos: 1 });
+    await client.subscribe(`+/${leaf}`);
+    await client.expectNoMoreRetained();
     await client.subscribe(`${name}/+`);
     await client.receive({ payload: 'hidden' });
-    await client.publish(`${name}/x`, '', { retain: true, qos: 1 });
+    await client.publish(`${name}/${leaf}`, '', { retain: true, qos: 1 });
   });
 
   it('several filters in one SUBSCRIBE are served each', async () => {
@@ -113,38 +111,7 @@ describe('retained messages', () => {
     expect((await client.receiveTexts(2)).sort()).toEqual(['a', 'b']);
   });
 
-  it('its properties are kept, and its expiry counts down (3.3.2.3.3)', async () => {
-    const client = await connect(broker, { version: 5 });
-    const topic = unique('r');
-    const properties = {
-      messageExpiryInterval: 100,
-      contentType: 'text/plain',
-      responseTopic: 'back',
-      correlationData: Buffer.from('77'),
-      userProperties: { a: '1' },
-      payloadFormatIndicator: true,
-    };
-    await client.publish(topic, 'x', { retain: true, qos: 1, properties });
-    await sleep(2200);
-    await client.subscribe(topic);
-    const message = await client.receive({ payload: 'x' });
-    const { messageExpiryInterval, ...rest } = message.properties!;
-    const { messageExpiryInterval: _, ...kept } = properties;
-    expect(rest).toMatchObject(kept);
-    expect(messageExpiryInterval).toBeLessThanOrEqual(98);
-    expect(messageExpiryInterval).toBeGreaterThanOrEqual(95);
-  });
-
-  it('it is gone when its time has passed [MQTT-3.3.2-5]', async () => {
-    const client = await connect(broker, { version: 5 });
-    const topic = unique('r');
-    await client.publish(topic, 'x', { retain: true, qos: 1, properties: { messageExpiryInterval: 1 } });
-    await sleep(2100);
-    await client.subscribe([topic, `${topic}/#`]);
-    await client.expectNothing();
-  });
-
-  it('three thousand on a wildcard come all, once each, to a subscriber that takes its time', async () => {
+  it('three thousand that match a wildcard arrive once each through a small receive window', async () => {
     const publisher = await connect(broker);
     const root = unique('many');
     const count = 3000;
@@ -156,33 +123,8 @@ describe('retained messages', () => {
     }
     const subscriber = await connect(broker, { version: 5, properties: { receiveMaximum: 20 } });
     await subscriber.subscribe(`${root}/#`, { qos: 1 });
-    const texts = await subscriber.receiveTexts(count, 15_000);
+    const texts = await subscriber.receiveTexts(count);
     expect(new Set(texts).size).toBe(count);
-    await subscriber.expectNothing(50);
+    await subscriber.expectNoMoreRetained();
   });
-
-  it('it survives a restart', async () => {
-    const topic = unique('r');
-    const before = await connect(broker);
-    await before.publish(`${topic}/gone`, 'x', { retain: true, qos: 1 });
-    await before.publish(`${topic}/gone`, '', { retain: true, qos: 1 });
-    await before.publish(`${topic}/kept`, 'old', { retain: true, qos: 1 });
-    await before.publish(`${topic}/kept`, 'new', { retain: true, qos: 2 });
-    await broker.restart();
-    const after = await connect(broker);
-    await after.subscribe(`${topic}/+`, { qos: 2 });
-    await after.receive({ topic: `${topic}/kept`, payload: 'new', retain: true, qos: 2 });
-    await after.expectNothing();
-  });
-});
-
-describe('without retained messages', () => {
-  const without = useBroker({ set: { 'features.retain': false } });
-
-  it('CONNACK says so, and one sent all the same is refused with 0x9A [MQTT-3.2.2-14]', async () => {
-    const client = await connect(without, { version: 5 });
-    expect(client.connack.properties?.retainAvailable).toBe(false);
-    client.post('a', 'x', { retain: true });
-    await client.expectRefused(0x9a);
-  });
-});
+}

@@ -1,11 +1,13 @@
-/** The package as its users get it: packed, or from a git URL, in an empty folder. It is made of the last commit. */
+/** Installs the package of the last commit into an empty folder, as its users do: from a packed file or from a git URL. */
 import { execFile } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { RunningCommand } from '../cli/command.js';
+import { RunningCommand } from '../../cli/command.js';
+import { linksOf } from '../../markdown.js';
+import { lacksProgram } from '../../requirements.js';
 
 const INSTALLED_MB_MAX = 120;
 const FREE_PORTS = ['listeners.tcp.port=0', 'listeners.ws.port=0', 'metrics.port=0'];
@@ -27,7 +29,7 @@ async function run(cwd: string, file: string, ...args: string[]): Promise<string
   return (await promisify(execFile)(file, args, { cwd })).stdout;
 }
 
-/** An empty folder but for what a lock file says of other packages, so that npm finds them in its cache. */
+/** Makes an empty project whose lock file lists our dependencies, so that npm finds them in its cache. */
 function emptyFolder(): string {
   const name = 'user';
   const folder = mkdtempSync(join(directory, `${name}-`));
@@ -42,13 +44,6 @@ function emptyFolder(): string {
   return folder;
 }
 
-beforeAll(async () => {
-  directory = mkdtempSync(join(tmpdir(), 'shoalmq-package-'));
-  checkout = join(directory, 'checkout');
-  await run('.', 'git', 'clone', '--quiet', `file://${resolve('.')}`, checkout);
-});
-afterAll(() => rmSync(directory, { recursive: true, force: true }));
-
 async function pack(): Promise<string> {
   await run('.', 'cp', '-a', 'node_modules', checkout);
   const [packed] = JSON.parse(await run(checkout, 'npm', 'pack', '--json')) as {
@@ -58,13 +53,20 @@ async function pack(): Promise<string> {
   const paths = packed!.files.map(({ path }) => path).filter(path => !path.startsWith('node_modules/'));
   expect(
     paths.filter(path =>
-      /^(?!dist\/(bundle|src|workers)\/|dist\/cli\.js$|README\.md$|LICENSE$|package\.json$)/.test(path),
+      /^(?!dist\/(bundle|src|workers)\/|dist\/cli\.js$|docs\/|README\.md$|CHANGELOG\.md$|LICENSE$|package\.json$)/.test(
+        path,
+      ),
     ),
   ).toEqual([]);
+  const pages = paths.filter(path => path.endsWith('.md'));
+  const unpacked = pages
+    .flatMap(page => linksOf(page, checkout))
+    .filter(({ file }) => !paths.some(path => path === file || path.startsWith(`${file}/`)));
+  expect(unpacked, 'links to files that the package lacks').toEqual([]);
   return join(checkout, packed!.filename);
 }
 
-/** The shell that npx puts between keeps a signal to itself, so all of the group get it, as from a terminal. */
+/** Signals the whole process group, as a terminal does, because the shell that npx starts does not pass signals on. */
 async function startAndStop(folder: string): Promise<void> {
   const args = FREE_PORTS.flatMap(entry => ['--set', entry]);
   const env = { HOME: process.env.HOME };
@@ -96,7 +98,17 @@ async function installAndUse(spec: string): Promise<void> {
   expect(await run(folder, 'node', 'program.js')).toBe('heard 1\n');
 }
 
-describe('serves and is imported when installed', () => {
-  it('from a packed file', async () => installAndUse(await pack()));
-  it('from a git URL', { tags: 'long' }, () => installAndUse(`git+file://${checkout}`));
-});
+describe.skipIf(lacksProgram('git', 'npm', 'setsid'))(
+  'the installed package serves and can be imported',
+  () => {
+    beforeAll(async () => {
+      directory = mkdtempSync(join(tmpdir(), 'shoalmq-package-'));
+      checkout = join(directory, 'checkout');
+      await run('.', 'git', 'clone', '--quiet', `file://${resolve('.')}`, checkout);
+    });
+    afterAll(() => rmSync(directory, { recursive: true, force: true }));
+
+    it('from a packed file', async () => installAndUse(await pack()));
+    it('from a git URL', () => installAndUse(`git+file://${checkout}`));
+  },
+);

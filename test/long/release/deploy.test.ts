@@ -1,31 +1,31 @@
 /**
- * What docs/deploy starts under systemd and in containers, started here without them: the same commands in the same environment,
- * each container as a machine of a network (shell.ts).
+ * Runs the commands of docs/deploy in their environments, but without systemd and without containers. Each container becomes a
+ * machine in a network namespace (shell.ts).
  */
-import { execFileSync, spawn, spawnSync } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
-import { sleep } from './client/client.js';
-import { eventually, NEWS_MS } from './cluster-host.js';
+import { sleep } from '../../e2e/client/client.js';
+import { eventually } from '../../e2e/deadline.js';
+import { lacksProgram } from '../../requirements.js';
 import { imageOf, quoted } from './image.js';
-import { whatForbidsScenarios } from './netns/required.js';
-import { MACHINES, paste } from './shell.js';
+import { lacksShell, MACHINES, paste } from './shell.js';
 
-const SIGN = 'WATCHDOG=1';
+const HEARTBEAT = 'WATCHDOG=1';
 const WATCHDOG_MS = 400;
 const DATA_DIR = '/var/lib/shoalmq';
-/** Prints what systemd would be told, a line each. */
+/** Stands in for systemd, and prints each notification as a line. */
 const LISTENER = `use IO::Socket::UNIX; use Socket; $| = 1;
 my $socket = IO::Socket::UNIX->new(Type => SOCK_DGRAM, Local => $ARGV[0]) or die $!;
 print "listening\\n";
 while (defined $socket->recv(my $news, 4096)) { print "$news\\n" unless $news eq 'BARRIER=1' }`;
 
-const forbidden = await whatForbidsScenarios();
+const noShell = await lacksShell();
 let directory: string;
 
 beforeEach(() => {
@@ -42,10 +42,7 @@ function directive(unit: string, name: string): string {
   return new RegExp(`^${name}=(.*)$`, 'm').exec(unit)![1]!;
 }
 
-/** A system without systemd has no use for the unit. */
-const hasSystemd = spawnSync('systemd-notify', ['--version']).status === 0;
-
-describe.skipIf(!hasSystemd)('the unit for systemd', () => {
+describe.skipIf(lacksProgram('systemd-notify', 'systemd-analyze', 'perl'))('the unit for systemd', () => {
   const unit = deployed('shoalmq.service');
 
   it('is one that systemd accepts', () => {
@@ -55,12 +52,12 @@ describe.skipIf(!hasSystemd)('the unit for systemd', () => {
     expect(execFileSync('systemd-analyze', ['verify', file], { encoding: 'utf8', stdio: 'pipe' })).toBe('');
   });
 
-  it('is told that the broker serves, works and stops', async () => {
+  it('is notified that the broker is ready, healthy and stopping', async () => {
     const socket = join(directory, 'notify.sock');
     const systemd = spawn('perl', ['-e', LISTENER, socket], { stdio: ['ignore', 'pipe', 'inherit'] });
-    const news: string[] = [];
-    createInterface({ input: systemd.stdout }).on('line', line => news.push(line));
-    await eventually(NEWS_MS, async () => expect(news.shift()).toBe('listening'));
+    const notifications: string[] = [];
+    createInterface({ input: systemd.stdout }).on('line', line => notifications.push(line));
+    await eventually(async () => expect(notifications.shift()).toBe('listening'));
 
     const config = join(directory, 'shoalmq.yaml');
     writeFileSync(config, 'listeners: { tcp: { port: 0 }, ws: { enabled: false } }\nmetrics: { port: 0 }\n');
@@ -77,19 +74,25 @@ describe.skipIf(!hasSystemd)('the unit for systemd', () => {
       },
       stdio: 'ignore',
     });
+    onTestFinished(() => {
+      for (const child of [broker, systemd]) child.kill('SIGKILL');
+    });
     const ended = once(broker, 'exit');
-    await eventually(NEWS_MS, async () => expect(news.slice(0, 3)).toEqual(['READY=1', SIGN, SIGN]));
+    await eventually(async () =>
+      expect(notifications.slice(0, 3)).toEqual(['READY=1', HEARTBEAT, HEARTBEAT]),
+    );
 
-    // A broker that stands still says nothing, so that it is restarted.
+    // A frozen broker must fall silent, so that systemd restarts it. A notification may still be on its way.
     broker.kill('SIGSTOP');
-    await sleep(WATCHDOG_MS);
-    const count = news.length;
-    await sleep(2 * WATCHDOG_MS);
-    expect(news.length).toBe(count);
+    await eventually(async () => {
+      const count = notifications.length;
+      await sleep(2 * WATCHDOG_MS);
+      expect(notifications.length).toBe(count);
+    });
     broker.kill('SIGCONT');
     broker.kill('SIGTERM');
     expect(await ended).toEqual([0, null]);
-    await eventually(NEWS_MS, async () => expect(news).toContain('STOPPING=1'));
+    await eventually(async () => expect(notifications).toContain('STOPPING=1'));
     systemd.kill();
     await once(systemd, 'exit');
   });
@@ -100,7 +103,7 @@ interface Container {
   readonly environment: Readonly<Record<string, string>>;
 }
 
-it('the image is built by its commands from a checkout', { tags: 'long' }, () => {
+it('the image is built by its commands from a checkout', () => {
   const run = (cwd: string, script: string) =>
     execFileSync('sh', ['-c', script], { cwd, encoding: 'utf8', stdio: 'pipe' });
   run(directory, `git clone --quiet --depth 1 "file://${resolve('.')}" build`);
@@ -115,10 +118,10 @@ it('the image is built by its commands from a checkout', { tags: 'long' }, () =>
   expect(run(directory, 'node image/dist/cli.js version')).toMatch(/^\d+\.\d+\.\d+\n$/);
 });
 
-describe.skipIf(forbidden !== undefined)('the containers', () => {
+describe.skipIf(noShell)('the containers', () => {
   const { environment, command, health } = imageOf(deployed('Dockerfile'));
 
-  /** Starts all, each in a folder of its name, and waits until they take clients. */
+  /** Returns a script that starts each container in its own folder and waits until all are ready. */
   function containers(services: readonly Container[]): string {
     const lines = services.map(({ hostname, environment: own }, at) => {
       const all = Object.entries({ ...environment, ...own }).map(([name, value]) => `${name}=${value}`);
@@ -138,7 +141,7 @@ describe.skipIf(forbidden !== undefined)('the containers', () => {
     const output = await paste(
       `${containers(services)}
       until on ${first} 'npx shoalmq cluster members --set node.dataDir=${first}/data' | grep '^${names.length} hosts'
-      do command sleep 0.2; done
+      do sleep 0.2; done
       for name in ${names.join(' ')}; do on $name ${quoted(health.map(quoted).join(' '))} && echo $name is healthy; done
       on ${first} 'mosquitto_pub -h ${second} -q 1 -r -t news -m "from another container"'
       on ${second} 'mosquitto_sub -h ${first} -t news -C 1'`,

@@ -1,6 +1,6 @@
 /**
- * What Kubernetes does with a chart before any machine runs it: Helm writes the objects, the API server checks each and fills in
- * what is left out, and etcd keeps them. The programs are those on the PATH, or come from conda-forge once.
+ * Runs the part of Kubernetes that checks a chart: Helm renders the objects, the API server validates them and fills in
+ * defaults, and etcd stores them. The programs are taken from the PATH, or are installed once from conda-forge.
  */
 import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
@@ -10,16 +10,15 @@ import { request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { expect } from 'vitest';
-import { freePort } from './broker.js';
-import { eventually } from './cluster-host.js';
+import { freePort } from '../../e2e/broker.js';
+import { eventually } from '../../e2e/deadline.js';
 
 const PROGRAMS = ['helm', 'kube-apiserver', 'etcd'];
 const PACKAGES = ['kubernetes-helm', 'kubernetes-server', 'etcd'];
 const FOLDER = join(tmpdir(), 'shoalmq-kubernetes');
-const START_MS = 60_000;
 const TOKEN = 'of-a-test';
 
-/** The folder of each program; or why there is none. */
+/** Returns the path of each program, or the reason why they are not available. */
 export function findKubernetes(): ReadonlyMap<string, string> | string {
   const folders = [...(process.env.PATH ?? '').split(delimiter), join(FOLDER, 'bin')];
   const find = () =>
@@ -38,7 +37,7 @@ export function findKubernetes(): ReadonlyMap<string, string> | string {
 
 function install(): string | undefined {
   mkdirSync(tmpdir(), { recursive: true });
-  // Another suite may want them at the same time: the first one stays.
+  // Another run may install them at the same time. The first installation to finish is kept.
   const made = mkdtempSync(`${FOLDER}-`);
   const args = ['create', '--yes', '--quiet', '--prefix', made, '--channel', 'conda-forge', ...PACKAGES];
   const { status, error, stderr } = spawnSync('micromamba', args, { encoding: 'utf8' });
@@ -52,7 +51,7 @@ function install(): string | undefined {
   }
 }
 
-/** An API server that nobody's machines listen to. */
+/** An API server without any nodes. */
 export class KubernetesApi {
   private readonly programs: ReadonlyMap<string, string>;
   private folder = '';
@@ -92,7 +91,7 @@ export class KubernetesApi {
       'service-account-signing-key-file': key,
       'service-cluster-ip-range': '10.0.0.0/24',
     });
-    await eventually(START_MS, async () => expect(await this.readiness()).toBe(200));
+    await eventually(async () => expect(await this.readiness()).toBe(200));
   }
 
   private run(program: string, flags: Readonly<Record<string, string | number>>): void {
@@ -109,7 +108,7 @@ export class KubernetesApi {
     });
   }
 
-  /** What it prints; throws what it complains of. */
+  /** Runs Helm and returns its output. Throws if it fails. */
   helm(...args: string[]): string {
     const env = {
       ...process.env,

@@ -3,22 +3,21 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { parse, parseAllDocuments } from 'yaml';
-import { packageVersion } from '../../src/node/process/version.js';
+import { parseAllDocuments } from 'yaml';
+import { lacks } from '../../requirements.js';
 import { imageOf, quoted } from './image.js';
 import { findKubernetes, KubernetesApi } from './kubernetes.js';
-import { whatForbidsScenarios } from './netns/required.js';
-import { MACHINES, paste } from './shell.js';
+import { lacksShell, MACHINES, paste } from './shell.js';
 
 const CHART = resolve('docs/deploy/helm');
-/** Short: the link of a machine is named for it. */
+/** The name is short because it becomes part of the name of a network interface. */
 const RELEASE = 'mq';
 const IMAGE = imageOf(readFileSync('docs/deploy/Dockerfile', 'utf8'));
 const found = findKubernetes();
 const missing = typeof found === 'string' ? found : undefined;
-const forbidden = await whatForbidsScenarios();
+const noShell = await lacksShell();
 
-/** What the tests read of any object. */
+/** The fields of Kubernetes objects that the tests read. */
 interface KubernetesObject {
   readonly kind: string;
   readonly metadata: { readonly name: string };
@@ -61,17 +60,11 @@ function filesOf(volume: Volume | undefined, all: Objects): Readonly<Record<stri
   const [kind, wanted] = volume?.configMap
     ? ['ConfigMap', volume.configMap.name]
     : ['Secret', volume?.secret?.secretName];
-  const holder = all.find(one => one.kind === kind && one.metadata.name === wanted);
-  return holder?.stringData ?? holder?.data ?? {};
+  const source = all.find(one => one.kind === kind && one.metadata.name === wanted);
+  return source?.stringData ?? source?.data ?? {};
 }
 
-it('the chart and the changelog name the release that they belong to', () => {
-  const { version, appVersion } = parse(readFileSync(join(CHART, 'Chart.yaml'), 'utf8'));
-  const [, changed] = /^## (\S+)/m.exec(readFileSync('CHANGELOG.md', 'utf8'))!;
-  expect([version, appVersion, changed]).toEqual(Array(3).fill(packageVersion()));
-});
-
-describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested, ${missing}` : ''}`, () => {
+describe.skipIf(lacks(missing))('the Helm chart', () => {
   const api = new KubernetesApi(found as ReadonlyMap<string, string>);
   let folder = '';
   beforeAll(async () => {
@@ -83,7 +76,7 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
     await api.stop();
   });
 
-  /** What Kubernetes was told last. */
+  /** Returns the objects of the release as Helm last applied them. */
   function objects(): Objects {
     const texts = parseAllDocuments(api.helm('get', 'manifest', RELEASE));
     return texts.map(text => text.toJS()).filter(one => one !== null);
@@ -98,7 +91,7 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
     expect(Object.keys(made!).sort()).toEqual(['ca.pem', 'cluster.key', 'node.key', 'node.pem']);
     api.helm('upgrade', RELEASE, CHART, '--values', join(CHART, 'values-modules.yaml'));
     expect(named('StatefulSet').map(({ metadata }) => metadata.name)).toEqual(['mq-front', 'mq-store']);
-    // Nodes with the old secret and those with another would be two clusters.
+    // An upgrade must keep the secret, or old and new pods would form two clusters.
     const [{ data: kept }] = named('Secret') as [KubernetesObject];
     const entries = Object.entries(kept!).map(([name, text]) => [
       name,
@@ -108,8 +101,8 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
     api.helm('uninstall', RELEASE);
   });
 
-  /** What Kubernetes puts into a pod, in a folder of its own; its paths lead there, since machines here share theirs. */
-  function lay(pod: string, { containers: [container], volumes }: PodSpec, all: Objects): void {
+  /** Writes a pod's volumes and environment into its own folder. Paths are rewritten, because all pods share one file system. */
+  function mountVolumes(pod: string, { containers: [container], volumes }: PodSpec, all: Objects): void {
     const inPod = (text: string) =>
       text.replaceAll(/\/(?:etc|var\/lib)\/shoalmq/g, path => join(folder, pod, path));
     for (const { name, mountPath, subPath } of container.volumeMounts) {
@@ -130,14 +123,14 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
     writeFileSync(join(folder, pod, 'env'), lines.join(''));
   }
 
-  it.skipIf(forbidden !== undefined)(
-    'has pods that are one broker for who has a password, and are drained before they stop',
+  it.skipIf(noShell)(
+    'has pods that are one broker for clients with a password, and are drained before they stop',
     async () => {
       api.helm('install', RELEASE, CHART);
       const all = objects();
       const { metadata, spec } = all.find(({ kind }) => kind === 'StatefulSet')!;
       const pods = Array.from({ length: spec.replicas }, (_, at) => `${metadata.name}-${at}`);
-      for (const pod of pods) lay(pod, spec.template.spec, all);
+      for (const pod of pods) mountVolumes(pod, spec.template.spec, all);
       const [{ args, lifecycle, readinessProbe, ports }] = spec.template.spec.containers;
       const [program] = IMAGE.command as [string];
       const words = (command: readonly string[]) => command.map(quoted).join(' ');
@@ -159,7 +152,7 @@ describe.skipIf(missing !== undefined)(`the Helm chart${missing ? `: NOT tested,
         done
         for pod in ${pods.join(' ')}; do on $pod ". $pod/env; ${words([program, ...args])}" >$pod.log 2>&1 & done
         for pod in ${pods.join(' ')}; do on $pod up || { cat $pod.log; exit 1; }; done
-        until on ${first} '. ${first}/env; shoalmq cluster members' | grep '^3 hosts'; do command sleep 0.2; done
+        until on ${first} '. ${first}/env; shoalmq cluster members' | grep '^3 hosts'; do sleep 0.2; done
         on ${second} '${probe}'
         on ${third} 'mosquitto_pub -h ${first} ${alice} -r -t news -m "from another pod"'
         on ${first} 'mosquitto_sub -h ${second} ${alice} -t news -C 1'

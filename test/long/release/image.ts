@@ -1,4 +1,4 @@
-/** What the image says of its containers. */
+/** Returns the environment, the command and the health check that a Dockerfile gives its containers. */
 export function imageOf(dockerfile: string) {
   const listOf = (instruction: string) =>
     JSON.parse(new RegExp(`^${instruction} (\\[.*\\])$`, 'm').exec(dockerfile)![1]!) as string[];
@@ -11,5 +11,5 @@ export function imageOf(dockerfile: string) {
   };
 }
 
-/** As one word of a shell's command. */
+/** Quotes a string as one word for a shell. */
 export const quoted = (word: string) => `'${word.replaceAll("'", "'\\''")}'`;

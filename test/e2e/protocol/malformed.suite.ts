@@ -1,19 +1,19 @@
 import { describe, it } from 'vitest';
-import { useBroker } from './broker.js';
-import { field, packet, properties, u8, u16 } from './client/bytes.js';
-import { connect, open, sleep, type TestClient, unique } from './client/client.js';
-import { TRANSPORTS } from './client/wire.js';
-
-const broker = useBroker({ transports: TRANSPORTS });
+import { randomFor } from '../../seed.js';
+import type { Broker } from '../broker.js';
+import { field, packet, properties, u8, u16 } from '../client/bytes.js';
+import { connect, open, sleep, type TestClient, unique } from '../client/client.js';
+import { TRANSPORTS } from '../client/wire.js';
+import { rotate } from '../rotation.js';
 
 const none = Buffer.alloc(0);
 
-/** Runs `attack` and shows that another client, on the same listener, was not disturbed by it. */
-async function undisturbed(attack: () => Promise<void>): Promise<void> {
+/** Runs `misbehave` and shows that another client, on the same listener, was not disturbed by it. */
+async function undisturbed(broker: Broker, misbehave: () => Promise<void>): Promise<void> {
   const other = await connect(broker);
   const topic = unique('calm');
   await other.subscribe(topic, { qos: 1 });
-  await attack();
+  await misbehave();
   await other.publish(topic, 'still here', { qos: 1 });
   await other.receive({ payload: 'still here' });
 }
@@ -21,7 +21,7 @@ async function undisturbed(attack: () => Promise<void>): Promise<void> {
 interface Case {
   readonly name: string;
   readonly bytes: Buffer;
-  /** Reason codes of MQTT 5; the connection is closed wordlessly in 3.1.1. */
+  /** Reason codes of MQTT 5; the connection is closed without a packet in 3.1.1. */
   readonly codes: number[];
   readonly versions?: readonly (4 | 5)[];
 }
@@ -143,76 +143,76 @@ function cases(version: 4 | 5): Case[] {
   return list.filter(item => (item.versions ?? [4, 5]).includes(version));
 }
 
-describe.each([4, 5] as const)('a malformed packet, level %i, is refused and disturbs nobody', version => {
-  it.each(cases(version).map(item => [item.name, item] as const))('%s', async (_name, item) => {
-    await undisturbed(async () => {
-      const client = await connect(broker, { version });
-      client.sendBytes(item.bytes);
-      await client.expectRefused(item.codes);
-    });
-  });
-});
+export function malformedSuite(broker: Broker): void {
+  describe.each([4, 5] as const)(
+    'a malformed packet, protocol level %i, is refused and disturbs nobody',
+    version => {
+      it.each(cases(version).map(item => [item.name, item] as const))('%s', async (_name, item) => {
+        await undisturbed(broker, async () => {
+          const client = await connect(broker, { version });
+          client.sendBytes(item.bytes);
+          await client.expectRefused(item.codes);
+        });
+      });
+    },
+  );
 
-describe('what is cut off', () => {
-  const whole = Buffer.concat([
-    packet(0x32, field('some/topic'), u16(7), Buffer.from('payload')),
-    packet(0x82, u16(8), field('some/filter'), u8(1)),
-    packet(0xe0),
-  ]);
+  describe('truncated packets', () => {
+    const whole = Buffer.concat([
+      packet(0x32, field('some/topic'), u16(7), Buffer.from('payload')),
+      packet(0x82, u16(8), field('some/filter'), u8(1)),
+      packet(0xe0),
+    ]);
 
-  it('a connection that ends in the middle of any packet disturbs nobody', async () => {
-    await undisturbed(async () => {
-      const clients: TestClient[] = [];
-      for (let length = 1; length < whole.length; length++) {
-        const client = await connect(broker);
-        client.sendBytes(whole.subarray(0, length));
-        clients.push(client);
-      }
-      await sleep(50);
-      for (const client of clients) client.drop();
-      await sleep(50);
-    });
-  });
-});
-
-describe.each(TRANSPORTS)('noise over %s', transport => {
-  it('a hundred connections of random bytes disturb nobody', async () => {
-    await undisturbed(async () => {
-      let state = 12_345;
-      const random = () => {
-        state = (Math.imul(state, 1_103_515_245) + 12_345) >>> 0;
-        return state >>> 16;
-      };
-      for (let round = 0; round < 100; round++) {
-        const client =
-          round % 2 === 0 ? await open(broker, { transport }) : await connect(broker, { transport });
-        const noise = Buffer.from(Array.from({ length: 1 + (random() % 300) }, () => random() & 0xff));
-        client.sendBytes(noise);
-        if (round % 4 === 3) await sleep(1);
-        client.drop();
-      }
+    it('a connection that ends in the middle of any packet disturbs nobody', async () => {
+      await undisturbed(broker, async () => {
+        const clients: TestClient[] = [];
+        for (let length = 1; length < whole.length; length++) {
+          const client = await connect(broker);
+          client.sendBytes(whole.subarray(0, length));
+          clients.push(client);
+        }
+        await Promise.all(clients.map(client => client.hangUp()));
+      });
     });
   });
 
-  it('valid packets with one bit turned disturb nobody', async () => {
-    await undisturbed(async () => {
-      const bytes = Buffer.concat([
-        packet(
-          0x32,
-          field('flip/topic'),
-          u16(7),
-          properties(u8(0x26), field('k'), field('v')),
-          Buffer.from('x'),
-        ),
-        packet(0x82, u16(8), properties(u8(0x0b), u8(3)), field('flip/+'), u8(1)),
-      ]);
-      for (let bit = 0; bit < bytes.length * 8; bit += transport === 'tcp' ? 1 : 7) {
-        const client = await connect(broker, { transport, version: 5 });
-        const turned = Buffer.from(bytes);
-        turned[bit >>> 3] = turned[bit >>> 3]! ^ (1 << (bit & 7));
-        client.sendBytes(turned);
-        client.wire.end();
-      }
+  for (const [transport, tier] of rotate('noise', TRANSPORTS))
+    describe(`noise over ${transport}`, tier, () => {
+      it('a hundred connections of random bytes disturb nobody', async () => {
+        await undisturbed(broker, async () => {
+          const random = randomFor(`noise over ${transport}`);
+          for (let round = 0; round < 100; round++) {
+            const client =
+              round % 2 === 0 ? await open(broker, { transport }) : await connect(broker, { transport });
+            const noise = Buffer.from(Array.from({ length: 1 + random.below(300) }, () => random.below(256)));
+            client.sendBytes(noise);
+            if (round % 4 === 3) await sleep(1);
+            client.drop();
+          }
+        });
+      });
+
+      it('valid packets with one bit flipped disturb nobody', async () => {
+        await undisturbed(broker, async () => {
+          const bytes = Buffer.concat([
+            packet(
+              0x32,
+              field('flip/topic'),
+              u16(7),
+              properties(u8(0x26), field('k'), field('v')),
+              Buffer.from('x'),
+            ),
+            packet(0x82, u16(8), properties(u8(0x0b), u8(3)), field('flip/+'), u8(1)),
+          ]);
+          for (let bit = 0; bit < bytes.length * 8; bit += transport === 'tcp' ? 1 : 7) {
+            const client = await connect(broker, { transport, version: 5 });
+            const flipped = Buffer.from(bytes);
+            flipped[bit >>> 3] = flipped[bit >>> 3]! ^ (1 << (bit & 7));
+            client.sendBytes(flipped);
+            client.wire.end();
+          }
+        });
+      });
     });
-  });
-});
+}

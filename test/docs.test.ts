@@ -1,0 +1,23 @@
+/** Static checks of the documentation. long/release/docs.test.ts runs its examples. */
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { expect, it } from 'vitest';
+import { parse } from 'yaml';
+import { packageVersion } from '../src/node/process/version.js';
+import { anchorsOf, linksOf } from './markdown.js';
+
+const PAGES = readdirSync('.')
+  .concat(readdirSync('docs', { recursive: true }).map(name => `docs/${name}`))
+  .filter(path => path.endsWith('.md'));
+
+it('every link leads to a file, and to a heading if it names one', () => {
+  const broken = PAGES.flatMap(page => linksOf(page)).filter(
+    ({ file, anchor }) => !existsSync(file) || (anchor !== undefined && !anchorsOf(file).includes(anchor)),
+  );
+  expect(broken).toEqual([]);
+});
+
+it('the chart and the changelog name the release that they belong to', () => {
+  const { version, appVersion } = parse(readFileSync('docs/deploy/helm/Chart.yaml', 'utf8'));
+  const [, changed] = /^## (\S+)/m.exec(readFileSync('CHANGELOG.md', 'utf8'))!;
+  expect([version, appVersion, changed]).toEqual(Array(3).fill(packageVersion()));
+});

@@ -1,0 +1,14 @@
+import { randomFor } from '../seed.js';
+
+export const LONG = { tags: 'long' } as const;
+
+/**
+ * Pairs each variant of a slow test with its test options. The seed picks one variant for `npm test`, and the others get
+ * the tag `long`. Each `name` makes an independent pick.
+ *
+ *     for (const [transport, tier] of rotate('slow consumer', TRANSPORTS)) it(`over ${transport}`, tier, ...);
+ */
+export function rotate<const T>(name: string, variants: readonly T[]): [T, { tags?: 'long' }][] {
+  const picked = randomFor(name).below(variants.length);
+  return variants.map((variant, index) => [variant, index === picked ? {} : LONG]);
+}

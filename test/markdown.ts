@@ -1,0 +1,34 @@
+import { readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+
+const FENCED = /^```(\w*)\n(.*?)^```$/gms;
+
+/** Returns the contents of a page's fenced code blocks in one language. */
+export function blocks(page: string, language = 'sh'): string[] {
+  const all = [...readFileSync(page, 'utf8').matchAll(FENCED)];
+  return all.filter(([, name]) => name === language).map(([, , block]) => block!);
+}
+
+const prose = (path: string) => readFileSync(path, 'utf8').replace(FENCED, '');
+
+/** Returns the relative links of a page. `page` and each `file` are paths from `root`. */
+export function linksOf(
+  page: string,
+  root = '.',
+): { page: string; file: string; anchor: string | undefined }[] {
+  const links = prose(join(root, page)).matchAll(/\]\((?!https?:)([^)#]*)(?:#([^)]+))?\)/g);
+  return [...links].map(([, target, anchor]) => {
+    const file = target === '' ? page : join(dirname(page), target!).replace(/\/$/, '');
+    return { page, file, anchor };
+  });
+}
+
+/** Returns the anchors that GitHub gives to the headings of a page. */
+export function anchorsOf(page: string): string[] {
+  return [...prose(page).matchAll(/^#+ (.*)$/gm)].map(([, heading]) =>
+    heading!
+      .toLowerCase()
+      .replace(/[^\p{L}\p{N} _-]/gu, '')
+      .replaceAll(' ', '-'),
+  );
+}

@@ -37,7 +37,7 @@ import {
 } from '../../src/plugin/plugin.js';
 import { RoutesService } from '../../src/routes/service.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
-import { InlineMesh } from '../../src/shard/inline.js';
+import { InlineMesh } from '../shard/inline-mesh.js';
 import { StoreRanges } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
 import { FakePeer } from './fake-peer.js';

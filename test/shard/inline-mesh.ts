@@ -1,6 +1,6 @@
-import { assert } from '../base/assert.js';
-import { createMesh, Mesh, type MeshOptions } from './mesh.js';
-import { type Bell, FRAME_BYTES_MAX, type PeerFrameHandler, RING_BYTES } from './shard.js';
+import { assert } from '../../src/base/assert.js';
+import { createMesh, Mesh, type MeshOptions } from '../../src/shard/mesh.js';
+import { type Bell, FRAME_BYTES_MAX, type PeerFrameHandler, RING_BYTES } from '../../src/shard/shard.js';
 
 export interface InlineMeshOptions extends MeshOptions {
   /** Capacity of each ring in bytes, as in `createMesh`. */

@@ -7,7 +7,7 @@ import { assert } from './assert.js';
  *     stamp = (milliseconds since 2025-01-01T00:00:00Z) × 4096 + counter
  *
  * It stays an exact integer below 2^53, so 2^41 ms are left for the time: 69.7 years, until September 2094. The
- * last 2^31 ms (25 days) of those are kept as room to count in: a wall clock beyond them reads as their begin.
+ * last 2^31 ms (25 days) of those are reserved for the counter: a later wall clock reads as their start.
  * More than 4,096 stamps in one millisecond carry over into the next millisecond, which keeps the order and lets
  * the clock run ahead of the wall only while 4 million stamps a second are drawn.
  *
@@ -24,11 +24,6 @@ export const HLC_AHEAD_MAX_MS = 3_600_000;
 
 const COUNTS_PER_MS = 4096;
 const TIME_MAX_MS = 2 ** 41 - 2 ** 31;
-
-/** Returns the wall-clock part of a stamp, in milliseconds since 1970. */
-export function hlcWallMs(stamp: number): number {
-  return Math.floor(stamp / COUNTS_PER_MS) + HLC_EPOCH_MS;
-}
 
 /** Each process has one hybrid clock. Its methods take the wall clock as an argument, which may jump either way. */
 export class HybridClock {

@@ -232,10 +232,7 @@ export const COMMIT_SECONDS = histogram(
 );
 export const FLUSH_SECONDS = histogram('flush_seconds', 'Time until a commit was on disk.', 1e-5, 20);
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
-export const STORE_FULL = gauge(
-  'store_full',
-  '1 while the disk is full and nothing more is stored, otherwise 0.',
-);
+export const STORE_FULL = gauge('store_full', 'Whether the disk is full and nothing more is stored: 1 or 0.');
 export const KV_REPLICAS = gauge('kv_replicas', 'Replicas of ranges that are shared with other stores.');
 export const KV_LEADERS = gauge('kv_leaders', 'Shared ranges that are led here.');
 export const KV_FRAMES_DROPPED = counter(

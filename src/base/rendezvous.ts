@@ -12,12 +12,6 @@ import { hashNumber, hashText } from './hash.js';
 
 export type RendezvousId = number | string;
 
-/** A draw is compared first, the id after it. */
-interface Draw<Id> {
-  readonly id: Id;
-  readonly score: number;
-}
-
 /** Keeps a string's draws apart from those of a number. */
 const TEXT_SEED = 0x5bd1e995;
 
@@ -39,23 +33,6 @@ export function rendezvousPick<Id extends RendezvousId>(
     }
   }
   return best;
-}
-
-/** The best `count` ids for `key`, best first; fewer when there are not as many with a positive weight. */
-export function rendezvousTop<Id extends RendezvousId>(
-  key: RendezvousId,
-  ids: Iterable<Id>,
-  count: number,
-  weightOf?: (id: Id) => number,
-): Id[] {
-  const seed = hashId(key, 0);
-  const draws: Draw<Id>[] = [];
-  for (const id of ids) {
-    const score = draw(seed, id, weightOf);
-    if (score > Number.NEGATIVE_INFINITY) draws.push({ id, score });
-  }
-  draws.sort((a, b) => b.score - a.score || (precedes(a.id, b.id) ? -1 : 1));
-  return draws.slice(0, Math.max(0, count)).map(({ id }) => id);
 }
 
 function draw<Id extends RendezvousId>(seed: number, id: Id, weightOf?: (id: Id) => number): number {

@@ -18,7 +18,7 @@ export interface CallersOwner {
   /** The number of the host with this id; 0 while it is not in the list. */
   numberOf(id: number): number;
   newIncarnation(): number;
-  newLink(peer: number, incarnation: number, level: number): Link;
+  newLink(peer: number, incarnation: number, frameVersion: number): Link;
   onReset(link: Link): void;
   onRefused(why: string, from: number | undefined): void;
 }
@@ -74,7 +74,12 @@ export class Callers implements AcceptorOwner {
       callers.set(hello.shard, (caller = { incarnation: owner.newIncarnation(), link: null, order: 0 }));
     acceptor.order = ++this.greetings;
     const received = caller.link?.incarnation === hello.incarnation ? caller.link.incoming.received : 0;
-    return { level: FRAME_VERSION, incarnation: caller.incarnation, received, nonce: this.prover.nonce() };
+    return {
+      frameVersion: FRAME_VERSION,
+      incarnation: caller.incarnation,
+      received,
+      nonce: this.prover.nonce(),
+    };
   }
 
   proved(acceptor: Acceptor, hello: Hello): Link | null {
@@ -97,7 +102,7 @@ export class Callers implements AcceptorOwner {
     if (isSame) return before;
     const peer = owner.shard < 0 ? HOST_PEER + number : callerPeer(number, hello.shard);
     // The link takes the opener's incarnation, against which the next greeting is compared.
-    caller.link = owner.newLink(peer, hello.incarnation, Math.min(FRAME_VERSION, hello.level));
+    caller.link = owner.newLink(peer, hello.incarnation, Math.min(FRAME_VERSION, hello.frameVersion));
     if (before !== null) {
       before.close();
       owner.onReset(before);

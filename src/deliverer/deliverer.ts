@@ -191,7 +191,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
       const host = this.hostOf(remote.number);
       const isMoved = host.remote === null || portOf(host.remote, this.shard) !== portOf(remote, this.shard);
       host.remote = remote;
-      host.own.level = Math.min(FRAME_VERSION, remote.frameVersion);
+      host.own.frameVersion = Math.min(FRAME_VERSION, remote.frameVersion);
       host.own.bytesMax = this.linkBytesMax;
       if (isMoved) host.retryTicks = host.failures = 0;
       this.open(host);
@@ -215,8 +215,8 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     return host;
   }
 
-  private ownLink(peer: number, level: number): Link {
-    const link = new Link(this, peer, this.newIncarnation(), level, this.linkBytesMax);
+  private ownLink(peer: number, frameVersion: number): Link {
+    const link = new Link(this, peer, this.newIncarnation(), frameVersion, this.linkBytesMax);
     this.byPeer.set(peer, link);
     return link;
   }
@@ -226,8 +226,8 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
   }
 
   /** Creates a link that another node has opened. Match and store threads answer on their own link instead. */
-  newLink(peer: number, incarnation: number, level: number): Link {
-    const link = new Link(this, peer, incarnation, level, this.linkBytesMax);
+  newLink(peer: number, incarnation: number, frameVersion: number): Link {
+    const link = new Link(this, peer, incarnation, frameVersion, this.linkBytesMax);
     if (this.shard >= 0) this.byPeer.set(peer, link);
     return link;
   }
@@ -278,7 +278,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
 
   /** Returns the highest frame version that both ends know, or the lowest version while the peer's is unknown. */
   frameVersionOf(peer: number): number {
-    return this.byPeer.get(peer)?.level ?? 1;
+    return this.byPeer.get(peer)?.frameVersion ?? 1;
   }
 
   /** Returns whether the link to this peer is connected. */
@@ -363,7 +363,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     const { received } = own.incoming;
     const self = this.list.self.id;
     const hello = {
-      level: FRAME_VERSION,
+      frameVersion: FRAME_VERSION,
       from: self,
       to: remote.id,
       shard: this.shard,
@@ -405,7 +405,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     host.opener?.drop();
     host.opener = null;
     own.close();
-    host.own = this.ownLink(own.peer, own.level);
+    host.own = this.ownLink(own.peer, own.frameVersion);
     host.retryTicks = 1;
     this.onReset(own);
   }

@@ -26,7 +26,7 @@ export const GREETING_BYTES_MAX = 512;
 
 export interface Hello {
   /** The highest frame version that the sender knows. */
-  readonly level: number;
+  readonly frameVersion: number;
   readonly from: number;
   readonly to: number;
   /** One of SOLE_THREAD (contract/hosts.ts), or the number of the mqtt thread. */
@@ -39,7 +39,7 @@ export interface Hello {
 }
 
 export interface Welcome {
-  readonly level: number;
+  readonly frameVersion: number;
   /** A changed incarnation means that the acceptor has no state of this link. */
   readonly incarnation: number;
   readonly received: number;
@@ -51,7 +51,7 @@ const WELCOME_BYTES = 4 + 1 + 4 + 8 + NONCE_BYTES;
 
 /** Encodes a HELLO, without its length prefix. */
 export function writeHello(hello: Hello): Buffer {
-  const writer = new ByteWriter(HELLO_BYTES).u32(MAGIC).u8(hello.level).f64(hello.from).f64(hello.to);
+  const writer = new ByteWriter(HELLO_BYTES).u32(MAGIC).u8(hello.frameVersion).f64(hello.from).f64(hello.to);
   writer
     .u16((hello.shard + 1) & 0xffff)
     .u32(hello.incarnation)
@@ -64,19 +64,19 @@ export function readHello(bytes: Buffer): Hello | undefined {
   if (bytes.length < HELLO_BYTES) return undefined;
   const reader = new ByteReader(bytes);
   if (reader.u32() !== MAGIC) return undefined;
-  const level = reader.u8();
+  const frameVersion = reader.u8();
   const from = reader.f64();
   const to = reader.f64();
   const shard = ((reader.u16() << 16) >> 16) - 1;
   const incarnation = reader.u32();
   const received = reader.u53();
-  if (level === 0 || incarnation === 0 || !Number.isSafeInteger(received)) return undefined;
-  return { level, from, to, shard, incarnation, received, nonce: reader.raw(NONCE_BYTES) };
+  if (frameVersion === 0 || incarnation === 0 || !Number.isSafeInteger(received)) return undefined;
+  return { frameVersion, from, to, shard, incarnation, received, nonce: reader.raw(NONCE_BYTES) };
 }
 
 /** Encodes a WELCOME, without its length prefix and without the proof that follows it. */
 export function writeWelcome(welcome: Welcome): Buffer {
-  const writer = new ByteWriter(WELCOME_BYTES).u32(MAGIC).u8(welcome.level).u32(welcome.incarnation);
+  const writer = new ByteWriter(WELCOME_BYTES).u32(MAGIC).u8(welcome.frameVersion).u32(welcome.incarnation);
   return writer.u53(welcome.received).raw(welcome.nonce).view();
 }
 
@@ -84,11 +84,11 @@ export function readWelcome(bytes: Buffer): Welcome | undefined {
   if (bytes.length < WELCOME_BYTES) return undefined;
   const reader = new ByteReader(bytes);
   if (reader.u32() !== MAGIC) return undefined;
-  const level = reader.u8();
+  const frameVersion = reader.u8();
   const incarnation = reader.u32();
   const received = reader.u53();
-  if (level === 0 || incarnation === 0 || !Number.isSafeInteger(received)) return undefined;
-  return { level, incarnation, received, nonce: reader.raw(NONCE_BYTES) };
+  if (frameVersion === 0 || incarnation === 0 || !Number.isSafeInteger(received)) return undefined;
+  return { frameVersion, incarnation, received, nonce: reader.raw(NONCE_BYTES) };
 }
 
 /** Joins the parts behind a u16 length prefix. */
@@ -116,12 +116,12 @@ export function writeHeader(
   at: number,
   length: number,
   kind: number,
-  level: number,
+  frameVersion: number,
   number: number,
 ): void {
   writeLength(bytes, at, length);
   bytes[at + 4] = kind;
-  bytes[at + 5] = level;
+  bytes[at + 5] = frameVersion;
   bytes[at + 6] = number;
   bytes[at + 7] = number >>> 8;
 }

@@ -3,7 +3,6 @@ import {
   framed,
   GREETING_BYTES_MAX,
   type Hello,
-  NONCE_BYTES,
   PROOF_BYTES,
   readHello,
   readWelcome,
@@ -16,11 +15,11 @@ import type { Connection, Link } from './link.js';
 /**
  * The side that makes a proof. It is part of the signed data, so one side's proof cannot be replayed as the other's.
  */
-export const SIDE = { OPENER: 1, ACCEPTOR: 2 } as const;
+const SIDE = { OPENER: 1, ACCEPTOR: 2 } as const;
 
 /** Proves and verifies knowledge of the cluster key, if there is one. */
 export interface Prover {
-  /** Fresh random bytes, {@link NONCE_BYTES}. */
+  /** Fresh random bytes, NONCE_BYTES of them (frames.ts). */
   nonce(): Uint8Array;
   /** Returns a proof of {@link PROOF_BYTES} bytes over both messages. */
   prove(side: number, hello: Uint8Array, welcome: Uint8Array): Uint8Array;
@@ -209,18 +208,4 @@ export class Acceptor extends Channel {
   protected closed(why: string): void {
     this.owner.acceptorClosed(this, why);
   }
-}
-
-/** Returns a prover for a cluster without a key. Any listed host is trusted, unless TLS authenticates it. */
-export function withoutKey(u32: () => number): Prover {
-  const proof = new Uint8Array(PROOF_BYTES);
-  return {
-    nonce: () => {
-      const nonce = Buffer.alloc(NONCE_BYTES);
-      for (let at = 0; at < NONCE_BYTES; at += 4) nonce.writeUInt32LE(u32(), at);
-      return nonce;
-    },
-    prove: () => proof,
-    verifies: (_side, _hello, _welcome, given) => given.length >= PROOF_BYTES,
-  };
 }

@@ -47,7 +47,7 @@ export class Link implements FrameSink {
   readonly incarnation: number;
   /** The incarnation of the other end, or 0 before the first connection. */
   otherIncarnation = 0;
-  level: number;
+  frameVersion: number;
   /** The link is `congested` above this many unacknowledged bytes. */
   bytesMax: number;
   congested = false;
@@ -74,11 +74,11 @@ export class Link implements FrameSink {
   private stuckAt = 0;
   private readonly ack = Buffer.alloc(8);
 
-  constructor(owner: LinkOwner, peer: number, incarnation: number, level: number, bytesMax: number) {
+  constructor(owner: LinkOwner, peer: number, incarnation: number, frameVersion: number, bytesMax: number) {
     this.owner = owner;
     this.peer = peer;
     this.incarnation = incarnation;
-    this.level = level;
+    this.frameVersion = frameVersion;
     this.bytesMax = bytesMax;
     this.outgoing = new Outgoing(owner.pool);
   }
@@ -89,7 +89,7 @@ export class Link implements FrameSink {
     const { outgoing } = this;
     if (outgoing.pendingBytes > BACKLOG_BYTES_MAX) this.isOverfull = true;
     if (this.isOverfull) return;
-    outgoing.append(KIND.DATA, this.level, bytes, start, end);
+    outgoing.append(KIND.DATA, this.frameVersion, bytes, start, end);
     this.framesOut++;
     this.checkCongested();
     if (!this.isDirty) this.owner.onDirty(this);
@@ -128,7 +128,7 @@ export class Link implements FrameSink {
     const { received } = this.incoming;
     ack.writeUInt32LE(received % 0x1_0000_0000, 0);
     ack.writeUInt32LE(Math.floor(received / 0x1_0000_0000), 4);
-    this.outgoing.append(KIND.ACK, this.level, ack, 0, ack.length);
+    this.outgoing.append(KIND.ACK, this.frameVersion, ack, 0, ack.length);
     this.lastFrame = this.owed = 0;
     this.owesData = false;
   }

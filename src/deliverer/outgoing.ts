@@ -61,14 +61,14 @@ export class Outgoing {
     return this.end - this.acknowledged;
   }
 
-  append(kind: number, level: number, bytes: Uint8Array, start: number, end: number): void {
+  append(kind: number, frameVersion: number, bytes: Uint8Array, start: number, end: number): void {
     const length = end - start;
     const size = HEADER_BYTES + length;
     let slab = this.slabs[this.slabs.length - 1];
     if (slab === undefined || slab.bytes.length - slab.used < size) slab = this.grow(size);
     const target = slab.bytes;
     let at = slab.used;
-    writeHeader(target, at, length, kind, level, this.frames++ & 0xffff);
+    writeHeader(target, at, length, kind, frameVersion, this.frames++ & 0xffff);
     at += HEADER_BYTES;
     this.pool.copier.copy(bytes, start, end, target, slab.words, at);
     slab.used += size;

@@ -19,7 +19,7 @@ export interface Announcement {
 
 /** The size limit of an announcement, which is below an agent's limit for metadata. */
 export const ANNOUNCEMENT_BYTES_MAX = 2_048;
-export const SERVER_ID_LENGTH_MAX = 64;
+const SERVER_ID_LENGTH_MAX = 64;
 export const GROUPS_MAX = 16;
 export const ATTRIBUTES_MAX = 32;
 const ADDRESS_LENGTH_MAX = 256;

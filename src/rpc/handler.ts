@@ -1,4 +1,4 @@
-import type { RpcFailure, RpcResult } from './failure.js';
+import type { RpcFailure } from './failure.js';
 import type { BidiStreamMethod, Methods, PipelineMethod, UnaryMethod } from './service.js';
 
 /** The tenant and the deadline of a call. */
@@ -57,15 +57,3 @@ export type Handler<M> =
         : never;
 
 export type Handlers<M extends Methods> = { readonly [K in keyof M]: Handler<M[K]> };
-
-/** Serves a unary method by a function that returns a promise; it must not reject, failures are values here too. */
-export function answering<Request, Response>(
-  answer: (request: Request, caller: Caller) => Promise<RpcResult<Response>>,
-): (request: Request, reply: Reply<Response>) => void {
-  return (request, reply) => {
-    void answer(request, reply.caller).then(result => {
-      if (result.kind === 'ok') reply.done(result.value);
-      else reply.failed(result);
-    });
-  };
-}

@@ -21,11 +21,11 @@ const BYTES_MAX = 32 * 1_024 * 1_024;
 /** The fraction of its deadline that a request may be expected to take. The rest is a margin for changes of pace. */
 const WAIT_SHARE_MAX = 0.5;
 /** How long requests in flight may delay a move, and how long a server may stay silent beyond a deadline. */
-export const MOVE_MS_MAX = 5_000;
+const MOVE_MS_MAX = 5_000;
 const STALL_MS = 5_000;
 const RETRY_MS = 50;
 const RETRY_MS_MAX = 2_000;
-export const SENDS_MAX = 64;
+const SENDS_MAX = 64;
 
 export interface PipelineOptions {
   /**

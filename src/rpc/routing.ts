@@ -8,7 +8,7 @@ import type { Balance } from './service.js';
 import { type Directive, type Directives, UNTAGGED } from './traffic.js';
 
 /** Tenants whose pool is remembered; beyond, all are looked up anew. */
-export const TENANTS_CACHED_MAX = 16_384;
+const TENANTS_CACHED_MAX = 16_384;
 
 /** The servers that one directive leaves to its tenants, weighted; made anew when anything changes. */
 class Pool {

@@ -23,8 +23,8 @@
  * - every table, string and vector that is opened is paid for from a budget as large as the packet. An honest packet
  *   refers to each of its parts once and never runs out; what is made of any packet is bounded by its size.
  *
- * MALFORMED is one object made in advance: throwing it costs no stack trace, so garbage is cheap to refuse. Whoever
- * reads catches it at the packet's border; nothing else is thrown for what bytes contain.
+ * MALFORMED is one object made in advance: throwing it costs no stack trace, so garbage is cheap to refuse. The
+ * reader catches it at the packet's border; nothing else is thrown for what bytes contain.
  *
  * Text that is not well-formed UTF-8 reads with U+FFFD in place of what is wrong.
  */

@@ -8,7 +8,6 @@
  *   backlog.ts  `Backlog`: frames that did not fit, in order.
  *   port.ts     `Port`: both rings to one peer, the backlog, congestion, counters.
  *   mesh.ts     `Mesh`: all ports of one thread, and its bell. `createMesh` makes the memory of all threads.
- *   inline.ts   `InlineMesh`: all the meshes of a process in one thread, stepped by hand, for tests and sim.
  *   io/         the real bell, the turn loop on Node's event loop, and pinning.
  *
  * Invariants

@@ -96,7 +96,7 @@ export class Members {
     return this.gone.get(id);
   }
 
-  /** The host that lives where `record` says it does, and whether it is the later one of the two. */
+  /** Returns the other member at the address of `record`, if any, and whether that member started later. */
   rival(record: HostRecord): { readonly member: Member; readonly isLater: boolean } | undefined {
     const member = this.byAddress.get(record.address);
     if (member === undefined || member.record.id === record.id) return undefined;

@@ -25,7 +25,7 @@ export interface HostRecord {
   readonly agents: readonly string[];
 }
 
-/** `left`: said goodbye. `replaced`: another identity lives at its address. `evicted`: by an operator, for good. */
+/** Why a host is gone: it failed, `left` gracefully, was `replaced` at its address, or was `evicted` by an operator. */
 export type GoneReason = 'failed' | 'left' | 'replaced' | 'evicted';
 
 /**
@@ -37,7 +37,7 @@ export type GoneReason = 'failed' | 'left' | 'replaced' | 'evicted';
  * | ping-request | ask `target` at `address` for me; the relay answers `ack` when it heard one, else `nack` before the requester's deadline |
  * | ack, nack | to the requester's own advertised address |
  * | mistaken | you asked for `target`, but I am another host at this address: `target` is gone |
- * | join | I am `record`; `expected` (0: whoever lives here) is the identity that is looked for. `reply`: answer with a join of your own. Carries `environment` in words so that a refusal can say why |
+ * | join | I am `record`; `expected` (0: any host at this address) is the identity that is looked for. `reply`: answer with a join of your own. Carries `environment` in words so that a refusal can say why |
  * | alive, suspect, gone | rumours about one host at one incarnation, passed on for a bounded number of times |
  * | notice | to a host that acts alive while the sender holds it as gone at `incarnation`: it renews itself, or keeps out if evicted |
  * | refused | the sender does not take you in, in words (other environment) |

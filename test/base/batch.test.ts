@@ -48,7 +48,7 @@ describe('the limit of a batch', () => {
     expect(limit.items).toBe(16);
   });
 
-  it('finds what a server can do within the target, however long the way to it is', () => {
+  it('finds what a server can do within the target, however long the network delay is', () => {
     // Each item costs 0.1 ms: 100 items are the target of 10 ms.
     for (const wayMs of [0.5, 100]) {
       const mean = new Sender(4_096).saturate(20_000, items => wayMs + items * 0.1);
@@ -61,7 +61,7 @@ describe('the limit of a batch', () => {
     expect(new Sender(1_024).saturate(200, () => 500)).toBeGreaterThan(900);
   });
 
-  it('follows a way that has become longer', () => {
+  it('adapts to a network delay that has grown', () => {
     const sender = new Sender(1_024);
     sender.saturate(100, () => 5);
     expect(sender.saturate(50, () => 80)).toBeLessThan(20);
@@ -75,7 +75,7 @@ describe('the limit of a batch', () => {
     expect(sender.expectedMs(100)).toBeCloseTo(5_000);
   });
 
-  it('reckons only with full batches: one item that takes long does not say how long a hundred take', () => {
+  it('measures the pace only by full batches', () => {
     const sender = new Sender(1_024);
     for (let i = 0; i < 100; i++) sender.settle(1, 50, false);
     expect(sender.expectedMs(1_000)).toBe(0);
@@ -100,7 +100,7 @@ describe('the limit of a batch', () => {
     expect(sender.expectedMs(100)).toBe(0);
   });
 
-  it('reckons with batches under way at the same time', () => {
+  it('allows for batches that are in flight together', () => {
     const limit = new BatchLimit({ itemsMax: 100, inFlightMax: 2, latencyTargetMs: 10 });
     // Each takes 100 ms behind the one before: 50 items in 50 ms.
     for (let nowMs = 100; nowMs < 5_000; nowMs += 50) limit.settled(50, nowMs - 100, nowMs, true);

@@ -54,9 +54,9 @@ describe('the time of a cluster', () => {
   it('passes as time does while every node is replaced, again and again', () => {
     const world = new World();
     let last = world.start(0);
-    for (let life = 1; life <= 100; life++) {
+    for (let generation = 1; generation <= 100; generation++) {
       world.nowMs += 10_000;
-      const next = world.start(life % 2 === 0 ? DAY_MS : -DAY_MS);
+      const next = world.start(generation % 2 === 0 ? DAY_MS : -DAY_MS);
       for (let round = 0; round < 10; round++) world.exchange(last, next, 0);
       last = next;
     }

@@ -1,6 +1,10 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { HLC_AHEAD_MAX_MS, HLC_EPOCH_MS, HybridClock, hlcWallMs } from '../../src/base/hlc.js';
+import { HLC_AHEAD_MAX_MS, HLC_EPOCH_MS, HybridClock } from '../../src/base/hlc.js';
+import { cases } from '../seed.js';
+
+/** Returns the wall-clock part of a stamp. */
+const hlcWallMs = (stamp: number) => Math.floor(stamp / 4096) + HLC_EPOCH_MS;
 
 const NOW_MS = HLC_EPOCH_MS + 1_000_000_000;
 
@@ -38,7 +42,7 @@ describe('HybridClock', () => {
           last = next;
         }
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 
@@ -60,7 +64,7 @@ describe('HybridClock', () => {
     expect(clock.observe(stampAt(NOW_MS + HLC_AHEAD_MAX_MS + 1), NOW_MS)).toBe(false);
     expect(clock.refused).toBe(1);
     expect(clock.next(NOW_MS)).toBe(pushed + 1);
-    // What others drew after us is welcome although our wall clock was set back meanwhile.
+    // A stamp that was accepted before stays valid after the wall clock is set back.
     expect(clock.observe(pushed, NOW_MS - 1_000_000)).toBe(true);
   });
 

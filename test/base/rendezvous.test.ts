@@ -1,6 +1,21 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { type RendezvousId, rendezvousPick, rendezvousTop } from '../../src/base/rendezvous.js';
+import { type RendezvousId, rendezvousPick } from '../../src/base/rendezvous.js';
+
+/** Returns the best `count` ids, by picking again and again among the rest. */
+function rendezvousTop(key, all, count, weightOf?) {
+  const best = count > 0 ? rendezvousPick(key, all, weightOf) : undefined;
+  if (best === undefined) return [];
+  return [
+    best,
+    ...rendezvousTop(
+      key,
+      all.filter(other => other !== best),
+      count - 1,
+      weightOf,
+    ),
+  ];
+}
 
 const id: fc.Arbitrary<RendezvousId> = fc.oneof(
   fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER }),

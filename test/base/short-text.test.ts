@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { readUtf8, writeUtf8 } from '../../src/base/short-text.js';
+import { cases } from '../seed.js';
 
 it('writes and reads any text as Node.js does', () => {
   const texts = fc.oneof(
@@ -14,7 +15,7 @@ it('writes and reads any text as Node.js does', () => {
     expect(bytes.subarray(2, end)).toEqual(Buffer.from(text));
     expect([readUtf8(new Uint8Array(bytes), 2, end), readUtf8(bytes, 2, end)]).toEqual([text, text]);
   });
-  fc.assert(agrees, { numRuns: 2_000 });
+  fc.assert(agrees, { numRuns: cases(400) });
 });
 
 it('tells names apart that have the same hash', () => {

@@ -2,6 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { isValidMqttUtf8 } from '../../src/base/utf8.js';
+import { cases } from '../seed.js';
 
 function valid(bytes: Uint8Array): boolean {
   return isValidMqttUtf8(bytes, 0, bytes.length);
@@ -42,7 +43,7 @@ test('agrees with Node on text with random damage', () => {
     });
   fc.assert(
     fc.property(damaged, bytes => valid(bytes) === expected(bytes)),
-    { numRuns: 2000 },
+    { numRuns: cases(400) },
   );
 });
 

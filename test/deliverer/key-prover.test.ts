@@ -1,11 +1,12 @@
 import { expect, it } from 'vitest';
 import { KeyProver } from '../../src/deliverer/io/key-prover.js';
+import { seededKey } from '../base/seeded-bytes.js';
 
 const REALMS = ['', 'gold', 'silver'];
 const SAID = [0, Buffer.from('hello'), Buffer.from('welcome')] as const;
 
-it.each([{ keys: [] }, { keys: ['a secret that is long enough for a cluster'] }])(
-  'takes proofs of its own realm alone: keys $keys',
+it.each([{ keys: [] }, { keys: [seededKey('key')] }])(
+  'takes proofs of its own realm alone: case %#',
   ({ keys }) => {
     for (const realm of REALMS) {
       const proof = new KeyProver(keys, realm).prove(...SAID);

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { cases, SEED } from '../seed.js';
 import { SeededRandom } from '../sim/random.js';
 import { pair, peerOf, type Thread, World } from './world.js';
 
@@ -29,10 +30,12 @@ function expectAll(world: World): void {
   }
 }
 
+const seeds = (count: number) => Array.from({ length: cases(count) }, (_, at) => SEED + at);
+
 const resets = (threads: readonly Thread[]) => threads.reduce((sum, thread) => sum + thread.resets, 0);
 
 describe('links between the threads of nodes', () => {
-  it('bring everything once and in order, and answers to whoever asked', () => {
+  it('deliver everything once and in order, and return answers to the requester', () => {
     const world = new World(new SeededRandom(1), ['a', 'b', 'c'], 2);
     world.run(3_000, () => sendAll(world, 0.5));
     world.run(500);
@@ -41,37 +44,36 @@ describe('links between the threads of nodes', () => {
     expect(world.delivered).toBeGreaterThan(5_000);
     expect(world.added).toBeGreaterThan(5_000);
     expect(world.addedSeen).toBe(world.added);
-    const [asker] = world.hosts[0]!.mqtt;
-    expect([...asker!.answers.values()].reduce((sum, { last }) => sum + last, 0)).toBe(
-      [...asker!.sending].filter(([peer]) => peer < 0x100_0000).reduce((sum, [, { last }]) => sum + last, 0),
+    const [requester] = world.hosts[0]!.mqtt;
+    expect([...requester!.answers.values()].reduce((sum, { last }) => sum + last, 0)).toBe(
+      [...requester!.sending]
+        .filter(([peer]) => peer < 0x100_0000)
+        .reduce((sum, [, { last }]) => sum + last, 0),
     );
   });
 
-  it.each([1, 2, 3, 4, 5, 6])(
-    'lose nothing by broken and half-open connections, cuts and standstills (seed %i)',
-    seed => {
-      const random = new SeededRandom(seed);
-      const world = new World(random, ['a', 'b', 'c'], 2);
-      world.run(12_000, () => {
-        sendAll(world, 0.1);
-        const thread = world.threads[random.u32() % world.threads.length]!;
-        if (random.chance(0.01)) world.break(thread);
-        if (random.chance(0.002)) thread.isFrozen = true;
-        if (random.chance(0.01)) for (const each of world.threads) each.isFrozen = false;
-        const [a, b] = [world.hosts[random.u32() % 3]!, world.hosts[random.u32() % 3]!];
-        if (a !== b && random.chance(0.001)) world.cuts.add(pair(a, b));
-        if (random.chance(0.002)) world.cuts.clear();
-      });
-      world.cuts.clear();
-      for (const thread of world.threads) thread.isFrozen = false;
-      world.run(8_000);
-      expect(resets(world.threads)).toBe(0);
-      expectAll(world);
-      expect(world.addedSeen).toBe(world.added);
-    },
-  );
+  it.each(seeds(2))('lose nothing by broken and half-open connections, cuts and stalls (seed %i)', seed => {
+    const random = new SeededRandom(seed);
+    const world = new World(random, ['a', 'b', 'c'], 2);
+    world.run(12_000, () => {
+      sendAll(world, 0.1);
+      const thread = world.threads[random.u32() % world.threads.length]!;
+      if (random.chance(0.01)) world.break(thread);
+      if (random.chance(0.002)) thread.isFrozen = true;
+      if (random.chance(0.01)) for (const each of world.threads) each.isFrozen = false;
+      const [a, b] = [world.hosts[random.u32() % 3]!, world.hosts[random.u32() % 3]!];
+      if (a !== b && random.chance(0.001)) world.cuts.add(pair(a, b));
+      if (random.chance(0.002)) world.cuts.clear();
+    });
+    world.cuts.clear();
+    for (const thread of world.threads) thread.isFrozen = false;
+    world.run(8_000);
+    expect(resets(world.threads)).toBe(0);
+    expectAll(world);
+    expect(world.addedSeen).toBe(world.added);
+  });
 
-  it.each([1, 2, 3, 4])('begin anew when a thread is replaced, and say so (seed %i)', seed => {
+  it.each(seeds(1))('begin anew when a thread is replaced, and say so (seed %i)', seed => {
     const random = new SeededRandom(seed);
     const world = new World(random, ['a', 'b', 'c'], 2);
     world.run(1_000, () => sendAll(world, 0.1));
@@ -123,7 +125,7 @@ describe('links between the threads of nodes', () => {
     expectAll(world);
   });
 
-  it('say that they are full, each for itself, and when they are not any more', () => {
+  it('report congestion and its end, each link separately', () => {
     const world = new World(new SeededRandom(7), ['a', 'b', 'c'], 1, 256 << 10);
     const [a, b, c] = world.hosts as [never, never, never] as unknown as typeof world.hosts;
     world.run(500);

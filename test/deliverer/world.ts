@@ -6,7 +6,8 @@
 import { CounterBlock } from '../../src/base/metrics.js';
 import { HOST_PEER, type HostList, type RemoteHost } from '../../src/contract/hosts.js';
 import { Deliverer, type DelivererHandler } from '../../src/deliverer/deliverer.js';
-import { type ConnectionHandler, type Opener, withoutKey } from '../../src/deliverer/greeting.js';
+import { NONCE_BYTES, PROOF_BYTES } from '../../src/deliverer/frames.js';
+import type { ConnectionHandler, Opener, Prover } from '../../src/deliverer/greeting.js';
 import type { Connection } from '../../src/deliverer/link.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import type { SeededRandom } from '../sim/random.js';
@@ -71,7 +72,7 @@ class End implements Connection {
         this.handler.onClose('closed');
         return;
       }
-      // What a transport reads into belongs to the next read.
+      // A transport reuses its read buffer, so this one is overwritten after the delivery.
       const memory = Buffer.concat([Buffer.alloc(3), first.bytes]);
       for (let at = 3; at < memory.length && !this.isDestroyed; ) {
         const end = world.random.chance(0.3)
@@ -92,7 +93,7 @@ interface Stream {
   frame?: number;
 }
 
-/** What frames are lengthened by. */
+/** The bytes that `extend` appends to frames. */
 const MORE = Buffer.alloc(5, 0xff);
 
 export class Thread implements DelivererHandler {
@@ -110,7 +111,7 @@ export class Thread implements DelivererHandler {
   drained = 0;
   /** By peer that it sends to. */
   readonly sending = new Map<number, Stream>();
-  /** By the sender's life. */
+  /** The received streams, by the sender's incarnation. */
   readonly receiving = new Map<number, Stream>();
   readonly answers = new Map<number, Stream>();
   private epochs = 0;
@@ -250,7 +251,7 @@ export class SimHost {
   readonly id: number;
   match: Thread | null = null;
   readonly mqtt: Thread[] = [];
-  /** What it calls the others; 0 for one that it does not see. */
+  /** This host's numbers for the other hosts, with 0 for a host that it does not see. */
   readonly numbers = new Map<SimHost, number>();
   newest = 0;
 
@@ -378,3 +379,17 @@ export function pair(a: SimHost, b: SimHost): string {
 }
 
 export const peerOf = (from: SimHost, to: SimHost): number => HOST_PEER + from.numbers.get(to)!;
+
+/** Returns a prover that trusts everybody and draws its nonces from `u32`. */
+function withoutKey(u32: () => number): Prover {
+  const proof = new Uint8Array(PROOF_BYTES);
+  return {
+    nonce: () => {
+      const nonce = Buffer.alloc(NONCE_BYTES);
+      for (let at = 0; at < NONCE_BYTES; at += 4) nonce.writeUInt32LE(u32(), at);
+      return nonce;
+    },
+    prove: () => proof,
+    verifies: (_side, _hello, _welcome, given) => given.length >= PROOF_BYTES,
+  };
+}

@@ -5,8 +5,10 @@ import { type Cluster, makeCluster } from '../../src/node/cluster/cluster.js';
 import type { RelayWire } from '../../src/node/relay/main-side.js';
 import { KvRelay } from '../../src/node/relay/relay.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
+import { randomFor } from '../seed.js';
 
 const nothing = () => undefined;
+const random = randomFor('cluster nodes');
 
 /** For a cluster without stores. */
 export const NO_THREADS: RelayWire = { send: nothing, congested: () => false, depthBytes: () => 0 };
@@ -21,7 +23,7 @@ function envAhead(aheadMs: number): Env {
   return {
     clock: { wallMs: () => Date.now() + aheadMs, monotonicMs: () => performance.now() },
     log: { debug: nothing, info: nothing, warn: nothing, error: nothing },
-    random: { u32: () => Math.floor(Math.random() * 2 ** 32) },
+    random: random,
   };
 }
 
@@ -37,7 +39,7 @@ export async function startCluster(
   const env = envAhead(aheadMs);
   const stores = new KvRelay(env, NO_THREADS);
   const cluster = await makeCluster(loadConfig({ set: [...set, ...more], env: {} }), env, {
-    id: 1 + Math.floor(Math.random() * 2 ** 52),
+    id: 1 + random.below(2 ** 52),
     load,
     stores,
     links: () => ({ links: [], laggards: [] }),

@@ -14,6 +14,7 @@ import { ServiceAnnouncement } from '../../src/schema/gen/service-announcement.j
 import { ServiceAttribute } from '../../src/schema/gen/service-attribute.js';
 import { TrafficDirective } from '../../src/schema/gen/traffic-directive.js';
 import { MessageBuilder } from '../../src/schema/schema.js';
+import { cases } from '../seed.js';
 
 const ANNOUNCED: Announcement = {
   id: 's1',
@@ -156,7 +157,7 @@ describe('an announcement', () => {
         const value = decodeAnnouncement(bytes);
         if (value !== undefined) expect(decodeAnnouncement(encodeAnnouncement(value))).toEqual(value);
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
   });
 });
@@ -201,7 +202,7 @@ describe('a directive', () => {
         const value = decodeWeights(bytes);
         if (value !== undefined) expect(decodeWeights(encodeWeights(value))).toEqual(value);
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
   });
 });

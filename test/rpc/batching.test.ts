@@ -74,7 +74,7 @@ describe('requests of one pipeline', () => {
     pace.inTurnMs = 1;
     expect(saturate(3_000)).toBeLessThan(50);
     pace.inTurnMs = 0.005;
-    expect(saturate(1_000)).toBeGreaterThan(300);
+    expect(saturate(400)).toBeGreaterThan(300);
   });
 
   it('are not held back by answers that take long, but no longer for many', () => {

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { RpcResult } from '../../src/rpc/failure.js';
 import type { Caller, PipelineHandler } from '../../src/rpc/handler.js';
 import type { RunningServer } from '../../src/rpc/rpc.js';
+import { cases } from '../seed.js';
 import { bank, handlers } from './bank.js';
 import { type Node, World } from './world.js';
 
@@ -104,7 +105,7 @@ class Chaos {
     world.run(DEADLINE_MS + 10);
   }
 
-  /** What must hold for every call whatever happens. */
+  /** Checks the invariants that every call must satisfy. */
   check(isIdempotent: boolean): void {
     for (const { atMs, answers, carriedOut } of this.asked) {
       expect(answers).toHaveLength(1);
@@ -119,7 +120,7 @@ class Chaos {
     }
   }
 
-  /** What was given before a caller was told of a doubt, and stands behind the doubtful one, was not done. */
+  /** Checks that no request succeeded that was queued behind one with an unknown outcome before that was reported. */
   checkDoubt(values: readonly number[]): void {
     let doubtToldMs = Number.NEGATIVE_INFINITY;
     for (const value of values) {
@@ -140,7 +141,7 @@ class Chaos {
 }
 
 const seeds = fc.integer({ min: 0, max: 0x7fff_ffff });
-const some = { numRuns: 15 };
+const some = { numRuns: cases(2) };
 
 describe('under breaks, crashes, drains and refusals', () => {
   it('every unary call is answered once, by its deadline, with the truth', () => {
@@ -226,6 +227,6 @@ it('in peace nothing fails', () => {
   );
   const late = chaos.count('deadline');
   expect(chaos.count('ok') + late).toBe(chaos.asked.length);
-  // Those that the handlers never answer.
+  // The handlers never answer a few calls.
   expect(late).toBeLessThan(chaos.asked.length / 20);
 });

@@ -51,7 +51,7 @@ describe('the live list', () => {
     expect(seen).toEqual(['second', 'first']);
   });
 
-  it('lets answers arrive that are slower than the news of the goodbye', () => {
+  it('lets answers arrive that are slower than the news that the server has left', () => {
     const world = new World(3, { delayMs: 400, gossipMs: 5 });
     const [caller, callee] = [world.addNode(), world.addNode()];
     const held: Reply<null>[] = [];

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { RpcFailure, RpcResult } from '../../src/rpc/failure.js';
 import type { RpcEndpoint, StreamSink } from '../../src/rpc/transport.js';
 import { BYTES, MALFORMED } from '../../src/rpc/wire.js';
+import { cases } from '../seed.js';
 import { bank, handlers } from './bank.js';
 import { World } from './world.js';
 
@@ -64,7 +65,7 @@ describe('whatever comes in', () => {
         world.run(1);
         expect(ends).toBeLessThanOrEqual(1);
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
     const answers: unknown[] = [];
     node.rpc.endpoint.unary('bank/get', Buffer.from('"x"'), CONTEXT, {

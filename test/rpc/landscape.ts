@@ -62,7 +62,7 @@ class AgentReplica extends MuteAgent {
     return map;
   }
 
-  /** What a newcomer hears from those who are there. */
+  /** Copies the state that a new member receives from an existing one. */
   copy(other: AgentReplica): void {
     for (const [key, member] of other.known) this.known.set(key, member);
     for (const [name, map] of other.maps)
@@ -118,7 +118,7 @@ class MapReplica implements SharedMap {
   }
 }
 
-/** What an overlay does for this room: every change is heard here at once, and everywhere else a little later. */
+/** A fake overlay: every change is visible at once on its own node, and a little later on all others. */
 export class Landscape {
   private readonly world: World;
   private readonly gossipMs: number;

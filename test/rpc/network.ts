@@ -196,7 +196,7 @@ class NetworkUnary implements Open, Call {
       () => channel.peer,
       network,
       () => {
-        // What was on its way when the connection broke arrives or not.
+        // A request that was in transit when the connection broke may or may not arrive.
         if (this.isOver && network.world.random.chance(0.5)) return;
         network.delivered++;
         this.remote = channel.peer!.rpc.endpoint.unary(this.method, this.body, this.context, {
@@ -230,7 +230,7 @@ class NetworkUnary implements Open, Call {
 }
 
 /** One direction: in order, with a window. */
-class Lane {
+class Direction {
   private onTheWay = 0;
   private lastMs = 0;
   private isFull = false;
@@ -291,8 +291,8 @@ class NetworkStream implements Open, StreamCall {
   private readonly context: CallContext;
   private readonly sink: StreamSink;
   private readonly early: (() => void)[] = [];
-  private readonly up: Lane;
-  private readonly down: Lane;
+  private readonly up: Direction;
+  private readonly down: Direction;
 
   constructor(channel: NetworkChannel, method: string, context: CallContext, sink: StreamSink) {
     this.channel = channel;
@@ -300,14 +300,14 @@ class NetworkStream implements Open, StreamCall {
     this.context = context;
     this.sink = sink;
     const { network, from } = channel;
-    this.up = new Lane(
+    this.up = new Direction(
       network,
       () => channel.peer,
       () => {
         if (!this.isOver) sink.room();
       },
     );
-    this.down = new Lane(
+    this.down = new Direction(
       network,
       () => from,
       () => this.remote?.resume(),

@@ -6,7 +6,7 @@ import { type Node, World } from './world.js';
 
 type Entry = { key: string; value: number };
 
-/** What servers carried out, in their order. */
+/** Records the requests that servers have executed, in order. */
 class Ledger {
   readonly done: { server: string; key: string; value: number }[] = [];
 

@@ -89,7 +89,7 @@ describe('traffic', () => {
     expect(view.traffic()).toEqual([]);
   });
 
-  it('takes in at last what was set elsewhere while there was no room', () => {
+  it('takes in at last what was set elsewhere while there was no room', { tags: 'long' }, () => {
     const world = new World(5);
     const views = [world.addNode(), world.addNode()].map(({ rpc }) => rpc.view('bank'));
     for (let at = 0; at < DIRECTIVES_MAX - 1; at++) views[0]!.setTraffic(`t${at}`, { red: 1 });

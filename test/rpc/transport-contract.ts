@@ -34,7 +34,7 @@ function numbers(messages: readonly Uint8Array[]): number[] {
   return messages.map(body => Buffer.from(body.buffer, body.byteOffset, body.length).readUInt32LE());
 }
 
-/** What every transport has to hold; `transport.ts` and `handlers.ts` say it in words. */
+/** Defines the tests that every transport must pass. `src/rpc/transport.ts` states the contract. */
 export function transportContract(name: string, makeWorld: () => RpcWorld): void {
   describe(`calls by ${name}`, () => {
     let world: RpcWorld;
@@ -79,7 +79,7 @@ function unaryContract(world: () => RpcWorld): void {
     const channel = await world().connect(endpoint);
     const names = ['', 'acme', 'müller & söhne/1', '株式会社', '%41', '\n', 'a b c'];
     for (const tenant of names) {
-      await ask(channel, `s/${tenant}`, Buffer.alloc(1), { tenant, deadlineMs: 5_000, server: tenant });
+      await ask(channel, `s/${tenant}`, Buffer.alloc(1), { tenant, deadlineMs: 500_000, server: tenant });
       const hearing = new Hearing();
       channel.stream(`s/${tenant}`, { tenant, deadlineMs: 70, server: tenant }, hearing);
       await hearing.over;
@@ -89,8 +89,8 @@ function unaryContract(world: () => RpcWorld): void {
     expect(heard.map(({ context }) => context.server)).toEqual(twice);
     expect(heard.map(({ method }) => method)).toEqual(twice.map(name => `s/${name}`));
     for (let at = 0; at < heard.length; at++) {
-      expect(heard[at]!.context.deadlineMs).toBeLessThanOrEqual(at % 2 === 0 ? 5_000 : 70);
-      expect(heard[at]!.context.deadlineMs).toBeGreaterThan(at % 2 === 0 ? 100 : 0);
+      expect(heard[at]!.context.deadlineMs).toBeLessThanOrEqual(at % 2 === 0 ? 500_000 : 70);
+      expect(heard[at]!.context.deadlineMs).toBeGreaterThan(at % 2 === 0 ? 10_000 : 0);
     }
     channel.stream('s/x', { ...CONTEXT, deadlineMs: Number.POSITIVE_INFINITY }, new Hearing());
     await until(() => heard.at(-1)!.context.deadlineMs === Number.POSITIVE_INFINITY, 'no deadline');
@@ -319,7 +319,7 @@ function fill(write: (body: Uint8Array) => boolean, bytesMax: number): number {
   return bytes;
 }
 
-/** What both sides, both kernels and the windows hold; far below what is offered. */
+/** An upper bound on the bytes that both sides, kernels and windows buffer. It is far below OFFERED_BYTES. */
 const HELD_BYTES_MAX = 8 << 20;
 const OFFERED_BYTES = 64 << 20;
 

@@ -8,6 +8,7 @@ import type {
   StreamSink,
   UnarySink,
 } from '../../src/rpc/transport.js';
+import { DEADLINE_MS } from '../e2e/deadline.js';
 
 /** Both ends of calls, as tests of transports need them. */
 
@@ -35,7 +36,7 @@ export class Ear implements StreamCall {
   isPaused = false;
   ends = 0;
   cancels = 0;
-  /** What `write` answers. */
+  /** The value that `write` returns. */
   hasRoom = true;
   onWrite: (body: Uint8Array) => void = () => undefined;
   onEnd: () => void = () => undefined;
@@ -66,7 +67,7 @@ export class Ear implements StreamCall {
   }
 }
 
-export const CONTEXT: CallContext = { deadlineMs: 10_000, tenant: 'acme', server: 'a1' };
+export const CONTEXT: CallContext = { deadlineMs: DEADLINE_MS, tenant: 'acme', server: 'a1' };
 
 /** A unary call as a promise: the bytes, or the failure. */
 export function ask(
@@ -119,11 +120,11 @@ export class Hearing implements StreamSink {
   }
 }
 
-export async function until(condition: () => boolean, what: string, timeoutMs = 8_000): Promise<void> {
-  const deadline = performance.now() + timeoutMs;
+export async function until(condition: () => boolean, what: string): Promise<void> {
+  const deadline = performance.now() + DEADLINE_MS;
   while (!condition()) {
-    if (performance.now() > deadline) throw new Error(`not within ${timeoutMs} ms: ${what}`);
-    await new Promise(resolve => setTimeout(resolve, 5));
+    if (performance.now() > deadline) throw new Error(`timed out waiting until: ${what}`);
+    await new Promise(resolve => setTimeout(resolve, 2));
   }
 }
 

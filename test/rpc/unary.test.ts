@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { CALL_BYTES_MAX } from '../../src/rpc/client.js';
 import type { RpcResult } from '../../src/rpc/failure.js';
-import { answering, type Reply } from '../../src/rpc/handler.js';
+import type { Reply } from '../../src/rpc/handler.js';
 import { bank, handlers, kinds } from './bank.js';
 import { type Node, World } from './world.js';
 
@@ -49,7 +49,7 @@ describe.each(['own process', 'other node'])('a unary call to the %s', where => 
     expect(results).toEqual([{ kind: 'ok', value: 's1' }]);
   });
 
-  it('tells the handler whose it is and how long it waits', () => {
+  it('gives the handler its tenant and deadline', () => {
     const { world, callee, client } = setUp();
     const seen: unknown[] = [];
     callee.rpc.serve(
@@ -212,7 +212,7 @@ describe('failures', () => {
     expect([kinds(results), calls]).toEqual([['unknown-outcome'], 3]);
   });
 
-  it('takes hostile bytes for what they are', () => {
+  it('refuses malformed requests and unknown methods', () => {
     const world = new World(4);
     const node = world.addNode();
     serveTurn(node, 's1');
@@ -235,7 +235,7 @@ describe('failures', () => {
   });
 });
 
-describe('a server that goes', () => {
+describe('a server that disappears', () => {
   const setUp = (seed: number) => {
     const world = new World(seed);
     const nodes = [world.addNode(), world.addNode(), world.addNode()];
@@ -363,3 +363,15 @@ describe('a server that goes', () => {
     expect([kinds(results), ends]).toEqual([['unknown-outcome'], [false]]);
   });
 });
+
+/** Serves a unary method by a function that returns a promise; it must not reject, failures are values here too. */
+function answering<Request, Response>(
+  answer: (request: Request) => Promise<RpcResult<Response>>,
+): (request: Request, reply: Reply<Response>) => void {
+  return (request, reply) => {
+    void answer(request).then(result => {
+      if (result.kind === 'ok') reply.done(result.value);
+      else reply.failed(result);
+    });
+  };
+}

@@ -3,13 +3,16 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { lacks } from '../requirements.js';
 
-/** What `generate.sh` is written for; others lay out their code differently. */
+/** The flatc version that `generate.sh` expects. Other versions lay out the code differently. */
 const FLATC = 'flatc version 2.0.8';
 const found = spawnSync('flatc', ['--version'], { encoding: 'utf8' }).stdout?.trim() ?? 'no flatc';
 const schemaFolder = new URL('../../src/schema/', import.meta.url).pathname;
 
-describe.skipIf(found !== FLATC)(`the schema (skipped where there is no ${FLATC}; here: ${found})`, () => {
+const missing = found === FLATC ? undefined : `the schema tests need ${FLATC}, but found ${found}`;
+
+describe.skipIf(lacks(missing))('the schema', () => {
   let folder: string;
 
   beforeAll(() => {

@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
 import { Backlog } from '../../src/shard/backlog.js';
+import { cases } from '../seed.js';
 
 describe('backlog', () => {
   it('is a queue of any sizes', () => {
@@ -27,7 +28,7 @@ describe('backlog', () => {
           expect(backlog.depthBytes).toBe(expected.reduce((sum, bytes) => sum + bytes.length + 4, 0));
         }
       }),
-      { numRuns: 100 },
+      { numRuns: cases(20) },
     );
   });
 

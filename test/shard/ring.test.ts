@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
 import { createRing, RingReader, RingWriter } from '../../src/shard/ring.js';
 import type { RingMemory } from '../../src/shard/shard.js';
+import { cases } from '../seed.js';
 
 const NOTHING = () => {};
 
@@ -97,7 +98,7 @@ describe('ring', () => {
       fc.property(positions, steps(capacity), (position, script) => {
         check(ringAt(capacity, position), script);
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 

@@ -1,6 +1,7 @@
 import { describe, expect, it, vi } from 'vitest';
 import { rendezvousPick } from '../../src/base/rendezvous.js';
 import { Replicator } from '../../src/crdt/anti-entropy.js';
+import { cases, SEED } from '../seed.js';
 import { cluster, Loop, seeEachOther } from './loop.js';
 
 describe('a cluster', () => {
@@ -26,7 +27,7 @@ describe('a cluster', () => {
   });
 
   it('finds out in under ten seconds that one of three is dead', () => {
-    for (let seed = 1; seed <= 20; seed++) {
+    for (let seed = SEED; seed < SEED + cases(10); seed++) {
       const loop = cluster(3, seed);
       const [a, b, c] = loop.hosts as [
         (typeof loop.hosts)[0],
@@ -44,7 +45,7 @@ describe('a cluster', () => {
 
   it('removes the record of a dead one once, by one survivor', () => {
     const removals = vi.spyOn(Replicator.prototype, 'remove');
-    for (let seed = 1; seed <= 10; seed++) {
+    for (let seed = SEED; seed < SEED + cases(3); seed++) {
       const loop = cluster(8, seed);
       loop.runFor(5_000);
       const victim = loop.hosts[seed % 8]!;
@@ -58,8 +59,8 @@ describe('a cluster', () => {
     removals.mockRestore();
   });
 
-  it('removes the record of a dead one also when who should have done it died as well', () => {
-    for (let seed = 1; seed <= 10; seed++) {
+  it('removes the record of a dead host even if the host that should remove it died too', () => {
+    for (let seed = SEED; seed < SEED + cases(3); seed++) {
       const loop = cluster(8, seed);
       loop.runFor(5_000);
       const victim = loop.hosts[0]!;
@@ -98,12 +99,12 @@ describe('a cluster', () => {
 
   it('tells leaving apart from failure', () => {
     const loop = cluster(5);
-    const [leaver, ...others] = loop.hosts as [(typeof loop.hosts)[0], ...typeof loop.hosts];
-    leaver.machine.leave();
-    loop.flush(leaver);
-    loop.runUntil(() => leaver.machine.left(), 5_000);
-    expect(leaver.machine.left()).toBe(true);
-    loop.stop(leaver);
+    const [leaving, ...others] = loop.hosts as [(typeof loop.hosts)[0], ...typeof loop.hosts];
+    leaving.machine.leave();
+    loop.flush(leaving);
+    loop.runUntil(() => leaving.machine.left(), 5_000);
+    expect(leaving.machine.left()).toBe(true);
+    loop.stop(leaving);
     loop.runFor(60_000);
     for (const host of others) {
       expect(host.takeEvents()).toEqual(['gone h0 left']);

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { decodePacket, encodePacket, PACKET_MESSAGES_MAX } from '../../src/underlay/codec.js';
+import { cases } from '../seed.js';
 import { packet } from './arbitrary-packet.js';
 
 /** Memory that a decoded value holds, roughly: what hostile bytes must not drive up. */
@@ -32,18 +33,18 @@ describe('hostile packets', () => {
   });
 
   it('of random bytes are refused or small', () => {
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 400 }), decodeBounded), { numRuns: 5_000 });
+    fc.assert(fc.property(fc.uint8Array({ maxLength: 400 }), decodeBounded), { numRuns: cases(1000) });
   });
 
   it('cut off at each offset are refused or small', () => {
-    for (const sent of fc.sample(packet, { numRuns: 20, seed: 1 })) {
+    for (const sent of fc.sample(packet, { numRuns: cases(10) })) {
       const bytes = encodePacket(sent);
       for (let end = 0; end < bytes.length; end++) decodeBounded(bytes.subarray(0, end));
     }
   });
 
   it('with flipped bits are refused or small', () => {
-    for (const sent of fc.sample(packet, { numRuns: 10, seed: 2 })) {
+    for (const sent of fc.sample(packet, { numRuns: cases(2) })) {
       const bytes = encodePacket(sent);
       for (let bit = 0; bit < bytes.length * 8; bit++) {
         bytes[bit >> 3]! ^= 1 << (bit & 7);
@@ -63,7 +64,7 @@ describe('hostile packets', () => {
         view.setUint32(secondAt % (bytes.length - 3), second, true);
         decodeBounded(bytes);
       }),
-      { numRuns: 5_000 },
+      { numRuns: cases(1000) },
     );
   });
 

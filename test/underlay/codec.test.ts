@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { decodePacket, encodePacket } from '../../src/underlay/codec.js';
 import { decodeHostRecord, encodeHostRecord, INCARNATION_MAX } from '../../src/underlay/codec-parts.js';
 import type { Message, Packet } from '../../src/underlay/message.js';
+import { cases } from '../seed.js';
 import { hostRecord, packet } from './arbitrary-packet.js';
 
 const header = { environment: 1, from: 2, incarnation: 3, hlc: 4, wallMs: 5 };
@@ -20,7 +21,7 @@ describe('packets', () => {
       fc.property(packet, sent => {
         expect(decodePacket(encodePacket(sent))).toEqual(sent);
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 
@@ -102,7 +103,7 @@ describe('host records', () => {
         const record = decodeHostRecord(bytes);
         expect(record === undefined || record.id >= 1).toBe(true);
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(200) },
     );
     expect(decodeHostRecord(new Uint8Array(0))).toBeUndefined();
   });

@@ -56,13 +56,13 @@ function eventWords(event: HostEvent): string {
  * One machine, host a, and a test that plays all the others: it hands packets in, lets time pass, and reads what the
  * machine says. The traffic of the host map is left out of the script.
  */
-export class Desk {
+export class Harness {
   nowMs = 0;
   readonly warnings: LogLine[] = [];
   readonly machine: Underlay;
   /** Sequence number of the last ping or ping-request of the machine. */
   sequence = 0;
-  /** What it said since this was last taken: `b -> ping b` for a datagram, `b => …` for the stream. */
+  /** The messages sent since the last `take`: `b -> ping b` for a datagram, and a double arrow for the stream. */
   private said: string[] = [];
   private events: string[] = [];
   /** Where messages about the host map went. */

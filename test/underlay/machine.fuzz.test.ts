@@ -5,6 +5,7 @@ import { environmentHash } from '../../src/underlay/environment.js';
 import type { HostRecord, Packet } from '../../src/underlay/message.js';
 import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
 import { Underlay } from '../../src/underlay/underlay.js';
+import { cases } from '../seed.js';
 import { packet } from './arbitrary-packet.js';
 import { seededRandom } from './loop.js';
 
@@ -66,7 +67,7 @@ it('a machine survives any sequence of messages', () => {
       );
       const view = new Map<number, HostRecord>();
       let isOut = false;
-      const obey = () => {
+      const processReady = () => {
         const { sends, events } = machine.ready();
         for (const { to, messages } of sends) {
           const said = {
@@ -100,13 +101,13 @@ it('a machine survives any sequence of messages', () => {
           for (let turn = 0; turn < 200 && machine.nextDeadlineMs() <= endMs; turn++) {
             nowMs = Math.max(nowMs, machine.nextDeadlineMs());
             machine.tick();
-            obey();
+            processReady();
           }
           nowMs = endMs;
         }
-        obey();
+        processReady();
       }
     }),
-    { numRuns: 300 },
+    { numRuns: cases(60) },
   );
 });

@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { encodePacket } from '../../src/underlay/codec.js';
 import { messageBytes, PACKET_BYTES } from '../../src/underlay/message-size.js';
+import { cases } from '../seed.js';
 import { message } from './arbitrary-packet.js';
 
 const header = { environment: 1e9, from: 2 ** 52, incarnation: 3, hlc: 2 ** 52, wallMs: 1.7e12 };
@@ -16,7 +17,7 @@ describe('the size of a message, estimated', () => {
         expect(over).toBeGreaterThan(-50);
         expect(over).toBeLessThan(90);
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 
@@ -27,7 +28,7 @@ describe('the size of a message, estimated', () => {
         const bytes = encodePacket({ ...header, messages }).length + SEAL_BYTES;
         expect(PACKET_BYTES + 20 * messageBytes(sent)).toBeGreaterThan(bytes * 0.9);
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 });

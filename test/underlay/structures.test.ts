@@ -120,7 +120,7 @@ describe('rumours', () => {
     expect(rumours.size).toBe(3);
   });
 
-  it('are not told to a host about its own life, but about its death they are', () => {
+  it('tell a host that it is gone, but not that it is alive', () => {
     const rumours = new Rumours();
     rumours.add(2, { kind: 'alive', record: record('b') }, 10, false);
     const out: Message[] = [];

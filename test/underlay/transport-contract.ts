@@ -41,7 +41,7 @@ class Recorder implements TransportSink {
 
 const PATHS: readonly Path[] = ['datagram', 'stream'];
 
-/** What every transport has to hold; `src/underlay/transport.ts` says it in words. */
+/** Defines the tests that every transport must pass. `src/underlay/transport.ts` states the contract. */
 export function transportContract(name: string, makeWorld: () => TransportWorld): void {
   describe(`transport on ${name}`, () => {
     let world: TransportWorld;
@@ -142,7 +142,8 @@ export function transportContract(name: string, makeWorld: () => TransportWorld)
 
     it('bounds what waits for one address, and tells of the rest', async () => {
       const [a, b] = [await host(), await host()];
-      for (let at = 0; at < 100; at++) a.transport.send(b.address, 'stream', bytesOf(at, 1_000_000));
+      const large = bytesOf(1, 1_000_000);
+      for (let at = 0; at < 100; at++) a.transport.send(b.address, 'stream', large);
       await world.until(
         () => a.sink.failures.length > 0 && a.sink.failures.length + b.sink.arrivals.length === 100,
       );

@@ -1,7 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { GoneReason, HostRecord, Message } from '../../src/underlay/message.js';
-import { Desk, record } from './harness.js';
+import { cases } from '../seed.js';
+import { Harness, record } from './harness.js';
 
 const B = record('b').id;
 
@@ -18,102 +19,102 @@ const gone = (incarnation = 0, reason: GoneReason = 'failed'): Message => ({
   by: 3,
 });
 
-/** Desk with b, c and d in the view; d is who speaks. */
-const known = () => new Desk().know('b', 'c', 'd');
+/** Harness with b, c and d in the view; d is who speaks. */
+const known = () => new Harness().know('b', 'c', 'd');
 
-describe('accounts of a host (SWIM, section 4.2)', () => {
+describe('reports about a host (SWIM, section 4.2)', () => {
   it('suspicion, then refutation by a higher incarnation', () => {
-    const desk = known();
-    desk.hear('d', suspect());
-    expect(desk.takeEvents()).toEqual(['suspected b@0']);
-    desk.hear('d', alive());
-    expect(desk.view()).toContain('(b@0)');
-    desk.hear('d', alive({ incarnation: 1 }));
-    expect(desk.takeEvents()).toEqual(['trusted b@1']);
-    desk.hear('d', suspect(0));
-    expect(desk.takeEvents()).toEqual([]);
-    desk.run(500);
-    expect(desk.view()).toContain('b@1');
+    const harness = known();
+    harness.hear('d', suspect());
+    expect(harness.takeEvents()).toEqual(['suspected b@0']);
+    harness.hear('d', alive());
+    expect(harness.view()).toContain('(b@0)');
+    harness.hear('d', alive({ incarnation: 1 }));
+    expect(harness.takeEvents()).toEqual(['trusted b@1']);
+    harness.hear('d', suspect(0));
+    expect(harness.takeEvents()).toEqual([]);
+    harness.run(500);
+    expect(harness.view()).toContain('b@1');
   });
 
   it('a rumour is passed on, a known one is not begun again', () => {
-    const desk = known();
-    desk.hear('d', alive({}, 'e')).run(400);
-    expect(desk.take()).toContain('b -> alive e@0');
-    desk.run(10_000).take();
-    desk.hear('d', alive({}, 'e')).run(5_000);
-    expect(desk.take().filter(line => line.includes('alive e'))).toEqual([]);
+    const harness = known();
+    harness.hear('d', alive({}, 'e')).run(400);
+    expect(harness.take()).toContain('b -> alive e@0');
+    harness.run(10_000).take();
+    harness.hear('d', alive({}, 'e')).run(5_000);
+    expect(harness.take().filter(line => line.includes('alive e'))).toEqual([]);
   });
 
   it('a rumour rides in the space that is left in an answer', () => {
-    const desk = known();
-    desk.hear('d', alive({}, 'e'));
-    desk.take();
-    desk.hear('b', { kind: 'ping', sequence: 9, target: 1, suspected: -1 });
-    expect(desk.take()).toEqual(expect.arrayContaining(['b -> ack a', 'b -> alive e@0']));
+    const harness = known();
+    harness.hear('d', alive({}, 'e'));
+    harness.take();
+    harness.hear('b', { kind: 'ping', sequence: 9, target: 1, suspected: -1 });
+    expect(harness.take()).toEqual(expect.arrayContaining(['b -> ack a', 'b -> alive e@0']));
   });
 
   it('this host renews itself when its record has vanished from the host map', () => {
-    const desk = known();
+    const harness = known();
     const dropped = [1, 1, 1];
-    desk.hear('d', { kind: 'crdt', map: '', message: { kind: 'delta', seq: 2, entries: [], dropped } });
-    expect(desk.machine.self.incarnation).toBe(1);
-    desk.run(1_000);
-    expect(desk.take()).toContain('b -> alive a@1');
+    harness.hear('d', { kind: 'crdt', map: '', message: { kind: 'delta', seq: 2, entries: [], dropped } });
+    expect(harness.machine.self.incarnation).toBe(1);
+    harness.run(1_000);
+    expect(harness.take()).toContain('b -> alive a@1');
   });
 
   it('this host contradicts what is said of itself, at the incarnation that was claimed and one more', () => {
-    const desk = known();
-    desk.hear('d', { kind: 'suspect', id: 1, incarnation: 7, by: 3 });
-    expect(desk.take()).toContain('d -> alive a@8');
-    desk.hear('d', { kind: 'gone', id: 1, incarnation: 8, reason: 'failed', by: 3 });
-    expect(desk.take()).toContain('d -> alive a@9');
-    desk.hear('d', { kind: 'suspect', id: 1, incarnation: 8, by: 3 });
-    expect(desk.machine.self.incarnation).toBe(9);
-    expect(desk.machine.counters.refutations).toBe(2);
+    const harness = known();
+    harness.hear('d', { kind: 'suspect', id: 1, incarnation: 7, by: 3 });
+    expect(harness.take()).toContain('d -> alive a@8');
+    harness.hear('d', { kind: 'gone', id: 1, incarnation: 8, reason: 'failed', by: 3 });
+    expect(harness.take()).toContain('d -> alive a@9');
+    harness.hear('d', { kind: 'suspect', id: 1, incarnation: 8, by: 3 });
+    expect(harness.machine.self.incarnation).toBe(9);
+    expect(harness.machine.counters.refutations).toBe(2);
   });
 
   it('a leap of the incarnation is a lie', () => {
-    const desk = known();
-    desk.hear('d', suspect(4_000_000), gone(4_000_000), alive({ incarnation: 4_000_000 }));
-    desk.hear('d', { kind: 'suspect', id: 1, incarnation: 4_000_000_000, by: 3 });
-    expect(desk.takeEvents()).toEqual([]);
-    expect(desk.machine.self.incarnation).toBe(0);
+    const harness = known();
+    harness.hear('d', suspect(4_000_000), gone(4_000_000), alive({ incarnation: 4_000_000 }));
+    harness.hear('d', { kind: 'suspect', id: 1, incarnation: 4_000_000_000, by: 3 });
+    expect(harness.takeEvents()).toEqual([]);
+    expect(harness.machine.self.incarnation).toBe(0);
   });
 
   it('a change of the record is one event', () => {
-    const desk = known();
-    desk.hear('d', alive({ incarnation: 1, agents: ['x'] }));
-    desk.hear('c', alive({ incarnation: 1, agents: ['x'] }));
-    expect(desk.takeEvents()).toEqual(['updated b@1']);
+    const harness = known();
+    harness.hear('d', alive({ incarnation: 1, agents: ['x'] }));
+    harness.hear('c', alive({ incarnation: 1, agents: ['x'] }));
+    expect(harness.takeEvents()).toEqual(['updated b@1']);
   });
 
   it('an own change is told to others', () => {
-    const desk = known();
-    desk.machine.setAgents(['z', 'y']);
-    desk.run(200);
-    expect(desk.take()).toContain('b -> alive a@1');
-    expect(desk.machine.self.agents).toEqual(['y', 'z']);
+    const harness = known();
+    harness.machine.setAgents(['z', 'y']);
+    harness.run(200);
+    expect(harness.take()).toContain('b -> alive a@1');
+    expect(harness.machine.self.agents).toEqual(['y', 'z']);
   });
 });
 
 describe('the time-out of a suspicion (Lifeguard, section 4.2)', () => {
   /** Milliseconds until b is gone, when so many more accuse it half a second after the first. */
   function lastsMs(confirmations: number): number {
-    const desk = new Desk().know('b', 'c', 'd', 'e', 'f');
-    desk.hear('d', suspect(0, 20));
-    desk.run(500);
-    for (let by = 21; by < 21 + confirmations; by++) desk.hear('d', suspect(0, by), suspect(0, by));
-    const startMs = desk.nowMs - 500;
-    while (desk.view().includes('(b@0)') && desk.nowMs < startMs + 60_000) {
+    const harness = new Harness().know('b', 'c', 'd', 'e', 'f');
+    harness.hear('d', suspect(0, 20));
+    harness.run(500);
+    for (let by = 21; by < 21 + confirmations; by++) harness.hear('d', suspect(0, by), suspect(0, by));
+    const startMs = harness.nowMs - 500;
+    while (harness.view().includes('(b@0)') && harness.nowMs < startMs + 60_000) {
       // All answer pings, so that no probe of this host confirms the suspicion at hand.
       for (const name of ['b', 'c', 'd', 'e', 'f']) {
         const { id } = record(name);
-        desk.hear(name, { kind: 'ack', sequence: desk.sequence, target: id });
+        harness.hear(name, { kind: 'ack', sequence: harness.sequence, target: id });
       }
-      desk.run(100);
+      harness.run(100);
     }
-    return desk.nowMs - startMs;
+    return harness.nowMs - startMs;
   }
 
   it('is shortened by each that confirms, the first most of all', () => {
@@ -123,79 +124,81 @@ describe('the time-out of a suspicion (Lifeguard, section 4.2)', () => {
   });
 
   it('ends in one event, one rumour, and a notice to the host', () => {
-    const desk = known();
-    desk.hear('d', suspect(0, 20), suspect(0, 21), suspect(0, 22));
-    expect(desk.takeEvents()).toEqual(['suspected b@0']);
-    desk.runUntil('notice b@0 failed');
-    const events = desk.takeEvents().filter(line => line.includes('b@'));
+    const harness = known();
+    harness.hear('d', suspect(0, 20), suspect(0, 21), suspect(0, 22));
+    expect(harness.takeEvents()).toEqual(['suspected b@0']);
+    harness.runUntil('notice b@0 failed');
+    const events = harness.takeEvents().filter(line => line.includes('b@'));
     expect(events).toEqual(['gone b@0 failed']);
-    desk.run(1_000);
-    expect(desk.take()).toContain('d -> gone b@0 failed by a');
-    desk.hear('d', gone(), suspect(), alive());
-    desk.run(30_000);
-    expect(desk.takeEvents().filter(line => line.includes('b@'))).toEqual([]);
-    expect(desk.machine.lostHosts().map(({ record: { name } }) => name)).toContain('b');
+    harness.run(1_000);
+    expect(harness.take()).toContain('d -> gone b@0 failed by a');
+    harness.hear('d', gone(), suspect(), alive());
+    harness.run(30_000);
+    expect(harness.takeEvents().filter(line => line.includes('b@'))).toEqual([]);
+    expect(harness.machine.lostHosts().map(({ record: { name } }) => name)).toContain('b');
   });
 
   it('does not end before the suspect was reminded', () => {
-    const desk = known();
-    desk.hear('d', suspect(0, 20), suspect(0, 21), suspect(0, 22));
-    desk.take();
-    desk.runUntil('notice b');
-    const desk2 = known();
-    desk2.hear('d', suspect(0, 20), suspect(0, 21), suspect(0, 22)).take();
-    desk2.run(desk.nowMs - desk2.nowMs - 400);
-    expect(desk2.take().filter(line => line === 'b -> ping b suspected@0').length).toBeGreaterThanOrEqual(2);
+    const harness = known();
+    harness.hear('d', suspect(0, 20), suspect(0, 21), suspect(0, 22));
+    harness.take();
+    harness.runUntil('notice b');
+    const harness2 = known();
+    harness2.hear('d', suspect(0, 20), suspect(0, 21), suspect(0, 22)).take();
+    harness2.run(harness.nowMs - harness2.nowMs - 400);
+    expect(harness2.take().filter(line => line === 'b -> ping b suspected@0').length).toBeGreaterThanOrEqual(
+      2,
+    );
   });
 
-  it('is confirmed by who reminds the suspect and hears nothing', () => {
+  it('is confirmed by a host whose reminder gets no answer', () => {
     const others = 'cdefghijklmno'.split('');
-    const desk = new Desk(2).know('b', ...others);
-    desk.hear('d', suspect(0, 20)).take();
+    const harness = new Harness(2).know('b', ...others);
+    harness.hear('d', suspect(0, 20)).take();
     for (let at = 0; at < 70; at++) {
       for (const name of others)
-        desk.hear(name, { kind: 'ack', sequence: desk.sequence, target: record(name).id });
-      desk.run(100);
+        harness.hear(name, { kind: 'ack', sequence: harness.sequence, target: record(name).id });
+      harness.run(100);
     }
-    const said = desk.take();
-    expect(desk.machine.counters.probeFailures).toBe(0);
+    const said = harness.take();
+    expect(harness.machine.counters.probeFailures).toBe(0);
     expect(said).toContain('b -> ping b suspected@0');
     expect(said.filter(line => line.endsWith('suspect b@0 by a')).length).toBeGreaterThan(0);
   });
 
   it('a suspect that is heard is told so', () => {
-    const desk = known();
-    desk.hear('d', suspect()).take();
-    desk.hear('b', { kind: 'ack', sequence: 99, target: B });
-    expect(desk.take()).toContain('b -> suspect b@0 by a');
+    const harness = known();
+    harness.hear('d', suspect()).take();
+    harness.hear('b', { kind: 'ack', sequence: 99, target: B });
+    expect(harness.take()).toContain('b -> suspect b@0 by a');
   });
 });
 
 describe('a host that is gone', () => {
   it('by the word of others is but a suspect while it is heard here: they may have been cut off from it', () => {
-    const desk = known();
-    desk.hear('b', { kind: 'ack', sequence: 99, target: B }).run(500).take();
-    desk.takeEvents();
-    desk.hear('d', gone());
-    expect(desk.takeEvents()).toEqual(['suspected b@0']);
-    expect(desk.take()).toContain('b -> suspect b@0 by a');
-    desk.hear('b', alive({ incarnation: 1 }));
-    expect(desk.takeEvents()).toEqual(['trusted b@1']);
-    desk.hear('d', gone(1, 'left'));
-    expect(desk.takeEvents()).toEqual(['gone b@1 left']);
+    const harness = known();
+    harness.hear('b', { kind: 'ack', sequence: 99, target: B }).run(500).take();
+    harness.takeEvents();
+    harness.hear('d', gone());
+    expect(harness.takeEvents()).toEqual(['suspected b@0']);
+    expect(harness.take()).toContain('b -> suspect b@0 by a');
+    harness.hear('b', alive({ incarnation: 1 }));
+    expect(harness.takeEvents()).toEqual(['trusted b@1']);
+    harness.hear('d', gone(1, 'left'));
+    expect(harness.takeEvents()).toEqual(['gone b@1 left']);
   });
 
   it('is taken back at a higher incarnation only, and is told so once a second', () => {
-    const desk = known();
-    desk.hear('d', gone()).take();
-    desk.takeEvents();
-    desk.hear('b', { kind: 'ping', sequence: 5, target: 1, suspected: -1 });
-    expect(desk.take()).toContain('b -> notice b@0 failed');
-    desk.hear('b', { kind: 'ping', sequence: 6, target: 1, suspected: -1 });
-    expect(desk.take().filter(line => line.includes('notice'))).toEqual([]);
-    desk.hear('d', alive());
-    expect(desk.takeEvents()).toEqual([]);
-    desk.packet(record('b', { incarnation: 1 }), [
+    const harness = known();
+    harness.hear('d', gone()).take();
+    harness.takeEvents();
+    harness.hear('b', { kind: 'ping', sequence: 5, target: 1, suspected: -1 });
+    expect(harness.take()).toContain('b -> notice b@0 failed');
+    harness.hear('b', { kind: 'ping', sequence: 6, target: 1, suspected: -1 });
+    expect(harness.take().filter(line => line.includes('notice'))).toEqual([]);
+    harness.hear('d', alive());
+    expect(harness.takeEvents()).toEqual([]);
+    harness.packet(record('b', { incarnation: 1 }), [
       {
         kind: 'join',
         record: record('b', { incarnation: 1 }),
@@ -204,36 +207,36 @@ describe('a host that is gone', () => {
         environment: 'test',
       },
     ]);
-    expect(desk.takeEvents()).toEqual(['joined b@1']);
-    expect(desk.take()).toContain('b -> join a@0 to b');
-    expect(desk.machine.counters.heals).toBe(1);
-    expect(desk.machine.lostHosts()).toEqual([]);
+    expect(harness.takeEvents()).toEqual(['joined b@1']);
+    expect(harness.take()).toContain('b -> join a@0 to b');
+    expect(harness.machine.counters.heals).toBe(1);
+    expect(harness.machine.lostHosts()).toEqual([]);
   });
 
-  it('is missed by none: who takes it for alive hears that it is not', () => {
-    const desk = known();
-    desk.hear('d', gone(0, 'left')).take();
-    desk.hear('c', suspect());
-    expect(desk.take()).toContain('c -> gone b@0 left by a');
+  it('is reported as gone to a host that still considers it alive', () => {
+    const harness = known();
+    harness.hear('d', gone(0, 'left')).take();
+    harness.hear('c', suspect());
+    expect(harness.take()).toContain('c -> gone b@0 left by a');
   });
 
   it('left: no healing, no notice, and told apart from failure', () => {
-    const desk = known();
-    desk.hear('d', gone(0, 'left'));
-    expect(desk.takeEvents()).toEqual(['gone b@0 left']);
-    expect(desk.machine.lostHosts()).toEqual([]);
-    desk.take();
-    desk.hear('b', { kind: 'ping', sequence: 5, target: 1, suspected: -1 });
-    expect(desk.take().filter(line => line.includes('notice'))).toEqual([]);
+    const harness = known();
+    harness.hear('d', gone(0, 'left'));
+    expect(harness.takeEvents()).toEqual(['gone b@0 left']);
+    expect(harness.machine.lostHosts()).toEqual([]);
+    harness.take();
+    harness.hear('b', { kind: 'ping', sequence: 5, target: 1, suspected: -1 });
+    expect(harness.take().filter(line => line.includes('notice'))).toEqual([]);
   });
 
   it('failed at first, said goodbye as it turns out: it is not looked for any more', () => {
-    const desk = known();
-    desk.hear('d', gone());
-    expect(desk.machine.lostHosts()).toHaveLength(1);
-    desk.hear('d', gone(0, 'left'));
-    expect(desk.machine.lostHosts()).toHaveLength(0);
-    expect(desk.takeEvents()).toEqual(['gone b@0 failed']);
+    const harness = known();
+    harness.hear('d', gone());
+    expect(harness.machine.lostHosts()).toHaveLength(1);
+    harness.hear('d', gone(0, 'left'));
+    expect(harness.machine.lostHosts()).toHaveLength(0);
+    expect(harness.takeEvents()).toEqual(['gone b@0 failed']);
   });
 });
 
@@ -241,54 +244,54 @@ describe('two identities at one address', () => {
   const later = record('e', { address: 'b:4800', startedMs: record('b').startedMs + 1 });
 
   it('the earlier one is gone at once', () => {
-    const desk = known();
-    desk.hear('d', { kind: 'alive', record: later });
-    expect(desk.takeEvents()).toEqual(['gone b@0 replaced', 'joined e@0']);
-    desk.hear('d', alive());
-    expect(desk.takeEvents()).toEqual([]);
-    expect(desk.machine.lostHosts()).toEqual([]);
+    const harness = known();
+    harness.hear('d', { kind: 'alive', record: later });
+    expect(harness.takeEvents()).toEqual(['gone b@0 replaced', 'joined e@0']);
+    harness.hear('d', alive());
+    expect(harness.takeEvents()).toEqual([]);
+    expect(harness.machine.lostHosts()).toEqual([]);
   });
 
   it('also when it is heard of second', () => {
-    const desk = new Desk().know('d');
-    desk.hear('d', { kind: 'alive', record: later });
-    desk.hear('d', alive());
-    expect(desk.takeEvents()).toEqual(['joined e@0']);
-    expect(desk.view()).toBe('d@0 e@0');
+    const harness = new Harness().know('d');
+    harness.hear('d', { kind: 'alive', record: later });
+    harness.hear('d', alive());
+    expect(harness.takeEvents()).toEqual(['joined e@0']);
+    expect(harness.view()).toBe('d@0 e@0');
   });
 
   it('a ping that finds somebody else is proof', () => {
-    const desk = new Desk().know('b');
-    desk.runUntil('ping b');
-    desk.packet(later, [{ kind: 'mistaken', sequence: desk.sequence, target: B }]);
-    expect(desk.takeEvents()).toEqual(['gone b@0 replaced']);
+    const harness = new Harness().know('b');
+    harness.runUntil('ping b');
+    harness.packet(later, [{ kind: 'mistaken', sequence: harness.sequence, target: B }]);
+    expect(harness.takeEvents()).toEqual(['gone b@0 replaced']);
   });
 
   it('an older identity of this very address is gone; a later one makes this host show that it lives', () => {
-    const desk = known();
-    const own = desk.machine.self;
-    desk.hear('d', { kind: 'alive', record: record('e', { address: own.address, startedMs: 1 }) });
-    expect(desk.takeEvents()).toEqual([]);
-    expect(desk.machine.self).toEqual(own);
-    desk.run(200);
-    expect(desk.take()).toContain('d -> gone e@0 replaced by a');
+    const harness = known();
+    const own = harness.machine.self;
+    harness.hear('d', { kind: 'alive', record: record('e', { address: own.address, startedMs: 1 }) });
+    expect(harness.takeEvents()).toEqual([]);
+    expect(harness.machine.self).toEqual(own);
+    harness.run(200);
+    expect(harness.take()).toContain('d -> gone e@0 replaced by a');
     const rival = record('f', { address: own.address, startedMs: own.startedMs + 5 });
-    desk.hear('d', { kind: 'alive', record: rival });
-    expect(desk.machine.self).toMatchObject({ incarnation: 1, startedMs: own.startedMs + 6 });
-    expect(desk.view()).toBe('b@0 c@0 d@0');
+    harness.hear('d', { kind: 'alive', record: rival });
+    expect(harness.machine.self).toMatchObject({ incarnation: 1, startedMs: own.startedMs + 6 });
+    expect(harness.view()).toBe('b@0 c@0 d@0');
   });
 
-  it('the one with the wrong clock hears who is taken for it', () => {
-    const desk = known();
-    desk.hear('d', { kind: 'alive', record: later }).take();
-    desk.hear('b', { kind: 'ping', sequence: 5, target: 1, suspected: -1 });
-    expect(desk.take()).toEqual(expect.arrayContaining(['b -> notice b@0 replaced', 'b -> alive e@0']));
+  it('the one with the wrong clock is told which host has replaced it', () => {
+    const harness = known();
+    harness.hear('d', { kind: 'alive', record: later }).take();
+    harness.hear('b', { kind: 'ping', sequence: 5, target: 1, suspected: -1 });
+    expect(harness.take()).toEqual(expect.arrayContaining(['b -> notice b@0 replaced', 'b -> alive e@0']));
   });
 });
 
 describe('the order of arrival', () => {
   const reasons: readonly GoneReason[] = ['failed', 'left', 'replaced', 'evicted'];
-  const account = fc.oneof(
+  const report = fc.oneof(
     fc.record({ kind: fc.constant('alive' as const), incarnation: fc.nat(4) }),
     fc.record({
       kind: fc.constant('gone' as const),
@@ -302,31 +305,31 @@ describe('the order of arrival', () => {
       : gone(one.incarnation, one.reason ?? 'failed');
 
   function endState(messages: readonly Message[]): string {
-    const desk = new Desk().know('d');
-    for (const message of messages) desk.hear('d', message);
-    desk.take();
-    // What is held of a host that is gone shows in the notice that it gets.
-    desk.run(10_000).take();
-    desk.hear('b', { kind: 'ping', sequence: 1, target: 1, suspected: -1 });
-    return `${desk.view()} ${desk.take().filter(line => line.includes('notice'))}`;
+    const harness = new Harness().know('d');
+    for (const message of messages) harness.hear('d', message);
+    harness.take();
+    // The notice to a gone host reveals its tombstone.
+    harness.run(10_000).take();
+    harness.hear('b', { kind: 'ping', sequence: 1, target: 1, suspected: -1 });
+    return `${harness.view()} ${harness.take().filter(line => line.includes('notice'))}`;
   }
 
   it('does not matter for who is in the view and who is gone for which reason', () => {
     fc.assert(
       fc.property(
         fc
-          .array(account, { minLength: 2, maxLength: 6 })
-          .chain(accounts =>
+          .array(report, { minLength: 2, maxLength: 6 })
+          .chain(reports =>
             fc.tuple(
-              fc.constant(accounts),
-              fc.shuffledSubarray(accounts, { minLength: accounts.length, maxLength: accounts.length }),
+              fc.constant(reports),
+              fc.shuffledSubarray(reports, { minLength: reports.length, maxLength: reports.length }),
             ),
           ),
-        ([accounts, shuffled]) => {
-          expect(endState(shuffled.map(toMessage))).toBe(endState(accounts.map(toMessage)));
+        ([reports, shuffled]) => {
+          expect(endState(shuffled.map(toMessage))).toBe(endState(reports.map(toMessage)));
         },
       ),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 
@@ -340,32 +343,32 @@ describe('the order of arrival', () => {
         fc.array(step, { minLength: 6, maxLength: 6 }),
         (order, steps) => {
           const view = (list: readonly [boolean, number][]) => {
-            const desk = new Desk().know('b', 'd');
-            for (const one of list) desk.hear('d', say(one));
-            return desk.view();
+            const harness = new Harness().know('b', 'd');
+            for (const one of list) harness.hear('d', say(one));
+            return harness.view();
           };
           const chosen = order.map(at => steps[at]!);
           expect(view(chosen)).toBe(view([...chosen].sort((x, y) => x[1] - y[1])));
         },
       ),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 
   it('events replayed give the view', () => {
     const message = fc.oneof(
-      account.map(toMessage),
+      report.map(toMessage),
       fc.nat(4).map(incarnation => suspect(incarnation)),
       fc.nat(3).map(startedMs => alive({ startedMs }, 'e')),
       fc.constant<Message>({ kind: 'alive', record: record('f', { address: 'b:4800', startedMs: 9e12 }) }),
     );
     fc.assert(
       fc.property(fc.array(message, { maxLength: 12 }), messages => {
-        const desk = new Desk();
+        const harness = new Harness();
         const seen = new Map<string, string>();
         for (const one of messages) {
-          desk.hear('d', one);
-          for (const line of desk.takeEvents()) {
+          harness.hear('d', one);
+          for (const line of harness.takeEvents()) {
             const [kind, host] = line.split(' ') as [string, string];
             const name = host[0]!;
             if (kind === 'joined') expect(seen.has(name)).toBe(false);
@@ -376,9 +379,9 @@ describe('the order of arrival', () => {
             else seen.set(name, host);
           }
         }
-        expect([...seen.values()].sort().join(' ')).toBe(desk.view());
+        expect([...seen.values()].sort().join(' ')).toBe(harness.view());
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 });

@@ -9,7 +9,7 @@ export abstract class VirtualTime<Host> {
 
   protected abstract tick(host: Host): void;
 
-  /** Of what happens at one time, the earlier given comes first. */
+  /** Schedules `run`. Events with the same time run in the order in which they were scheduled. */
   after(ms: number, run: () => void): void {
     const flight = { atMs: this.nowMs + ms, run };
     let at = this.flights.length;

@@ -1,6 +1,6 @@
 import type { HostId, Message } from '../../src/underlay/message.js';
 
-/** What a host says of another one, in words; undefined for messages that are no news. `nameOf` gives an id its label. */
+/** Formats a message about a host, or returns undefined for other messages. `nameOf` labels a host id. */
 export function newsWords(message: Message, nameOf: (id: HostId) => string): string | undefined {
   switch (message.kind) {
     case 'alive':

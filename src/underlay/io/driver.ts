@@ -75,7 +75,7 @@ const SLEEP_MAX_MS = 60_000;
 /** Rounds of callbacks that cause each other before the event loop has its turn. */
 const ROUNDS_MAX = 64;
 
-/** How long a goodbye may take to reach the kernel and be acknowledged, milliseconds. */
+/** How long the last stream packets of a leaving host may take to be acknowledged. */
 const FLUSH_MS = 500;
 
 export class UnderlayDriver {

@@ -31,7 +31,7 @@ export interface StreamServerSink {
 
 export interface StreamServerCounters {
   accepted: number;
-  /** Turned away or closed to make room. */
+  /** Connections refused or closed because of INBOUND_MAX. */
   crowdedOut: number;
   /** Connections closed for a time-out, an oversized frame or an invalid packet. */
   dropped: number;

@@ -37,8 +37,12 @@ describe('time that passes', () => {
     expect(Math.abs(first.nowMs() - second.nowMs())).toBeLessThanOrEqual(10);
   });
 
-  it('is that of this machine', () => {
-    const clock = new SteadyClock(originOf(Date.now()), MACHINE);
-    expect(Math.abs(clock.nowMs() - Date.now())).toBeLessThan(100);
+  it('follows the real monotonic clock from its origin', () => {
+    const beforeMs = performance.now();
+    const clock = new SteadyClock(originOf(1_000_000), MACHINE);
+    const nowMs = clock.nowMs();
+    // The bounds are readings of the same clock, and one millisecond allows for rounding.
+    expect(nowMs).toBeGreaterThanOrEqual(1_000_000 - 1);
+    expect(nowMs).toBeLessThanOrEqual(1_000_000 + (performance.now() - beforeMs) + 1);
   });
 });

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
@@ -6,14 +5,18 @@ import { CounterBlock, LINK_REFUSALS } from '../../../src/base/metrics.js';
 import { HOST_PEER, type HostList } from '../../../src/contract/hosts.js';
 import { Deliverer, type DelivererHandler } from '../../../src/deliverer/deliverer.js';
 import { LinkPort, type LinkSecurity } from '../../../src/deliverer/io/link-port.js';
+import { seededBytes, seededKey } from '../../base/seeded-bytes.js';
 import { NO_LOG } from '../../kv/store-harness.js';
+import { randomFor } from '../../seed.js';
 import { type Authority, authority } from '../../underlay/io/certificates.js';
+import { until } from '../../underlay/io/socket-world.js';
 
 const OPEN: LinkSecurity = { tls: undefined, keys: [] };
 const certified = (by: Authority, name: string): LinkSecurity => ({
   tls: { ...by.issue(name), ca: by.ca },
   keys: [],
 });
+const random = randomFor('links');
 const IDS = { a: 1, b: 2 };
 
 class Node implements DelivererHandler {
@@ -31,7 +34,7 @@ class Node implements DelivererHandler {
     this.deliverer = new Deliverer({
       env: {
         clock: { wallMs: Date.now, monotonicMs: () => performance.now() },
-        random: { u32: () => randomBytes(4).readUInt32LE(0) },
+        random: random,
         log: NO_LOG,
       },
       shard: 0,
@@ -61,7 +64,7 @@ class Node implements DelivererHandler {
       matchPort: 0,
       mqttPorts: [port],
       storePort: 0,
-      level: 1,
+      frameVersion: 1,
     };
     this.deliverer.hosts(this.list([host]));
   }
@@ -97,13 +100,6 @@ async function node(name: 'a' | 'b', security = OPEN): Promise<Node> {
   const made = new Node(name, await LinkPort.listen({ host: '127.0.0.1', port: 0, security }));
   opened.push(made);
   return made;
-}
-
-async function until(holds: () => boolean): Promise<void> {
-  for (const end = Date.now() + 10_000; !holds(); ) {
-    if (Date.now() > end) throw new Error('never came about');
-    await new Promise(resolve => setTimeout(resolve, 5));
-  }
 }
 
 const pause = (ms: number) => new Promise(resolve => setTimeout(resolve, ms));
@@ -167,7 +163,7 @@ describe('the links of real threads', () => {
   });
 });
 
-describe('whoever is not of the cluster', () => {
+describe('a peer from outside the cluster', () => {
   /** Connects to b, says `bytes`, and waits for the end. */
   async function speak(b: Node, bytes: Buffer): Promise<void> {
     const socket = connect(b.link.port, '127.0.0.1');
@@ -185,7 +181,7 @@ describe('whoever is not of the cluster', () => {
     await until(() => b.frames.length === 1);
     await speak(b, Buffer.from('GET / HTTP/1.1\r\n\r\n'));
     await speak(b, Buffer.from([255, 255, 1, 2, 3]));
-    await speak(b, Buffer.concat([Buffer.from([100, 0]), randomBytes(100)]));
+    await speak(b, Buffer.concat([Buffer.from([100, 0]), seededBytes(100)]));
     await speak(b, Buffer.from([0, 0]));
     // A half greeting: closed when its time is over.
     await speak(b, Buffer.from([60, 0, 1]));
@@ -195,7 +191,7 @@ describe('whoever is not of the cluster', () => {
     expect(b.resets).toBe(0);
   });
 
-  it('is not believed to be a host that the list does not have, until it has it', async () => {
+  it('is not admitted until its host appears in the list', async () => {
     const [a, b] = [await node('a'), await node('b')];
     a.meet(b);
     a.say('hello');
@@ -205,14 +201,14 @@ describe('whoever is not of the cluster', () => {
     await until(() => b.frames.length === 1);
   });
 
-  it('does not get in without the key of the cluster, and does with the former one', async () => {
-    const [first, second] = [randomBytes(32).toString('base64'), randomBytes(32).toString('base64')];
+  it('does not get in without the key of the cluster, but does with the previous key', async () => {
+    const [first, second] = [seededKey('first'), seededKey('second')];
     const a = await node('a', { tls: undefined, keys: [first] });
     const b = await node('b', { tls: undefined, keys: [second] });
     a.meet(b);
     b.meet(a);
     a.say('hello');
-    await pause(300);
+    await until(() => a.deliverer.states()[0]!.why.includes('key'));
     expect(b.frames).toEqual([]);
     expect(a.deliverer.states()).toMatchObject([{ host: 'b', isUp: false }]);
     b.link.renew({ tls: undefined, keys: [second, first] });
@@ -238,9 +234,10 @@ describe('links with certificates', () => {
     const plain = await node('a');
     plain.meet(b);
     plain.say('let me in');
-    await pause(300);
+    await until(
+      () => b.refusals > 0 && [stranger, plain].every(({ deliverer }) => deliverer.states()[0]!.why !== ''),
+    );
     expect(b.frames).toHaveLength(1);
-    expect(b.refusals).toBeGreaterThan(0);
     b.link.renew(certified(others, 'b'));
     await until(() => b.frames.length === 2);
   });

@@ -1,11 +1,13 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import type { Cluster } from '../../../src/node/cluster/cluster.js';
 import { FRESH_MS } from '../../../src/underlay/io/seal.js';
+import { seededKey } from '../../base/seeded-bytes.js';
 import { freePort } from '../../e2e/broker.js';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { startCluster } from '../cluster-nodes.js';
 
-const LOOK = { timeout: 10_000 };
-const KEY = 'cluster.key=a pass phrase of some length';
+const POLL = { timeout: DEADLINE_MS };
+const KEY = `cluster.key=${seededKey('key')}`;
 
 let started: Cluster[] = [];
 afterEach(async () => {
@@ -27,24 +29,22 @@ const wrongs = async (cluster: Cluster) =>
   (await cluster.doctor()).filter(({ severity }) => severity === 'wrong').map(({ what }) => what);
 
 describe('a clock that is wrong', () => {
-  it('by seconds keeps nobody out, and the doctor of both names it', { timeout: 30_000 }, async () => {
+  it('by seconds keeps nobody out, and the doctor of both names it', async () => {
     const [right, ahead] = await two(30_000);
-    await expect.poll(() => right.view().members.length, LOOK).toBe(2);
+    await expect.poll(() => right.view().members.length, POLL).toBe(2);
     const off = (name: string, way: string) =>
       expect.stringMatching(new RegExp(`^Clocks differ.*: ${name} \\(.*\\) is (29\\.9|30\\.\\d) s ${way}`));
     const name = ({ address }: Cluster) => `n${address.split(':')[1]}`;
-    await expect.poll(() => wrongs(right), LOOK).toContainEqual(off(name(ahead), 'ahead'));
-    await expect.poll(() => wrongs(ahead), LOOK).toContainEqual(off(name(right), 'behind'));
+    await expect.poll(() => wrongs(right), POLL).toContainEqual(off(name(ahead), 'ahead'));
+    await expect.poll(() => wrongs(ahead), POLL).toContainEqual(off(name(right), 'behind'));
   });
 
-  it('by more than what is fresh keeps a sealed node out, and the doctor says why', {
-    timeout: 30_000,
-  }, async () => {
+  it('by more than FRESH_MS keeps a node with a cluster key out, and the doctor says why', async () => {
     const [right, ahead] = await two(FRESH_MS + 60_000);
     const why = expect.stringMatching(
       /Since the start, [1-9]\d* packets had a clock too far from this node's/,
     );
-    await expect.poll(() => wrongs(right), LOOK).toContainEqual(why);
+    await expect.poll(() => wrongs(right), POLL).toContainEqual(why);
     expect([right, ahead].map(cluster => cluster.view().members.length)).toEqual([1, 1]);
   });
 });

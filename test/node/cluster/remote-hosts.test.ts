@@ -63,7 +63,7 @@ describe('threads are told of the other nodes', () => {
       id: nodes[1]!.host.id,
       name: 'b',
       address: 'b.example',
-      level: FRAME_VERSION,
+      frameVersion: FRAME_VERSION,
       matchPort: 4803,
       mqttPorts: [5001, 5002],
       modules: MODULE.MQTT,
@@ -72,7 +72,7 @@ describe('threads are told of the other nodes', () => {
     });
   });
 
-  it('that are not of a release without links', () => {
+  it('except for hosts that announce no valid ports', () => {
     const old = cluster.start('old');
     cluster.runUntil(() => nodes.every(({ host }) => host.overlay.hosts().length === 4), SOON_MS);
     expect(named(nodes[0]!)).toEqual(['b', 'c']);
@@ -127,7 +127,7 @@ describe('threads are told of the other nodes', () => {
     late.remote.leftCluster();
   });
 
-  it('first when it has met all that are there', () => {
+  it('only once the ports of all known hosts have arrived', () => {
     const lone = join('d');
     expect(lone.lists).toEqual([]);
     cluster.runUntil(() => lone.lists.length > 0, SOON_MS);

@@ -10,13 +10,13 @@ import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 const FIVE: RuleOverrides = { changes: { voters: 5 }, stopped: [], atMs: 100 };
 
 let directory: string;
-let keepers: RulesFile[];
+let rulesFiles: RulesFile[];
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'shoalmq-rules-'));
-  keepers = [];
+  rulesFiles = [];
 });
 afterEach(() => {
-  for (const keeper of keepers) keeper.close();
+  for (const rulesFile of rulesFiles) rulesFile.close();
   rmSync(directory, { recursive: true });
 });
 
@@ -29,49 +29,49 @@ function begin(warnings: string[] = []) {
     for (const { key, bytes } of changes) statuses.applyEntry(key, bytes);
   };
   const log = { ...QUIET_LOG, warn: (_: object, words: string) => void warnings.push(words) };
-  const keeper = new RulesFile(directory, { statuses, publish }, log, () => true);
-  keepers.push(keeper);
-  return { statuses, told, keeper };
+  const rulesFile = new RulesFile(directory, { statuses, publish }, log, () => true);
+  rulesFiles.push(rulesFile);
+  return { statuses, told, rulesFile };
 }
 
 describe('rules', () => {
-  it('outlive all nodes, and are told the map that does not know them', () => {
+  it('survive a stop of all nodes, and are published to a map that lacks them', () => {
     const first = begin();
     first.statuses.applyEntry(RULES_KEY, encodeOverrides(FIVE));
-    first.keeper.sync();
+    first.rulesFile.sync();
     expect(first.told).toEqual([]);
     const second = begin();
     expect(second.statuses.overrides).toEqual(FIVE);
-    second.keeper.sync();
-    second.keeper.sync();
+    second.rulesFile.sync();
+    second.rulesFile.sync();
     expect(second.told).toEqual([{ key: RULES_KEY, bytes: encodeOverrides(FIVE) }]);
   });
 
-  it('that were changed while a node was away are the ones that it keeps', () => {
+  it('that changed while a node was down replace its saved ones', () => {
     const first = begin();
     first.statuses.applyEntry(RULES_KEY, encodeOverrides(FIVE));
-    first.keeper.sync();
+    first.rulesFile.sync();
     const second = begin();
     const later = { changes: {}, stopped: ['merge'], atMs: 200 };
     second.statuses.applyEntry(RULES_KEY, encodeOverrides(later));
-    second.keeper.sync();
+    second.rulesFile.sync();
     expect(second.told).toEqual([]);
     expect(begin().statuses.overrides).toEqual(later);
   });
 
-  it('are told again when somebody tells older ones', () => {
-    const { statuses, told, keeper } = begin();
+  it('are published again when another node publishes older ones', () => {
+    const { statuses, told, rulesFile } = begin();
     statuses.applyEntry(RULES_KEY, encodeOverrides(FIVE));
     statuses.applyEntry(RULES_KEY, encodeOverrides({ ...FIVE, atMs: 50, changes: {} }));
-    keeper.sync();
+    rulesFile.sync();
     expect(told).toEqual([{ key: RULES_KEY, bytes: encodeOverrides(FIVE) }]);
   });
 
-  it('that cannot be read are left alone, and told of', () => {
+  it('that cannot be read are left alone, with a warning', () => {
     const warnings: string[] = [];
     writeFileSync(join(directory, 'kv-rules.json'), '{"version":2}');
-    const { statuses, keeper } = begin(warnings);
-    keeper.sync();
+    const { statuses, rulesFile } = begin(warnings);
+    rulesFile.sync();
     expect([statuses.overrides.atMs, warnings.length]).toEqual([0, 1]);
     expect(readFileSync(join(directory, 'kv-rules.json'), 'utf8')).toBe('{"version":2}');
     expect(readdirSync(directory)).toEqual(['kv-rules.json']);

@@ -4,8 +4,10 @@ import type { Closable } from '../../../src/base/scope.js';
 import type { Cluster } from '../../../src/node/cluster/cluster.js';
 import { openMetricsServer } from '../../../src/node/metrics/server.js';
 import { freePort } from '../../e2e/broker.js';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { startCluster } from '../cluster-nodes.js';
 
+const POLL = { timeout: DEADLINE_MS };
 const nothing = () => undefined;
 let opened: Closable[] = [];
 afterEach(async () => {
@@ -29,14 +31,14 @@ describe('shoalmq_cluster_*', () => {
     const server = await openMetricsServer({ host: '127.0.0.1', port: 0, threads: () => [], status, more });
     opened.push(server);
     const scrape = async () => (await fetch(`http://127.0.0.1:${server.port}/metrics`)).text();
-    await expect.poll(scrape, { timeout: 10_000 }).toContain('shoalmq_cluster_hosts{state="alive"} 2\n');
+    await expect.poll(scrape, POLL).toContain('shoalmq_cluster_hosts{state="alive"} 2\n');
     const text = await scrape();
     expect(text).toContain('# TYPE shoalmq_cluster_packets_total counter\n');
     expect(text).toMatch(/^shoalmq_cluster_packets_total\{path="datagram",direction="in"\} [1-9]\d*$/m);
     expect(text).toContain('shoalmq_cluster_events_total{event="joined"} 1\n');
     expect(text).toContain('shoalmq_cluster_member 1\n');
-    await expect.poll(scrape, { timeout: 10_000 }).toContain('shoalmq_rpc_servers{state="serving"} 4\n');
-    await expect.poll(scrape, { timeout: 10_000 }).toContain('shoalmq_overlay_agents 4\n');
+    await expect.poll(scrape, POLL).toContain('shoalmq_rpc_servers{state="serving"} 4\n');
+    await expect.poll(scrape, POLL).toContain('shoalmq_overlay_agents 4\n');
     expect(text).toContain('shoalmq_rpc_refused_connections_total{reason="tls"} 0\n');
     expect(text).toContain('# TYPE shoalmq_overlay_resent_messages_total counter\n');
     expect(text).toMatch(/^shoalmq_overlay_entries [1-9]\d*$/m);
@@ -47,7 +49,7 @@ describe('shoalmq_cluster_*', () => {
     const stranger = connect(port, '127.0.0.1').on('error', nothing).end('GET / HTTP/1.1\r\n\r\n');
     opened.push({ close: async () => void stranger.destroy() });
     await expect
-      .poll(scrape, { timeout: 10_000 })
+      .poll(scrape, POLL)
       .toContain('shoalmq_cluster_refused_connections_total{reason="no_packet"} 1\n');
     expect(text).toContain('shoalmq_cluster_send_failures_total{reason="stream"} 0\n');
     await cluster.leave();

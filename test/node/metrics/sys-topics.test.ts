@@ -27,7 +27,7 @@ function publish(topics: SysTopics, blocks: CounterBlock[], nowMs: number): Map<
   return values;
 }
 
-it('what is dropped are messages for which a queue had no room, on all threads', () => {
+it('dropped messages count full queues and slow consumers on all threads', () => {
   const blocks = [new CounterBlock(), new CounterBlock()];
   for (const reason of Object.values(DROP)) {
     blocks[0]!.values[DROPS + reason]! += 1;
@@ -38,7 +38,7 @@ it('what is dropped are messages for which a queue had no room, on all threads',
   expect(values.get('uptime')).toBe('1 seconds');
 });
 
-it('clients and stored messages are those with a connection and those without', () => {
+it('client and message totals include connected and disconnected sessions', () => {
   const block = new CounterBlock();
   block.values[CONNECTIONS] = 3;
   block.values[SESSIONS + 1] = 2;
@@ -52,7 +52,7 @@ it('clients and stored messages are those with a connection and those without', 
   expect(values.get('store/messages/count')).toBe('17');
 });
 
-it('loads are averages a minute that forget', () => {
+it('loads are decaying averages per minute', () => {
   const block = new CounterBlock();
   const topics = new SysTopics('1', 0);
   expect(publish(topics, [block], 0).get('load/publish/received/1min')).toBe('0.00');

@@ -1,5 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises';
-import { expect, it } from 'vitest';
+import { afterEach, expect, it, vi } from 'vitest';
 import {
   CounterBlock,
   HEAP_BYTES,
@@ -9,23 +8,39 @@ import {
 } from '../../../src/base/metrics.js';
 import { startVitals } from '../../../src/node/metrics/vitals.js';
 
-it('measures a busy event loop and memory, and stops when closed', async () => {
+afterEach(() => {
+  vi.restoreAllMocks();
+  vi.useRealTimers();
+});
+
+it('measures a blocked event loop and memory, and stops when closed', async () => {
+  // The event loop's utilization is 0 until the loop has started.
+  await new Promise(setImmediate);
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
+  let nowMs = 0;
+  vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
+  const beatAfter = (ms: number) => {
+    nowMs += ms;
+    vi.advanceTimersByTime(100);
+  };
   const block = new CounterBlock();
   const vitals = startVitals(block);
   const { bounds } = METRICS.find(({ base }) => base === LOOP_DELAY_SECONDS)!;
   const sumAt = LOOP_DELAY_SECONDS + bounds.length + 1;
   expect(block.values[HEAP_BYTES]).toBeGreaterThan(1_000_000);
-  const until = performance.now() + 300;
-  while (performance.now() < until);
-  await sleep(1100);
-  expect(block.values[sumAt]).toBeGreaterThan(0.15);
-  expect(block.values[sumAt + 1]).toBeGreaterThan(5);
+
+  // The first timer is due after 100 ms and fires after 300.
+  beatAfter(300);
+  for (let beat = 1; beat < 10; beat++) beatAfter(100);
+  expect([block.values[sumAt], block.values[sumAt + 1]]).toEqual([0.2, 10]);
   expect(block.values[LOOP_UTILIZATION]).toBeGreaterThan(0);
   expect(block.values[LOOP_UTILIZATION]).toBeLessThanOrEqual(1);
-  // The timer was to come within 100 ms, and came after 300.
-  expect(vitals.loopDelayMs()).toBeGreaterThan(150);
+  expect(vitals.loopDelayMs()).toBe(200);
+
+  for (let beat = 0; beat < 100; beat++) beatAfter(100);
+  expect(vitals.loopDelayMs()).toBe(0);
+
   vitals.close();
-  const count = block.values[sumAt + 1];
-  await sleep(250);
-  expect(block.values[sumAt + 1]).toBe(count);
+  beatAfter(100);
+  expect(block.values[sumAt + 1]).toBe(110);
 });

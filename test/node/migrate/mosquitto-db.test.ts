@@ -35,12 +35,12 @@ describe('a mosquitto.db', () => {
     expect(sessions.every(({ expirySeconds }) => expirySeconds === 0xffff_ffff)).toBe(true);
   });
 
-  it('is refused when it is another file, another format, or not whole', () => {
+  it('is refused when it is another file, another format, or truncated', () => {
     const old = Buffer.from(bytes);
     old.writeUInt32BE(4, 19);
-    expect(() => readMosquittoDb(old, 'f')).toThrow('f has format 4, read are 5 and 6');
-    expect(() => readMosquittoDb(Buffer.from('x'), 'f')).toThrow('f is no database of mosquitto');
+    expect(() => readMosquittoDb(old, 'f')).toThrow('f has format 4; the supported formats are 5 and 6');
+    expect(() => readMosquittoDb(Buffer.from('x'), 'f')).toThrow('f is not a mosquitto database');
     for (const length of [24, 99, bytes.length - 1])
-      expect(() => readMosquittoDb(bytes.subarray(0, length), 'f'), `${length}`).toThrow('f is not whole');
+      expect(() => readMosquittoDb(bytes.subarray(0, length), 'f'), `${length}`).toThrow('f is truncated');
   });
 });

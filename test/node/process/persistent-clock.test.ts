@@ -17,22 +17,22 @@ beforeEach(() => {
   machine = new FakeMachine();
 });
 afterEach(() => {
-  for (const keeper of open.splice(0)) keeper.close();
+  for (const persistent of open.splice(0)) persistent.close();
   rmSync(dir, { recursive: true });
 });
 
 function start() {
-  const keeper = new PersistentClock(dir, { info: fields => steps.push(fields.seconds) }, machine);
-  open.push(keeper);
-  const clock = new SteadyClock(keeper.origin, machine);
-  return { keeper, now: () => clock.nowMs() };
+  const persistent = new PersistentClock(dir, { info: fields => steps.push(fields.seconds) }, machine);
+  open.push(persistent);
+  const clock = new SteadyClock(persistent.origin, machine);
+  return { persistent, now: () => clock.nowMs() };
 }
 
 describe('time over a restart', () => {
   it('goes on by the wall clock', () => {
     const before = start();
     expect(before.now()).toBe(machine.wall);
-    before.keeper.close();
+    before.persistent.close();
     machine.pass(HOUR);
     expect(start().now()).toBe(machine.wall);
   });
@@ -42,7 +42,7 @@ describe('time over a restart', () => {
     const began = before.now();
     machine.wall += 1000 * HOUR;
     machine.pass(2000);
-    before.keeper.saveIfChanged();
+    before.persistent.saveIfChanged();
     machine.pass(HOUR);
     expect(start().now() - began).toBe(HOUR + 2000);
   });
@@ -50,22 +50,22 @@ describe('time over a restart', () => {
   it('never goes back', () => {
     const before = start();
     machine.pass(HOUR);
-    before.keeper.saveIfChanged();
+    before.persistent.saveIfChanged();
     const last = before.now();
     machine.wall = 1000; // a machine without a battery
     const after = start();
     expect(after.now()).toBe(last);
-    after.keeper.saveIfChanged();
+    after.persistent.saveIfChanged();
     machine.wall = 1_800_000_000_000; // it has asked a time server
     machine.pass(5000);
-    after.keeper.saveIfChanged();
+    after.persistent.saveIfChanged();
     expect(start().now() - last).toBe(5000);
   });
 
   it('goes on from that of the cluster, in all threads and after a crash', () => {
     const before = start();
     const nowMs = machine.wall - HOUR;
-    before.keeper.hear({ sinceMs: nowMs - HOUR, nowMs });
+    before.persistent.hear({ sinceMs: nowMs - HOUR, nowMs });
     expect([before.now(), steps]).toEqual([nowMs, [-3600]]);
     machine.pass(5000);
     expect(start().now()).toBe(nowMs + 5000);

@@ -13,6 +13,7 @@ import { SERVICE } from '../../../src/kv/keys.js';
 import { wholeService } from '../../../src/kv/kv.js';
 import { BootstrapMarker } from '../../../src/node/cluster/bootstrap-marker.js';
 import type { RpcResult } from '../../../src/rpc/failure.js';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { World } from '../../rpc/world.js';
 import { APPLY, closeRelays, MATCH, Relayed, silentEnv, two } from './relayed.js';
 
@@ -44,7 +45,7 @@ describe('frames of stores', () => {
     expect(framesAt(lone, MATCH)).toEqual(['a']);
   });
 
-  it('wait for a ring without room, up to 8 MB: then they are dropped and counted', () => {
+  it('wait for a full ring, up to 8 MB: then they are dropped and counted', () => {
     const { world, one, other } = two();
     other.congested.add(APPLY);
     other.depthBytes = 8 * 1024 * 1024;
@@ -91,7 +92,7 @@ describe('callers', () => {
   const eventsAt = (of: Relayed) =>
     of.take(APPLY, OP.KV_CALL_EVENT).map(({ body }) => [body.readUInt32LE(), body[4]]);
 
-  it('speak with the thread under a number of their own', () => {
+  it('each get their own number towards the store thread', () => {
     const { world, one, other } = two();
     const [first, second] = [call(world, one), call(world, one)];
     first.say('a');
@@ -111,7 +112,7 @@ describe('callers', () => {
       [to, CALL_EVENT.ENDED],
       [also, CALL_EVENT.CLOSED],
     ]);
-    // Of one that is gone.
+    // Frames for a closed caller are ignored.
     other.say(APPLY, OP.KV_ANSWERS, writer => writer.u32(also!).raw(Buffer.from('late')));
     want(other, also!, CALLER_WANTS.PAUSE);
     want(other, to!, CALLER_WANTS.END);
@@ -125,7 +126,7 @@ describe('callers', () => {
     say('a');
     const { caller } = callsAt(other)[0]!;
     want(other, caller, CALLER_WANTS.PAUSE);
-    // What was on its way comes still.
+    // Messages that were in transit still arrive.
     for (let at = 0; at < 100; at++) say('x');
     const while1 = callsAt(other).length;
     expect(while1).toBeLessThan(100);
@@ -141,7 +142,7 @@ describe('callers', () => {
     expect(while2 + callsAt(other).length).toBe(100);
   });
 
-  it('are sent away when far too much is on its way to the store', () => {
+  it('are disconnected when too many bytes are in transit to the store', () => {
     const { world, one, other } = two();
     const { say, heard } = call(world, one);
     other.congested.add(APPLY);
@@ -152,7 +153,7 @@ describe('callers', () => {
     expect(callsAt(other)).toEqual([]);
   });
 
-  it('hear when the thread dies, and find its successor where it was', () => {
+  it('are told when the thread dies, and reach its successor under the same id', () => {
     const { world, one, other } = two();
     const { say, heard } = call(world, one);
     say('a');
@@ -225,12 +226,12 @@ describe('orders', () => {
   it('to hand over are given again until that is done', async () => {
     const { one } = two();
     const says: OrderAnswer[] = [{ kind: 'begun' }, { kind: 'begun' }, { kind: 'done' }];
-    const isDrained = one.relay.drain(2_000);
+    const isDrained = one.relay.drain(DEADLINE_MS);
     for (const say of says) {
       const [order] = await vi.waitUntil(() => {
         const found = orders(one);
         return found.length > 0 && found;
-      });
+      }, DEADLINE_MS);
       expect(decodeOrder(order!.body)).toEqual({ kind: 'drain' });
       one.say(
         APPLY,
@@ -243,17 +244,17 @@ describe('orders', () => {
     expect(orders(one)).toEqual([]);
   });
 
-  it('to hand over are waited for so long and no longer', async () => {
+  it('to hand over are given up at the time-out, with the order still unanswered', async () => {
     const { one } = two();
-    const beganMs = performance.now();
+    // With fake timers the order's own time-out never fires, so only that of the drain can end the wait.
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
     await one.relay.drain(100);
-    expect(performance.now() - beganMs).toBeLessThan(1_000);
     expect(orders(one).length).toBe(1);
   });
 });
 
 describe('the shared map', () => {
-  it('is heard by all store threads of all nodes, whole by those that come later', () => {
+  it('reaches the store threads of all nodes, and in full those that open later', () => {
     const { world, one, other } = two();
     one.publish(APPLY, { a: '1', b: '2' });
     world.run(100);
@@ -266,12 +267,12 @@ describe('the shared map', () => {
     expect(one.heard(MATCH)).toEqual(['b=2']);
   });
 
-  it('names a store as lost while its thread is dead, also to other nodes, though its own lives', () => {
+  it('names a store as lost while its thread is dead, also to other nodes, although its node is alive', () => {
     const { world, one, other } = two();
     const host = 71;
     for (const { relay } of [one, other])
       relay.setStatus({ isSettled: true, self: host, hosts: new Set([host]) });
-    const account = encodeStore({
+    const status = encodeStore({
       host,
       name: 'apply-0@b',
       cores: 1,
@@ -280,7 +281,7 @@ describe('the shared map', () => {
       level: 2,
     });
     const publish = () =>
-      other.say(APPLY, OP.KV_PUBLISH, writer => writer.u32(1).text(storeKey(22)).u8(1).blob(account));
+      other.say(APPLY, OP.KV_PUBLISH, writer => writer.u32(1).text(storeKey(22)).u8(1).blob(status));
     const seen = () => {
       world.run(100);
       return [one, other].map(({ relay }) => relay.statuses.view().stores);
@@ -296,7 +297,7 @@ describe('the shared map', () => {
     expect(seen()).toMatchObject([...expected(true), ...expected(true)]);
   });
 
-  it('is told as it is in the end when the ring has room again', () => {
+  it('sends only the final value once a congested ring has drained', () => {
     const { world, one, other } = two();
     other.congested.add(APPLY);
     for (let at = 0; at < 5; at++) {
@@ -324,8 +325,8 @@ describe('the shared map', () => {
   it('of a node in no cluster is its own', () => {
     const lone = new Relayed(new World(1), false);
     lone.open(APPLY, 11);
-    const account = { host: 1, name: 'apply-0@x', cores: 1, draining: false, services: [], level: 2 };
-    const bytes = encodeStore(account);
+    const status = { host: 1, name: 'apply-0@x', cores: 1, draining: false, services: [], level: 2 };
+    const bytes = encodeStore(status);
     lone.say(APPLY, OP.KV_PUBLISH, writer => writer.u32(1).text(storeKey(11)).u8(1).blob(bytes));
     expect(lone.relay.statuses.view().stores).toMatchObject([{ store: 11, alive: true, name: 'apply-0@x' }]);
     lone.open(MATCH, 12);
@@ -334,8 +335,8 @@ describe('the shared map', () => {
   });
 });
 
-describe('the standing of a node', () => {
-  const standingsAt = (of: Relayed, peer = APPLY) =>
+describe('the cluster status of a node', () => {
+  const statusesAt = (of: Relayed, peer = APPLY) =>
     of.take(peer, OP.KV_CLUSTER_VIEW).map(({ body }) => {
       const reader = new ByteReader(body);
       const [isSettled, self] = [reader.u8() === 1, reader.f64()];
@@ -344,10 +345,10 @@ describe('the standing of a node', () => {
       return begun.length === 0 ? { isSettled, self, hosts } : { isSettled, self, hosts, begun };
     });
 
-  it('has what was ever seen to have begun, also after a restart', () => {
+  it('lists every service ever seen bootstrapped, also after a restart', () => {
     const dataDir = mkdtempSync(join(tmpdir(), 'shoal-begun-'));
     const { log } = silentEnv;
-    const account = (service: number, changes: { pristine?: boolean }) =>
+    const status = (service: number, changes: { pristine?: boolean }) =>
       Buffer.from(
         encodeReplica({
           epoch: 1,
@@ -373,25 +374,25 @@ describe('the standing of a node', () => {
         one.relay.publish([{ key: replicaKey(22, range), bytes }]);
         world.run(10);
       };
-      publish(7, account(SERVICE.MAP, { pristine: true }));
-      expect(standingsAt(one)).toEqual([{ isSettled: true, self: 5, hosts: [5] }]);
-      publish(7, account(SERVICE.MAP, {}));
-      publish(8, account(SERVICE.MAP, {}));
+      publish(7, status(SERVICE.MAP, { pristine: true }));
+      expect(statusesAt(one)).toEqual([{ isSettled: true, self: 5, hosts: [5] }]);
+      publish(7, status(SERVICE.MAP, {}));
+      publish(8, status(SERVICE.MAP, {}));
       const told = { isSettled: true, self: 5, hosts: [5], begun: [SERVICE.MAP] };
-      expect(standingsAt(one)).toEqual([told]);
+      expect(statusesAt(one)).toEqual([told]);
       const again = new Relayed(world);
       again.relay.useMarker(new BootstrapMarker(dataDir, log));
       again.relay.setStatus({ isSettled: true, self: 5, hosts: new Set([5]) });
       again.open(APPLY, 33);
-      expect(standingsAt(again)).toEqual([told]);
+      expect(statusesAt(again)).toEqual([told]);
     } finally {
       rmSync(dataDir, { recursive: true });
     }
   });
 
-  it('is told at first and when it changes, the last one where there was no room', () => {
+  it('is sent at the start and on each change; a congested ring gets only the last', () => {
     const { one } = two();
-    expect(standingsAt(one)).toEqual([]);
+    expect(statusesAt(one)).toEqual([]);
     one.relay.setStatus({ isSettled: false, self: 5, hosts: new Set([5]) });
     one.congested.add(APPLY);
     one.relay.setStatus({ isSettled: false, self: 5, hosts: new Set([5, 6]) });
@@ -401,18 +402,18 @@ describe('the standing of a node', () => {
       { isSettled: false, self: 5, hosts: [5] },
       { isSettled: true, self: 5, hosts: [5, 6] },
     ];
-    expect(standingsAt(one)).toEqual([first, last]);
+    expect(statusesAt(one)).toEqual([first, last]);
     one.open(MATCH, 12);
-    expect(standingsAt(one, MATCH)).toEqual([last]);
+    expect(statusesAt(one, MATCH)).toEqual([last]);
   });
 
-  it('without a cluster is that of a host that is alone and begins nothing', () => {
+  it('without a cluster is that of a lone host that bootstraps nothing', () => {
     const lone = new Relayed(new World(1), false);
     lone.open(APPLY, 11);
-    expect(standingsAt(lone)).toEqual([{ isSettled: false, self: 1, hosts: [1] }]);
+    expect(statusesAt(lone)).toEqual([{ isSettled: false, self: 1, hosts: [1] }]);
   });
 
-  it('ends its servers and calls when it parts, and keeps what it knew to look at', () => {
+  it('ends its servers and calls when it leaves, and keeps the map for inspection', () => {
     const { world, one, other } = two();
     other.publish(APPLY, { a: '1' });
     world.run(100);
@@ -433,7 +434,7 @@ describe('the standing of a node', () => {
     expect(other.relay.access).toBeUndefined();
     // Nobody has that key, and nobody is asked any more.
     expect([own, ask()]).toEqual([['deadline'], false]);
-    expect(standingsAt(other)).toEqual([{ isSettled: false, self: 6, hosts: [6] }]);
+    expect(statusesAt(other)).toEqual([{ isSettled: false, self: 6, hosts: [6] }]);
     other.sent.clear();
     other.publish(APPLY, { b: '2' });
     other.open(MATCH, 12);

@@ -4,7 +4,7 @@ import { OP } from '../../../src/contract/contract.js';
 import { KvRelay, STANDALONE_STATUS } from '../../../src/node/relay/relay.js';
 import { type Node, World } from '../../rpc/world.js';
 
-/** What main has sent a store thread, by op and number of the call. */
+/** A frame that the main thread has sent to a store thread. */
 export interface Sent {
   readonly op: number;
   readonly callId: number;
@@ -82,7 +82,7 @@ export class Relayed {
     });
   }
 
-  /** What a thread has heard of the map, in order. */
+  /** Returns the map changes that a thread has received, in order. */
   heard(peer: number): string[] {
     return this.take(peer, OP.KV_MAP_CHANGED).flatMap(({ body }) => {
       const reader = new ByteReader(body);

@@ -32,7 +32,7 @@ function world(count: number, options: ConstructorParameters<typeof ThreadWorld>
 }
 
 describe('a store thread by itself', () => {
-  it('says that it serves, and nothing else before it knows where it stands', () => {
+  it('reports that it is open, and nothing else until it has the cluster status', () => {
     const { nodes, run } = bound(world(1));
     const [node] = nodes as [ThreadNode];
     run(5000);
@@ -41,7 +41,7 @@ describe('a store thread by itself', () => {
     expect([node.published.size, node.heard.length]).toEqual([0, 0]);
   });
 
-  it('tells of itself and of its ranges', () => {
+  it('publishes its status and that of its ranges', () => {
     const { nodes, run } = bound(world(1, { isLone: true }));
     const [node] = nodes as [ThreadNode];
     const told = new Map<string, Buffer | undefined>();
@@ -87,7 +87,7 @@ describe('a store thread by itself', () => {
     expect(node.wanted).toBe(before);
   });
 
-  it('says what its timers’ work has thrown, once, and does nothing any more', () => {
+  it('reports an exception from a timer once, and then stops', () => {
     const one = world(1, { isLone: true });
     const [node] = one.nodes as [ThreadNode];
     const [range] = node.ranges.raft.replicas;
@@ -139,7 +139,7 @@ describe('store threads of three nodes', () => {
     expect(mapAnswer(other, 3, astray)).toMatchObject({ kind: 'found' });
   });
 
-  it('know what ranges are asked and hold', () => {
+  it('measure the load and size of their ranges', () => {
     const three = world(3);
     const leader = three.form(3);
     for (let at = 0; at < 80; at++) {
@@ -147,8 +147,8 @@ describe('store threads of three nodes', () => {
       three.get(leader, 1, 'key 0');
       three.run(500);
     }
-    const account = leader.host.statuses.view().stores.find(({ store }) => store === leader.storeId)!;
-    const { load } = account.replicas.find(({ range }) => range === leader.shared!.rangeId)!;
+    const status = leader.host.statuses.view().stores.find(({ store }) => store === leader.storeId)!;
+    const { load } = status.replicas.find(({ range }) => range === leader.shared!.rangeId)!;
     expect(load.bytes).toBeGreaterThan(30_000);
     expect(load.writesPerSecond).toBeGreaterThan(1);
     expect(load.queriesPerSecond).toBeGreaterThan(1);
@@ -200,7 +200,7 @@ describe('store threads of three nodes', () => {
 });
 
 describe('callers', () => {
-  it('are sent away when they speak nonsense, and not heard any more', () => {
+  it('are disconnected after a malformed message, and then ignored', () => {
     const one = world(1);
     const [node] = one.nodes as [ThreadNode];
     node.tell(OP.KV_CALL, writer => writer.u32(7).raw(Buffer.from([1, 2, 3])));
@@ -214,7 +214,7 @@ describe('callers', () => {
     expect(node.heard).toHaveLength(1);
   });
 
-  it('are ended where they end, and have no answers behind that', () => {
+  it('get no answers after their stream has closed, and are ended when they end', () => {
     const three = world(3);
     const leader = three.form(3);
     three.put(leader, 5, 'a', 'x');
@@ -287,8 +287,8 @@ class FullEngine extends MemoryEngine {
   }
 }
 
-describe('a disk without room', () => {
-  it('is got over: what the others took meanwhile is there afterwards', () => {
+describe('a full disk', () => {
+  it('is survived: the store catches up on what the others committed meanwhile', () => {
     const three = world(2);
     const engine = new FullEngine();
     three.nodes.push(new ThreadNode('n2', { engine }));

@@ -78,7 +78,7 @@ let stop = () => Promise.resolve();
 afterEach(() => stop());
 
 describe('the match worker', () => {
-  it('knows what a session has stored before it hears that the client is gone', async () => {
+  it('applies a stored subscription before it removes the live route', async () => {
     const worker = start();
     const { tell, reply } = worker;
     stop = worker.stop;

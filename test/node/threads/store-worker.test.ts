@@ -31,6 +31,7 @@ import { runStoreWorker } from '../../../src/node/threads/store-worker.js';
 import { AsyncBell } from '../../../src/shard/io/async-bell.js';
 import { TurnLoop } from '../../../src/shard/io/loop.js';
 import { createMesh, Mesh } from '../../../src/shard/mesh.js';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { Cluster } from '../../kv/replicated/cluster.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-worker-'));
@@ -168,7 +169,7 @@ function retained(topic: string, payload: string): Message {
 }
 
 describe('store workers', () => {
-  it('take up at their start what was under way at their end, and say so', async () => {
+  it('resume an interrupted snapshot install at the start, and send its frames', async () => {
     await leaveHalfPlaced(join(root, 'half-placed'));
     const node = new Node(join(root, 'half-placed'));
     await node.next(APPLY, OP.KV_FRAME);
@@ -211,7 +212,7 @@ describe('store workers', () => {
     const back = await attach(again);
     expect(back).toMatchObject({ sessionPresent: true, subscriptions: [subscription] });
     expect(back.attachment).toBeGreaterThan(attached.attachment);
-    await expect.poll(() => storedFor(again, 'other')).toEqual([]);
+    await expect.poll(() => storedFor(again, 'other'), { timeout: DEADLINE_MS }).toEqual([]);
     expect(await storedFor(again, 'a/b')).toMatchObject([{ host: STORE_HOST }]);
     const look = { tenant: TENANT, nowMs: Date.now(), messagesMax: 10, bytesMax: 1 << 20 };
     const found = await again.ask(APPLY, OP.RETAIN_LOOKUP, writer =>
@@ -223,7 +224,7 @@ describe('store workers', () => {
     await again.stop();
   });
 
-  it('have a store of the cluster, which tells main of itself and does what it says', async () => {
+  it('run a store that reports to the main thread and obeys its orders', async () => {
     const node = new Node(join(root, 'kv'));
     const opened = await node.next(APPLY, OP.KV_OPEN);
     const store = opened.f64();

@@ -4,67 +4,68 @@ import { describe, expect, it } from 'vitest';
 import { CounterBlock, KERNEL_THREAD } from '../../../src/base/metrics.js';
 import { readSchedulerState, type SchedulerState, Watchdog } from '../../../src/node/threads/watchdog.js';
 import { kernelThreadId } from '../../../src/shard/io/pin.js';
+import { eventually } from '../../e2e/deadline.js';
 
-const LOOKS = 5;
+const CHECKS = 5;
 
 function watched() {
   const thread = { name: 'apply-0', block: new CounterBlock() };
-  const signs = new Map<number, SchedulerState>();
+  const states = new Map<number, SchedulerState>();
   const hung: string[] = [];
   const watch = new Watchdog(
     () => [thread],
     name => hung.push(name),
-    id => signs.get(id),
+    id => states.get(id),
   );
-  /** The thread is known to the kernel by that number, and does this between looks. */
-  const look = (times: number, id: number, isAsleep: boolean, wakes: number) => {
+  /** The thread is known to the kernel by that number, and does this between checks. */
+  const check = (times: number, id: number, isAsleep: boolean, wakes: number) => {
     for (let i = 0; i < times; i++) {
-      signs.set(id, { isAsleep, switches: (signs.get(id)?.switches ?? 0) + wakes });
+      states.set(id, { isAsleep, switches: (states.get(id)?.switches ?? 0) + wakes });
       watch.check();
     }
   };
   thread.block.values[KERNEL_THREAD] = 7;
-  return { thread, signs, hung, watch, look };
+  return { thread, states, hung, watch, check };
 }
 
-describe('ThreadWatch', () => {
-  it('says once that a thread hangs, when it has slept through five looks after the first', () => {
-    const { hung, look } = watched();
-    look(LOOKS, 7, true, 0);
+describe('the watchdog', () => {
+  it('says once that a thread hangs, when it has slept through five checks after the first', () => {
+    const { hung, check } = watched();
+    check(CHECKS, 7, true, 0);
     expect(hung).toEqual([]);
-    look(3, 7, true, 0);
+    check(3, 7, true, 0);
     expect(hung).toEqual(['apply-0']);
   });
 
-  it('takes one that wakes in between, is busy, or waits for the disk, for alive', () => {
-    const { hung, look } = watched();
-    look(3 * LOOKS, 7, true, 1);
-    look(3 * LOOKS, 7, false, 0);
-    look(LOOKS - 1, 7, true, 0);
-    look(1, 7, true, 1);
-    look(LOOKS - 1, 7, true, 0);
+  it('considers a thread alive that wakes, is busy or waits for the disk', () => {
+    const { hung, check } = watched();
+    check(3 * CHECKS, 7, true, 1);
+    check(3 * CHECKS, 7, false, 0);
+    check(CHECKS - 1, 7, true, 0);
+    check(1, 7, true, 1);
+    check(CHECKS - 1, 7, true, 0);
     expect(hung).toEqual([]);
   });
 
   it('does not watch a thread whose task is over', () => {
-    const { thread, hung, look } = watched();
-    look(LOOKS - 1, 7, true, 0);
+    const { thread, hung, check } = watched();
+    check(CHECKS - 1, 7, true, 0);
     thread.block.values[KERNEL_THREAD] = 0;
-    look(3 * LOOKS, 7, true, 0);
+    check(3 * CHECKS, 7, true, 0);
     expect(hung).toEqual([]);
   });
 
-  it('watches one that has died until the kernel knows it no more, beside its successor', () => {
-    const { thread, signs, hung, watch, look } = watched();
+  it('watches a crashed thread beside its successor until the kernel has removed it', () => {
+    const { thread, states, hung, watch, check } = watched();
     watch.threadDied(thread);
     thread.block.values[KERNEL_THREAD] = 8;
-    look(3, 7, true, 0);
-    signs.delete(7);
-    look(3 * LOOKS, 8, true, 1);
+    check(3, 7, true, 0);
+    states.delete(7);
+    check(3 * CHECKS, 8, true, 1);
     expect(hung).toEqual([]);
     watch.threadDied(thread);
     thread.block.values[KERNEL_THREAD] = 9;
-    look(LOOKS + 1, 8, true, 0);
+    check(CHECKS + 1, 8, true, 0);
     expect(hung).toEqual(['apply-0']);
   });
 });
@@ -80,16 +81,17 @@ it('the kernel tells a thread that sleeps from one that lives', async () => {
     setInterval(() => {}, 5);`;
   const worker = new Worker(source, { eval: true });
   const [{ word, id }] = (await once(worker, 'message')) as [{ word: Int32Array; id: number }];
-  const twice = async () => {
+  const switchesInAWhile = async () => {
     const first = readSchedulerState(id)!;
     await new Promise(resolve => setTimeout(resolve, 100));
     return readSchedulerState(id)!.switches - first.switches;
   };
-  await twice();
-  expect(readSchedulerState(id)?.isAsleep).toBe(true);
-  expect(await twice()).toBe(0);
+  await eventually(async () => {
+    expect(await switchesInAWhile()).toBe(0);
+    expect(readSchedulerState(id)?.isAsleep).toBe(true);
+  });
   Atomics.store(word, 0, 1);
   Atomics.notify(word, 0);
-  expect(await twice()).toBeGreaterThan(0);
+  await eventually(async () => expect(await switchesInAWhile()).toBeGreaterThan(0));
   await worker.terminate();
 });

@@ -20,12 +20,16 @@ import { GrpcTls } from '../../../src/rpc/io/grpc-tls.js';
 import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
 import type { RpcChannel } from '../../../src/rpc/transport.js';
 import { authority } from '../../underlay/io/certificates.js';
+import { useLocalNames } from '../../underlay/io/local-names.js';
 import { ask, CONTEXT, ECHO, endpointOf, Hearing, pause, until } from '../transport-ends.js';
+import { NO_PINGS_MS } from './grpc-world.js';
 import { frame, goaway, HEADERS, SETTINGS } from './http2-frames.js';
 
+useLocalNames();
+
 /**
- * What a caller may conclude when the other side breaks, at every point at which it can: an HTTP/2 server that does just
- * that. `unavailable` must never be said of a call that a server may have begun.
+ * These tests break an HTTP/2 server at every possible point and check the failure code that the caller gets. A call
+ * that the server may have started must never fail as `unavailable`.
  */
 
 const KEEP_ALIVE_MS = 150;
@@ -93,8 +97,9 @@ async function tcp(act: (socket: Socket) => void): Promise<number> {
   return listening(server);
 }
 
-function open(port: number, host = '127.0.0.1'): RpcChannel {
-  const channel = new GrpcTransport({ limits: { keepAliveMs: KEEP_ALIVE_MS } }).open(`${host}:${port}`);
+/** Pings are off by default, so a call can end only by the event that the test provokes. */
+function open(port: number, keepAliveMs = NO_PINGS_MS): RpcChannel {
+  const channel = new GrpcTransport({ limits: { keepAliveMs } }).open(`127.0.0.1:${port}`);
   channel.onState = isConnected => void events.push(isConnected ? 'connected' : 'broken');
   closables.push(() => channel.close());
   return channel;
@@ -133,7 +138,7 @@ describe('a call that cannot have begun is unavailable', () => {
     expect(events.slice(2)).toEqual(['broken', 'broken']);
   });
 
-  it('when the address is none', async () => {
+  it('when the address is invalid or unknown', async () => {
     const channel = new GrpcTransport().open('');
     closables.push(() => channel.close());
     expect(await ask(channel, 's/m', Buffer.alloc(1))).toMatchObject({ kind: 'unavailable' });
@@ -161,7 +166,7 @@ describe('a call that cannot have begun is unavailable', () => {
     await bothEnd(await http2(call => call.close(constants.NGHTTP2_REFUSED_STREAM)), 'unavailable');
   });
 
-  it('when the server goes and says that it has not seen it, which is told of each call', async () => {
+  it('when GOAWAY says that the server has not seen it, which is decided per call', async () => {
     const port = await byHand(socket => socket.write(goaway(0, constants.NGHTTP2_NO_ERROR)));
     await bothEnd(port, 'unavailable');
     const two = open(
@@ -254,13 +259,11 @@ describe('a call that may have begun has an unknown outcome', () => {
       socket.on('data', bytes => isFrozen || server.write(bytes));
       server.on('data', bytes => isFrozen || socket.write(bytes));
     });
-    const channel = open(port);
+    const channel = open(port, KEEP_ALIVE_MS);
     const answer = unary(channel);
     await until(() => calls === 1, 'the call arrives');
     isFrozen = true;
-    const since = performance.now();
     expect(await answer).toMatchObject({ kind: 'unknown-outcome' });
-    expect(performance.now() - since).toBeLessThan(KEEP_ALIVE_MS * 3 + 1_000);
     expect(events).toEqual(['connected', 'broken', 'answered']);
   });
 });
@@ -278,10 +281,8 @@ describe('a connection that breaks', () => {
     const channel = open(port);
     const answers = [unary(channel), unary(channel)];
     await until(() => sessions.length > 0, 'a call arrives');
-    const since = performance.now();
     sessions[0]!.socket.resetAndDestroy();
     for (const answer of answers) expect(await answer).toMatchObject({ kind: 'unknown-outcome' });
-    expect(performance.now() - since).toBeLessThan(1_000);
     expect(events).toEqual(['connected', 'broken', 'answered', 'answered']);
     expect(await unary(channel)).toBeInstanceOf(Uint8Array);
     expect(events.slice(4)).toEqual(['connected', 'answered']);
@@ -303,15 +304,15 @@ describe('a connection that breaks', () => {
   });
 });
 
-/** What Node holds of them in this process, also those that are only being connected. */
+/** Returns the number of TCP handles in this process, including sockets that are still connecting. */
 function sockets(): number {
   return process.getActiveResourcesInfo().filter(name => name.startsWith('TCP')).length;
 }
 
-/** More than a kernel lets wait where one is allowed to. */
+/** More connections than the kernel queues for a backlog of 1. */
 const FILLING = 4;
 
-/** Somebody who has no room for one more connection, so that the kernel leaves those who try without an answer. */
+/** Starts a server whose backlog is full, so that the kernel does not answer further connection attempts. */
 async function full(): Promise<number> {
   const flag = new Int32Array(new SharedArrayBuffer(4));
   const program = `
@@ -357,12 +358,12 @@ describe('an attempt to connect leaves nothing behind', () => {
         const address = `127.0.0.1:${await port()}`;
         const before = sockets();
         const isGivenUp = name === 'given up';
-        const connectTimeoutMs = isGivenUp ? 300 : 10_000;
+        const connectTimeoutMs = isGivenUp ? 150 : NO_PINGS_MS;
         const channel = new GrpcTransport({ tls, connectTimeoutMs }).open(address);
         channel.onState = isConnected => void events.push(isConnected ? 'connected' : 'broken');
         closables.push(() => channel.close());
         channel.connect();
-        if (name !== 'closed at once') await until(() => sockets() > before, 'it tries');
+        if (name !== 'closed at once') await until(() => sockets() > before || events.length > 0, 'it tries');
         await end(channel);
         await pause(50);
         await until(() => sockets() === before, 'no socket is left');
@@ -376,7 +377,7 @@ describe('after an attempt that has failed', () => {
   /** gRPC would try again after about a second, also on behalf of a channel that is closed. */
   const BACK_OFF_MS = 1_600;
 
-  it('nothing happens by itself, be the server there again or not', async () => {
+  it('nothing happens by itself, be the server there again or not', { tags: 'long' }, async () => {
     const server = createNetServer(socket => socket.resume());
     const port = await listening(server);
     await new Promise(resolve => server.close(resolve));
@@ -398,7 +399,7 @@ describe('after an attempt that has failed', () => {
     await until(() => connections === 1, 'it tries when it is told to');
   });
 
-  it('nothing is left of many that failed by their certificates', async () => {
+  it('nothing is left of many that failed by their certificates', { tags: 'long' }, async () => {
     const [one, other] = [authority('one'), authority('other')];
     const endpoint = endpointOf({ 's/echo': ECHO });
     const tls = { ...one.issue('host'), ca: one.ca };

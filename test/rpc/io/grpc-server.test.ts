@@ -1,8 +1,9 @@
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
 import { GrpcTls } from '../../../src/rpc/io/grpc-tls.js';
 import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
 import type { UnarySink } from '../../../src/rpc/transport.js';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { authority } from '../../underlay/io/certificates.js';
 import { ask, CONTEXT, Ear, ECHO, endpointOf, Hearing, MIRROR, pause, until } from '../transport-ends.js';
 import { GrpcWorld } from './grpc-world.js';
@@ -37,7 +38,7 @@ class Slow {
   );
 }
 
-describe('a server that goes', () => {
+describe('a server that shuts down', () => {
   it('finishes what it has and takes nothing new', async () => {
     const slow = new Slow();
     const channel = await world.connect(slow.endpoint);
@@ -50,7 +51,7 @@ describe('a server that goes', () => {
     await until(() => slow.sinks.length === 1 && hearing.messages.length === 1, 'both run');
     expect(world.server.callsRunning).toBe(2);
     let isDrained = false;
-    const drained = world.server.drain(5_000).then(() => {
+    const drained = world.server.drain(DEADLINE_MS).then(() => {
       isDrained = true;
     });
     expect(await ask(channel, 's/echo', BODY)).toMatchObject({ kind: 'unavailable' });
@@ -73,9 +74,15 @@ describe('a server that goes', () => {
     const channel = await world.connect(slow.endpoint);
     const running = ask(channel, 's/slow', BODY);
     await until(() => slow.sinks.length === 1, 'it runs');
-    const since = performance.now();
-    await world.server.drain(100);
-    expect(performance.now() - since).toBeGreaterThan(80);
+    vi.useFakeTimers({ toFake: ['setTimeout'] });
+    const drained = world.server.drain(100);
+    vi.advanceTimersByTime(99);
+    for (let turn = 0; turn < 10; turn++) await new Promise(setImmediate);
+    const { cancels } = slow.ears[0]!;
+    vi.advanceTimersByTime(1);
+    vi.useRealTimers();
+    expect(cancels).toBe(0);
+    await drained;
     expect(await running).toMatchObject({ kind: 'unknown-outcome' });
     await until(() => slow.ears[0]!.cancels === 1, 'the service is told');
   });
@@ -95,13 +102,15 @@ describe('a server that goes', () => {
     const channel = await world.connect(slow.endpoint);
     await ask(channel, 's/echo', BODY);
     const { port } = world.server;
+    let isConnected = true;
+    channel.onState = state => {
+      isConnected = state;
+    };
     await world.server.close();
+    await until(() => !isConnected, 'the channel has noticed');
     await world.listen(slow.endpoint, port);
     await until(() => world.server.port === port, 'it listens');
-    let answer = await ask(channel, 's/echo', BODY);
-    // The first call may still find the connection that broke.
-    if (!(answer instanceof Uint8Array)) answer = await ask(channel, 's/echo', BODY);
-    expect(answer).toBeInstanceOf(Uint8Array);
+    expect(await ask(channel, 's/echo', BODY)).toBeInstanceOf(Uint8Array);
   });
 });
 
@@ -165,7 +174,9 @@ describe('limits', () => {
     expect(await ask(channel, 's/echo', BODY)).toBeInstanceOf(Uint8Array);
   });
 
-  it('of resets, which servers keep: cancelling very many calls does not cost the connection', async () => {
+  it('of resets, which servers enforce: cancelling very many calls does not cost the connection', {
+    tags: 'long',
+  }, async () => {
     const slow = new Slow();
     const channel = await world.connect(slow.endpoint);
     const hearing = new Hearing();
@@ -188,7 +199,7 @@ describe('limits', () => {
     expect(await hearing.over).toBe('ended');
   });
 
-  it('of the port: it says who has it', async () => {
+  it('of the port: a port in use is reported', async () => {
     await world.listen(new Slow().endpoint);
     const { port } = world.server;
     const again = GrpcServer.listen(new Slow().endpoint, { host: '127.0.0.1', port });

@@ -1,3 +1,4 @@
+import { describe } from 'vitest';
 import { authority } from '../../underlay/io/certificates.js';
 import { transportContract } from '../transport-contract.js';
 import { GrpcWorld } from './grpc-world.js';
@@ -6,5 +7,7 @@ const one = authority('one');
 const host = one.issue('host');
 
 transportContract('gRPC in the clear', () => new GrpcWorld());
-transportContract('gRPC over TLS', () => new GrpcWorld(host));
+describe('without an authority', { tags: 'long' }, () => {
+  transportContract('gRPC over TLS', () => new GrpcWorld(host));
+});
 transportContract('gRPC over mutual TLS', () => new GrpcWorld({ ...host, ca: one.ca }));

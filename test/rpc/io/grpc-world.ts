@@ -7,6 +7,8 @@ import type { StreamTls } from '../../../src/underlay/io/stream-tls.js';
 import type { RpcWorld } from '../transport-contract.js';
 
 export const MESSAGE_BYTES_MAX = 1 << 20;
+/** A ping interval that no test reaches, so that a busy machine breaks no connection. */
+export const NO_PINGS_MS = 3_600_000;
 
 /** A gRPC server on a port of the loopback, and channels to it. */
 export class GrpcWorld implements RpcWorld {
@@ -18,7 +20,7 @@ export class GrpcWorld implements RpcWorld {
 
   constructor(tls?: StreamTls, limits: Partial<GrpcLimits> = {}) {
     this.tls = tls;
-    this.limits = { messageBytesMax: MESSAGE_BYTES_MAX, ...limits };
+    this.limits = { messageBytesMax: MESSAGE_BYTES_MAX, keepAliveMs: NO_PINGS_MS, ...limits };
   }
 
   async listen(endpoint: RpcEndpoint, port = 0): Promise<GrpcServer> {

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { type ClientHttp2Session, connect as http2 } from 'node:http2';
 import { connect, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -11,6 +10,7 @@ import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
 import { STREAM_PATH, UNARY_PATH } from '../../../src/rpc/io/grpc-wire.js';
 import { HELD_CHECK_MS } from '../../../src/rpc/io/held-bytes.js';
 import type { RpcChannel, StreamCall } from '../../../src/rpc/transport.js';
+import { seededBytes } from '../../base/seeded-bytes.js';
 import { authority } from '../../underlay/io/certificates.js';
 import {
   ask,
@@ -24,14 +24,14 @@ import {
   type StreamMethod,
   until,
 } from '../transport-ends.js';
-import { GrpcWorld, MESSAGE_BYTES_MAX } from './grpc-world.js';
+import { GrpcWorld, MESSAGE_BYTES_MAX, NO_PINGS_MS } from './grpc-world.js';
 import * as h2 from './http2-frames.js';
 
-/** What strangers do to the port of a server that has callers to serve. */
+/** These tests send hostile traffic to a server's port and check that an honest caller is still served. */
 
 const KEEP_ALIVE_MS = 500;
 const HELD_BYTES_MAX = 16 << 20;
-/** What a server may hold on a stranger's account, with all that a test itself makes. */
+/** The limit on memory growth during an attack, including the test's own allocations. */
 const MEMORY_BYTES_MAX = 160 << 20;
 
 let world: GrpcWorld;
@@ -41,19 +41,23 @@ let stream: StreamCall;
 let sockets: Socket[];
 let closables: (() => void)[];
 let memory: number;
-/** Of floods. */
+/** The server ends of the `flood` streams. */
 let ears: Ear[];
 
-beforeEach(async () => {
+beforeEach(() => {
   sockets = [];
   closables = [];
+  return startServer(NO_PINGS_MS);
+});
+
+async function startServer(keepAliveMs: number): Promise<void> {
   world = new GrpcWorld();
   ears = [];
   const endpoint = endpointOf({ 's/echo': ECHO }, { 's/mirror': MIRROR, 's/flood': flood });
   world.server = await GrpcServer.listen(endpoint, {
     host: '127.0.0.1',
     port: 0,
-    limits: { messageBytesMax: MESSAGE_BYTES_MAX, keepAliveMs: KEEP_ALIVE_MS },
+    limits: { messageBytesMax: MESSAGE_BYTES_MAX, keepAliveMs },
     heldBytesMax: HELD_BYTES_MAX,
     // The honest one lives where the strangers do.
     connectionsPerAddressMax: 1_024,
@@ -63,7 +67,13 @@ beforeEach(async () => {
   stream = honest.stream('s/mirror', CONTEXT, hearing);
   await isWell();
   memory = process.memoryUsage().rss;
-});
+}
+
+/** Replaces the server with one that pings. Only tests that need pings use them, because they cost real time. */
+async function usePings(): Promise<void> {
+  await world.close();
+  await startServer(KEEP_ALIVE_MS);
+}
 
 afterEach(async () => {
   for (const socket of sockets) socket.destroy();
@@ -145,14 +155,15 @@ function endOf(session: ClientHttp2Session, sent: Record<string, string>, body: 
 
 describe('a server is not disturbed by', () => {
   it('random bytes, other protocols and truncated frames', async () => {
+    await usePings();
     const openings = [
-      randomBytes(100),
-      randomBytes(100_000),
+      seededBytes(100),
+      seededBytes(100_000),
       Buffer.from('GET / HTTP/1.1\r\nhost: x\r\n\r\n'),
       Buffer.from([0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]),
-      Buffer.concat([h2.opening(), randomBytes(5_000)]),
+      Buffer.concat([h2.opening(), seededBytes(5_000)]),
       Buffer.concat([h2.opening(), h2.frame(h2.DATA, 0, 0, Buffer.alloc(10))]),
-      Buffer.concat([h2.opening(), h2.frame(h2.HEADERS, 4, 1, randomBytes(500))]),
+      Buffer.concat([h2.opening(), h2.frame(h2.HEADERS, 4, 1, seededBytes(500))]),
       Buffer.concat([h2.opening(), Buffer.from([0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 1])]),
       Buffer.concat([h2.opening(), h2.frame(h2.HEADERS, 4, 2, h2.headerBlock(UNARY_PATH))]),
     ];
@@ -170,7 +181,8 @@ describe('a server is not disturbed by', () => {
     isFrugal();
   });
 
-  it('connections that say nothing, or stop in the middle', async () => {
+  it('connections that say nothing, or stop in the middle', { tags: 'long' }, async () => {
+    await usePings();
     for (let at = 0; at < 200; at++) dial();
     for (let at = 0; at < 50; at++) dial(h2.PREFACE.subarray(0, 10));
     for (let at = 0; at < 50; at++) dial(h2.opening());
@@ -181,7 +193,7 @@ describe('a server is not disturbed by', () => {
     isFrugal();
   });
 
-  it('calls that are none', async () => {
+  it('malformed calls', async () => {
     const before = world.server.counters.calls;
     const socket = dial(h2.opening());
     let id = 1;
@@ -221,7 +233,7 @@ describe('a server is not disturbed by', () => {
     await until(() => world.server.callsRunning === 1, 'none is left');
   });
 
-  it('calls that are none, each of which gets a definite answer', async () => {
+  it('malformed calls, each of which gets a definite answer', async () => {
     const session = dialHttp2();
     const small = h2.message(4);
     const ends: Record<string, Promise<string>> = {};
@@ -283,7 +295,7 @@ describe('a server is not disturbed by', () => {
     isFrugal();
   });
 
-  it('messages that grow when they are decompressed', async () => {
+  it('messages that grow when they are decompressed', { tags: 'long' }, async () => {
     const bomb = gzipSync(Buffer.alloc(64 << 20));
     const head = Buffer.alloc(5);
     head[0] = 1;
@@ -313,6 +325,8 @@ describe('a server is not disturbed by', () => {
     large.write(h2.call(1, UNARY_PATH, { big: 'x'.repeat(15_000) }));
     for (let id = 3; id < 21; id += 2) large.write(h2.call(id, UNARY_PATH, { big: 'x'.repeat(15_000) }));
     const resetting = dial(h2.opening());
+    const answers: Buffer[] = [];
+    resetting.on('data', bytes => answers.push(bytes));
     for (let at = 0; at < 20_000; at++) {
       const id = at * 2 + 1;
       resetting.write(Buffer.concat([h2.frame(h2.HEADERS, 4, id, block), h2.reset(id, 8)]));
@@ -323,10 +337,10 @@ describe('a server is not disturbed by', () => {
     const setting = Buffer.concat(Array.from({ length: 100 }, () => h2.frame(h2.SETTINGS, 0, 0)));
     for (let at = 0; at < 2_000; at++) pinging.write(at % 2 === 0 ? ping : setting);
     await gone(continued, 'headers without end');
-    await gone(resetting, 'resets');
+    await until(() => h2.frameTypes(Buffer.concat(answers)).includes(h2.GOAWAY), 'resets bring a GOAWAY');
     await isWell();
     isFrugal();
-    // Less than what it sent: resets are counted, and the connection closed.
+    // Far fewer calls start than were sent, because the server counts resets and ends the session.
     expect(world.server.counters.calls).toBeLessThan(5_000);
   });
 
@@ -396,7 +410,8 @@ describe('a server bounds what it holds for slow readers', () => {
     await until(() => ears.every(ear => ear.cancels === 1), 'they are told that nobody listens');
   });
 
-  it('that do not even read what arrives: pings find them out', async () => {
+  it('that do not even read what arrives: pings find them out', { tags: 'long' }, async () => {
+    await usePings();
     const socket = dial(h2.opening());
     socket.pause();
     for (let id = 1; id < 41; id += 2) {
@@ -437,7 +452,7 @@ describe('a server bounds what it holds for slow readers', () => {
 });
 
 describe('a server with mutual TLS is not disturbed by', () => {
-  it('handshakes that stop, fail, or are none', async () => {
+  it('handshakes that stall, fail or are malformed', async () => {
     const one = authority('one');
     const tls = { ...one.issue('host'), ca: one.ca };
     await world.close();
@@ -449,7 +464,7 @@ describe('a server with mutual TLS is not disturbed by', () => {
     await isWell();
     for (let at = 0; at < 100; at++) dial();
     for (let at = 0; at < 50; at++) dial(Buffer.from([0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]));
-    const random = dial(randomBytes(1_000));
+    const random = dial(seededBytes(1_000));
     const clear = dial(h2.opening());
     await gone(random, 'random bytes');
     await gone(clear, 'HTTP/2 in the clear');
@@ -457,7 +472,9 @@ describe('a server with mutual TLS is not disturbed by', () => {
     expect(world.server.counters.tlsFailed).toBeGreaterThan(0);
   });
 
-  it('callers with certificates of another authority, however often they come', async () => {
+  it('callers with certificates of another authority, however often they come', {
+    tags: 'long',
+  }, async () => {
     const [one, other] = [authority('one'), authority('other')];
     const tls = { ...one.issue('host'), ca: one.ca };
     await world.close();

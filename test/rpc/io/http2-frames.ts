@@ -19,6 +19,13 @@ export function frame(type: number, flags: number, stream: number, payload = Buf
   return Buffer.concat([head, payload]);
 }
 
+/** Returns the type of each frame whose header is in `bytes`. */
+export function frameTypes(bytes: Buffer): number[] {
+  const types: number[] = [];
+  for (let at = 0; at + 9 <= bytes.length; at += 9 + bytes.readUIntBE(at, 3)) types.push(bytes[at + 3]!);
+  return types;
+}
+
 export function goaway(lastStream: number, code: number): Bytes {
   const payload = Buffer.alloc(8);
   payload.writeUInt32BE(lastStream);
@@ -32,7 +39,7 @@ export function reset(stream: number, code: number): Bytes {
   return frame(RST_STREAM, 0, stream, payload);
 }
 
-/** What every client begins with. */
+/** Returns the preface and SETTINGS frame with which every client starts. */
 export function opening(): Bytes {
   return Buffer.concat([PREFACE, frame(SETTINGS, 0, 0)]);
 }

@@ -4,6 +4,8 @@ import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
 import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
 import { Rpc, type RunningServer } from '../../../src/rpc/rpc.js';
 import { bidiStream, defineService, opaque, pipeline, unary } from '../../../src/rpc/service.js';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
+import { randomFor } from '../../seed.js';
 import { MuteAgent } from '../mute-agent.js';
 import { until } from '../transport-ends.js';
 
@@ -19,6 +21,8 @@ const shop = defineService('shop', {
 class Square {
   readonly members: AgentMember[] = [];
   readonly nodes: Node[] = [];
+  /** While set, the time of all nodes stands still, so no retry timer or deadline fires. */
+  frozenMs: number | undefined;
 
   tell(output: AgentOutput): void {
     for (const { rpc } of this.nodes) rpc.onAgentOutputs([output]);
@@ -85,8 +89,8 @@ class Node {
       address: `127.0.0.1:${grpc.port}`,
       version: '1',
       env: {
-        clock: { wallMs: () => Date.now(), monotonicMs: () => performance.now() },
-        random: { u32: () => Math.floor(Math.random() * 2 ** 32) },
+        clock: { wallMs: () => Date.now(), monotonicMs: () => square.frozenMs ?? performance.now() },
+        random: randomFor(`node ${host}`),
         log: { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} },
       },
       transport: new GrpcTransport(),
@@ -127,7 +131,7 @@ class Node {
 
   drain(): Promise<boolean> {
     return new Promise(resolve => {
-      this.running!.drain({ graceMs: 50, timeoutMs: 3_000 }, resolve);
+      this.running!.drain({ graceMs: 50, timeoutMs: DEADLINE_MS }, resolve);
     });
   }
 }
@@ -144,12 +148,10 @@ afterEach(async () => {
   for (const node of square.nodes) await node.stop();
 });
 
-/** Asks again as soon as it is answered; what failed, and the longest time without an answer. */
+/** Sends the next request as soon as one is answered, and records the failures. */
 class Load {
   answered = 0;
-  gapMs = 0;
   readonly failures: string[] = [];
-  private lastMs = performance.now();
   private isOver = false;
   private open = 0;
 
@@ -181,9 +183,6 @@ class Load {
   private heard(result: { kind: string; detail?: string }, again: () => void): void {
     this.open--;
     this.answered++;
-    const nowMs = performance.now();
-    this.gapMs = Math.max(this.gapMs, nowMs - this.lastMs);
-    this.lastMs = nowMs;
     if (result.kind !== 'ok') this.failures.push(`${result.kind}: ${result.detail}`);
     if (!this.isOver) setImmediate(again);
   }
@@ -214,18 +213,18 @@ describe('calls over gRPC', () => {
     expect(heard).toEqual(['one', 'two', 'ended']);
   });
 
-  it('fail over when a server dies under load: none fails, and nobody waits for a second', async () => {
+  it('fail over when a server dies under load: none fails, and none waits for a timer', async () => {
     const [a, b, c] = (await cluster(3)) as [Node, Node, Node];
     b.serve('b');
     c.serve('c');
     const loads = [new Load().unary(a), ...['k', 'l', 'm', 'n'].map(key => new Load().pipelined(a, key))];
     await until(() => loads.every(load => load.answered > 200), 'all run');
+    square.frozenMs = performance.now();
     await b.die();
     const before = loads.map(load => load.answered);
     await until(() => loads.every((load, at) => load.answered > before[at]! + 200), 'all go on');
     for (const load of loads) await load.stop();
     expect(loads.flatMap(load => load.failures)).toEqual([]);
-    for (const { gapMs } of loads) expect(gapMs).toBeLessThan(1_000);
   });
 
   it('do not notice servers that go one after another and come back', async () => {

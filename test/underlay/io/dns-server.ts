@@ -1,5 +1,6 @@
 import { createSocket, type Socket } from 'node:dgram';
 import { Resolver } from 'node:dns/promises';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
 
 export interface ServiceRecord {
   readonly target: string;
@@ -13,7 +14,7 @@ const RESPONSE_NO_NAME = 0x8183;
 /** A name server on the loopback that knows SRV records only (RFC 1035, RFC 2782). */
 export class DnsServer {
   readonly services = new Map<string, readonly ServiceRecord[]>();
-  readonly resolver = new Resolver({ timeout: 500, tries: 1 });
+  readonly resolver = new Resolver({ timeout: DEADLINE_MS, tries: 1 });
   queries = 0;
   private readonly socket: Socket = createSocket('udp4');
 

@@ -1,11 +1,11 @@
-import { randomBytes } from 'node:crypto';
 import { networkInterfaces } from 'node:os';
 import { afterEach, describe, expect, it } from 'vitest';
+import { seededBytes, seededKey } from '../../base/seeded-bytes.js';
 import { authority } from './certificates.js';
 import { type HostSettings, LoopbackHost, sees } from './hosts.js';
 import { freePort, until } from './socket-world.js';
 
-const KEYS = { a: randomBytes(32).toString('base64'), b: randomBytes(32).toString('base64') };
+const KEYS = { a: seededKey('a'), b: seededKey('b') };
 const hasIpv6 = Object.values(networkInterfaces()).some(list =>
   list?.some(({ address }) => address === '::1'),
 );
@@ -39,24 +39,24 @@ describe('hosts on the loopback', () => {
   });
 
   it('form a cluster of five, notice a death, and a goodbye', async () => {
-    const all = await cluster(5);
+    const all = await cluster(5, { timing: { probeIntervalMs: 100, probeTimeoutMs: 50 } });
     await until(sees(all));
     const [a, b, c, d, e] = all as [LoopbackHost, LoopbackHost, LoopbackHost, LoopbackHost, LoopbackHost];
     await e.driver.close();
     await until(sees([a, b, c, d]));
-    expect(a.events.at(-1)).toMatchObject({ kind: 'gone', host: { id: e.id }, reason: 'failed' });
+    const lastAbout = ({ events }: LoopbackHost, { id }: LoopbackHost) =>
+      events.findLast(({ host }) => host.id === id);
+    expect(lastAbout(a, e)).toMatchObject({ kind: 'gone', reason: 'failed' });
     await d.driver.leave();
     await d.driver.close();
     await until(sees([a, b, c]));
-    for (const { events } of [a, b, c]) {
-      expect(events.at(-1)).toMatchObject({ kind: 'gone', host: { id: d.id }, reason: 'left' });
-    }
+    for (const host of [a, b, c]) expect(lastAbout(host, d)).toMatchObject({ kind: 'gone', reason: 'left' });
   });
 
   it('send each other messages by both paths', async () => {
     const [a, b] = (await cluster(2)) as [LoopbackHost, LoopbackHost];
     await until(sees([a, b]));
-    const large = randomBytes(300_000);
+    const large = seededBytes(300_000);
     a.driver.act(machine => {
       machine.send(b.id, 'datagram', { kind: 'payload', channel: 'small', bytes: new Uint8Array([1]) });
       machine.send(b.id, 'stream', { kind: 'payload', channel: 'large', bytes: large });
@@ -113,7 +113,10 @@ describe('a driver', () => {
     const open = () =>
       process.getActiveResourcesInfo().filter(name => /UDP|TCP|TLS|Timeout/.test(name)).length;
     const before = open();
-    const [a, b] = (await cluster(2, { seeds: ['localhost:1'] })) as [LoopbackHost, LoopbackHost];
+    const [a, b] = (await cluster(2, { seeds: [`localhost:${await freePort('127.0.0.1')}`] })) as [
+      LoopbackHost,
+      LoopbackHost,
+    ];
     await until(sees([a, b]));
     // Timers of tests before may have ended meanwhile, so this says only that such things are seen.
     expect(open()).toBeGreaterThan(0);
@@ -142,7 +145,11 @@ describe('with a cluster key', () => {
     const [a, b] = (await cluster(2, { keys: [KEYS.a] })) as [LoopbackHost, LoopbackHost];
     const other = await start({ keys: [KEYS.b], seeds: [a.address] });
     const open = await start({ seeds: [a.address] });
-    await until(() => a.driver.counters.refusedKey >= 4 && sees([a, b])());
+    const isRefused = (host: LoopbackHost) =>
+      a.driver.machine.refusals().some(({ address }) => address === host.address);
+    await until(
+      () => a.driver.counters.refusedKey >= 4 && isRefused(other) && isRefused(open) && sees([a, b])(),
+    );
     expect([other.view, open.view]).toEqual([[`host-${other.port}`], [`host-${open.port}`]]);
     const refused = a.driver.machine.refusals().map(({ address, why }) => `${address} ${why}`);
     expect(refused).toContain(`${other.address} key`);
@@ -173,8 +180,11 @@ describe('with a cluster key that changes', () => {
     for (const keys of [[KEYS.a, KEYS.b], [KEYS.b, KEYS.a], [KEYS.b]]) {
       for (const { driver } of all) {
         driver.renewKeys(keys);
-        const before = driver.counters.datagramsIn;
-        await until(() => driver.counters.datagramsIn > before + 2);
+        const expected = all[0]!.payloads.length + all.length - 1;
+        const message = { kind: 'payload', channel: 'c', bytes: new Uint8Array(1) } as const;
+        for (const from of all)
+          for (const to of all) from.driver.act(machine => machine.send(to.id, 'datagram', message));
+        await until(() => all.every(({ payloads }) => payloads.length === expected));
       }
     }
     const late = await start({ keys: [KEYS.b], seeds: [all[0]!.address] });
@@ -201,7 +211,7 @@ describe('with certificates', () => {
   const stranger = authority('stranger');
   const large = (host: LoopbackHost, to: LoopbackHost) =>
     host.driver.act(machine =>
-      machine.send(to.id, 'stream', { kind: 'payload', channel: 'c', bytes: randomBytes(100_000) }),
+      machine.send(to.id, 'stream', { kind: 'payload', channel: 'c', bytes: seededBytes(100_000) }),
     );
 
   it('streams are encrypted and both sides are checked', async () => {

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { createSocket } from 'node:dgram';
 import { connect, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -7,10 +6,11 @@ import { encodePacket } from '../../../src/underlay/codec.js';
 import { Seal } from '../../../src/underlay/io/seal.js';
 import { INBOUND_MAX } from '../../../src/underlay/io/stream-server.js';
 import { STREAM_PACKET_BYTES_MAX } from '../../../src/underlay/transport.js';
+import { seededBytes, seededKey } from '../../base/seeded-bytes.js';
 import { LoopbackHost, sees } from './hosts.js';
 import { until } from './socket-world.js';
 
-/** What strangers do to the port of a host that has a cluster to keep. */
+/** These tests send hostile traffic to a host's port and check that its cluster is undisturbed. */
 
 let a: LoopbackHost;
 let b: LoopbackHost;
@@ -46,7 +46,7 @@ function framed(bytes: Uint8Array, length = bytes.length): Buffer {
 async function isWell(): Promise<void> {
   const before = b.payloads.length;
   a.driver.act(machine =>
-    machine.send(b.id, 'stream', { kind: 'payload', channel: 'c', bytes: randomBytes(50_000) }),
+    machine.send(b.id, 'stream', { kind: 'payload', channel: 'c', bytes: seededBytes(50_000) }),
   );
   await until(() => b.payloads.length === before + 1 && sees([a, b])());
   expect([...a.events, ...b.events].filter(({ kind }) => kind !== 'joined')).toEqual([]);
@@ -65,8 +65,8 @@ describe('a host is not disturbed by', () => {
     const { counters } = a.driver;
     const before = counters.refusedMalformed + counters.undecodable + counters.refusedKey;
     for (let round = 0; round < 300; round++) {
-      stranger.send(randomBytes(round * 4), a.port, '127.0.0.1');
-      stranger.send(Buffer.concat([honest.subarray(0, 1), randomBytes(round)]), a.port, '127.0.0.1');
+      stranger.send(seededBytes(round * 4), a.port, '127.0.0.1');
+      stranger.send(Buffer.concat([honest.subarray(0, 1), seededBytes(round)]), a.port, '127.0.0.1');
       stranger.send(honest.subarray(0, round % honest.length), a.port, '127.0.0.1');
       if (round % 20 === 0) await sleep(1);
     }
@@ -92,7 +92,7 @@ describe('a host is not disturbed by', () => {
 
   it('frames of garbage, whose stream ends with the first of them', async () => {
     const socket = dial(a.port);
-    socket.write(Buffer.concat(Array.from({ length: 100 }, () => framed(randomBytes(50)))));
+    socket.write(Buffer.concat(Array.from({ length: 100 }, () => framed(seededBytes(50)))));
     await until(() => socket.destroyed);
     expect(a.driver.counters.refusedMalformed + a.driver.counters.undecodable).toBe(1);
     await isWell();
@@ -107,7 +107,7 @@ describe('a host is not disturbed by', () => {
     await isWell();
   });
 
-  it('more connections than it takes, of which the silent ones make room', async () => {
+  it('more connections than it takes, of which the silent ones make room', { tags: 'long' }, async () => {
     const before = process.memoryUsage().rss;
     for (let count = 0; count < INBOUND_MAX + 200; count++) {
       dial(a.port);
@@ -116,7 +116,7 @@ describe('a host is not disturbed by', () => {
     await until(() => a.driver.stats()!.inboundCrowdedOut >= 190);
     expect(a.driver.stats()!.inboundNow).toBeLessThanOrEqual(INBOUND_MAX);
     b.driver.act(machine =>
-      machine.send(a.id, 'stream', { kind: 'payload', channel: 'c', bytes: randomBytes(50_000) }),
+      machine.send(a.id, 'stream', { kind: 'payload', channel: 'c', bytes: seededBytes(50_000) }),
     );
     await until(() => a.payloads.length === 1);
     await isWell();
@@ -137,7 +137,7 @@ describe('a host is not disturbed by', () => {
 
 describe('a stranger with the key of nobody', () => {
   it('cannot replay what it recorded', async () => {
-    const key = randomBytes(32).toString('base64');
+    const key = seededKey('key');
     const c = await LoopbackHost.start({ keys: [key] });
     const sealed = new Seal([key]).seal(
       encodePacket({ environment: 1, from: 5, incarnation: 0, hlc: 1, wallMs: 1, messages: [] }),

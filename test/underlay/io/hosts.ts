@@ -1,25 +1,27 @@
-import { randomInt } from 'node:crypto';
 import type { Env } from '../../../src/base/env.js';
 import { UnderlayDriver } from '../../../src/underlay/io/driver.js';
 import type { StreamTls } from '../../../src/underlay/io/stream-tls.js';
 import { type HostEvent, Underlay, type UnderlayTiming } from '../../../src/underlay/underlay.js';
+import { randomFor } from '../../seed.js';
 import { freePort } from './socket-world.js';
 
-/** Faster than the defaults, so that a test of a death takes a second. */
+/** Joins and gossip are quick. Probes are slow, so that a busy machine makes no host a suspect. */
 const TIMING: UnderlayTiming = {
-  probeIntervalMs: 200,
-  probeTimeoutMs: 100,
-  gossipIntervalMs: 50,
-  healIntervalMs: 1_000,
-  seedRetryMs: 200,
-  seedRetryMaxMs: 1_000,
+  probeIntervalMs: 5_000,
+  probeTimeoutMs: 2_500,
+  gossipIntervalMs: 20,
+  healIntervalMs: 200,
+  seedRetryMs: 50,
+  seedRetryMaxMs: 200,
 };
+
+const random = randomFor('loopback hosts');
 
 const quiet = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} };
 
 export const realEnv: Env = {
   clock: { wallMs: () => Date.now(), monotonicMs: () => performance.now() },
-  random: { u32: () => randomInt(2 ** 32) },
+  random,
   log: quiet,
 };
 
@@ -33,6 +35,7 @@ export interface HostSettings {
   /** Advertised, without the port; the bound one when not said. */
   readonly advertised?: string;
   readonly env?: Env;
+  readonly timing?: Partial<UnderlayTiming>;
   readonly port?: number;
   /** Called from within the driver. */
   readonly onEvent?: (host: LoopbackHost, event: HostEvent) => void;
@@ -54,12 +57,12 @@ export class LoopbackHost {
     const environment = settings.environment ?? 'test';
     const machine = new Underlay(
       {
-        id: randomInt(1, 2 ** 47),
+        id: 1 + random.below(2 ** 47),
         name: `host-${port}`,
         address: this.address,
         version: '0.0.0',
         environment,
-        timing: TIMING,
+        timing: { ...TIMING, ...settings.timing },
       },
       env,
     );

@@ -1,6 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { NAME_FAILED_MS, NAME_FRESH_MS, NAMES_MAX, NameCache } from '../../../src/underlay/io/name-cache.js';
+import { useLocalNames } from './local-names.js';
 import { until } from './socket-world.js';
+
+useLocalNames();
 
 describe('names', () => {
   it('are looked up once for all who ask, and then known', async () => {
@@ -25,9 +28,10 @@ describe('names', () => {
   it('that do not exist are not asked for again at once', async () => {
     const names = new NameCache(4);
     const found: (string | undefined)[] = [];
-    names.find('no-such-host.invalid', performance.now(), ip => found.push(ip));
+    const beforeMs = performance.now();
+    names.find('no-such-host.invalid', beforeMs, ip => found.push(ip));
     await until(() => found.length === 1);
-    names.find('no-such-host.invalid', performance.now(), ip => found.push(ip));
+    names.find('no-such-host.invalid', beforeMs + NAME_FAILED_MS - 1, ip => found.push(ip));
     expect([found, names.failures]).toEqual([[undefined, undefined], 1]);
     names.find('no-such-host.invalid', performance.now() + NAME_FAILED_MS + 1, ip => found.push(ip));
     expect(found).toHaveLength(2);

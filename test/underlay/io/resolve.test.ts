@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import {
   isSeed,
   RESOLVE_RETRY_MS,
@@ -6,7 +6,10 @@ import {
   type SeedResolverOptions,
 } from '../../../src/underlay/io/resolve.js';
 import { DnsServer } from './dns-server.js';
+import { useLocalNames } from './local-names.js';
 import { until } from './socket-world.js';
+
+useLocalNames();
 
 const logged: object[] = [];
 const log = {
@@ -20,6 +23,7 @@ const closables: { close(): void }[] = [];
 afterEach(() => {
   for (const closable of closables.splice(0)) closable.close();
   logged.length = 0;
+  vi.useRealTimers();
 });
 
 function resolving(seeds: readonly string[], more: Partial<SeedResolverOptions> = {}) {
@@ -81,24 +85,23 @@ describe('seeds', () => {
     expect(resolver.states()).toMatchObject([{ error: '' }]);
   });
 
-  it(
-    'that do not resolve are told of, asked for again, and found when they appear',
-    async () => {
-      const server = await dnsServer();
-      const name = '_shoalmq._udp.later.example';
-      const { resolver, told } = resolving([name, '10.0.0.1:9'], { resolver: server.resolver });
-      await until(() => resolver.states()[0]!.error !== '');
-      expect(resolver.states()[0]).toMatchObject({ seed: name, addresses: [], error: 'ENOTFOUND' });
-      expect(told).toEqual([['10.0.0.1:9']]);
-      expect(logged).toMatchObject([{ seed: name, error: 'ENOTFOUND' }]);
-      server.services.set(name, [{ target: 'localhost', port: 5_001 }]);
-      await until(() => told.length === 2);
-      expect(resolver.states()[0]).toMatchObject({ error: '' });
-      server.services.delete(name);
-      expect(told[1]).toContain('127.0.0.1:5001');
-    },
-    RESOLVE_RETRY_MS + 10_000,
-  );
+  it('that do not resolve are told of, asked for again, and found when they appear', async () => {
+    const server = await dnsServer();
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+    const name = '_shoalmq._udp.later.example';
+    const { resolver, told } = resolving([name, '10.0.0.1:9'], { resolver: server.resolver });
+    await until(() => resolver.states()[0]!.error !== '');
+    expect(resolver.states()[0]).toMatchObject({ seed: name, addresses: [], error: 'ENOTFOUND' });
+    expect(told).toEqual([['10.0.0.1:9']]);
+    expect(logged).toMatchObject([{ seed: name, error: 'ENOTFOUND' }]);
+    server.services.set(name, [{ target: 'localhost', port: 5_001 }]);
+    await until(() => vi.getTimerCount() === 1);
+    vi.advanceTimersByTime(RESOLVE_RETRY_MS);
+    await until(() => told.length === 2);
+    expect(resolver.states()[0]).toMatchObject({ error: '' });
+    server.services.delete(name);
+    expect(told[1]).toContain('127.0.0.1:5001');
+  });
 
   it('may be written in these ways only', () => {
     const good = [

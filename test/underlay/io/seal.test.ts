@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
@@ -7,10 +6,12 @@ import {
   ReplayWindow,
 } from '../../../src/underlay/io/replay-window.js';
 import { FRESH_MS, Seal } from '../../../src/underlay/io/seal.js';
+import { seededKey } from '../../base/seeded-bytes.js';
+import { cases } from '../../seed.js';
 
 const NOW = 1_800_000_000_000;
-const A = randomBytes(32).toString('base64');
-const B = randomBytes(32).toString('base64');
+const A = seededKey('A');
+const B = seededKey('B');
 const packet = Buffer.from('a packet');
 const opened = (bytes: Uint8Array) => ({ kind: 'ok', bytes: Buffer.from(bytes) });
 
@@ -142,7 +143,7 @@ describe('a sealed packet', () => {
         bytes.set(sealed.subarray(0, Math.min(honest, bytes.length)));
         expect(receiver.open(bytes, NOW).kind).not.toBe('ok');
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
     expect(receiver.senders).toBe(0);
   });

@@ -3,12 +3,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { openSockets, type SocketOptions, type SocketTransport } from '../../../src/underlay/io/sockets.js';
 import type { Address } from '../../../src/underlay/message.js';
 import type { TransportSink } from '../../../src/underlay/transport.js';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
 import type { TransportWorld } from '../transport-contract.js';
 
-const PATIENCE_MS = 15_000;
-
 export async function until(condition: () => boolean): Promise<void> {
-  const deadline = performance.now() + PATIENCE_MS;
+  const deadline = performance.now() + DEADLINE_MS;
   while (!condition()) {
     if (performance.now() > deadline) throw new Error(`does not hold: ${condition}`);
     await sleep(2);

@@ -1,7 +1,10 @@
 import { networkInterfaces } from 'node:os';
 import { describe, expect, it } from 'vitest';
 import { transportContract } from '../transport-contract.js';
+import { useLocalNames } from './local-names.js';
 import { SocketWorld, until } from './socket-world.js';
+
+useLocalNames();
 
 const hasIpv6 = Object.values(networkInterfaces()).some(addresses =>
   addresses?.some(({ address }) => address === '::1'),

@@ -91,10 +91,11 @@ describe('a stream link', () => {
   });
 
   it('ends when nothing moves for too long', async () => {
+    const beforeMs = performance.now();
     link.open('127.0.0.1', port);
     send(6);
     await until(() => received === 10);
-    link.sweep(performance.now() + ACK_TIMEOUT_MS - 100);
+    link.sweep(beforeMs + ACK_TIMEOUT_MS - 1);
     expect(lost).toEqual([]);
     link.sweep(performance.now() + ACK_TIMEOUT_MS + 100);
     expect(lost).toEqual([1]);

@@ -53,11 +53,12 @@ describe('a stream server', () => {
   };
 
   it('drops who says nothing, or does not finish what it began', async () => {
+    const beforeMs = performance.now();
     const [silent, slow, honest] = [dial(), dial(), dial()];
     slow.write(Buffer.concat([frame(10), frame(100, 1)]));
     honest.write(frame(10));
     await until(() => frames === 2 && server.size === 3 && server.pendingBytes === 5);
-    server.sweep(performance.now() + FRAME_TIMEOUT_MS - 1_000);
+    server.sweep(beforeMs + FRAME_TIMEOUT_MS - 1);
     expect(server.counters.dropped).toBe(0);
     server.sweep(performance.now() + FRAME_TIMEOUT_MS + 1_000);
     await until(() => silent.destroyed && slow.destroyed && server.size === 1);
@@ -65,10 +66,11 @@ describe('a stream server', () => {
   });
 
   it('closes what is idle, later than a sender does', async () => {
+    const beforeMs = performance.now();
     const client = dial();
     client.write(frame(10));
     await until(() => frames === 1);
-    server.sweep(performance.now() + INBOUND_IDLE_MS - 1_000);
+    server.sweep(beforeMs + INBOUND_IDLE_MS - 1);
     expect(server.size).toBe(1);
     server.sweep(performance.now() + INBOUND_IDLE_MS + 1_000);
     await until(() => client.destroyed);

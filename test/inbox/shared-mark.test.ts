@@ -1,12 +1,15 @@
 import { describe, expect, it } from 'vitest';
 import { Broker } from '../mqtt/harness.js';
 import type { TestClient } from '../mqtt/test-client.js';
+import { cases, SEED } from '../seed.js';
 
 const MEMBER = { clientId: 'member', expiry: 1000, clean: false } as const;
 const PUBLISHER = { clientId: 'publisher', expiry: 1000, clean: false } as const;
 const PLAIN = { clientId: 'plain', expiry: 1000, clean: false } as const;
 /** This is more turns than a QoS 2 PUBLISH takes until its PUBREC. */
 const TURNS = 60;
+/** `npm test` crashes after every fourth turn, from an offset that the seed picks. The long tier tries every turn. */
+const STEP = Math.ceil(4 / cases(1));
 
 function opened(memberStays: boolean): { broker: Broker; publisher: TestClient } {
   const broker = new Broker({ shards: 1, pollFramesMax: 1, ringBytes: 1 << 16 });
@@ -32,7 +35,7 @@ describe('a QoS 2 message of a persistent publisher to a persistent member of a 
     ['online', true],
   ])('comes once, whenever the process dies (%s)', (_what, memberStays) => {
     const repeated: boolean[] = [];
-    for (let turns = 0; turns < TURNS; turns++) {
+    for (let turns = SEED % STEP; turns < TURNS; turns += STEP) {
       const { broker, publisher } = opened(memberStays);
       publisher.sendPublish('t', 'x', { qos: 2, id: 5 });
       for (let i = 0; i < turns; i++) broker.turn(broker.peers[i % broker.peers.length]!);

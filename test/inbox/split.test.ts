@@ -245,7 +245,7 @@ describe('a range of sessions', () => {
     [store] = cluster.stores;
     const { ranges, coprocessors } = store.ranges.inbox.proposer;
     const objection = () => coprocessors[0].checkSplit(keyOf(SESSIONS, 'acme/c150'), store.engine);
-    expect(objection()).toMatch(/all nodes to run this release/);
+    expect(objection()).toMatch(/all nodes must run this release/);
     ranges[0].proposeCommand(9, 1, raiseCommand(1, SPLIT_VERSION));
     store.ranges.raft.touch(ranges[0]);
     store.settle();

@@ -11,6 +11,7 @@ import { localSpan } from '../../../src/kv/replicated/spans.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { page, set } from '../../retain/retain-calls.js';
+import { SEED } from '../../seed.js';
 import {
   attach,
   detach,
@@ -48,13 +49,19 @@ function waiting(store, clientId) {
   return payloads(store);
 }
 
-describe.each([
+const LAYOUTS = [
   ['', ''],
   ['', 'em'],
   ['m', ''],
   ['m', 'eo'],
-])('in ranges split at "%s", then at "%s"', (before, after) => {
-  it.each(['QoS 2', 'a will'])('%s in chunks arrives once, whenever its node dies', what => {
+];
+
+describe.each(LAYOUTS)('in ranges split at "%s", then at "%s"', (before, after) => {
+  // The seed picks one layout for `npm test`, and the long tier plays the others.
+  const [pickedBefore, pickedAfter] = LAYOUTS[SEED % LAYOUTS.length];
+  const tags = before === pickedBefore && after === pickedAfter ? [] : ['long'];
+
+  it.each(['QoS 2', 'a will'])('%s in chunks arrives once, whenever its node dies', { tags }, what => {
     const from = store =>
       what === 'a will'
         ? { will: WILL }

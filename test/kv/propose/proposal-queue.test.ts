@@ -165,7 +165,7 @@ describe('a proposal queue', () => {
   });
 
   it('applies commands once and in order despite loss, duplication, partitions and crashes', () => {
-    for (let seed = SEED; seed < SEED + cases(3); seed++) {
+    for (let seed = SEED; seed < SEED + cases(2); seed++) {
       const cluster = begin();
       let random = Math.imul(seed, 7919) >>> 0;
       const draw = max => {

@@ -74,5 +74,5 @@ it('a node that comes back with a wrong clock lets nothing expire', async () => 
   await far.broker.launch();
   await expectWhole(hosts);
   await expectUnexpired(far, 'before');
-  expect(far.broker.log()).toContain('goes by the time of its cluster');
+  expect(far.broker.log()).toContain('expiries and delays follow the cluster');
 });

@@ -128,7 +128,7 @@ describe('an operator', () => {
       .log()
       .split('\n')
       .filter(line => line.includes('evicted'));
-    expect(lines).toEqual([expect.stringContaining('restart it to come back')]);
+    expect(lines).toEqual([expect.stringContaining('restart it to rejoin')]);
     await c.broker.restart();
     await expectWhole([a, b, c]);
   });
@@ -213,7 +213,9 @@ describe('foreign nodes', () => {
     expect([await namesOf(other), await namesOf(stranger)]).toEqual([['other'], ['stranger']]);
     await expectWhole([a, c]);
     for (const { broker } of [a, stranger]) expect(broker.log()).not.toContain('pass phrase');
-    expect(a.broker.log()).toContain('a host of another environment (cluster.env) knocked and was refused');
+    expect(a.broker.log()).toContain(
+      'a host of another environment (cluster.env) tried to join and was refused',
+    );
     // No node answers packets with another key, so only the foreign node's own log can say why.
     await eventually(async () => {
       expect(stranger.broker.log().split('alone: no seed answers')).toHaveLength(2);

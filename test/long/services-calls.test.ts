@@ -94,9 +94,14 @@ describe('a server that dies by kill -9 under load', () => {
     const victim = round % 2 === 1 ? b : a;
     const callers = fleet.all.filter(one => one !== victim);
     await fleet.load(callers, [a, b]);
+    const atMs = Date.now();
     await victim.kill9();
     const after = await fleet.expectAnswers(callers, []);
     const seen = expectNoFailures([...after, ...(await fleet.stopLoads(callers))]);
+    const gone = callers
+      .flatMap(({ events }) => events)
+      .filter(event => event.kind === 'gone' && event.atMs >= atMs);
+    expect(gone, 'the calls were retried before the membership noticed the death').toEqual([]);
     measured.push(`kill -9: ${seen.text}`);
   });
 });

@@ -134,7 +134,10 @@ async function pullCable(): Promise<string> {
   const others = fleet.all.filter(one => one !== s1);
   await network.unplug(placeOf(s1));
   const gone = await fleet.agree(others, [s2]);
-  const seen = expectNoFailures(await fleet.expectAnswers(others, []));
+  const seen = expectNoFailures([
+    ...(await fleet.expectAnswers(others, [s2])),
+    ...(await fleet.stopLoads(others)),
+  ]);
   await network.plugIn(placeOf(s1));
   const back = await fleet.agree(fleet.all, [s1, s2]);
   return `${seen.text}; out of the view everywhere after ${seconds(gone)}, back ${seconds(back)} after it is plugged in`;
@@ -149,7 +152,10 @@ async function cutOneWay(): Promise<string> {
   };
   const out = await timeOf(() => eventually(async () => expect(await isOut()).toBe(true)));
   await sleep(ONE_WAY_MS);
-  const seen = expectNoFailures(await fleet.expectAnswers(fleet.all, []));
+  const seen = expectNoFailures([
+    ...(await fleet.expectAnswers(fleet.all, [])),
+    ...(await fleet.stopLoads(fleet.all)),
+  ]);
   await eventually(async () => expect(await c3.call('hosts', {})).toEqual(fleet.all.map(({ name }) => name)));
   await network.heal();
   const back = await fleet.agree(fleet.all, [s1, s2]);

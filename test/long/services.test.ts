@@ -132,7 +132,7 @@ describe('a host that advertises a wrong RPC address', () => {
       expect(await a.findings()).toContainEqual({
         severity: 'wrong',
         what: expect.stringMatching(
-          `^${finding.replace(/[().]/g, '\\$&')} \\([a-z-]+: .*nobody listens on that port\\.$`,
+          `^${finding.replace(/[().]/g, '\\$&')} \\([a-z-]+: .*nothing listens on that port\\.$`,
         ),
         remedy: expect.stringContaining('cluster.advertise'),
       });

@@ -69,7 +69,7 @@ describe.skipIf(lacksCommit(FIRST_RELEASE))(`nodes of release ${FIRST_RELEASE}`,
         for (const writes of WRITES) {
           breaker.dieAfter(writes);
           await expect(broker.launch()).rejects.toThrow('signal SIGKILL');
-          expect(broker.log()).not.toContain('all is taken over');
+          expect(broker.log()).not.toContain('the migration is complete');
         }
       breaker.dieAfter(Number.POSITIVE_INFINITY);
       await broker.launch();

@@ -86,7 +86,7 @@ export class EchoFleet {
     const ids = servers.map(({ serverId }) => serverId).sort();
     await eventually(async () => {
       for (const one of all) {
-        const [hosts, seen] = await Promise.all([one.call('hosts', {}), one.tell('servers', {})]);
+        const [hosts, seen] = await Promise.all([one.call('hosts', {}), one.call('servers', {})]);
         const inRotation = seen.filter(({ isBroken }) => !isBroken).map(({ id }) => id);
         expect([one.name, hosts, inRotation]).toEqual([one.name, names, ids]);
       }
@@ -146,15 +146,15 @@ export class EchoFleet {
     for (const one of this.all)
       for (const request of one.executed()) times.set(request, (times.get(request) ?? 0) + 1);
     const found: string[] = [];
-    for (const [request, count] of times)
-      if (count > 1) found.push(`${request} was carried out ${count} times`);
+    for (const [request, count] of times) if (count > 1) found.push(`${request} was executed ${count} times`);
     for (const { prefix, issued, refused, unknown } of this.outcomeLists) {
       const unanswered = new Set([...refused, ...unknown]);
       for (const request of refused)
-        if (times.has(request)) found.push(`${request} was refused and carried out`);
+        if (times.has(request)) found.push(`${request} was refused and executed`);
       for (let at = 0; at < issued; at++) {
         const request = `${prefix}${at}`;
-        if (!unanswered.has(request) && !times.has(request)) found.push(`${request} was answered by nobody`);
+        if (!unanswered.has(request) && !times.has(request))
+          found.push(`${request} was answered but never executed`);
       }
     }
     return found;
@@ -198,7 +198,7 @@ export function expectClearFailures(samples: readonly Samples[]): void {
 }
 
 /** Returns the ids of the servers that have answered in `samples`. */
-export function serversOf(samples: readonly Samples[]): string[] {
+function serversOf(samples: readonly Samples[]): string[] {
   const ids = samples.flatMap(sample => Object.values(sample).flatMap(({ by }) => Object.keys(by)));
   return [...new Set(ids)].sort();
 }

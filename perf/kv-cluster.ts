@@ -23,9 +23,9 @@ const KEYS = 100_000;
 /** JSON has no infinity. */
 const MANY = Number.MAX_SAFE_INTEGER;
 const STATE_VALUE_BYTES = 1000;
-const DIVIDED_MS = 120_000;
+const SPLITS_MS = 120_000;
 const QUIET_MS = 60_000;
-/** For what the stores have published of it. */
+/** The wait for the stores to publish their statuses. */
 const SETTLE_MS = 5_000;
 const SNAPSHOT_MS_MAX = 300_000;
 const PART_BYTES = 256 * 1024;
@@ -173,9 +173,9 @@ class Cluster {
 
 export interface ClusterFigures {
   readonly putsPerSecond: number;
-  /** Of puts of which `SMALL_WINDOW` are under way together. */
+  /** The latency of puts with `SMALL_WINDOW` of them in flight. */
   readonly windowP50Ms: number;
-  /** Of puts one after another. */
+  /** The latency of sequential puts. */
   readonly singleP50Ms: number;
   readonly lmdbSingleP50Ms: number;
   /** From the kill of the leader's process to the first answer of another store. */
@@ -245,9 +245,9 @@ export async function measureIdleCluster(count: number, seconds: number): Promis
     await cluster.formed(peers, 3);
     await cluster.quiet(1);
     const one = await cluster.cpu(seconds);
-    const wanted = { count, withinMs: DIVIDED_MS };
-    const divided = await Promise.all(peers.map(peer => peer.tell('divide', wanted)));
-    if (divided.some(have => have < count)) throw new Error(`only ${divided} ranges were made`);
+    const wanted = { count, withinMs: SPLITS_MS };
+    const counts = await Promise.all(peers.map(peer => peer.tell('split', wanted)));
+    if (counts.some(have => have < count)) throw new Error(`only ${divided} ranges were made`);
     await cluster.quiet(count);
     while ((await Promise.all(peers.map(peer => peer.tell('spread', {})))).some(given => given > 0))
       await cluster.quiet(count);
@@ -259,7 +259,7 @@ export async function measureIdleCluster(count: number, seconds: number): Promis
 
 export interface TravelFigures {
   readonly seconds: number;
-  /** Of puts one after another while the states travel. */
+  /** The latency of sequential puts while the snapshots are sent. */
   readonly longestMs: number;
   readonly p50Ms: number;
   /** The longest commit of a record on the same disk while two others commit what a part of a state has, as fast as they can. */

@@ -16,7 +16,7 @@ import { Underlay } from '../src/underlay/underlay.js';
 import { KvDirect } from './kv-direct.js';
 
 const VERSION = '0.0.0';
-/** Of the cluster, for nodes that are to be in the same one. */
+/** The cluster's environment, which nodes need to join the same cluster. */
 export const ENVIRONMENT = 'kv';
 export const CLUSTER_KEY = 'the secret of the storage';
 const LOOK_MS = 200;
@@ -52,7 +52,7 @@ export class KvMember {
   private readonly coprocessor: () => Coprocessor;
   private readonly driver: UnderlayDriver;
   private services!: RpcHost;
-  private accounts: StoreStatuses | undefined;
+  private statuses: StoreStatuses | undefined;
   private seen = '';
   private onOutput: (output: AgentOutput) => void = () => undefined;
 
@@ -65,8 +65,12 @@ export class KvMember {
     const clock = new HybridClock();
     const underlay = new Underlay(
       {
-        ...{ id: randomInt(1, 2 ** 47), name, address: `${host}:${port}` },
-        ...{ version: VERSION, environment: ENVIRONMENT, timing: DEFAULT_TIMING },
+        id: randomInt(1, 2 ** 47),
+        name,
+        address: `${host}:${port}`,
+        version: VERSION,
+        environment: ENVIRONMENT,
+        timing: DEFAULT_TIMING,
       },
       env,
     );
@@ -77,8 +81,13 @@ export class KvMember {
     this.overlay = new Overlay({ underlay, env, clock, listener });
     this.driver = new UnderlayDriver(
       {
-        ...{ machine: this.overlay, env, clock, environment: ENVIRONMENT },
-        ...{ sockets: { host, port }, keys: [CLUSTER_KEY], seeds },
+        machine: this.overlay,
+        env,
+        clock,
+        environment: ENVIRONMENT,
+        sockets: { host, port },
+        keys: [CLUSTER_KEY],
+        seeds,
       },
       { event: () => this.look(), payload: () => undefined, crdt: () => undefined },
     );
@@ -87,8 +96,14 @@ export class KvMember {
   async start(): Promise<void> {
     const { host, rpcPort, data } = this.settings;
     this.services = await RpcHost.open({
-      ...{ self: this.overlay.self.id, version: VERSION, env: memberEnv, overlay: this.overlay },
-      ...{ host, port: rpcPort, announcedHost: host, tls: undefined },
+      self: this.overlay.self.id,
+      version: VERSION,
+      env: memberEnv,
+      overlay: this.overlay,
+      host,
+      port: rpcPort,
+      announcedHost: host,
+      tls: undefined,
       overlayUsed: () => this.overlayUsed(),
     });
     if (data === undefined) this.openCaller();
@@ -112,8 +127,12 @@ export class KvMember {
       for (const key of keys) this.host!.host.mapChanged(key, map.get(key));
     });
     this.host = new KvDirect({
-      ...{ engine: new LmdbEngine({ path, durability: 'flush' }), env: memberEnv, rpc, name },
-      ...{ services: [whole], coprocessors: this.coprocessor },
+      engine: new LmdbEngine({ path, durability: 'flush' }),
+      env: memberEnv,
+      rpc,
+      name,
+      services: [whole],
+      coprocessors: this.coprocessor,
       publish: changes => {
         map.publish(changes);
         this.overlayUsed();
@@ -138,14 +157,14 @@ export class KvMember {
   }
 
   private openMap(heard: (keys: readonly string[]) => void): KvMap {
-    const accounts = new StoreStatuses(memberEnv.clock);
-    const map = new KvMap(this.overlay, accounts, keys => {
+    const statuses = new StoreStatuses(memberEnv.clock);
+    const map = new KvMap(this.overlay, statuses, keys => {
       heard(keys);
       this.access.changed();
     });
     this.onOutput = output => map.onAgentOutput(output);
-    this.access = new KvAccess({ env: memberEnv, rpc: this.services.rpc, accounts });
-    this.accounts = accounts;
+    this.access = new KvAccess({ env: memberEnv, rpc: this.services.rpc, statuses });
+    this.statuses = statuses;
     return map;
   }
 
@@ -153,9 +172,9 @@ export class KvMember {
   private look(): void {
     const hosts = this.hosts();
     const form = [...hosts].sort((a, b) => a - b).join();
-    if (form === this.seen || this.accounts === undefined) return;
+    if (form === this.seen || this.statuses === undefined) return;
     this.seen = form;
-    this.accounts.setHosts(hosts);
+    this.statuses.setHosts(hosts);
     this.access.changed();
     this.host?.host.setClusterView(hosts.size > 1, this.overlay.self.id, hosts);
   }

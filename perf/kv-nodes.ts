@@ -11,8 +11,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { askAdmin, findAdmin } from '../src/admin/io/client.js';
 import type { RangesReport } from '../src/admin/ranges.js';
 import { loadConfig } from '../src/config/config.js';
-import { CLUSTER_KEY, ENVIRONMENT } from './kv-member.js';
 import { type ClusterFigures, freePort, Peer } from './kv-cluster.js';
+import { CLUSTER_KEY, ENVIRONMENT } from './kv-member.js';
 import { at, VALUE_BYTES } from './kv-store.js';
 import { median } from './statistics.js';
 import { ROOT } from './targets.js';
@@ -91,9 +91,16 @@ export async function measureNodes(
   const nodes = Array.from({ length: NODES }, (_, index) => {
     const name = `n${index}`;
     return new ProductNode(name, path.join(root, name), [
-      ...[`cluster.port=${ports[index]}`, `cluster.seeds=${seeds.join()}`, `cluster.env=${ENVIRONMENT}`],
-      ...[`cluster.key=${CLUSTER_KEY}`, 'admin.port=0', 'rpc.port=0', 'metrics.enabled=false'],
-      ...[`listeners.tcp.port=${ports[NODES + index]}`, 'listeners.ws.enabled=false', 'threads.pin=off'],
+      `cluster.port=${ports[index]}`,
+      `cluster.seeds=${seeds.join()}`,
+      `cluster.env=${ENVIRONMENT}`,
+      `cluster.key=${CLUSTER_KEY}`,
+      'admin.port=0',
+      'rpc.port=0',
+      'metrics.enabled=false',
+      `listeners.tcp.port=${ports[NODES + index]}`,
+      'listeners.ws.enabled=false',
+      'threads.pin=off',
     ]);
   });
   const [port, rpcPort] = ports.slice(2 * NODES) as [number, number];

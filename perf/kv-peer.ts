@@ -23,7 +23,7 @@ export interface PutsWanted {
 export interface PutsDone {
   readonly count: number;
   readonly ms: number;
-  /** Of each put, sorted, or of as many as are enough. */
+  /** The sorted latencies of all puts, or of a large enough sample. */
   readonly waitsMs: readonly number[];
 }
 
@@ -32,7 +32,7 @@ export interface PeerSeen {
   readonly voters: number;
   readonly changing: boolean;
   readonly replicas: number;
-  /** Of them, those that are not quiet. */
+  /** The number of those replicas that are not quiescent. */
   readonly awake: number;
   readonly cpuUs: number;
 }
@@ -40,8 +40,8 @@ export interface PeerSeen {
 export interface PeerCommands {
   look: { with: object; gives: PeerSeen };
   puts: { with: PutsWanted; gives: PutsDone };
-  /** Divides what it leads until there are as many; gives how many there are. */
-  divide: { with: { count: number; withinMs: number }; gives: number };
+  /** Splits the ranges that it leads until there are `count` ranges, and returns their number. */
+  split: { with: { count: number; withinMs: number }; gives: number };
   /** Hands over what another store is to lead, so that each leads as many; gives how many ranges that were. */
   spread: { with: object; gives: number };
   /** Commits so much again and again, beside the ranges; gives how long each commit took, sorted. */
@@ -122,7 +122,7 @@ function puts({ window, valueBytes, keys, countMax, ms }: PutsWanted): Promise<P
 
 /** In places of equal width: `PLACES` of them. */
 const PLACES = 4096;
-const DIVIDE_MS = 100;
+const SPLIT_POLL_MS = 100;
 const SESSION = 1;
 
 function placeOf(key: Uint8Array): number {
@@ -130,7 +130,7 @@ function placeOf(key: Uint8Array): number {
   return key.length < 3 ? 0 : key[1]! * 256 + key[2]!;
 }
 
-async function divide({ count, withinMs }: PeerCommands['divide']['with']): Promise<number> {
+async function split({ count, withinMs }: PeerCommands['split']['with']): Promise<number> {
   const { store } = member.host!;
   const endMs = performance.now() + withinMs;
   let sequence = 0;
@@ -147,7 +147,7 @@ async function divide({ count, withinMs }: PeerCommands['divide']['with']): Prom
       const key = Uint8Array.of(SERVICE.RETAINED, middle >> 8, middle & 255);
       store.split(rangeId, descriptor.epoch, SESSION, ++sequence, key);
     }
-    await new Promise(resolve => setTimeout(resolve, DIVIDE_MS));
+    await new Promise(resolve => setTimeout(resolve, SPLIT_POLL_MS));
   }
 }
 
@@ -158,8 +158,9 @@ function spread(): number {
   let count = 0;
   for (const [at, { descriptor, isLeader, rangeId }] of replicas.entries()) {
     const stores = (descriptor?.members ?? []).map(member => member.store).sort((a, b) => a - b);
-    const heir = stores[at % stores.length];
-    if (isLeader && heir !== undefined && heir !== store.id && store.transfer(rangeId, heir)) count++;
+    const successor = stores[at % stores.length];
+    if (isLeader && successor !== undefined && successor !== store.id && store.transfer(rangeId, successor))
+      count++;
   }
   return count;
 }
@@ -192,7 +193,7 @@ function fail(words: string): never {
   throw new Error(words);
 }
 
-const answers = { look, puts, divide, spread, commit };
+const answers = { look, puts, split, spread, commit };
 
 process.on('disconnect', () => process.exit(0));
 process.on(

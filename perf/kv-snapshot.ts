@@ -5,7 +5,7 @@ import { at, Bench } from './kv-store.js';
 
 export interface SnapshotFigures {
   readonly seconds: number;
-  /** What a put at the sending store waits while the state travels, in milliseconds. */
+  /** The latency of a put at the sending store during the transfer, in milliseconds. */
   readonly putP50Ms: number;
   readonly putMaxMs: number;
   /** The longest turn of the receiving store. */
@@ -100,7 +100,7 @@ class Pair {
     };
   }
 
-  /** What has come for a store, and its turn; gives how long that took. */
+  /** Delivers a store's frames, runs its turn, and returns how long that took. */
   private deliver(to: Bench): number {
     const startMs = performance.now();
     const frames = this.queue.filter(one => one.to === to);

@@ -110,9 +110,19 @@ export class Bench {
 
   found(id: number, start: Uint8Array, end: Uint8Array): void {
     const descriptor: Descriptor = {
-      ...{ id, genesis: 1, service: SERVICE.RETAINED, level: 2, epoch: 1, boundary: { start, end } },
+      id,
+      genesis: 1,
+      service: SERVICE.RETAINED,
+      level: 2,
+      epoch: 1,
+      boundary: { start, end },
       members: [{ replica: 1, store: this.store.id, role: 0 }],
-      ...{ membersAt: 1, changing: false, nextReplica: 2, merging: undefined, absorbed: [], pristine: true },
+      membersAt: 1,
+      changing: false,
+      nextReplica: 2,
+      merging: undefined,
+      absorbed: [],
+      pristine: true,
     };
     this.store.bootstrap(descriptor);
     this.settle();

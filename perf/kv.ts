@@ -40,7 +40,7 @@ interface KvLine {
   readonly isMet: boolean | undefined;
 }
 
-/** Issue 5: one shard, one replica, values of 100 bytes, durability flush. */
+/** These targets are for one shard, one replica, values of 100 bytes and durability flush. */
 const PUTS_MIN = 150_000;
 const SINGLE_FACTOR_MAX = 3;
 const IDLE_CORES_MAX = 0.01;
@@ -109,8 +109,12 @@ async function measureThree({ rounds, seconds, failovers }: KvOptions): Promise<
   const { putsPerSecond, windowP50Ms, singleP50Ms, lmdbSingleP50Ms, failoversMs } = figures;
   return [
     {
-      ...{ title: 'three processes: puts', unit: '/s', value: putsPerSecond, yardstick: Number.NaN },
-      ...{ wanted: `≥ ${formatNumber(THREE_PUTS_MIN)}`, isMet: putsPerSecond >= THREE_PUTS_MIN },
+      title: 'three processes: puts',
+      unit: '/s',
+      value: putsPerSecond,
+      yardstick: Number.NaN,
+      wanted: `≥ ${formatNumber(THREE_PUTS_MIN)}`,
+      isMet: putsPerSecond >= THREE_PUTS_MIN,
     },
     judged('three processes: put, 256 under way, p50', 'ms', windowP50Ms, THREE_P50_MS_MAX),
     judged('three processes: one put, p50', 'ms', singleP50Ms, THREE_P50_MS_MAX, lmdbSingleP50Ms),

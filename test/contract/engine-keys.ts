@@ -1,2 +1,2 @@
-/** What keys of engine tests begin with: not below KEY_FIRST_BYTE_MIN. */
+/** The keys of engine tests start with this byte, which is not below KEY_FIRST_BYTE_MIN. */
 export const FIRST = Buffer.from('k');

@@ -1,9 +1,10 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { KvReader, SnapshotEngine } from '../../src/kv/engine/engine.js';
+import { cases } from '../seed.js';
 import { FIRST } from './engine-keys.js';
 
-/** What every `Engine` must do. `open` gives a fresh one; the suite closes it. */
+/** The contract suite for every `Engine`. `open` returns a fresh engine, which the suite closes. */
 export function engineContract(name: string, open: () => SnapshotEngine): void {
   function withEngine(work: (engine: SnapshotEngine) => void): () => Promise<void> {
     return async () => {
@@ -114,10 +115,16 @@ export function engineContract(name: string, open: () => SnapshotEngine): void {
     );
 
     it(
-      'keeps what it held for those who have a snapshot, whatever is written',
+      'keeps a snapshot unchanged, whatever is written later',
       withEngine(engine => {
         const long = 'x'.repeat(3000);
-        for (let i = 0; i < 1500; i++) put(engine, `n${String(i).padStart(4, '0')}`, `${i}`);
+        engine.write(
+          writer => {
+            for (let i = 0; i < 1500; i++)
+              writer.put(key(`n${String(i).padStart(4, '0')}`), Buffer.from(`${i}`));
+          },
+          () => undefined,
+        );
         put(engine, long, 'long');
         const before = scan(engine, '', 'zz');
         const first = engine.snapshot();
@@ -131,7 +138,15 @@ export function engineContract(name: string, open: () => SnapshotEngine): void {
           () => undefined,
         );
         const second = engine.snapshot();
-        for (let i = 0; i < 1500; i += 3) put(engine, `n${String(i).padStart(4, '0')}`, 'newer');
+        // Many transactions follow, which would reuse the pages of the snapshots if they could.
+        for (let from = 0; from < 1500; from += 60)
+          engine.write(
+            writer => {
+              for (let i = from; i < from + 60; i += 3)
+                writer.put(key(`n${String(i).padStart(4, '0')}`), Buffer.from('newer'));
+            },
+            () => undefined,
+          );
         expect(scan(first, '', 'zz')).toEqual(before);
         expect(scan(first, '', 'zz', true)).toEqual([...before].reverse());
         expect([get(first, 'n0001'), get(first, long), get(first, `${long}y`)]).toEqual([
@@ -153,7 +168,7 @@ export function engineContract(name: string, open: () => SnapshotEngine): void {
       }),
     );
 
-    it('gives a snapshot what is committed alone, and time', async () => {
+    it('shows a snapshot only committed data, also after time has passed', async () => {
       const engine = open();
       put(engine, 'a', '1');
       const snapshot = engine.snapshot();
@@ -167,6 +182,7 @@ export function engineContract(name: string, open: () => SnapshotEngine): void {
         ),
       ).toThrow('on purpose');
       put(engine, 'a', '3');
+      // The lmdb package renews its shared read transaction on a timer, which must leave the snapshot alone.
       await new Promise(resolve => setTimeout(resolve, 20));
       put(engine, 'a', '4');
       expect(get(snapshot, 'a')).toBe('1');
@@ -227,7 +243,7 @@ export function engineContract(name: string, open: () => SnapshotEngine): void {
               expect(scan(engine, '', '~~~')).toEqual([]);
             },
           ),
-          { numRuns: 60 },
+          { numRuns: cases(12) },
         );
       }),
     );

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { DigestIndex } from '../../src/crdt/digest.js';
 import { BUCKETS_MAX } from '../../src/crdt/message.js';
 import { Dot } from '../../src/crdt/origin.js';
+import { SEED } from '../seed.js';
 import { SeededRandom } from './seeded.js';
 
 function randomDots(random: SeededRandom, count: number): Dot[] {
@@ -31,8 +32,8 @@ function isWithin(ranges: readonly number[], hash: number): boolean {
 }
 
 describe('DigestIndex', () => {
-  it('depends on what is in it, not on the way there, through all its sizes', () => {
-    const random = new SeededRandom(1);
+  it('depends only on its contents, not on their history, at every size', () => {
+    const random = new SeededRandom(SEED);
     const dots = randomDots(random, 3_000);
     const index = new DigestIndex();
     for (const dot of dots) index.add(dot);
@@ -50,13 +51,13 @@ describe('DigestIndex', () => {
   });
 
   it('has a bounded number of buckets', () => {
-    const index = filled(randomDots(new SeededRandom(2), 40_000));
+    const index = filled(randomDots(new SeededRandom(SEED + 1), 40_000));
     expect(index.bucketCount).toBe(BUCKETS_MAX);
     expect(index.buckets()).toHaveLength(BUCKETS_MAX);
   });
 
   it('yields the dots of a part of the hashes, in order', () => {
-    const random = new SeededRandom(3);
+    const random = new SeededRandom(SEED + 2);
     const dots = randomDots(random, 1_000);
     const index = filled(dots);
     for (let i = 0; i < 50; i++) {
@@ -67,7 +68,7 @@ describe('DigestIndex', () => {
   });
 
   it.each([10, 300, 5_000])('finds small parts that hold all differences, in a map of %i', count => {
-    const random = new SeededRandom(count);
+    const random = new SeededRandom(SEED + count);
     const common = randomDots(random, count);
     const [mine, theirs] = [randomDots(random, 5), randomDots(random, count === 10 ? 4_000 : 3)];
     const index = filled([...common, ...mine]);

@@ -5,7 +5,7 @@ import { bytes } from './seeded.js';
 
 export const REPLICAS = 4;
 
-/** What happens among a few replicas. `sync` joins the whole state of one into another. */
+/** One step of a history among a few replicas. `sync` joins the whole state of one into another. */
 export type Step =
   | { readonly kind: 'set'; readonly at: number; readonly key: string }
   | { readonly kind: 'remove'; readonly at: number; readonly key: string }

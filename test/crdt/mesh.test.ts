@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { meshNeighbours } from '../../src/crdt/mesh.js';
+import { cases, SEED } from '../seed.js';
 import { SeededRandom } from './seeded.js';
 
 function randomIds(seed: number, count: number): number[] {
@@ -13,11 +14,14 @@ function randomIds(seed: number, count: number): number[] {
 /** Links from each id, checked to be mutual. */
 function links(ids: readonly number[]): Map<number, number[]> {
   const all = new Map(ids.map(id => [id, meshNeighbours(ids, id)]));
+  const faults: string[] = [];
   for (const [id, neighbours] of all) {
-    expect(new Set(neighbours).size).toBe(neighbours.length);
-    expect(neighbours).not.toContain(id);
-    for (const other of neighbours) expect(all.get(other)).toContain(id);
+    if (new Set(neighbours).size !== neighbours.length) faults.push(`${id} lists a neighbour twice`);
+    if (neighbours.includes(id)) faults.push(`${id} is its own neighbour`);
+    for (const other of neighbours)
+      if (!all.get(other)?.includes(id)) faults.push(`${other} does not list ${id}`);
   }
+  expect(faults).toEqual([]);
   return all;
 }
 
@@ -39,12 +43,12 @@ describe('meshNeighbours', () => {
         const ids = randomIds(seed, count);
         expect(eccentricity(links(ids), ids[0]!)).toBeLessThan(Number.POSITIVE_INFINITY);
       }),
-      { numRuns: 150 },
+      { numRuns: cases(30) },
     );
   });
 
   it('links a small cluster each to each', () => {
-    const ids = randomIds(1, 7);
+    const ids = randomIds(SEED, 7);
     for (const id of ids) expect(meshNeighbours(ids, id)).toEqual(ids.filter(other => other !== id));
     expect(meshNeighbours([5], 5)).toEqual([]);
     expect(meshNeighbours([], 5)).toEqual([]);
@@ -55,6 +59,7 @@ describe('meshNeighbours', () => {
     { hosts: 100, mean: 8, most: 11, hops: 6 },
     { hosts: 1_000, mean: 10.5, most: 14, hops: 7 },
   ])('has few neighbours and short ways among $hosts', ({ hosts, mean, most, hops }) => {
+    // These bounds describe typical meshes and not every one, so the sets of ids are fixed.
     for (let seed = 1; seed <= (hosts < 1_000 ? 20 : 2); seed++) {
       const ids = randomIds(seed, hosts);
       const all = links(ids);

@@ -35,7 +35,7 @@ export class NaiveMap {
   }
 }
 
-/** What a user sees of a map, in the form of `NaiveMap.contents`. */
+/** Returns a map's visible contents in the form of `NaiveMap.contents`. */
 export function sortedContents(map: OrMap): Record<string, string[]> {
   return Object.fromEntries([...map.keys()].sort().map(key => [key, map.values(key).map(text).sort()]));
 }

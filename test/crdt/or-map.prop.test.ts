@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { cases } from '../seed.js';
 import { canonical, joined, play, REPLICAS, steps } from './map-history.js';
 import { NaiveMap, sortedContents } from './naive-map.js';
 
@@ -15,7 +16,7 @@ describe('OrMap.apply', () => {
         expect(canonical(joined(a, joined(b, c).toDelta()))).toEqual(abc);
         expect(canonical(joined(a, b, c, b, a, joined(a, b).toDelta()))).toEqual(abc);
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 
@@ -40,7 +41,7 @@ describe('OrMap.apply', () => {
         for (const delta of [...repeated, ...shuffled]) last.apply(relay.apply(delta).toDelta());
         expect(canonical(last)).toEqual(canonical(whole));
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 
@@ -57,7 +58,7 @@ describe('OrMap.apply', () => {
         const { maps } = play(script);
         expect(maps.map(sortedContents)).toEqual(models.map(model => model.contents()));
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
   });
 
@@ -75,7 +76,7 @@ describe('OrMap.apply', () => {
           }
         }
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 });

@@ -126,7 +126,7 @@ describe('OrMap limits', () => {
     expect(map.size).toBe(2);
     expect(map.set('n', bytes(''))).toBeUndefined();
     expect(map.set('l', bytes('x'))).toBeDefined();
-    // What was refused is not taken for seen: it is welcome when there is room.
+    // A refused entry does not count as seen, so it is accepted once there is space.
     map.remove('k');
     expect(map.apply({ entries: [entry('m', 2, 4, '')], dropped: [] }).keys).toEqual(['m']);
   });

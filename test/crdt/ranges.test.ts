@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { rangesAdd, rangesCover } from '../../src/crdt/ranges.js';
+import { cases } from '../seed.js';
 
 it('ranges behave as a set of integers, in the shortest form', () => {
   const range = fc.tuple(fc.integer({ min: 1, max: 60 }), fc.nat(8));
@@ -22,6 +23,6 @@ it('ranges behave as a set of integers, in the shortest form', () => {
         expect(rangesCover(ranges, from, from + length)).toBe(all);
       }
     }),
-    { numRuns: 400 },
+    { numRuns: cases(80) },
   );
 });

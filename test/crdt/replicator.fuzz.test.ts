@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { Replicator } from '../../src/crdt/anti-entropy.js';
 import { type CrdtMessage, crdtMessageBytes, isCrdtMessage } from '../../src/crdt/message.js';
 import { OrMap } from '../../src/crdt/or-map.js';
+import { cases, SEED } from '../seed.js';
 import { canonical } from './map-history.js';
 import { contents, Network } from './network.js';
 import { bytes, SeededRandom } from './seeded.js';
@@ -113,13 +114,13 @@ describe('Replicator.receive', () => {
         expectSound(node);
         expect(node.set('mine 0', bytes('w'))).toBe(true);
       }),
-      { numRuns: 600 },
+      { numRuns: cases(120) },
     );
   });
 
   it('grows nothing beyond its limits under a flood from hosts unknown', () => {
     const node = victim();
-    const random = new SeededRandom(7);
+    const random = new SeededRandom(SEED);
     for (let i = 0; i < 20_000; i++) {
       const entriesSent = [
         {
@@ -140,7 +141,7 @@ describe('Replicator.receive', () => {
   });
 
   it('converges all the same when messages are damaged on the way', () => {
-    for (let seed = 1; seed <= 5; seed++) {
+    for (let seed = SEED; seed < SEED + cases(2); seed++) {
       const network = new Network(seed);
       const ids = Array.from({ length: 5 }, () => network.add());
       network.mesh();

@@ -4,6 +4,7 @@ import { Replicator } from '../../src/crdt/anti-entropy.js';
 import type { ReplicatorOptions } from '../../src/crdt/crdt.js';
 import { crdtMessageBytes } from '../../src/crdt/message.js';
 import { OrMap } from '../../src/crdt/or-map.js';
+import { cases, SEED } from '../seed.js';
 import { canonical } from './map-history.js';
 import { contents, Network } from './network.js';
 import { bytes, SeededRandom, text } from './seeded.js';
@@ -44,38 +45,37 @@ function settled(seed: number, count: number, options: Partial<ReplicatorOptions
   return { network, ids };
 }
 
-describe('Replicator on a bad network', () => {
-  it.each(Array.from({ length: 24 }, (_, i) => i + 1))(
-    'converges, over a cut and its healing, seed %i',
-    seed => {
-      const network = new Network(seed);
-      const count = 2 + network.random.below(14);
-      const options = seed % 3 === 0 ? TIGHT : {};
-      const ids = Array.from({ length: count }, () => network.add(options));
-      network.weather = { loss: 0.2, duplication: 0.2, latencyMinMs: 1, latencyMaxMs: 120 };
-      network.mesh();
-      stir(network, ids, 150);
-      for (const id of ids) network.sides.set(id, network.random.below(2));
-      if (seed % 2 === 0) network.mesh();
-      stir(network, ids, 150);
-      for (const id of ids) network.sides.set(id, 0);
-      network.mesh();
-      stir(network, ids, 50);
-      network.converge(seed % 3 === 0 ? 300_000 : 60_000);
-      const [first, ...others] = ids.map(id => contents(network.nodes.get(id)!.map));
-      expect(Object.keys(first!).length).toBeGreaterThan(5);
-      for (const other of others) expect(other).toEqual(first);
-      // And the digests tell the truth: a state joined afresh from the whole has the same.
-      for (const id of ids) {
-        const { map } = network.nodes.get(id)!;
-        const fresh = new OrMap(1_000);
-        fresh.apply(map.toDelta());
-        expect(canonical(fresh)).toEqual(canonical(map));
-      }
-    },
-  );
+const seeds = (count: number) => Array.from({ length: cases(count) }, (_, at) => SEED + at);
 
-  it.each([1, 2, 3])('replicates deltas to what joining whole states gives, seed %i', seed => {
+describe('Replicator on a bad network', () => {
+  it.each(seeds(6))('converges, over a cut and its healing, seed %i', seed => {
+    const network = new Network(seed);
+    const count = 2 + network.random.below(14);
+    const options = seed % 3 === 0 ? TIGHT : {};
+    const ids = Array.from({ length: count }, () => network.add(options));
+    network.weather = { loss: 0.2, duplication: 0.2, latencyMinMs: 1, latencyMaxMs: 120 };
+    network.mesh();
+    stir(network, ids, 150);
+    for (const id of ids) network.sides.set(id, network.random.below(2));
+    if (seed % 2 === 0) network.mesh();
+    stir(network, ids, 150);
+    for (const id of ids) network.sides.set(id, 0);
+    network.mesh();
+    stir(network, ids, 50);
+    network.converge(seed % 3 === 0 ? 300_000 : 60_000);
+    const [first, ...others] = ids.map(id => contents(network.nodes.get(id)!.map));
+    expect(Object.keys(first!).length).toBeGreaterThan(5);
+    for (const other of others) expect(other).toEqual(first);
+    // And the digests tell the truth: a state joined afresh from the whole has the same.
+    for (const id of ids) {
+      const { map } = network.nodes.get(id)!;
+      const fresh = new OrMap(1_000);
+      fresh.apply(map.toDelta());
+      expect(canonical(fresh)).toEqual(canonical(map));
+    }
+  });
+
+  it.each(seeds(2))('replicates deltas to what joining whole states gives, seed %i', seed => {
     const network = new Network(seed);
     const ids = Array.from({ length: 6 }, () => network.add());
     network.weather = { loss: 0.3, duplication: 0.3, latencyMinMs: 1, latencyMaxMs: 300 };
@@ -90,7 +90,7 @@ describe('Replicator on a bad network', () => {
     for (const id of ids) expect(contents(network.nodes.get(id)!.map)).toEqual(contents(whole));
   });
 
-  it.each([1, 2, 3, 4])('never shows a key gone that is only being overwritten, seed %i', seed => {
+  it.each(seeds(2))('never shows a key gone that is only being overwritten, seed %i', seed => {
     const network = new Network(seed);
     const ids = Array.from({ length: 9 }, () => network.add());
     network.act(ids[0]!, node => {

@@ -34,7 +34,7 @@ describe('DataDir', () => {
   it('takes over from a process that was killed', async () => {
     const path = fresh();
     new DataDir(path).close();
-    const child = spawn('sleep', ['60']);
+    const child = spawn(process.execPath, ['-e', 'process.stdin.resume()']);
     const stat = readFileSync(`/proc/${child.pid}/stat`, 'utf8');
     const started = stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19];
     const held = new DataDir(path);
@@ -56,7 +56,7 @@ describe('DataDir', () => {
     expect(codeOf(path)).toBe('none');
   });
 
-  it('goes by the heartbeat for a holder that it cannot see', () => {
+  it('relies on the heartbeat for an owner whose process it cannot see', () => {
     const path = fresh();
     const held = new DataDir(path);
     const mark = JSON.parse(readFileSync(join(path, 'lock'), 'utf8'));
@@ -80,7 +80,7 @@ describe('DataDir', () => {
     expect(codeOf(path)).toBe('none');
   });
 
-  it('says in an older one that it is of this version now', () => {
+  it('marks an older directory with the current version', () => {
     const path = fresh();
     new DataDir(path).close();
     const version = readFileSync(join(path, 'version'), 'utf8');
@@ -105,7 +105,7 @@ describe('DataDir', () => {
     },
   );
 
-  it('is made with what is above it', () => {
+  it('is created with its parent directories', () => {
     const path = fresh();
     expect([codeOf(join(path, 'a', 'b')), codeOf(join(path, 'a', 'b'))]).toEqual(['none', 'none']);
   });

@@ -42,7 +42,7 @@ it('file systems of several machines are told from those of one', () => {
   expect(isRemote('/image')).toBe(false);
 });
 
-it('the disk of a real directory is found, and room is kept on it', () => {
+it('the disk of a real directory is found, and space is reserved on it', () => {
   const path = mkdtempSync(join(tmpdir(), 'shoal-disk-'));
   try {
     expect(readFileSync('/proc/self/mounts', 'utf8')).toContain(diskOf(path)!.type);

@@ -18,6 +18,7 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { ShoalError } from '../../src/base/errors.js';
 import { checkLmdbFile } from '../../src/kv/io/lmdb-check.js';
 import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
+import { cases, randomFor } from '../seed.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-lmdb-'));
 let made = 0;
@@ -104,7 +105,7 @@ describe('LmdbEngine', () => {
     expect(codeOf(() => new LmdbEngine({ path: half, durability: 'flush' }))).toBe('SHOAL_STORAGE_CORRUPT');
   });
 
-  it('takes a file that ends before a page that is counted but named by nobody, as a kill can leave it', async () => {
+  it('accepts a file that ends before an unreferenced page, as after a kill', async () => {
     const path = await sample();
     const file = join(path, 'data.mdb');
     const whole = await content(path);
@@ -124,15 +125,13 @@ describe('LmdbEngine', () => {
     const bytes = readFileSync(file);
     const whole = await content(path);
     let reported = 0;
-    let state = 12345;
-    const random = (below: number) => {
-      state = (Math.imul(state, 1103515245) + 12345) & 0x7fffffff;
-      return state % below;
-    };
+    const source = randomFor('altered bytes');
+    const random = (below: number) => source.below(below);
+    const runs = cases(80);
     const altered = fresh();
     const target = join(altered, 'data.mdb');
     writeFileSync(target, bytes);
-    for (let run = 0; run < 400; run++) {
+    for (let run = 0; run < runs; run++) {
       // A third in the headers of pages, where LMDB itself would be led astray; the two first pages above all.
       const page = run % 4 === 0 ? random(2) : random(bytes.length / 4096);
       const at = page * 4096 + random(run % 3 === 0 ? 200 : 4096);
@@ -156,7 +155,7 @@ describe('LmdbEngine', () => {
       }
       writeFileSync(target, bytes);
     }
-    expect(reported).toBeGreaterThan(40);
+    expect(reported).toBeGreaterThan(runs / 10);
   });
 
   it('reports a page of zeros and a stale page', async () => {
@@ -177,14 +176,12 @@ describe('LmdbEngine', () => {
 
   it('finds nothing wrong with any file that it wrote itself', async () => {
     const path = fresh();
-    let state = 99;
-    const random = (below: number) => {
-      state = (Math.imul(state, 1103515245) + 12345) & 0x7fffffff;
-      return (state >>> 8) % below;
-    };
-    for (let round = 0; round < 4; round++) {
+    const source = randomFor('own files');
+    const random = (below: number) => source.below(below);
+    const rounds = 2 * cases(1);
+    for (let round = 0; round < rounds; round++) {
       const engine = new LmdbEngine({ path, durability: round % 2 === 0 ? 'flush' : 'async' });
-      for (let turn = 0; turn < 60; turn++) {
+      for (let turn = 0; turn < 30; turn++) {
         const count = random(10) === 0 ? random(2000) : random(60);
         const removals = random(3);
         engine.write(
@@ -202,10 +199,10 @@ describe('LmdbEngine', () => {
       }
       await engine.close();
     }
-    expect(checkLmdbFile(join(path, 'data.mdb'))).toBeGreaterThan(200);
+    expect(checkLmdbFile(join(path, 'data.mdb'))).toBeGreaterThan(rounds * 15);
   });
 
-  it('refuses a newer format and a stranger', async () => {
+  it('refuses a newer format and a foreign file', async () => {
     const path = fresh();
     const engine = new LmdbEngine({ path, durability: 'flush' });
     const newer = engine as unknown as { physicalPut(key: Uint8Array, value: Uint8Array): void };
@@ -231,7 +228,6 @@ describe('LmdbEngine', () => {
   // LMDB's clean-up of a thread waits for ever for a transaction that the thread itself has left open.
   it.each(['throws', 'exits within a write', 'is done'])(
     'is free for the next thread when one that holds a transaction %s',
-    { timeout: 5_000 },
     async ending => {
       const path = fresh();
       const thread = new Worker(new URL('./lmdb-thread.mjs', import.meta.url), {

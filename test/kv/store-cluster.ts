@@ -6,9 +6,10 @@ import type { Replica } from '../../src/kv/replicated/replica.js';
 import { stateSpans } from '../../src/kv/replicated/spans.js';
 import { type HarnessOptions, StoreHarness, TICK_MS } from './store-harness.js';
 
-/** Small, so that who is away for a while is given the whole state, and a message for some is one for many. */
+/** The limits are small, so that a store that was down needs a snapshot, and a few subscribers need several chunks. */
 const TUNING = {
-  ...{ limits: { logBytesMax: 4000, tailBytesMax: 500 }, snapshots: { chunkBytesMax: 1000 } },
+  limits: { logBytesMax: 4000, tailBytesMax: 500 },
+  snapshots: { chunkBytesMax: 1000 },
   chunkSessions: 2,
 };
 
@@ -19,7 +20,7 @@ export class StoreCluster {
   readonly cutOff = new Set<number>();
   private readonly frames: { readonly from: number; readonly to: number; readonly arrive: () => void }[] = [];
 
-  /** Of the sessions and retained messages these are the voters. */
+  /** These stores are the voters of the sessions and retained messages. */
   constructor(voters: number, level = RANGE_VERSION) {
     for (let index = 0; index < voters; index++) this.add();
     for (const service of FULLY_REPLICATED) {
@@ -67,7 +68,7 @@ export class StoreCluster {
     };
   }
 
-  /** All that is said and done without time passing. */
+  /** Delivers all frames and runs all turns, without advancing the clock. */
   settle(): void {
     for (let rounds = 0; rounds < 100_000; rounds++) {
       for (const store of this.stores) store.settle();
@@ -122,7 +123,7 @@ export class StoreCluster {
     );
   }
 
-  /** What each store has of a service's range, byte by byte. */
+  /** Returns each store's bytes of a service's range. */
   states(service: number): string[][] {
     return this.replicasOf(service).map((replica, index) => {
       const entries: string[] = [];

@@ -23,7 +23,7 @@ export interface HarnessOptions {
   readonly inbox?: Partial<InboxLimits>;
   readonly retain?: Partial<RetainLimits>;
   readonly chunkSessions?: number;
-  /** To the other stores of a cluster; without it there are none. */
+  /** Sends to the other stores of a cluster. Without it, the store is alone. */
   readonly network?: Pick<StoreRangesOptions, 'sendFrame' | 'writeBarrierWire' | 'tuning'>;
 }
 
@@ -41,12 +41,12 @@ const INBOX_LIMITS: InboxLimits = {
 };
 const RETAIN_LIMITS: RetainLimits = { messagesMax: 1_000_000, bytesMax: 2 ** 40 };
 
-/** The store thread of a node that is alone, without the thread: asked by frames, while the test moves the clock. */
+/** Runs a single node's store without a thread. The test sends it frames and moves its clock. */
 export class StoreHarness {
   readonly engine: NonNullable<HarnessOptions['engine']>;
   readonly ranges: StoreRanges;
   readonly sent: Sent[] = [];
-  /** Whose rings are full. */
+  /** The threads whose rings are full. */
   readonly congestedPeers = new Set<number>();
   nowMs: number;
   /** Milliseconds that pass at each look at the clock. */
@@ -98,7 +98,7 @@ export class StoreHarness {
     }
   }
 
-  /** What the next process makes of what is stored. */
+  /** Opens what is stored, as the next process would. */
   restarted(engine = this.engine): StoreHarness {
     return new StoreHarness({ ...this.options, engine }, this.nowMs, this.incarnation + 1);
   }
@@ -118,14 +118,14 @@ export class StoreHarness {
     return this.callId;
   }
 
-  /** The same without an answer. */
+  /** Hands in a frame that expects no answer. */
   tell(peer: number, op: number, write: (writer: ByteWriter) => void, callId = 0): void {
     const frame = new ByteWriter().u8(op).u32(callId);
     write(frame);
     this.ranges.handle(peer, frame.bytes, 0, frame.length);
   }
 
-  /** Asks and has it done; the answer, at its status. */
+  /** Sends a request, runs the store, and returns a reader at the answer's status. */
   call(peer: number, op: number, write: (writer: ByteWriter) => void): ByteReader {
     const callId = this.ask(peer, op, write);
     this.settle();
@@ -145,7 +145,7 @@ export class StoreHarness {
     this.ranges.turn();
   }
 
-  /** As many turns as what waits takes; what they write is durable then. */
+  /** Runs turns until no work is left and all writes are durable. */
   settle(): void {
     do {
       this.ranges.turn();
@@ -153,7 +153,7 @@ export class StoreHarness {
     } while (this.ranges.pending);
   }
 
-  /** Time passes, and what it brings is done. */
+  /** Advances the clock, and runs the work that becomes due. */
   pass(ms: number): void {
     for (let passed = 0; passed < ms; passed += TICK_MS) {
       this.tick(Math.min(TICK_MS, ms - passed));
@@ -169,7 +169,7 @@ export class StoreHarness {
     if (Math.floor(this.nowMs / 1000) > second) this.ranges.second();
   }
 
-  /** Proposes to divide a range where an operator would say `words`; without a turn. */
+  /** Proposes to split a range at the key that an operator would write as `words`, without running a turn. */
   split(service: number, words: string): void {
     const key = keyOf(service, words);
     const { ranges } = this.ranges.serviceOf(service).proposer;
@@ -177,14 +177,14 @@ export class StoreHarness {
     this.ranges.raft.split(id, epoch, this.incarnation, ++this.callId, key);
   }
 
-  /** Likewise, to merge the first two. */
+  /** Proposes to merge the first two ranges, without running a turn. */
   merge(service: number): void {
     const [lower, upper] = this.ranges.serviceOf(service).proposer.ranges;
     if (upper !== undefined)
       this.ranges.raft.merge(upper.rangeId, lower!.rangeId, this.incarnation, ++this.callId);
   }
 
-  /** Where the ranges begin. */
+  /** Returns the start keys of the ranges. */
   starts(service: number): string[] {
     return this.ranges
       .serviceOf(service)
@@ -218,7 +218,7 @@ export function message(topic: string, payload: string, more: Partial<Message> =
   return made;
 }
 
-/** That outlives the reader's bytes. */
+/** Returns a copy that outlives the reader's bytes. */
 export function readMessageCopy(reader: ByteReader): Message {
   const read = readMessage(reader, new Message());
   read.topic = Buffer.from(read.topic);

@@ -28,7 +28,7 @@ export class Host {
   /** By agent: what the outputs alone say. */
   readonly replays = new Map<string, Replay>();
   readonly passed: OverlayReady[] = [];
-  /** Of its packets. */
+  /** The environment hash that the host's packets carry. */
   readonly environment = environmentHash('test');
   isStopped = false;
 
@@ -63,7 +63,7 @@ export class Host {
   }
 }
 
-/** A few hosts in one virtual time. What the underlay's test/underlay/loop.ts is, for overlays. */
+/** Runs a few overlays in one virtual time, as test/underlay/loop.ts does for underlays. */
 export class Cluster extends VirtualTime<Host> {
   /** True: it does not arrive. */
   fault: (sent: Sent) => boolean = () => false;

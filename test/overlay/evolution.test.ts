@@ -37,7 +37,7 @@ function data(builder: MessageBuilder): number {
   return builder.endObject();
 }
 
-describe('what a node of the next release says', () => {
+describe('a message from the next release', () => {
   it('is read without its new fields', () => {
     expect(decodeLinkMessage(message(AgentBody.AgentData, data))).toEqual({
       kind: 'data',
@@ -67,7 +67,7 @@ describe('what a node of the next release says', () => {
   });
 });
 
-describe('what a node of an earlier release says', () => {
+describe('a message from an earlier release', () => {
   it('is read with the default of each field that it lacks', () => {
     const builder = new MessageBuilder(64);
     builder.startObject(1);

@@ -8,6 +8,7 @@ import {
   type LinkMessage,
 } from '../../src/overlay/codec.js';
 import type { Message } from '../../src/underlay/message.js';
+import { cases } from '../seed.js';
 import { Cluster, type Host, text } from './cluster.js';
 
 const count = fc.integer({ min: 1, max: 2 ** 53 - 1 });
@@ -130,7 +131,7 @@ describe('a host among liars', () => {
         const packet = { environment, from: id, incarnation: 0, hlc: 0, wallMs: 0, messages };
         cluster.act(victim, overlay => overlay.receive(packet, liar.address, 'datagram'));
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
     // The lies end, and what they left does not stop anything.
     cluster.runFor(60_000);

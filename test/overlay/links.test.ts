@@ -5,6 +5,7 @@ import { decodeLinkMessage, type LinkMessage } from '../../src/overlay/codec.js'
 import type { Context } from '../../src/overlay/context.js';
 import { InLink } from '../../src/overlay/in-link.js';
 import { GONE_LINKS_MAX, Links } from '../../src/overlay/links.js';
+import { cases } from '../seed.js';
 import { seededRandom } from '../underlay/loop.js';
 
 interface Parcel {
@@ -154,7 +155,7 @@ describe('links', () => {
         expect(pair.sender.budget.bytes).toBe(0);
         expect(pair.sender.links.nextMs).toBe(Number.POSITIVE_INFINITY);
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 
@@ -185,7 +186,7 @@ describe('links', () => {
     }
     expect(atMs.length).toBeGreaterThan(7);
     expect(atMs.length).toBeLessThan(14);
-    // What is sent meanwhile waits for an answer, too.
+    // Messages that are sent in the meantime also wait for the answer.
     send();
     expect(sender.sent).toEqual([]);
   });

@@ -126,12 +126,16 @@ describe('shared maps', () => {
     expect(cluster.runUntil(isEverywhere(maps, {}), 10_000)).toBeLessThan(5_000);
   });
 
-  it('are bounded', () => {
-    const { cluster, hosts, agents, maps } = start(2);
+  it('refuse invalid names, keys and values', () => {
+    const { agents, maps } = start(2);
     expect(() => agents[0]!.map('No')).toThrow('not a valid map name');
     expect(() => maps[0]!.set('', text(''), false)).toThrow('1 to 256');
     expect(() => maps[0]!.set('k'.repeat(257), text(''), false)).toThrow('1 to 256');
     expect(() => maps[0]!.set('k', new Uint8Array(16_385), false)).toThrow('16384 bytes');
+  });
+
+  it('accept no new key beyond the limit of entries, but still accept members', { tags: 'long' }, () => {
+    const { cluster, hosts, agents, maps } = start(2);
     let at = 0;
     while (maps[0]!.set(`key-${at}`, text(''), false)) at++;
     expect(at).toBe(32_768);

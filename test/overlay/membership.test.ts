@@ -44,7 +44,7 @@ describe('membership', () => {
     expect(agents[0]!.hosts()).toEqual(hosts.map(({ id }) => id).sort((a, b) => a - b));
   });
 
-  it('tells each change of metadata once, and shows the later', () => {
+  it('emits each change of metadata once, and shows the later one', () => {
     const { cluster, hosts, agents } = start(3);
     cluster.act(hosts[0]!, () => agents[0]!.register('store', text('a')));
     cluster.runUntil(isEverywhere(agents, 1), 5_000);

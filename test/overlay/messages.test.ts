@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { Agent, AgentOutput } from '../../src/overlay/agent.js';
 import { decodeLinkMessage } from '../../src/overlay/codec.js';
 import { MESSAGE_BYTES_MAX } from '../../src/overlay/limits.js';
+import { SEED } from '../seed.js';
 import { Cluster, type Host, halves, type Sent, text } from './cluster.js';
 
 const NONE = text('');
@@ -63,7 +64,7 @@ describe('messages', () => {
   });
 
   it('arrive once and in order over a network that loses and doubles half of everything', () => {
-    const { cluster, hosts, agents } = start(2, 5);
+    const { cluster, hosts, agents } = start(2, SEED);
     const random = () => cluster.random.u32() / 2 ** 32;
     cluster.fault = sent => {
       if (!sent.messages.some(({ kind }) => kind === 'payload')) return false;
@@ -183,7 +184,7 @@ describe('messages', () => {
     expect(hosts[1]!.take('message')).toHaveLength(taken);
   });
 
-  it('are told to a listener, who may answer in the same turn', () => {
+  it('reach a listener, which may answer in the same turn', () => {
     const cluster = new Cluster();
     const heard: AgentOutput[] = [];
     const ping = cluster.start('ping');

@@ -79,7 +79,7 @@ function owned(stamp: number, words = String(stamp)): Uint8Array {
   return encodeEntry(stamp, true, text(words));
 }
 
-function account(...stamps: number[]): Uint8Array {
+function withdrawn(...stamps: number[]): Uint8Array {
   const withdrawals = new Withdrawals();
   for (const stamp of stamps) withdrawals.add(stamp, nowMs);
   return withdrawals.encode();
@@ -102,9 +102,9 @@ function pass(ms: number): void {
 
 const PEER = memberKey(OTHER, 'peer');
 const NAME = `${MEMBERS}/${PEER}`;
-const ACCOUNT = `${WITHDRAWN}/${keyOfHost(OTHER)}`;
+const WITHDRAWALS = `${WITHDRAWN}/${keyOfHost(OTHER)}`;
 
-describe('what is seen', () => {
+describe('a visible entry', () => {
   it('is shown while its owner is here, and only then', () => {
     arrives(THIRD, 1, 'm/k', owned(10));
     expect(told).toEqual([]);
@@ -148,7 +148,7 @@ describe('what is seen', () => {
     expect(registry.entries()).toMatchObject({ holds: 0 });
   });
 
-  it('is not given up for time in which this host did not run', () => {
+  it('is not dropped because of time in which this host was stalled', () => {
     arrives(OTHER, 1, NAME, owned(10));
     goes(OTHER, 1);
     pass(90_000);
@@ -160,14 +160,14 @@ describe('what is seen', () => {
 
   it('goes at once when its owner says so, in whatever order that arrives', () => {
     arrives(OTHER, 1, NAME, owned(10));
-    arrives(OTHER, 2, ACCOUNT, encodeEntry(11, true, account(10)));
+    arrives(OTHER, 2, WITHDRAWALS, encodeEntry(11, true, withdrawn(10)));
     expect(seenNow(MEMBERS, PEER)).toBe('10');
     goes(OTHER, 1);
     expect(seenNow(MEMBERS, PEER)).toBeUndefined();
     arrives(OTHER, 3, NAME, owned(12));
     goes(OTHER, 3);
     expect(seenNow(MEMBERS, PEER)).toBe('12');
-    arrives(OTHER, 4, ACCOUNT, encodeEntry(13, true, account(10, 12)), [2]);
+    arrives(OTHER, 4, WITHDRAWALS, encodeEntry(13, true, withdrawn(10, 12)), [2]);
     expect(seenNow(MEMBERS, PEER)).toBeUndefined();
   });
 
@@ -175,14 +175,14 @@ describe('what is seen', () => {
     arrives(OTHER, 1, NAME, owned(10));
     // The newer one came without what it drops.
     arrives(OTHER, 2, NAME, owned(20));
-    arrives(OTHER, 3, ACCOUNT, encodeEntry(21, true, account(20)));
+    arrives(OTHER, 3, WITHDRAWALS, encodeEntry(21, true, withdrawn(20)));
     goes(OTHER, 2);
     expect(seenNow(MEMBERS, PEER)).toBeUndefined();
     goes(OTHER, 1);
     expect(told).toEqual([`${NAME}: - > 10`, `${NAME}: 10 > 20`, `${NAME}: 20 > -`]);
   });
 
-  it('is nothing that nobody may write, or that makes no sense', () => {
+  it('is never a malformed entry, or one from a writer that may not use the name', () => {
     joined(THIRD);
     arrives(THIRD, 1, NAME, owned(10));
     arrives(OTHER, 1, NAME, encodeEntry(10, false, text('not owned')));
@@ -202,7 +202,7 @@ describe('what is seen', () => {
   });
 });
 
-describe('what this host registers', () => {
+describe('an entry that this host registers', () => {
   it('is written again when somebody removed it, under its old stamp', () => {
     registry.set('m', 'k', text('mine'), true);
     const { stamp } = registry.get('m', 'k')!;
@@ -252,8 +252,8 @@ describe('what this host registers', () => {
   });
 });
 
-describe('what absent hosts have left', () => {
-  it('is removed after a while by one of those who are here, and later each time where it comes back', () => {
+describe('an entry of an absent host', () => {
+  it('is removed by one present host after a delay, which grows if the entry comes back', () => {
     let byMe = 0;
     for (let host = 100; host < 140; host++) {
       joined(host);
@@ -281,7 +281,7 @@ describe('what absent hosts have left', () => {
     for (const [at, ms] of timesMs.entries()) if (at > 0) expect(ms).toBeGreaterThan(1.8 * timesMs[at - 1]!);
   });
 
-  it('goes, and what others have written there at the same time stays', () => {
+  it('is removed without the concurrent writes of other hosts', () => {
     const hosts = Array.from({ length: 40 }, (_, at) => at + 100);
     for (const host of hosts) {
       joined(host);

@@ -6,13 +6,13 @@ interface Member {
   readonly metadata: string;
 }
 
-/** What an agent's outputs alone say. Each must be possible where it stands: exactly one for a change. */
+/** Rebuilds an agent's state from its events alone, and checks that each change has exactly one event. */
 export class Replay {
   readonly hosts = new Set<HostId>();
   readonly members = new Map<string, Member>();
   /** Keys that were named as changed, by map, since it was compared. */
   private readonly changed = new Map<string, Set<string>>();
-  /** What stood under each key when its map was compared after the last change that was named. */
+  /** The value of each key at the last comparison of its map. */
   private readonly maps = new Map<string, Map<string, string>>();
   private readonly who: string;
 

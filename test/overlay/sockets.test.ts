@@ -1,4 +1,3 @@
-import { randomBytes, randomInt } from 'node:crypto';
 import { afterEach, describe, expect, it } from 'vitest';
 import { HybridClock } from '../../src/base/hlc.js';
 import type { Agent, AgentOutput } from '../../src/overlay/agent.js';
@@ -7,9 +6,13 @@ import { Overlay } from '../../src/overlay/overlay.js';
 import { UnderlayDriver } from '../../src/underlay/io/driver.js';
 import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
 import { Underlay } from '../../src/underlay/underlay.js';
+import { randomFor } from '../seed.js';
 import { realEnv } from '../underlay/io/hosts.js';
 import { freePort, until } from '../underlay/io/socket-world.js';
 import { text } from './cluster.js';
+
+const random = randomFor('overlay on sockets');
+const randomBytes = (length: number) => Buffer.alloc(length).map(() => random.below(256)) as Buffer;
 
 const KEY = randomBytes(32).toString('base64');
 
@@ -26,7 +29,7 @@ class SocketHost {
   constructor(port: number, seeds: readonly string[]) {
     const clock = new HybridClock();
     const address = `127.0.0.1:${port}`;
-    const identity = { id: randomInt(1, 2 ** 47), name: `h${port}`, address, version: '1' };
+    const identity = { id: 1 + random.u32(), name: `h${port}`, address, version: '1' };
     const underlay = new Underlay({ ...identity, environment: 'test', timing: DEFAULT_TIMING }, realEnv);
     this.overlay = new Overlay({
       underlay,

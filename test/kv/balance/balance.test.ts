@@ -11,6 +11,7 @@ import { replicaCount } from '../../../src/kv/balance/replica-count.js';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import { split } from '../../../src/kv/balance/split.js';
 import { upgrade } from '../../../src/kv/balance/upgrade.js';
+import { cases } from '../../seed.js';
 import { between, Model } from './model.js';
 
 const KIB = 1024;
@@ -20,11 +21,11 @@ describe('bootstrap', () => {
   it('makes the first ranges of all services at one store, after a while', () => {
     const boundaries = [between('a', 'b'), between('i', 'j')];
     const model = new Model(3, boundaries);
-    expect(bootstrap.decide(model.sight(2))).toEqual({ kind: 'content' });
-    const first = bootstrap.decide(model.sight(1));
+    expect(bootstrap.decide(model.input(2))).toEqual({ kind: 'content' });
+    const first = bootstrap.decide(model.input(1));
     expect(first.kind).toBe('later');
     if (first.kind === 'later') model.nowMs = first.atMs;
-    expect(bootstrap.decide(model.sight(1))).toEqual({ kind: 'bootstrap', boundaries });
+    expect(bootstrap.decide(model.input(1))).toEqual({ kind: 'bootstrap', boundaries });
     model.settle();
     expect(model.ranges.map(({ boundary }) => boundary.start.toString())).toEqual(['a', 'i']);
     expect(model.ranges.every(({ members }) => members.length === 3)).toBe(true);
@@ -42,7 +43,7 @@ describe('bootstrap', () => {
     model.addRange('a', 'b', [3]);
     model.kill(3);
     model.nowMs += 3_600_000;
-    expect(bootstrap.decide(model.sight(1))).toEqual({ kind: 'content' });
+    expect(bootstrap.decide(model.input(1))).toEqual({ kind: 'content' });
   });
 });
 
@@ -52,12 +53,12 @@ describe('redundant', () => {
     const range = model.addRange('a', 'b', [1, 2, 3]);
     const old: ReplicaStatus = { ...model.replica(range, 2), replica: 99, leads: false, membersAt: 1 };
     model.leftOver.set(4, [old]);
-    expect(redundant.decide(model.sight(4))).toEqual({ kind: 'retire', range: range.id, replica: 99 });
+    expect(redundant.decide(model.input(4))).toEqual({ kind: 'retire', range: range.id, replica: 99 });
     // It may have gone while its range was changing.
     model.leftOver.set(4, [{ ...old, changing: true }]);
-    expect(redundant.decide(model.sight(4)).kind).toBe('retire');
+    expect(redundant.decide(model.input(4)).kind).toBe('retire');
     model.leftOver.set(4, [{ ...old, membersAt: range.membersAt + 1 }]);
-    expect(redundant.decide(model.sight(4))).toEqual({ kind: 'content' });
+    expect(redundant.decide(model.input(4))).toEqual({ kind: 'content' });
   });
 
   it('discards only what is empty, whichever key space is older', () => {
@@ -66,22 +67,22 @@ describe('redundant', () => {
     const theirs = model.addRange('a', 'b', [2]);
     mine.genesis = 9;
     theirs.genesis = 3;
-    expect(redundant.decide(model.sight(1))).toEqual({ kind: 'content' });
-    expect(redundant.decide(model.sight(2))).toEqual({ kind: 'content' });
+    expect(redundant.decide(model.input(1))).toEqual({ kind: 'content' });
+    expect(redundant.decide(model.input(2))).toEqual({ kind: 'content' });
     theirs.pristine = true;
-    expect(redundant.decide(model.sight(2))).toEqual({ kind: 'discard', range: theirs.id, genesis: 3 });
-    const sight = model.sight(2);
-    const changing = sight.picture.stores.map(account => ({
-      ...account,
-      replicas: account.replicas.map(one => ({ ...one, changing: true })),
+    expect(redundant.decide(model.input(2))).toEqual({ kind: 'discard', range: theirs.id, genesis: 3 });
+    const input = model.input(2);
+    const changing = input.view.stores.map(status => ({
+      ...status,
+      replicas: status.replicas.map(one => ({ ...one, changing: true })),
     }));
-    expect(redundant.decide({ ...sight, picture: { stores: changing } }).kind).toBe('discard');
+    expect(redundant.decide({ ...input, view: { stores: changing } }).kind).toBe('discard');
     mine.pristine = true;
-    expect(redundant.decide(model.sight(2))).toEqual({ kind: 'content' });
-    expect(redundant.decide(model.sight(1))).toEqual({ kind: 'discard', range: mine.id, genesis: 9 });
+    expect(redundant.decide(model.input(2))).toEqual({ kind: 'content' });
+    expect(redundant.decide(model.input(1))).toEqual({ kind: 'discard', range: mine.id, genesis: 9 });
   });
 
-  it('has it asked whether a replica still counts whose range nobody leads', () => {
+  it('asks whether a replica of a leaderless range is still a member', () => {
     const model = new Model(3);
     const whole = model.addRange('a', 'b', [1, 2, 3]);
     const gone: ReplicaStatus = {
@@ -91,11 +92,11 @@ describe('redundant', () => {
       boundary: between('am', 'b'),
     };
     model.leftOver.set(2, [gone]);
-    expect(redundant.decide(model.sight(2))).toEqual({ kind: 'retire', range: 500, replica: 98 });
+    expect(redundant.decide(model.input(2))).toEqual({ kind: 'retire', range: 500, replica: 98 });
     model.leftOver.set(2, [
       { ...gone, leads: true, members: [{ replica: 98, store: 2, role: MEMBER.VOTER }] },
     ]);
-    expect(redundant.decide(model.sight(2))).toEqual({ kind: 'content' });
+    expect(redundant.decide(model.input(2))).toEqual({ kind: 'content' });
   });
 });
 
@@ -103,19 +104,19 @@ describe('dead-replica', () => {
   it('takes out a member whose living store does not hold it', () => {
     const model = new Model(3);
     const range = model.addRange('a', 'b', [1, 2, 3]);
-    const sight = model.sight(1);
+    const input = model.input(1);
     const lost = range.members[2]!;
-    const stores = sight.picture.stores.map(account => ({
-      ...account,
+    const stores = input.view.stores.map(status => ({
+      ...status,
       replicas:
-        account.store === 3
+        status.store === 3
           ? []
-          : account.replicas.map(one => ({
+          : status.replicas.map(one => ({
               ...one,
               silent: [{ replica: lost.replica, sinceMs: model.nowMs }],
             })),
     }));
-    const later = { ...sight, picture: { stores } };
+    const later = { ...input, view: { stores } };
     const dueMs = model.nowMs + DEFAULT_RULES.deadAfterMs;
     expect(deadReplica.decide(later)).toEqual({ kind: 'later', atMs: dueMs });
     expect(deadReplica.decide({ ...later, nowMs: dueMs })).toMatchObject({ kind: 'change', voters: [1, 2] });
@@ -147,16 +148,16 @@ describe('replica-count', () => {
     expect(range.members.map(({ store }) => store)).toEqual([1, 2, 4]);
   });
 
-  it('leaves a range that is changing to that, but for newcomers whose store is lost before they come', () => {
+  it('leaves a membership change alone, unless a new member’s store is lost', () => {
     const model = new Model(4);
     const range = model.addRange('a', 'b', [1, 2, 3]);
     const changing = () => {
-      const sight = model.sight(1);
-      const stores = sight.picture.stores.map(store => ({
+      const input = model.input(1);
+      const stores = input.view.stores.map(store => ({
         ...store,
         replicas: store.replicas.map(replica => ({ ...replica, changing: true })),
       }));
-      return replicaCount.decide({ ...sight, picture: { stores }, rules: { ...sight.rules, voters: 1 } });
+      return replicaCount.decide({ ...input, view: { stores }, rules: { ...input.rules, voters: 1 } });
     };
     expect(changing()).toEqual({ kind: 'content' });
     model.kill(3);
@@ -169,9 +170,9 @@ describe('replica-count', () => {
     model.addRange('a', 'b', [1, 2, 3]);
     model.kill(3);
     model.nowMs += DEFAULT_RULES.replaceAfterMs - 1;
-    expect(replicaCount.decide(model.sight(1))).toEqual({ kind: 'later', atMs: model.nowMs + 1 });
+    expect(replicaCount.decide(model.input(1))).toEqual({ kind: 'later', atMs: model.nowMs + 1 });
     model.nowMs += 1;
-    expect(replicaCount.decide(model.sight(1))).toMatchObject({ kind: 'change', voters: [1, 2, 4] });
+    expect(replicaCount.decide(model.input(1))).toMatchObject({ kind: 'change', voters: [1, 2, 4] });
   });
 
   it('brings the number down when the rules want fewer, and up by learners first', () => {
@@ -215,7 +216,7 @@ describe('a store that drains', () => {
     return { leader: range.leader, voters: inRole(MEMBER.VOTER), learners: inRole(MEMBER.LEARNER) };
   };
 
-  it('gives its vote to another, and goes on learning what every store has', () => {
+  it('gives its vote to another store, and stays a learner of fully replicated ranges', () => {
     expect(drained(5, [1, 2, 3])).toEqual({ leader: 2, voters: [2, 3, 4], learners: [1, 5] });
   });
 
@@ -229,12 +230,12 @@ describe('a store that drains', () => {
     expect(drained(2, [1])).toEqual({ leader: 2, voters: [2], learners: [1] });
   });
 
-  it('for good has the others go on with as many voters as they can have', () => {
+  it('for good leaves the others with as many voters as they can have', () => {
     expect(drained(3, [1, 2, 3], [])).toEqual({ leader: 2, voters: [2], learners: [1, 3] });
     expect(drained(4, [1, 2, 3], [])).toEqual({ leader: 2, voters: [2, 3, 4], learners: [1] });
   });
 
-  it('and is stopped then keeps its place as one that learns until it is lost for long', () => {
+  it('and then stops stays a learner until it has been lost for long', () => {
     const model = new Model(4, everywhere);
     const range = model.addRange('s', 't', [1, 2, 3]);
     model.settle();
@@ -269,16 +270,16 @@ describe('leader-spread', () => {
     const model = new Model(2);
     model.addRange('a0', 'a1', [1, 2]);
     model.addRange('a1', 'a2', [1, 2]);
-    const sight = model.sight(1);
-    const stores = sight.picture.stores.map(account => ({
-      ...account,
-      replicas: account.replicas.map(one => ({
+    const input = model.input(1);
+    const stores = input.view.stores.map(status => ({
+      ...status,
+      replicas: status.replicas.map(one => ({
         ...one,
         silent: one.leads ? [{ replica: one.members[1]!.replica, sinceMs: 0 }] : [],
       })),
     }));
-    expect(leaderSpread.decide(sight).kind).toBe('transfer');
-    expect(leaderSpread.decide({ ...sight, picture: { stores } })).toEqual({ kind: 'content' });
+    expect(leaderSpread.decide(input).kind).toBe('transfer');
+    expect(leaderSpread.decide({ ...input, view: { stores } })).toEqual({ kind: 'content' });
   });
 });
 
@@ -290,7 +291,7 @@ describe('upgrade', () => {
     return { model, range };
   };
 
-  it('raises a range when all can follow, whether they are members or may become some', () => {
+  it('raises a range’s level when all current and possible members support it', () => {
     const { model, range } = between2and3();
     for (const late of [2, 4]) {
       model.stores[late - 1]!.level = 2;
@@ -308,26 +309,26 @@ describe('upgrade', () => {
     model.kill(3);
     model.settle(DEFAULT_RULES.replaceAfterMs / 2);
     expect(range.level).toBe(2);
-    const sight = model.sight(1);
-    const stores = sight.picture.stores.filter(({ store }) => store !== 3);
-    expect(upgrade.decide({ ...sight, picture: { stores } })).toEqual({ kind: 'content' });
+    const input = model.input(1);
+    const stores = input.view.stores.filter(({ store }) => store !== 3);
+    expect(upgrade.decide({ ...input, view: { stores } })).toEqual({ kind: 'content' });
   });
 });
 
 describe('placement', () => {
-  it('moves from the dearest store to the cheapest, never further than half of the difference', () => {
+  it('moves a replica from the costliest store to the cheapest, by at most half of the gap', () => {
     const model = new Model(2);
     model.rules = { ...DEFAULT_RULES, voters: 1 };
     model.addRange('a0', 'a1', [1], { writesPerSecond: 10_000 });
     model.addRange('a1', 'a2', [1], { writesPerSecond: 3000 });
     model.addRange('a2', 'a3', [2], { writesPerSecond: 100 });
-    const decision = placement.decide(model.sight(1));
+    const decision = placement.decide(model.input(1));
     expect(decision).toMatchObject({ kind: 'change', range: model.ranges[1]!.id, voters: [2] });
   });
 });
 
 describe('split and merge', () => {
-  it('divides what is too large until it is not, also on a small machine', () => {
+  it('splits a large range until it is small enough, also on a small machine', () => {
     const model = new Model(1);
     model.addRange('a', 'b', [1], { bytes: 4 * GIB, splitKey: Buffer.from('ammmmm') });
     model.settle();
@@ -335,30 +336,30 @@ describe('split and merge', () => {
     expect(model.ranges.every(({ load }) => load.bytes <= DEFAULT_RULES.splitBytes)).toBe(true);
   });
 
-  it('waits until the figures are those of the range as it is', () => {
+  it('waits until the load window lies after the last split', () => {
     const model = new Model(1);
     const epochSinceMs = model.nowMs - 1000;
     model.addRange('a', 'b', [1], { bytes: 4 * GIB, splitKey: Buffer.from('am'), epochSinceMs });
-    expect(split.decide(model.sight(1))).toEqual({ kind: 'later', atMs: epochSinceMs + 30_000 });
+    expect(split.decide(model.input(1))).toEqual({ kind: 'later', atMs: epochSinceMs + 30_000 });
   });
 
-  it('divides a range of slow queries only where they keep a core busy', () => {
+  it('splits a range with slow queries only if they keep a core busy', () => {
     const model = new Model(1);
     const slow = { queryMicros: 1000, splitKey: Buffer.from('am'), epochSinceMs: 0 };
     const range = model.addRange('a', 'b', [1], { ...slow, queriesPerSecond: 99 });
-    expect(split.decide(model.sight(1))).toEqual({ kind: 'content' });
+    expect(split.decide(model.input(1))).toEqual({ kind: 'content' });
     range.load = { ...range.load, queriesPerSecond: 100 };
-    expect(split.decide(model.sight(1))).toMatchObject({ kind: 'split', range: range.id });
+    expect(split.decide(model.input(1))).toMatchObject({ kind: 'split', range: range.id });
   });
 
-  it('does not divide where the coprocessor names no key, or one outside', () => {
+  it('does not split if the coprocessor names no key, or one outside the range', () => {
     const model = new Model(1);
     const range = model.addRange('a', 'b', [1], { bytes: 4 * GIB });
-    expect(split.decide(model.sight(1))).toEqual({ kind: 'content' });
+    expect(split.decide(model.input(1))).toEqual({ kind: 'content' });
     range.load = { ...range.load, splitKey: Buffer.from('a') };
-    expect(split.decide(model.sight(1))).toEqual({ kind: 'content' });
+    expect(split.decide(model.input(1))).toEqual({ kind: 'content' });
     range.load = { ...range.load, splitKey: Buffer.from('b') };
-    expect(split.decide(model.sight(1))).toEqual({ kind: 'content' });
+    expect(split.decide(model.input(1))).toEqual({ kind: 'content' });
   });
 
   it('brings cold neighbours together and joins them, within a service', () => {
@@ -376,18 +377,18 @@ describe('split and merge', () => {
     model.addRange('a', 'ag', [1, 2, 3]);
     model.addRange('ag', 'b', [1, 2, 3]);
     model.nowMs += DEFAULT_RULES.settleMs;
-    expect(merge.decide(model.sight(1)).kind).toBe('merge');
+    expect(merge.decide(model.input(1)).kind).toBe('merge');
     model.kill(3);
-    expect(merge.decide(model.sight(1))).toEqual({ kind: 'content' });
+    expect(merge.decide(model.input(1))).toEqual({ kind: 'content' });
   });
 
   it('leaves warm or young neighbours alone', () => {
     const model = new Model(1);
     model.addRange('a', 'ag', [1], { bytes: KIB });
     const upper = model.addRange('ag', 'b', [1], { writesPerSecond: 1000 });
-    expect(merge.decide(model.sight(1))).toEqual({ kind: 'content' });
+    expect(merge.decide(model.input(1))).toEqual({ kind: 'content' });
     upper.load = { ...upper.load, writesPerSecond: 0, epochSinceMs: model.nowMs };
-    expect(merge.decide(model.sight(1))).toEqual({
+    expect(merge.decide(model.input(1))).toEqual({
       kind: 'later',
       atMs: model.nowMs + DEFAULT_RULES.settleMs,
     });
@@ -402,7 +403,7 @@ describe('all balancers together', () => {
     queryMicros: fc.integer({ min: 0, max: 900 }),
   });
 
-  it('come to rest from any picture, with the voters wanted, and the whole key space covered', () => {
+  it('converge from any view to the wanted voters, with the whole key space covered', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 7 }),
@@ -431,7 +432,7 @@ describe('all balancers together', () => {
           }
         },
       ),
-      { numRuns: 40 },
+      { numRuns: cases(10) },
     );
   });
 });

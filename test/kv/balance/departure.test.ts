@@ -16,7 +16,7 @@ function of(
   return { ...counts, stranded: [...stranded] };
 }
 
-describe('a store that is to go', () => {
+describe('a departing store', () => {
   it('gives up leadership, and its vote where another can take it', () => {
     expect(of(4, RANGE)).toEqual({ leads: 1, votes: 1, held: 0, kept: 0, stranded: [] });
     expect(of(3, RANGE)).toEqual({ leads: 1, votes: 0, held: 0, kept: 1, stranded: [] });
@@ -24,7 +24,7 @@ describe('a store that is to go', () => {
     expect(of(2, { id: 1, stores: [1], learners: [2] })).toMatchObject({ leads: 1, votes: 1, kept: 0 });
   });
 
-  it('is missed where the others are no majority, those that may go any time not counted', () => {
+  it('strands a range whose other voters are no majority, not counting draining stores', () => {
     const missed = [SERVICE.MAP];
     expect(of(1, { id: 1, stores: [1] })).toEqual({ leads: 0, votes: 0, held: 0, kept: 1, stranded: missed });
     expect(of(3, RANGE, { 3: { alive: false } }).stranded).toEqual(missed);
@@ -33,7 +33,7 @@ describe('a store that is to go', () => {
     expect(of(3, { ...RANGE, leader: 0 }).stranded).toEqual(missed);
   });
 
-  it('keeps votes that others could take while the balancer is stopped that moves them', () => {
+  it('keeps its movable votes while the replica-count balancer is stopped', () => {
     const held = (stores: number, range: RangeSpec, isForGood: boolean) =>
       of(stores, range, {}, isForGood, [MOVES_VOTES]);
     expect(held(4, RANGE, false)).toEqual({ leads: 1, votes: 0, held: 1, kept: 0, stranded: [] });
@@ -45,7 +45,7 @@ describe('a store that is to go', () => {
     expect(of(4, RANGE, {}, false, ['merge'])).toMatchObject({ votes: 1, held: 0 });
   });
 
-  it('for good leaves nothing that counts, if there is anybody else', () => {
+  it('that leaves for good keeps no vote if another store exists', () => {
     expect(of(3, RANGE, {}, true)).toEqual({ leads: 1, votes: 1, held: 0, kept: 0, stranded: [] });
     expect(of(1, { id: 1, stores: [1] }, {}, true).stranded).toEqual([SERVICE.MAP]);
   });

@@ -1,4 +1,4 @@
-import type { Command, BalancerInput } from '../../../src/kv/balance/balancer.js';
+import type { BalancerInput, Command } from '../../../src/kv/balance/balancer.js';
 import { BalancerLoop } from '../../../src/kv/balance/balancer-loop.js';
 import {
   type ClusterView,
@@ -47,15 +47,15 @@ interface ModelRange {
 }
 
 /**
- * Ranges and stores as a balancer sees them, where every command is carried out at once and everybody knows it. What a
- * real range would refuse throws: a balancer must not ask for it.
+ * Models ranges and stores for the balancers. Every command takes effect at once and is seen by all stores. A command
+ * that a real range would refuse throws, because a balancer must never issue it.
  */
 export class Model {
   readonly stores: ModelStore[] = [];
   ranges: ModelRange[] = [];
-  /** Replicas that are left over: store, and the account it still gives. */
+  /** The obsolete replicas, each with its store and the status that it still publishes. */
   readonly leftOver = new Map<number, ReplicaStatus[]>();
-  /** Of stores that do not take ranges of all services. */
+  /** The services of the stores that do not accept all of them. */
   readonly servicesOf = new Map<number, readonly number[]>();
   rules: Rules = DEFAULT_RULES;
   nowMs = 1_000_000;
@@ -88,8 +88,8 @@ export class Model {
     store.sinceMs = this.nowMs;
     for (const range of this.ranges) {
       if (range.leader !== id) continue;
-      const heir = this.alive(range).find(member => member.role === MEMBER.VOTER);
-      if (heir !== undefined) range.leader = heir.store;
+      const successor = this.alive(range).find(member => member.role === MEMBER.VOTER);
+      if (successor !== undefined) range.leader = successor.store;
       range.term++;
     }
   }
@@ -112,11 +112,11 @@ export class Model {
     return range;
   }
 
-  picture(): ClusterView {
-    return { stores: this.stores.map(store => this.account(store)) };
+  view(): ClusterView {
+    return { stores: this.stores.map(store => this.status(store)) };
   }
 
-  private account({ id, level, alive, sinceMs, draining }: ModelStore): StoreStatus {
+  private status({ id, level, alive, sinceMs, draining }: ModelStore): StoreStatus {
     const replicas = this.ranges
       .filter(range => range.members.some(member => member.store === id))
       .map(range => this.replica(range, id));
@@ -160,10 +160,10 @@ export class Model {
     };
   }
 
-  sight(self: number): BalancerInput {
+  input(self: number): BalancerInput {
     return {
       self,
-      picture: this.picture(),
+      view: this.view(),
       rules: this.rules,
       nowMs: this.nowMs,
       services: this.services,
@@ -179,12 +179,12 @@ export class Model {
         const isNews = store.seen < this.commands.length;
         if (!store.alive || (this.nowMs < store.balancerLoop.nextDeadlineMs && !isNews)) continue;
         store.seen = this.commands.length;
-        const sight = this.sight(store.id);
-        const command = store.balancerLoop.decide(sight);
+        const input = this.input(store.id);
+        const command = store.balancerLoop.decide(input);
         if (command === undefined) continue;
         this.commands.push(command);
         this.carryOut(store.id, command);
-        store.balancerLoop.finished(true, this.nowMs, sight.jitter);
+        store.balancerLoop.finished(true, this.nowMs, input.jitter);
         lastMs = this.nowMs;
       }
       if (this.nowMs - lastMs > calmMs) return;
@@ -229,8 +229,8 @@ export class Model {
   }
 
   private transfer(range: ModelRange, to: number): void {
-    const heir = range.members.find(member => member.store === to && member.role === MEMBER.VOTER);
-    if (heir === undefined || !this.store(to).alive) throw new Error('a transfer to no living voter');
+    const successor = range.members.find(member => member.store === to && member.role === MEMBER.VOTER);
+    if (successor === undefined || !this.store(to).alive) throw new Error('a transfer to no living voter');
     range.leader = to;
     range.term++;
   }

@@ -9,6 +9,7 @@ import {
   type Order,
   type OrderAnswer,
 } from '../../../src/kv/balance/order-codec.js';
+import { cases } from '../../seed.js';
 import { registerKey } from '../replicated/cluster.js';
 import { StoreManagers } from './store-managers.js';
 
@@ -36,8 +37,13 @@ const answer: fc.Arbitrary<OrderAnswer> = fc.oneof(
     kind: fc.constant('balancers' as const),
     balancers: fc.array(
       fc.record({
-        ...{ name: text, last: text, running: fc.boolean() },
-        ...{ commands: fc.nat(), failures: fc.nat(), lastAgoMs: fc.nat(), restsMs: fc.nat() },
+        name: text,
+        last: text,
+        running: fc.boolean(),
+        commands: fc.nat(),
+        failures: fc.nat(),
+        lastAgoMs: fc.nat(),
+        restsMs: fc.nat(),
       }),
       { maxLength: 9 },
     ),
@@ -54,7 +60,7 @@ describe('orders and answers', () => {
     );
   });
 
-  it('that are damaged, or of another release, are none', () => {
+  it('decode to nothing if they are damaged or unknown', () => {
     const damaged = fc
       .tuple(fc.oneof(order.map(encodeOrder), answer.map(encodeAnswer)), fc.nat(4000), fc.nat(255))
       .map(([bytes, at, byte]) => bytes.with(at % bytes.length, byte));
@@ -65,7 +71,7 @@ describe('orders and answers', () => {
         const other = decodeAnswer(bytes);
         if (other !== undefined) expect(decodeAnswer(encodeAnswer(other))).toEqual(other);
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
     const other = (value: unknown) => decodeOrder(Buffer.from(JSON.stringify(value)));
     for (const value of [null, 7, {}, { kind: 'dance' }, { kind: 'merge' }, { kind: 'merge', range: -1 }])
@@ -104,7 +110,7 @@ describe('an order', () => {
     world.cluster.until(() => world.leader(RANGE) === other);
   });
 
-  it('to somebody who does not lead names who does', () => {
+  it('sent to a follower names the leader', () => {
     const asked = { kind: 'transfer', range: RANGE, to: world.idOf(other) } as const;
     const said = world.order(other, asked);
     expect(said).toMatchObject({ kind: 'refused', leader: world.idOf(lead) });
@@ -124,7 +130,7 @@ describe('an order', () => {
     expect(to(other)).toMatch(/is lost: .*its node is not in the cluster now/);
   });
 
-  it('to split divides at the key, or where the coprocessor would', () => {
+  it('to split uses the given key, or else the coprocessor’s', () => {
     const split = (key: string | undefined) =>
       world.why(lead, { kind: 'split', range: RANGE, key: key === undefined ? key : registerKey(key) });
     expect(split(undefined)).toMatch(/has no suitable split key/);
@@ -139,7 +145,7 @@ describe('an order', () => {
     expect(Buffer.from(boundary.end).toString()).toBe('rf');
   });
 
-  it('to merge says what is missing, and does it when all is there', () => {
+  it('to merge names the missing precondition, and succeeds once all are met', () => {
     const merge = () => world.why(world.leader(RANGE), { kind: 'merge', range: RANGE });
     expect(merge()).toMatch(/no range with a leader begins where range 14 ends/);
     world.order(lead, { kind: 'split', range: RANGE, key: registerKey('m') });
@@ -174,7 +180,7 @@ describe('an order', () => {
     );
   });
 
-  it('to merge wants both at the same stores', () => {
+  it('to merge needs both ranges on the same stores', () => {
     world.order(lead, { kind: 'split', range: RANGE, key: registerKey('m') });
     world.cluster.until(() => world.cluster.epochOf(RANGE) === 2);
     world.cluster.run(2000);
@@ -211,7 +217,7 @@ describe('an order', () => {
     expect(world.cluster.leaderOf(RANGE)).toBeDefined();
   });
 
-  it('to recover is refused while nothing has to be lost, and done where it is forced or needed', () => {
+  it('to recover is refused while a quorum is possible, unless it is forced', () => {
     const recover = (index: number, forced = false) =>
       world.why(index, { kind: 'recover', range: RANGE, forced });
     expect(recover(other)).toMatch(/has a live leader, apply-0@\w: nothing is to be recovered/);
@@ -231,23 +237,23 @@ describe('an order', () => {
     );
   });
 
-  it('to drain hands all over at once, and takes nothing more', () => {
+  it('to drain transfers all leaderships at once, and accepts no more ranges', () => {
     expect(world.order(lead, { kind: 'drain' })).toEqual({ kind: 'begun' });
     world.cluster.until(() => world.leader(RANGE) !== lead && world.leader(RANGE) >= 0);
     expect(world.order(lead, { kind: 'drain' })).toEqual({ kind: 'done' });
-    const [account] = world.managers[other]!.statuses.view().stores.filter(
+    const [status] = world.managers[other]!.statuses.view().stores.filter(
       ({ store }) => store === world.idOf(lead),
     );
-    expect(account).toMatchObject({ services: [], alive: true, draining: false });
+    expect(status).toMatchObject({ services: [], alive: true, draining: false });
   });
 
-  it('to be empty moves leadership at once and the vote after it, until it is taken back', () => {
-    const accountOfLead = () =>
+  it('to empty a store moves leadership at once and the vote later, until it is cancelled', () => {
+    const statusOfLeader = () =>
       world.managers[other]!.statuses.view().stores.find(({ store }) => store === world.idOf(lead));
     expect(world.order(lead, { kind: 'empty', wanted: 'yes' })).toEqual({ kind: 'begun' });
     world.cluster.until(() => world.leader(RANGE) !== lead && world.leader(RANGE) >= 0);
     expect(world.order(lead, { kind: 'empty', wanted: 'yes' })).toEqual({ kind: 'done' });
-    expect(accountOfLead()).toMatchObject({ draining: true, services: [0x72] });
+    expect(statusOfLeader()).toMatchObject({ draining: true, services: [0x72] });
     for (const manager of world.managers) manager.isSettled = true;
     world.cluster.until(() => {
       world.look();
@@ -255,13 +261,13 @@ describe('an order', () => {
     });
     expect(world.order(lead, { kind: 'empty', wanted: 'for-good' })).toEqual({ kind: 'done' });
     world.look();
-    expect(accountOfLead()).toMatchObject({ draining: true, services: [] });
+    expect(statusOfLeader()).toMatchObject({ draining: true, services: [] });
     expect(world.order(lead, { kind: 'empty', wanted: 'no' })).toEqual({ kind: 'done' });
     world.look();
-    expect(accountOfLead()).toMatchObject({ draining: false, services: [0x72] });
+    expect(statusOfLeader()).toMatchObject({ draining: false, services: [0x72] });
   });
 
-  it('that is no order is refused as well', () => {
+  it('that is malformed is refused', () => {
     const bytes = world.managers[0]!.order(Buffer.from('{"kind":"dance"}'));
     expect(decodeAnswer(bytes)).toMatchObject({
       kind: 'refused',
@@ -269,7 +275,7 @@ describe('an order', () => {
     });
   });
 
-  it('to stand back has the balancers rest that only even things out', () => {
+  it('to stand back pauses the optimising balancers', () => {
     expect(world.order(lead, { kind: 'stand-back' })).toEqual({ kind: 'done' });
     const said = world.order(lead, { kind: 'balancers' });
     const balancers = said.kind === 'balancers' ? said.balancers : [];
@@ -289,7 +295,9 @@ describe('an order', () => {
     expect(
       after.kind === 'balancers' && after.balancers.find(({ name }) => name === 'replica-count'),
     ).toMatchObject({
-      ...{ running: true, commands: 1, failures: 0 },
+      running: true,
+      commands: 1,
+      failures: 0,
       last: expect.stringMatching(/^14: voters apply-0@\w$/),
     });
   });

@@ -12,7 +12,7 @@ import { storeKey } from '../../../src/kv/balance/status-codec.js';
 import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { StoreManagers } from './store-managers.js';
 
-const STEERING = { changes: { voters: 5 }, stopped: ['merge'], atMs: 7 };
+const OVERRIDES = { changes: { voters: 5 }, stopped: ['merge'], atMs: 7 };
 
 function entry(value: unknown): Uint8Array {
   return Buffer.from(JSON.stringify(value));
@@ -20,7 +20,7 @@ function entry(value: unknown): Uint8Array {
 
 describe('the entry of rules', () => {
   it('is read as it was written', () => {
-    expect(decodeOverrides(encodeOverrides(STEERING))).toEqual(STEERING);
+    expect(decodeOverrides(encodeOverrides(OVERRIDES))).toEqual(OVERRIDES);
     expect(decodeOverrides(encodeOverrides(NO_OVERRIDES))).toEqual(NO_OVERRIDES);
   });
 
@@ -54,31 +54,31 @@ describe('the entry of rules', () => {
     expect(decodeOverrides(new Uint8Array(5000).fill(0x20))).toBeUndefined();
   });
 
-  it('gives the rules in effect, and none where it contradicts what was there before', () => {
-    expect(rulesOf(STEERING)).toEqual({ ...DEFAULT_RULES, voters: 5 });
+  it('gives the effective rules, and is ignored if it contradicts the base rules', () => {
+    expect(rulesOf(OVERRIDES)).toEqual({ ...DEFAULT_RULES, voters: 5 });
     const small = { ...DEFAULT_RULES, splitBytes: 2 ** 20, mergeBytes: 0 };
     expect(rulesOf({ changes: { mergeBytes: 2 ** 20 }, stopped: [], atMs: 1 }, small)).toBe(small);
   });
 
-  it('is heard by the accounts, which keep to the last that it could read', () => {
-    const accounts = new StoreStatuses({ wallMs: () => 1, monotonicMs: () => 1 });
-    expect(accounts.overrides).toBe(NO_OVERRIDES);
-    expect(accounts.applyEntry(RULES_KEY, encodeOverrides(STEERING))).toBe(true);
-    expect(accounts.overrides).toEqual(STEERING);
-    expect(accounts.applyEntry(RULES_KEY, entry({ version: 2 }))).toBe(false);
-    expect(accounts.overrides).toEqual(STEERING);
-    expect(accounts.areOverridesUnpublished).toBe(false);
+  it('reaches StoreStatuses, which keeps the last readable one', () => {
+    const statuses = new StoreStatuses({ wallMs: () => 1, monotonicMs: () => 1 });
+    expect(statuses.overrides).toBe(NO_OVERRIDES);
+    expect(statuses.applyEntry(RULES_KEY, encodeOverrides(OVERRIDES))).toBe(true);
+    expect(statuses.overrides).toEqual(OVERRIDES);
+    expect(statuses.applyEntry(RULES_KEY, entry({ version: 2 }))).toBe(false);
+    expect(statuses.overrides).toEqual(OVERRIDES);
+    expect(statuses.areOverridesUnpublished).toBe(false);
     // All nodes were stopped, or one that slept has told what it knew.
-    for (const older of [undefined, encodeOverrides({ ...STEERING, atMs: 6, stopped: [] })]) {
-      expect(accounts.applyEntry(RULES_KEY, older)).toBe(false);
-      expect([accounts.overrides, accounts.areOverridesUnpublished]).toEqual([STEERING, true]);
+    for (const older of [undefined, encodeOverrides({ ...OVERRIDES, atMs: 6, stopped: [] })]) {
+      expect(statuses.applyEntry(RULES_KEY, older)).toBe(false);
+      expect([statuses.overrides, statuses.areOverridesUnpublished]).toEqual([OVERRIDES, true]);
     }
-    expect(accounts.applyEntry(RULES_KEY, encodeOverrides({ ...NO_OVERRIDES, atMs: 8 }))).toBe(true);
-    expect([accounts.overrides.stopped, accounts.areOverridesUnpublished]).toEqual([[], false]);
-    expect(accounts.view().stores).toEqual([]);
+    expect(statuses.applyEntry(RULES_KEY, encodeOverrides({ ...NO_OVERRIDES, atMs: 8 }))).toBe(true);
+    expect([statuses.overrides.stopped, statuses.areOverridesUnpublished]).toEqual([[], false]);
+    expect(statuses.view().stores).toEqual([]);
   });
 
-  it('is in effect at every manager from its next look on', () => {
+  it('takes effect at every manager on its next tick', () => {
     const world = new StoreManagers();
     const running = () =>
       world.managers.map(({ balancerLoop }) =>
@@ -99,7 +99,7 @@ describe('the entry of rules', () => {
 });
 
 describe('a store that is forgotten', () => {
-  it('is gone from the picture with its replicas; one that lives says it all again', () => {
+  it('leaves the view with its replicas, and republishes them if it is alive', () => {
     const world = new StoreManagers();
     world.cluster.found(40);
     world.look();
@@ -113,7 +113,7 @@ describe('a store that is forgotten', () => {
     for (const { key, bytes } of changes) second!.statuses.applyEntry(key, bytes);
     world.look();
     expect(stores()).toContain(id);
-    const account = first!.statuses.view().stores.find(({ store }) => store === id);
-    expect(account?.replicas.map(({ range }) => range)).toEqual([40]);
+    const status = first!.statuses.view().stores.find(({ store }) => store === id);
+    expect(status?.replicas.map(({ range }) => range)).toEqual([40]);
   });
 });

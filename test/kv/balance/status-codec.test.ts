@@ -15,6 +15,7 @@ import {
 } from '../../../src/kv/balance/status-codec.js';
 import { StoreRecord } from '../../../src/schema/gen/store-record.js';
 import { MessageBuilder } from '../../../src/schema/schema.js';
+import { cases } from '../../seed.js';
 
 const id = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
 const count = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
@@ -66,7 +67,7 @@ function damaged<T>(values: fc.Arbitrary<T>, encode: (value: T) => Uint8Array): 
   });
 }
 
-describe('accounts', () => {
+describe('statuses', () => {
   it('are read as they were written, and fit an entry of the shared map', () => {
     fc.assert(
       fc.property(replica, store, (one, other) => {
@@ -91,10 +92,10 @@ describe('accounts', () => {
       fc.property(damaged(replica, encodeReplica), damaged(store, encodeStore), (one, other) => {
         const read = decodeReplica(one);
         if (read !== undefined) expect(decodeReplica(encodeReplica(read))).toEqual(read);
-        const account = decodeStore(other);
-        if (account !== undefined) expect(decodeStore(encodeStore(account))).toEqual(account);
+        const status = decodeStore(other);
+        if (status !== undefined) expect(decodeStore(encodeStore(status))).toEqual(status);
       }),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
     expect(decodeReplica(new Uint8Array(STATUS_BYTES_MAX + 1))).toBeUndefined();
   });

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { StoreManagers } from './store-managers.js';
 
-it('a range that cannot come to a store, since that has another key space there, holds up no other range', () => {
+it('a range that is blocked by another key space on its new store delays no other range', () => {
   const world = new StoreManagers();
   const { cluster } = world;
   const [a, b] = cluster.hosts;

@@ -7,7 +7,7 @@ import {
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { Cluster, type Host, registerKey, SERVICE } from '../replicated/cluster.js';
 
-/** Real stores with their managers, who hear each other at once. Balancers stand still until `isSettled`. */
+/** Runs real stores with their managers, which see each other's statuses at once. Balancers wait for `isSettled`. */
 export class StoreManagers {
   readonly cluster: Cluster;
   readonly managers: StoreManager[];
@@ -38,7 +38,11 @@ export class StoreManagers {
       },
       services: [{ start: registerKey(''), end: Uint8Array.of(SERVICE + 1) }],
       loadOf: () => ({
-        ...{ bytes: 0, writesPerSecond: 0, queriesPerSecond: 0, queryMicros: 0, fanOut: 0 },
+        bytes: 0,
+        writesPerSecond: 0,
+        queriesPerSecond: 0,
+        queryMicros: 0,
+        fanOut: 0,
         splitKey: this.splitKey,
       }),
       publish: changes => {
@@ -54,7 +58,7 @@ export class StoreManagers {
     for (const hear of this.listeners) hear(key, bytes);
   }
 
-  /** All look, and hear what the others say. */
+  /** Ticks all managers, and delivers what they publish. */
   look(): void {
     const hosts = new Set(this.managers.map((_, index) => 100 + index));
     for (const index of this.lost) hosts.delete(100 + index);
@@ -79,7 +83,7 @@ export class StoreManagers {
     return decodeAnswer(this.managers[index]!.order(encodeOrder(order)))!;
   }
 
-  /** Of the range's leader. */
+  /** Returns the index of the range's leader. */
   leader(range: number): number {
     return this.cluster.hosts.indexOf(this.cluster.leaderOf(range)!);
   }

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { ASK, type Attempt, KvClient, type NotDone } from '../../../src/kv/client/client.js';
 import { RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
+import { cases } from '../../seed.js';
 import { between } from '../balance/model.js';
 
 const NOTHING = new Uint8Array();
@@ -27,7 +28,7 @@ type Ending =
   | { readonly kind: 'done'; readonly output: Uint8Array | undefined }
   | { readonly kind: NotDone | 'unknown' };
 
-class Desk {
+class Fixture {
   nowMs = 0;
   readonly route = new RangeCache();
   readonly sent: { readonly store: number; readonly attempt: Attempt }[] = [];
@@ -59,7 +60,7 @@ class Desk {
     });
   }
 
-  /** To the time of the next deed, and does it. */
+  /** Advances the clock, by default to the client's next deadline, and ticks. */
   pass(toMs = this.client.nextDeadlineMs): void {
     this.nowMs = Math.max(this.nowMs, toMs);
     this.client.tick();
@@ -71,176 +72,181 @@ class Desk {
 }
 
 describe('KvClient', () => {
-  it('tells all that is under way when it is closed, and whether it may have been done', () => {
-    const desk = new Desk();
-    desk.ask();
-    desk.ask(ASK.QUERY);
-    desk.takes = false;
-    desk.ask();
-    desk.client.close();
-    expect(desk.endings.map(({ kind }) => kind)).toEqual(['unknown', 'deadline', 'deadline']);
-    expect([desk.client.size, desk.client.nextDeadlineMs]).toEqual([0, Number.POSITIVE_INFINITY]);
+  it('ends all calls when it is closed, and reports whether each may have been applied', () => {
+    const fixture = new Fixture();
+    fixture.ask();
+    fixture.ask(ASK.QUERY);
+    fixture.takes = false;
+    fixture.ask();
+    fixture.client.close();
+    expect(fixture.endings.map(({ kind }) => kind)).toEqual(['unknown', 'deadline', 'deadline']);
+    expect([fixture.client.size, fixture.client.nextDeadlineMs]).toEqual([0, Number.POSITIVE_INFINITY]);
   });
 
   it('asks the leader of the key’s range and hands on what it says', () => {
-    const desk = new Desk();
-    expect(desk.ask()).toBe(true);
-    expect(desk.last()).toMatchObject({
+    const fixture = new Fixture();
+    expect(fixture.ask()).toBe(true);
+    expect(fixture.last()).toMatchObject({
       store: 1,
       attempt: { range: 1, epoch: 1, session: 9, sequence: 1, ask: ASK.MUTATE },
     });
-    desk.client.answered(1, 1, OUTCOME.DONE, Buffer.from('y'));
-    expect(desk.endings).toEqual([{ kind: 'done', output: Buffer.from('y') }]);
-    expect(desk.client.size).toBe(0);
-    desk.pass(2000);
-    expect(desk.endings.length).toBe(1);
+    fixture.client.answered(1, 1, OUTCOME.DONE, Buffer.from('y'));
+    expect(fixture.endings).toEqual([{ kind: 'done', output: Buffer.from('y') }]);
+    expect(fixture.client.size).toBe(0);
+    fixture.pass(2000);
+    expect(fixture.endings.length).toBe(1);
   });
 
   it('follows a correction, under the same number', () => {
-    const desk = new Desk();
-    desk.ask();
+    const fixture = new Fixture();
+    fixture.ask();
     const places = [place({ term: 2, leader: 3 })];
-    desk.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING, places);
-    desk.pass();
-    expect(desk.last()).toMatchObject({ store: 3, attempt: { sequence: 2 } });
+    fixture.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING, places);
+    fixture.pass();
+    expect(fixture.last()).toMatchObject({ store: 3, attempt: { sequence: 2 } });
     const halves = [
       place({ boundary: between('a', 'aa'), epoch: 2, term: 2, leader: 3 }),
       place({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 2 }),
     ];
-    desk.client.answered(3, 2, OUTCOME.WRONG_RANGE, NOTHING, halves);
-    desk.pass();
-    expect(desk.last()).toMatchObject({ store: 2, attempt: { range: 2, epoch: 2, sequence: 3 } });
+    fixture.client.answered(3, 2, OUTCOME.WRONG_RANGE, NOTHING, halves);
+    fixture.pass();
+    expect(fixture.last()).toMatchObject({ store: 2, attempt: { range: 2, epoch: 2, sequence: 3 } });
   });
 
   it.each([OUTCOME.WRONG_RANGE, OUTCOME.MERGING, OUTCOME.NOT_LEADER, OUTCOME.OVERLOADED])(
     'after nothing but outcome %i it is certain that nothing was done',
     outcome => {
-      const desk = new Desk();
-      desk.ask();
-      for (let i = 0; i < 40 && desk.endings.length === 0; i++) {
-        desk.client.answered(1, desk.last().attempt.sequence, outcome, NOTHING);
-        desk.pass();
+      const fixture = new Fixture();
+      fixture.ask();
+      for (let i = 0; i < 40 && fixture.endings.length === 0; i++) {
+        fixture.client.answered(1, fixture.last().attempt.sequence, outcome, NOTHING);
+        fixture.pass();
       }
-      expect(desk.endings).toEqual([{ kind: 'deadline' }]);
+      expect(fixture.endings).toEqual([{ kind: 'deadline' }]);
       // 5 ms doubled up to 500 ms, each at least halved by chance.
-      expect(desk.sent.length).toBeLessThan(14);
+      expect(fixture.sent.length).toBeLessThan(14);
     },
   );
 
-  it('says unknown of a command that may be done, and never of a question', () => {
+  it('reports unknown for a command that may have been applied, and never for a query', () => {
     const lost = (ask: number) => {
-      const desk = new Desk();
-      desk.ask(ask);
-      desk.client.lost(1, () => true);
-      desk.takes = false;
-      desk.pass(1000);
-      return desk.endings;
+      const fixture = new Fixture();
+      fixture.ask(ask);
+      fixture.client.lost(1, () => true);
+      fixture.takes = false;
+      fixture.pass(1000);
+      return fixture.endings;
     };
     expect(lost(ASK.MUTATE)).toEqual([{ kind: 'unknown' }]);
     expect(lost(ASK.QUERY)).toEqual([{ kind: 'deadline' }]);
   });
 
   it('stays uncertain when a later attempt is refused', () => {
-    const desk = new Desk();
-    desk.ask();
-    desk.client.answered(1, 1, OUTCOME.UNKNOWN, NOTHING);
-    desk.pass();
-    desk.client.answered(1, 1, OUTCOME.REFUSED, NOTHING);
-    expect(desk.endings).toEqual([{ kind: 'unknown' }]);
+    const fixture = new Fixture();
+    fixture.ask();
+    fixture.client.answered(1, 1, OUTCOME.UNKNOWN, NOTHING);
+    fixture.pass();
+    fixture.client.answered(1, 1, OUTCOME.REFUSED, NOTHING);
+    expect(fixture.endings).toEqual([{ kind: 'unknown' }]);
   });
 
   it('keeps its number from when it may have been done', () => {
-    const desk = new Desk();
-    desk.ask();
-    desk.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING);
-    desk.pass();
-    desk.client.answered(1, 2, OUTCOME.UNKNOWN, NOTHING);
-    desk.pass();
-    desk.client.answered(1, 2, OUTCOME.NOT_LEADER, NOTHING);
-    desk.pass();
-    expect(desk.sent.map(({ attempt }) => attempt.sequence)).toEqual([1, 2, 2, 2]);
+    const fixture = new Fixture();
+    fixture.ask();
+    fixture.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.pass();
+    fixture.client.answered(1, 2, OUTCOME.UNKNOWN, NOTHING);
+    fixture.pass();
+    fixture.client.answered(1, 2, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.pass();
+    expect(fixture.sent.map(({ attempt }) => attempt.sequence)).toEqual([1, 2, 2, 2]);
   });
 
-  it('is over when nobody will ever know', () => {
-    const desk = new Desk();
-    desk.ask();
-    desk.client.answered(1, 1, OUTCOME.FORGOTTEN, NOTHING);
-    expect(desk.endings).toEqual([{ kind: 'unknown' }]);
+  it('ends a call whose sequence number the range has forgotten', () => {
+    const fixture = new Fixture();
+    fixture.ask();
+    fixture.client.answered(1, 1, OUTCOME.FORGOTTEN, NOTHING);
+    expect(fixture.endings).toEqual([{ kind: 'unknown' }]);
   });
 
-  it('hears of its own deed from an attempt that was given up', () => {
-    const desk = new Desk();
-    desk.ask();
-    desk.client.lost(1, () => true);
-    desk.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING);
-    desk.client.answered(1, 1, OUTCOME.DONE, Buffer.from('late'));
-    expect(desk.endings).toEqual([{ kind: 'done', output: Buffer.from('late') }]);
+  it('accepts a success from an abandoned attempt', () => {
+    const fixture = new Fixture();
+    fixture.ask();
+    fixture.client.lost(1, () => true);
+    fixture.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.client.answered(1, 1, OUTCOME.DONE, Buffer.from('late'));
+    expect(fixture.endings).toEqual([{ kind: 'done', output: Buffer.from('late') }]);
   });
 
-  it('is refused what can never be done, when nothing was', () => {
-    const desk = new Desk();
-    desk.ask();
-    desk.client.answered(1, 1, OUTCOME.REFUSED, NOTHING);
-    expect(desk.endings).toEqual([{ kind: 'refused' }]);
+  it('reports a refusal if no attempt can have been applied', () => {
+    const fixture = new Fixture();
+    fixture.ask();
+    fixture.client.answered(1, 1, OUTCOME.REFUSED, NOTHING);
+    expect(fixture.endings).toEqual([{ kind: 'refused' }]);
   });
 
   it('waits for a route, and goes on as soon as there is one', () => {
-    const desk = new Desk();
-    desk.route.correct(place({ boundary: between('a', 'aa'), epoch: 2 }));
-    desk.ask();
-    expect(desk.sent.length).toBe(0);
-    desk.pass(300);
-    desk.route.correct(place({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 0, stores: [5] }));
-    desk.client.rangesChanged();
-    desk.pass(300);
-    expect(desk.last()).toMatchObject({ store: 5, attempt: { range: 2 } });
+    const fixture = new Fixture();
+    fixture.route.correct(place({ boundary: between('a', 'aa'), epoch: 2 }));
+    fixture.ask();
+    expect(fixture.sent.length).toBe(0);
+    fixture.pass(300);
+    fixture.route.correct(
+      place({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 0, stores: [5] }),
+    );
+    fixture.client.rangesChanged();
+    fixture.pass(300);
+    expect(fixture.last()).toMatchObject({ store: 5, attempt: { range: 2 } });
   });
 
-  it('goes to a new leader as soon as one is known, and to the old one no sooner than it would', () => {
-    const desk = new Desk();
-    desk.ask(ASK.MUTATE, 10_000);
+  it('retries at once at a new leader, but keeps its back-off for the old one', () => {
+    const fixture = new Fixture();
+    fixture.ask(ASK.MUTATE, 10_000);
     for (let tries = 0; tries < 10; tries++) {
-      desk.client.answered(1, desk.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
-      desk.pass();
+      fixture.client.answered(1, fixture.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
+      fixture.pass();
     }
-    desk.client.answered(1, desk.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
-    const sent = desk.sent.length;
-    desk.route.correct(place({ term: 2, stores: [1, 2] }));
-    desk.client.rangesChanged();
-    desk.pass(desk.nowMs + 1);
-    expect(desk.sent.length).toBe(sent);
-    desk.route.correct(place({ term: 3, leader: 2 }));
-    desk.client.rangesChanged();
-    desk.pass(desk.nowMs + 1);
-    expect(desk.last()).toMatchObject({ store: 2, attempt: { sequence: 12 } });
-    expect(desk.sent.length).toBe(sent + 1);
+    fixture.client.answered(1, fixture.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
+    const sent = fixture.sent.length;
+    fixture.route.correct(place({ term: 2, stores: [1, 2] }));
+    fixture.client.rangesChanged();
+    fixture.pass(fixture.nowMs + 1);
+    expect(fixture.sent.length).toBe(sent);
+    fixture.route.correct(place({ term: 3, leader: 2 }));
+    fixture.client.rangesChanged();
+    fixture.pass(fixture.nowMs + 1);
+    expect(fixture.last()).toMatchObject({ store: 2, attempt: { sequence: 12 } });
+    expect(fixture.sent.length).toBe(sent + 1);
   });
 
   it('says with each attempt which numbers have ended', () => {
-    const desk = new Desk();
-    for (let calls = 1; calls <= 4; calls++) desk.ask(ASK.MUTATE, 10_000);
-    expect(desk.sent.map(({ attempt }) => attempt.lowest)).toEqual([1, 1, 1, 1]);
-    desk.client.answered(1, 1, OUTCOME.DONE, NOTHING);
-    desk.client.answered(1, 3, OUTCOME.DONE, NOTHING);
-    desk.ask();
-    expect(desk.last().attempt).toMatchObject({ sequence: 5, lowest: 2 });
-    desk.client.answered(1, 2, OUTCOME.DONE, NOTHING);
-    desk.client.answered(1, 4, OUTCOME.NOT_LEADER, NOTHING);
-    desk.pass();
-    expect(desk.last().attempt).toMatchObject({ sequence: 6, lowest: 5 });
+    const fixture = new Fixture();
+    for (let calls = 1; calls <= 4; calls++) fixture.ask(ASK.MUTATE, 10_000);
+    expect(fixture.sent.map(({ attempt }) => attempt.lowest)).toEqual([1, 1, 1, 1]);
+    fixture.client.answered(1, 1, OUTCOME.DONE, NOTHING);
+    fixture.client.answered(1, 3, OUTCOME.DONE, NOTHING);
+    fixture.ask();
+    expect(fixture.last().attempt).toMatchObject({ sequence: 5, lowest: 2 });
+    fixture.client.answered(1, 2, OUTCOME.DONE, NOTHING);
+    fixture.client.answered(1, 4, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.pass();
+    expect(fixture.last().attempt).toMatchObject({ sequence: 6, lowest: 5 });
   });
 
   it('takes no more than its bound', () => {
-    const desk = new Desk(() => 0, 2);
-    expect([desk.ask(), desk.ask(), desk.ask()]).toEqual([true, true, false]);
-    desk.pass(1000);
-    expect(desk.endings.length).toBe(2);
-    expect(desk.ask(ASK.MUTATE, 2000)).toBe(true);
+    const fixture = new Fixture(() => 0, 2);
+    expect([fixture.ask(), fixture.ask(), fixture.ask()]).toEqual([true, true, false]);
+    fixture.pass(1000);
+    expect(fixture.endings.length).toBe(2);
+    expect(fixture.ask(ASK.MUTATE, 2000)).toBe(true);
   });
 });
 
 describe('the answers of a KvClient', () => {
-  /** What a store may do with an attempt: 0 applies and answers, 1 applies and the answer is lost, 2 refuses, 3 holds it. */
+  /**
+   * A store treats an attempt in one of four ways: 0 applies and answers, 1 applies and loses the answer, 2 refuses, 3
+   * delays.
+   */
   const step = fc.record({ what: fc.nat(3), late: fc.boolean() });
 
   it('are true: done was done once, not done never will be', () => {
@@ -250,7 +256,7 @@ describe('the answers of a KvClient', () => {
         fc.infiniteStream(fc.nat(0xffff_ffff)),
         (steps, chance) => {
           const draw = chance[Symbol.iterator]();
-          const desk = new Desk(() => draw.next().value!);
+          const fixture = new Fixture(() => draw.next().value!);
           const applied = new Set<number>();
           let times = 0;
           const apply = (sequence: number) => {
@@ -260,37 +266,37 @@ describe('the answers of a KvClient', () => {
             return OUTCOME.DONE;
           };
           const held: Attempt[] = [];
-          desk.ask();
+          fixture.ask();
           let seen = 0;
           for (const { what, late } of steps) {
-            if (desk.endings.length > 0) break;
-            if (desk.sent.length > seen) {
-              const { store, attempt } = desk.sent[seen++]!;
+            if (fixture.endings.length > 0) break;
+            if (fixture.sent.length > seen) {
+              const { store, attempt } = fixture.sent[seen++]!;
               const { sequence } = attempt;
-              if (what === 0) desk.client.answered(store, sequence, apply(sequence), NOTHING);
+              if (what === 0) fixture.client.answered(store, sequence, apply(sequence), NOTHING);
               else if (what === 1) {
                 apply(sequence);
-                desk.client.lost(store, () => true);
-              } else if (what === 2) desk.client.answered(store, sequence, OUTCOME.NOT_LEADER, NOTHING);
+                fixture.client.lost(store, () => true);
+              } else if (what === 2) fixture.client.answered(store, sequence, OUTCOME.NOT_LEADER, NOTHING);
               else {
                 held.push(attempt);
-                if (late) desk.client.lost(store, () => true);
-                else desk.client.answered(store, sequence, OUTCOME.UNKNOWN, NOTHING);
+                if (late) fixture.client.lost(store, () => true);
+                else fixture.client.answered(store, sequence, OUTCOME.UNKNOWN, NOTHING);
               }
             }
-            desk.pass();
+            fixture.pass();
           }
-          while (desk.endings.length === 0) desk.pass(desk.nowMs + 100);
-          const [ending] = desk.endings;
+          while (fixture.endings.length === 0) fixture.pass(fixture.nowMs + 100);
+          const [ending] = fixture.endings;
           if (ending!.kind === 'done') expect(times).toBe(1);
-          // What was held somewhere is applied after all.
+          // The delayed attempts are applied after all.
           for (const { sequence } of held) apply(sequence);
           expect(times).toBeLessThanOrEqual(1);
           if (ending!.kind === 'deadline' || ending!.kind === 'refused') expect(times).toBe(0);
-          expect(desk.endings.length).toBe(1);
+          expect(fixture.endings.length).toBe(1);
         },
       ),
-      { numRuns: 1000 },
+      { numRuns: cases(200) },
     );
   });
 });

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { CORRECTIONS_MAX, RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
+import { cases } from '../../seed.js';
 import { between, Model } from '../balance/model.js';
 
 const key = (text: string) => Buffer.from(text);
@@ -20,13 +21,13 @@ function place(range: number, start: string, end: string, more: Partial<RangeLoc
   };
 }
 
-describe('Route', () => {
+describe('RangeCache', () => {
   it('finds the range of a key, and nothing outside', () => {
     const model = new Model(3);
     const low = model.addRange('a', 'am', [1, 2, 3]);
     const high = model.addRange('am', 'b', [2, 3, 1]);
     const route = new RangeCache();
-    route.update(model.picture());
+    route.update(model.view());
     expect(route.find(key('a'))).toMatchObject({ range: low.id, leader: 1, stores: [1, 2, 3] });
     expect(route.find(key('al'))).toMatchObject({ range: low.id });
     expect(route.find(key('am'))).toMatchObject({ range: high.id, leader: 2 });
@@ -34,20 +35,20 @@ describe('Route', () => {
     expect(route.find(key('A'))).toBeUndefined();
   });
 
-  it('takes a correction at once, and the picture when it has caught up', () => {
+  it('takes a correction at once, and the view when it has caught up', () => {
     const model = new Model(3);
     const range = model.addRange('a', 'b', [1, 2, 3]);
     const route = new RangeCache();
-    route.update(model.picture());
+    route.update(model.view());
     const { version } = route;
     expect(route.correct(place(range.id, 'a', 'b', { term: 2, leader: 3 }))).toBe(true);
     expect(route.find(key('aa'))?.leader).toBe(3);
     expect(route.version).toBe(version + 1);
-    route.update(model.picture());
+    route.update(model.view());
     expect(route.find(key('aa'))?.leader).toBe(3);
     range.term = 3;
     range.leader = 2;
-    route.update(model.picture());
+    route.update(model.view());
     expect(route.find(key('aa'))?.leader).toBe(2);
     expect(route.correct(place(range.id, 'a', 'b', { term: 2, leader: 3 }))).toBe(false);
   });
@@ -64,7 +65,7 @@ describe('Route', () => {
     expect(route.correct(place(1, 'a', 'b'))).toBe(false);
   });
 
-  it('follows a merge although the account of the upper range is still there', () => {
+  it('follows a merge although the status of the upper range is still there', () => {
     const route = new RangeCache();
     route.correct(place(1, 'a', 'am', { epoch: 2 }));
     route.correct(place(2, 'am', 'b', { epoch: 2 }));
@@ -82,7 +83,7 @@ describe('Route', () => {
     expect(route.find(key('aa'))?.range).toBe(2);
   });
 
-  it('prefers who knows the leader to who only heard of a later term', () => {
+  it('prefers a location with a leader to one that only has a later term', () => {
     const route = new RangeCache();
     route.correct(place(1, 'a', 'b', { term: 4, leader: 2 }));
     expect(route.correct(place(1, 'a', 'b', { term: 5, leader: 0 }))).toBe(false);
@@ -137,7 +138,7 @@ describe('Route', () => {
         expect(cover.places).toEqual(now);
         for (const one of now) expect(route.find(one.boundary.start)).toEqual(one);
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 });

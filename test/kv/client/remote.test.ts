@@ -117,7 +117,7 @@ function attemptOf(sequence: number, body = ''): Attempt {
   return { range: 1, epoch: 1, ask: ASK.MUTATE, session: 9, sequence, lowest: 1, body: Buffer.from(body) };
 }
 
-class Asker {
+class Caller {
   readonly calls: StoreCalls;
   readonly heard: string[] = [];
   readonly begun: boolean[] = [];
@@ -146,9 +146,9 @@ function start(seed = 1) {
 describe('StoreCalls', () => {
   it('brings attempts of a turn in one message, in order, and answers in any', () => {
     const { world, asking, store } = start();
-    const asker = new Asker(world, asking, 1);
+    const client = new Caller(world, asking, 1);
     for (const sequence of [1, 2, 3])
-      expect(asker.calls.send(22, attemptOf(sequence, `b${sequence}`))).toBe(true);
+      expect(client.calls.send(22, attemptOf(sequence, `b${sequence}`))).toBe(true);
     world.run(50);
     expect(store.held.map(one => one.attempt)).toMatchObject([
       { sequence: 1 },
@@ -160,57 +160,57 @@ describe('StoreCalls', () => {
     world.run(50);
     store.answer(0, OUTCOME.NOT_LEADER);
     world.run(50);
-    expect(asker.heard).toEqual(['22 3 0 b3', '22 1 5 b1']);
+    expect(client.heard).toEqual(['22 3 0 b3', '22 1 5 b1']);
   });
 
-  it('says of an unknown store that nothing was begun', () => {
+  it('reports that nothing reached an unknown store', () => {
     const { world, asking } = start();
-    const asker = new Asker(world, asking, 1);
-    asker.calls.send(99, attemptOf(1));
+    const client = new Caller(world, asking, 1);
+    client.calls.send(99, attemptOf(1));
     world.run(50);
-    expect(asker.heard).toEqual(['lost 99']);
-    expect(asker.begun).toEqual([false]);
+    expect(client.heard).toEqual(['lost 99']);
+    expect(client.begun).toEqual([false]);
   });
 
-  it('says of a store that died that what was sent may have begun, and reaches its successor', () => {
+  it('reports that attempts may have reached a store that died, and reaches its successor', () => {
     const { world, asking, serving, store } = start();
-    const asker = new Asker(world, asking, 1);
-    asker.calls.send(22, attemptOf(1));
+    const client = new Caller(world, asking, 1);
+    client.calls.send(22, attemptOf(1));
     world.run(50);
     expect(store.held.length).toBe(1);
     world.kill(serving);
     world.run(10_000);
-    expect(asker.heard).toEqual(['lost 22']);
-    expect(asker.begun).toEqual([true]);
+    expect(client.heard).toEqual(['lost 22']);
+    expect(client.begun).toEqual([true]);
     const successor = new HeldStore(world, world.addNode(), 22);
     world.run(100);
-    asker.calls.send(22, attemptOf(1, 'again'));
+    client.calls.send(22, attemptOf(1, 'again'));
     world.run(100);
     successor.answer(0);
     world.run(50);
-    expect(asker.heard).toEqual(['lost 22', '22 1 0 again']);
+    expect(client.heard).toEqual(['lost 22', '22 1 0 again']);
   });
 
-  it('takes no more than its bound for a store that does not answer, and neither does that read more', () => {
+  it('bounds the attempts to a store that does not answer, which also stops reading', () => {
     const { world, asking, store } = start();
-    const asker = new Asker(world, asking, 1);
+    const client = new Caller(world, asking, 1);
     let sequence = 0;
-    while (asker.calls.send(22, attemptOf(++sequence))) if (sequence % 100 === 0) world.run(1);
+    while (client.calls.send(22, attemptOf(++sequence))) if (sequence % 100 === 0) world.run(1);
     expect(sequence - 1).toBe(OPEN_MAX);
     world.run(1000);
     expect(store.held.length).toBe(SERVED_OPEN_MAX);
     store.answer(0);
     world.run(50);
-    expect(asker.calls.send(22, attemptOf(sequence))).toBe(true);
+    expect(client.calls.send(22, attemptOf(sequence))).toBe(true);
     world.run(50);
     expect(store.held.length).toBe(SERVED_OPEN_MAX + 1);
   });
 
-  it('keeps what a full stream does not take at once, up to a bound, in order; who never saw it has not begun it', () => {
+  it('queues a bounded number of batches in order for a full stream, and reports unsent ones as not arrived', () => {
     const { world, asking, serving, store } = start();
-    const asker = new Asker(world, asking, 60);
+    const client = new Caller(world, asking, 60);
     const body = 'x'.repeat(50_000);
-    const one = (sequence: number) => asker.calls.send(22, attemptOf(sequence, body));
+    const one = (sequence: number) => client.calls.send(22, attemptOf(sequence, body));
     for (let sequence = 1; sequence <= 60; sequence++) expect(one(sequence)).toBe(true);
     world.run(1000);
     const numbers = store.held.map(({ attempt: { sequence } }) => sequence);
@@ -222,15 +222,15 @@ describe('StoreCalls', () => {
     expect(last).toBeLessThan(250);
     world.kill(serving);
     world.run(20_000);
-    expect(asker.heard).toEqual(['lost 22']);
-    expect(asker.begun).toEqual([true]);
-    const late = new Asker(world, asking, 60);
+    expect(client.heard).toEqual(['lost 22']);
+    expect(client.begun).toEqual([true]);
+    const late = new Caller(world, asking, 60);
     for (let sequence = 1; sequence <= 60; sequence++) late.calls.send(22, attemptOf(sequence, body));
     late.calls.close();
     expect(late.begun).toEqual([false]);
   });
 
-  it('does not believe answers that are none', () => {
+  it('drops the stream on a malformed answer', () => {
     const world = new World(3);
     const [asking, serving] = [world.addNode(), world.addNode()];
     serving.rpc.serve(
@@ -243,10 +243,10 @@ describe('StoreCalls', () => {
       { id: serverIdOf(22) },
     );
     world.run(100);
-    const asker = new Asker(world, asking, 1);
-    asker.calls.send(22, attemptOf(1));
+    const client = new Caller(world, asking, 1);
+    client.calls.send(22, attemptOf(1));
     world.run(100);
-    expect(asker.heard).toEqual(['lost 22']);
+    expect(client.heard).toEqual(['lost 22']);
   });
 });
 
@@ -265,8 +265,8 @@ describe('storeHandlers', () => {
     stream.send(Uint8Array.of(0));
     world.run(100);
     expect(over).toEqual(['ended']);
-    const asker = new Asker(world, asking, 1);
-    asker.calls.send(22, attemptOf(1));
+    const client = new Caller(world, asking, 1);
+    client.calls.send(22, attemptOf(1));
     world.run(100);
     expect(store.held.length).toBe(1);
   });
@@ -324,7 +324,7 @@ describe('StoreLinks', () => {
     links.close();
   });
 
-  it('keeps what a full stream does not take at once: the parts of a state come in a row', () => {
+  it('queues frames for a full stream, so that the chunks of a snapshot arrive in order', () => {
     const { world, asking, store } = start();
     const links = new StoreLinks(asking.rpc.client(kvService), () => undefined);
     for (const text of 'abcdefgh') links.send(22, Buffer.alloc(500 * 1024, text));
@@ -334,7 +334,7 @@ describe('StoreLinks', () => {
     links.close();
   });
 
-  it('drops and counts what is more than may wait', () => {
+  it('drops and counts frames beyond the queue’s limit', () => {
     const { world, asking, serving, store } = start();
     const links = new StoreLinks(asking.rpc.client(kvService), () => undefined);
     serving.isFrozen = true;

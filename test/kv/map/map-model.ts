@@ -48,8 +48,8 @@ export class OneRange {
     return decodeMapAnswer(this.ask(question));
   }
 
-  /** Divides the range at `key`; the upper part is the new one. */
-  divide(key: Uint8Array, child: number): OneRange {
+  /** Splits the range at `key`, and returns the new upper half. */
+  split(key: Uint8Array, child: number): OneRange {
     const lower = { start: this.boundary.start, end: key };
     const upper = { start: key, end: this.boundary.end };
     this.engine.write(

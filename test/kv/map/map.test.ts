@@ -12,6 +12,7 @@ import {
   mapKeyFault,
 } from '../../../src/kv/map/map-codec.js';
 import { type ListStep, MapListing, type MapListingOptions } from '../../../src/kv/map/map-listing.js';
+import { cases } from '../../seed.js';
 import { OneRange } from './map-model.js';
 
 const VALUE = Buffer.from('value');
@@ -93,9 +94,9 @@ describe('a map range', () => {
     for (const key of ['', `${long}z`, 'a\0b', '\ud800']) expect(mapKeyFault(key)).toMatch(/^a key /);
   });
 
-  it('lets in no key of another range, and no question about one', () => {
+  it('rejects commands and queries for keys of another range', () => {
     const range = new OneRange(7);
-    const upper = range.divide(mapKey('m'), 8);
+    const upper = range.split(mapKey('m'), 8);
     expect(put(range, 'm')).toEqual({ kind: 'outside' });
     expect(put(upper, 'a')).toEqual({ kind: 'outside' });
     expect(range.query(encodeGet('x'))).toEqual({ kind: 'outside' });
@@ -103,7 +104,7 @@ describe('a map range', () => {
     expect([range.coprocessor.entries, upper.coprocessor.entries]).toEqual([0, 0]);
   });
 
-  it('is full at its bound of entries or bytes, but for what does not grow', () => {
+  it('is full at its quota of entries or bytes, except for puts that do not grow an entry', () => {
     const few = new OneRange(7, undefined, undefined, { entriesMax: 2, bytesMax: 1000 });
     expect(['a', 'b', 'c', 'a'].map(key => put(few, key).kind)).toEqual(['put', 'put', 'full', 'put']);
     few.mutate(encodeDelete({ key: 'b', nowMs: 1 }));
@@ -116,11 +117,11 @@ describe('a map range', () => {
     expect(put(small, 'b').kind).toBe('put');
   });
 
-  it('shares the bound when it is divided, and has it whole again when it is joined', () => {
+  it('distributes its quota in a split, and has all of it again after a merge', () => {
     const limits = { entriesMax: 11, bytesMax: 1000 };
     const lower = new OneRange(7, undefined, undefined, limits);
     for (const key of ['a', 'b', 'x']) put(lower, key);
-    const upper = lower.divide(mapKey('m'), 8);
+    const upper = lower.split(mapKey('m'), 8);
     const shares = [lower, upper].map(({ coprocessor }) => coprocessor.quota);
     expect(shares.map(({ entriesMax }) => entriesMax)).toEqual([6, 5]);
     expect(shares[0]!.bytesMax + shares[1]!.bytesMax).toBe(limits.bytesMax);
@@ -136,7 +137,7 @@ describe('a map range', () => {
   it('gives no revision of a key again, whichever half it was in', () => {
     const lower = new OneRange(7);
     put(lower, 'a');
-    const upper = lower.divide(mapKey('m'), 8);
+    const upper = lower.split(mapKey('m'), 8);
     const revisions = ['x', 'x', 'x'].map(key => put(upper, key));
     upper.mutate(encodeDelete({ key: 'x', nowMs: 1 }));
     lower.absorb(upper, 8);
@@ -169,18 +170,18 @@ describe('a map range', () => {
         expect(['found', 'absent', 'listed', ...refused]).toContain(range.query(bytes).kind);
         expect([...Object.entries(range.counted()), range.coprocessor.revision]).toEqual(before);
       }),
-      { numRuns: 2000 },
+      { numRuns: cases(400) },
     );
   });
 
-  it('has answers whose reader takes anything', () => {
+  it('has a decoder for answers that accepts any bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 60 }), fc.boolean(), (bytes, isOurs) => {
         const answer = decodeMapAnswer(isOurs ? Uint8Array.of(1, MAP_STATUS.LISTED, ...bytes) : bytes);
         const taken = new MapListing().take(bytes);
         if (answer.kind === 'garbled') expect(taken.kind).toBe('failed');
       }),
-      { numRuns: 2000 },
+      { numRuns: cases(400) },
     );
     const stuck = new MapListing({ prefix: 'a' });
     const back = Uint8Array.of(1, MAP_STATUS.LISTED, 1, 0x6d, 0, 0);
@@ -192,8 +193,8 @@ describe('a listing', () => {
   it('gives a page at a time, from the ranges in turn, and what is behind a key', () => {
     const lower = new OneRange(7);
     for (const key of KEYS) put(lower, key);
-    const upper = lower.divide(mapKey('b'), 8);
-    const middle = lower.divide(mapKey('a/1\0'), 9);
+    const upper = lower.split(mapKey('b'), 8);
+    const middle = lower.split(mapKey('a/1\0'), 9);
     const ranges = [lower, middle, upper];
     const sorted = [...KEYS].sort((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b)));
     for (const pageEntries of [1, 2, 1000])
@@ -220,7 +221,7 @@ describe('a listing', () => {
   });
 });
 
-/** What the map should hold, and the greatest revision that each key ever had. */
+/** The model holds the expected entries, and the greatest revision that each key ever had. */
 class Model {
   readonly entries = new Map<string, { value: string; revision: number }>();
   readonly greatest = new Map<string, number>();
@@ -238,7 +239,7 @@ const STEP = fc.oneof(
   },
   {
     weight: 1,
-    arbitrary: fc.record({ step: fc.constant('divide'), key: KEY, size: fc.nat(0), expected: fc.nat(0) }),
+    arbitrary: fc.record({ step: fc.constant('split'), key: KEY, size: fc.nat(0), expected: fc.nat(0) }),
   },
   {
     weight: 1,
@@ -250,8 +251,8 @@ const STEP = fc.oneof(
   },
 );
 
-describe('a map of ranges that are divided and joined', () => {
-  it('is as its model is, with revisions that never repeat and counts that are right', () => {
+describe('a map whose ranges are split and merged', () => {
+  it('matches its model, with unique revisions and correct counts', () => {
     fc.assert(
       fc.property(fc.array(STEP, { maxLength: 80 }), steps => {
         const model = new Model();
@@ -280,8 +281,8 @@ describe('a map of ranges that are divided and joined', () => {
             const answer = range.mutate(encodeDelete({ key, nowMs: 3, ...asked }));
             expect(answer).toEqual({ kind: holds ? 'deleted' : 'conflict', revision: has });
             if (holds) model.entries.delete(key);
-          } else if (step === 'divide' && Buffer.compare(mapKey(key), range.boundary.start) > 0) {
-            ranges.set(++ids, range.divide(mapKey(key), ids));
+          } else if (step === 'split' && Buffer.compare(mapKey(key), range.boundary.start) > 0) {
+            ranges.set(++ids, range.split(mapKey(key), ids));
           } else if (step === 'join') {
             const upper = [...ranges].find(
               ([, other]) => Buffer.compare(other.boundary.start, range.boundary.end) === 0,
@@ -313,7 +314,7 @@ describe('a map of ranges that are divided and joined', () => {
           [...model.entries.keys()].sort((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b))),
         );
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 });

@@ -6,6 +6,7 @@ import { type Configuration, sortedIds } from '../../../src/kv/raft/configuratio
 import { decodeConfiguration, encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
 import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
 import { ENTRY, type Entry, REFUSAL_REASONS } from '../../../src/kv/raft/ready.js';
+import { cases } from '../../seed.js';
 
 const u53 = fc.oneof(
   fc.nat(300),
@@ -90,7 +91,7 @@ describe('messages as bytes', () => {
         const frame = new Uint8Array([...around, ...bytes, ...around]);
         expect(decodeMessage(frame, around.length, around.length + bytes.length)).toEqual(one);
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
   });
 
@@ -101,7 +102,7 @@ describe('messages as bytes', () => {
         expect(decodeMessage(bytes.subarray(0, at % bytes.length))).toBeUndefined();
         expect(decodeMessage(new Uint8Array([...bytes, 0]))).toBeUndefined();
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(200) },
     );
   });
 
@@ -125,7 +126,7 @@ describe('messages as bytes', () => {
         for (const { kind, data: held } of read.entries)
           if (kind === ENTRY.CONFIGURATION) expect(decodeConfiguration(held)).toBeDefined();
       }),
-      { numRuns: 5_000 },
+      { numRuns: cases(1000) },
     );
   });
 
@@ -148,7 +149,7 @@ describe('configurations', () => {
     expect(decodeConfiguration(encodeConfiguration(nobody))).toEqual(nobody);
   });
 
-  it('of nonsense are none', () => {
+  it('that are malformed decode to nothing', () => {
     const refused = [
       [[1, 1], [], []],
       [[1, 2], [], [2]],
@@ -161,7 +162,7 @@ describe('configurations', () => {
         const read = decodeConfiguration(bytes);
         if (read) expect(decodeConfiguration(encodeConfiguration(read))).toEqual(read);
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
   });
 });

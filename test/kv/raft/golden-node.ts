@@ -7,7 +7,7 @@ import type { RaftLimits, RaftTiming } from '../../../src/kv/raft/settings.js';
 import { describeConfiguration, describeEntries, describeRole } from './golden-text.js';
 import { MemoryLog } from './stored-log.js';
 
-/** What commands have made: the list of them, each proposal once. */
+/** The state machine's state, which lists each applied proposal once. */
 export interface State {
   readonly meta: SnapshotMeta;
   readonly done: readonly string[];
@@ -62,7 +62,7 @@ export class GoldenNode {
     return new Raft({ id, log, ...settings, env: { clock, random, log: silent } });
   }
 
-  /** What waits for the disk is lost. */
+  /** Restarts the replica, and loses the writes that were waiting for the disk. */
   crash(): void {
     this.isDown = true;
     this.isHeld = false;

@@ -81,7 +81,7 @@ function describeRefused({ what, session, sequence }: Refuse): string {
   return what === 'read' ? what : `${what} ${session}.${sequence}`;
 }
 
-/** What a replica is: its line when that changes. */
+/** Describes a replica in the line that is printed whenever it changes. */
 export function describeRole(raft: Raft): string {
   const { role, term, leader } = raft;
   if (role === ROLE.LEADER) return `leads T${term}`;

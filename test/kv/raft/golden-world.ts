@@ -29,7 +29,7 @@ type Command = (...words: string[]) => void;
 
 /**
  * The replicas of one group, and the mail between them. Nothing moves by itself: `deliver` and `settle` let replicas do
- * what they want done and carry mail until nothing is left; the former shows the mail. Each replica has its own clock.
+ * what they want done and carry mail until nothing is left; the previous shows the mail. Each replica has its own clock.
  *
  *     add-nodes COUNT [voters=1,2] [learners=4] [SETTING=NUMBER]...   voters by default 1 to COUNT
  *     add-node ID                          one that knows of no configuration yet
@@ -247,7 +247,7 @@ export class GoldenWorld {
     this.say(`${from.id}->${to.id} state of ${index}/${term} (${describeConfiguration(configuration)})`);
     const isLost = options.includes('lost');
     if (!isLost && !to.receive(state)) this.say(`${to.id} needs none`);
-    // What was received must be on disk before the sender is told.
+    // A received snapshot must be on disk before the sender is told.
     if (!isLost) while (to.obey()) {}
     from.raft.snapshotSent(to.id, index, !isLost);
   }
@@ -261,7 +261,7 @@ export class GoldenWorld {
     return `${id}: ${parts.join(', ')}`;
   }
 
-  /** Whoever leads: one a term (paper, 5.2). */
+  /** Each term has at most one leader (paper, 5.2). */
   private readonly leaders = new Map<number, ReplicaId>();
 
   private checkLeaders(): void {

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
 import { RaftLog } from '../../../src/kv/raft/log.js';
 import { ENTRY, type Entry } from '../../../src/kv/raft/ready.js';
+import { cases } from '../../seed.js';
 import { MemoryLog } from './stored-log.js';
 
 const FIRST = { voters: [1, 2, 3], outgoing: [], learners: [] };
@@ -149,7 +150,7 @@ describe('RaftLog', () => {
           pair.check();
         }
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 
@@ -185,7 +186,7 @@ describe('RaftLog', () => {
         }
         expect(asked).toBe(common);
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(200) },
     );
   });
 });

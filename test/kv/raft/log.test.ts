@@ -73,7 +73,7 @@ describe('RaftLog', () => {
     expect(log.entries(3, 10, 1e9).map(({ index }) => index)).toEqual([3, 4, 5, 6, 7, 8, 9, 10]);
   });
 
-  it('starts again behind a state that was received', () => {
+  it('restarts after a received snapshot', () => {
     const { stored, log } = filled(3);
     writeAll(stored, log);
     const configuration = { voters: [4], outgoing: [], learners: [] };

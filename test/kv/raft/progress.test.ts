@@ -12,7 +12,7 @@ function replicating(): Progress {
 }
 
 describe('Progress', () => {
-  it('asks one question at a time while it probes', () => {
+  it('keeps one append in flight while it probes', () => {
     const progress = new Progress(2, 11, 0);
     expect(progress.isPaused(limits)).toBe(false);
     progress.sent(12, 50, 0);
@@ -22,7 +22,7 @@ describe('Progress', () => {
     expect([progress.next, progress.isPaused(limits)]).toEqual([5, false]);
   });
 
-  it('believes no answer to an older question', () => {
+  it('ignores a rejection of an older append', () => {
     const progress = new Progress(2, 11, 0);
     progress.rejected(10, 4);
     expect(progress.rejected(10, 2)).toBe(false);
@@ -63,7 +63,7 @@ describe('Progress', () => {
     expect([progress.windowMessages, progress.windowBytes, progress.match]).toEqual([70, 70, 1_930]);
   });
 
-  it('sends nothing while the state is under way', () => {
+  it('sends nothing while a snapshot is in flight', () => {
     const progress = replicating();
     progress.sent(11, 1, 0);
     progress.awaitSnapshot();

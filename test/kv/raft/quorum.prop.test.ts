@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { ReplicaId } from '../../../src/kv/raft/configuration.js';
 import { majorityReached, quorumReached, tally } from '../../../src/kv/raft/quorum.js';
+import { cases } from '../../seed.js';
 
 const ids = fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { maxLength: 9 });
 const someone = fc.uniqueArray(fc.integer({ min: 1, max: 9 }), { minLength: 1, maxLength: 9 });
@@ -23,11 +24,11 @@ describe('majorityReached', () => {
         const reached = (id: ReplicaId) => all[id]!;
         expect(majorityReached(voters, reached)).toBe(naiveMajority(voters, reached));
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(200) },
     );
   });
 
-  it('is not confused by times before all time', () => {
+  it('handles -Infinity', () => {
     const never = Number.NEGATIVE_INFINITY;
     expect(majorityReached([1, 2, 3], id => [0, 5, never, never][id]!)).toBe(never);
     expect(majorityReached([1, 2, 3], id => [0, 5, never, 4][id]!)).toBe(4);
@@ -47,7 +48,7 @@ describe('quorumReached', () => {
         const both = Math.min(naiveMajority(voters, reached), naiveMajority(outgoing, reached));
         expect(quorumReached({ voters, outgoing, learners: [] }, reached)).toBe(both);
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(200) },
     );
   });
 
@@ -65,7 +66,7 @@ describe('quorumReached', () => {
           if (reachedOne && electedOther) expect(overlap).toBe(true);
         }
       }),
-      { numRuns: 2_000 },
+      { numRuns: cases(400) },
     );
   });
 });
@@ -87,7 +88,7 @@ describe('tally', () => {
           isWon ? 'won' : isLost ? 'lost' : 'pending',
         );
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(200) },
     );
   });
 

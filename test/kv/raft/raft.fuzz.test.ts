@@ -5,6 +5,7 @@ import { MESSAGE, type Message } from '../../../src/kv/raft/message.js';
 import { Raft } from '../../../src/kv/raft/raft.js';
 import { ENTRY } from '../../../src/kv/raft/ready.js';
 import { RAFT_LIMITS, RAFT_TIMING } from '../../../src/kv/raft/settings.js';
+import { cases } from '../../seed.js';
 import { MemoryLog } from './stored-log.js';
 
 /** Numbers are small, so that they often hit. */
@@ -194,7 +195,7 @@ describe('one replica among liars', () => {
           },
         });
       }),
-      { numRuns: 1_000 },
+      { numRuns: cases(200) },
     );
   });
 });

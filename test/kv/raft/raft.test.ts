@@ -136,7 +136,7 @@ describe('a follower', () => {
   });
 });
 
-describe('a follower that is to get the state', () => {
+describe('a follower that needs a snapshot', () => {
   it('is fed from the log again if it turns out to have enough', () => {
     const bench = Bench.leading();
     bench.answer(3, 1);
@@ -157,7 +157,7 @@ describe('a follower that is to get the state', () => {
       hintTerm: 1,
     });
     expect(bench.raft.ready()!.snapshotsWanted).toEqual([3]);
-    // What it had been sent before arrives after all.
+    // The earlier append arrives after all.
     bench.answer(3, 3);
     expect(bench.obey()).toMatchObject([{ kind: MESSAGE.APPEND, to: 3, previousIndex: 3 }]);
   });
@@ -177,7 +177,7 @@ describe('one voter', () => {
 });
 
 describe('starting', () => {
-  it('takes up the term of a state that was put there', () => {
+  it('adopts the term of a log that was created outside Raft', () => {
     const bench = new Bench(ALONE, log => {
       log.install({ index: 10, term: 5, configuration: ALONE });
     });
@@ -210,7 +210,7 @@ describe('starting', () => {
     expect(fresh.obey()).toMatchObject([{ kind: MESSAGE.VOTE_ANSWER, granted: true }]);
   });
 
-  it('follows the term of a state that it receives', () => {
+  it('adopts the term of a received snapshot', () => {
     const bench = new Bench({ voters: [], outgoing: [], learners: [] });
     expect(bench.raft.snapshotReceived({ index: 4, term: 3, configuration: THREE })).toBe(true);
     bench.obey();
@@ -257,7 +257,7 @@ describe('memory', () => {
 });
 
 describe('a driver that cannot apply', () => {
-  it('is handed nothing out, keeps little in memory, and gets everything later', () => {
+  it('is handed no entries, keeps little in memory, and gets everything later', () => {
     const bench = new Bench(THREE);
     bench.obey();
     bench.raft.isHeldBack = true;

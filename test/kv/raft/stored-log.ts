@@ -3,7 +3,7 @@ import type { Configuration } from '../../../src/kv/raft/configuration.js';
 import type { Entry, HardState, SnapshotMeta, StoredLog } from '../../../src/kv/raft/ready.js';
 import { ENTRY_OVERHEAD_BYTES } from '../../../src/kv/raft/settings.js';
 
-/** What a replica has on its disk, in memory. */
+/** Models a replica's stored log in memory. */
 export class MemoryLog implements StoredLog {
   hardState: HardState = { term: 0, vote: 0, commit: 0 };
   snapshot: SnapshotMeta;

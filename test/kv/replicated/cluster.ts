@@ -18,7 +18,7 @@ export const QUIET_LOG = {
 };
 
 /**
- * Registers: a command is a key (a byte of length before it) and a value; its outcome is the former value. A value that
+ * Registers: a command is a key (a byte of length before it) and a value; its outcome is the previous value. A value that
  * begins with + is appended.
  */
 export class Registers implements Coprocessor {
@@ -40,8 +40,8 @@ export class Registers implements Coprocessor {
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const key = registerKey(Buffer.from(input.raw(input.u8())).toString());
-    const former = writer.get(key);
-    const had = Buffer.from(former ?? []);
+    const previous = writer.get(key);
+    const had = Buffer.from(previous ?? []);
     output.raw(had);
     const value = Buffer.from(input.raw(input.remaining));
     writer.put(key, value[0] === PLUS ? Buffer.concat([had, value.subarray(1)]) : value);
@@ -87,7 +87,7 @@ export interface Told {
   readonly bytes: Uint8Array;
 }
 
-/** One store and what it was told. */
+/** One store, with the outcomes that it has reported. */
 export class Host {
   readonly engine: SnapshotEngine;
   readonly store: RaftStore;
@@ -142,7 +142,7 @@ export class CutEngine extends MemoryEngine {
   cutAt = Number.POSITIVE_INFINITY;
   isDurable = true;
 
-  override write(...[work, durable]: Parameters<MemoryEngine['write']>): void {
+  override write(work: (writer: KvWriter) => void, durable: () => void): void {
     if (++this.writes !== this.cutAt) return super.write(work, durable);
     if (this.isDurable) super.write(work, () => undefined);
     throw new Crash();
@@ -154,7 +154,7 @@ export interface ClusterOptions {
   readonly engines?: (index: number) => SnapshotEngine;
   readonly releases?: readonly (typeof RaftStore)[];
   readonly store?: Partial<Pick<RaftStoreOptions, 'timing' | 'raftLimits' | 'limits' | 'snapshots'>>;
-  /** Of all ranges; registers if it is missing. */
+  /** The service of all ranges. By default they hold registers. */
   readonly service?: { readonly id: number; readonly coprocessor: (range: number) => Coprocessor };
 }
 
@@ -165,7 +165,7 @@ export class Cluster {
   readonly coprocessor: (range: number) => Coprocessor;
   readonly env: Env;
   hosts: Host[] = [];
-  /** Of hosts that run another one, from their next start on. */
+  /** The releases of the hosts that run a different one, from their next start on. */
   readonly releases: (typeof RaftStore)[] = [];
   nowMs = 1000;
   /** Pairs of host indices, from and to, between which nothing goes. */
@@ -203,7 +203,7 @@ export class Cluster {
     }
   }
 
-  /** Everything that is said and done without time passing. */
+  /** Delivers all frames and runs all turns, without advancing the clock. */
   settle(): void {
     for (let round = 0; round < 100_000; round++) {
       for (const host of this.hosts) this.turns(host);
@@ -248,11 +248,19 @@ export class Cluster {
   descriptor(id: number, start = '', end = '\x7f', on = this.hosts): Descriptor {
     const members = on.map(({ store }, at) => ({ replica: at + 1, store: store.id, role: 0 }));
     return {
-      ...{ id, genesis: 1, service: this.service, epoch: 1, membersAt: 1, changing: false, level: 2 },
+      id,
+      genesis: 1,
+      service: this.service,
+      epoch: 1,
+      membersAt: 1,
+      changing: false,
+      level: 2,
       boundary: { start: this.keyOf(start), end: this.keyOf(end) },
       members,
       nextReplica: members.length + 1,
-      ...{ merging: undefined, absorbed: [], pristine: true },
+      merging: undefined,
+      absorbed: [],
+      pristine: true,
     };
   }
 
@@ -300,7 +308,7 @@ export class Cluster {
     throw new Error('it cannot be done');
   }
 
-  /** What the host's engine holds of the registers, in order. */
+  /** Returns the registers in a host's engine, in key order. */
   held(host: Host, start = '', end = '\x7f'): string[] {
     const out: string[] = [];
     host.engine.scan(registerKey(start), registerKey(end), (key, value) => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Cluster, CutEngine, registerKey } from './cluster.js';
-import { divide, engineOf, FIRST_CUT, join, RANGE, rangeOf } from './splits.js';
+import { engineOf, FIRST_CUT, join, RANGE, rangeOf, split } from './splits.js';
 
 const KEYS = ['b0', 'b1', 'm0', 'n0'];
 
@@ -12,7 +12,7 @@ function add(cluster: Cluster, text: string): void {
 function story(cluster: Cluster): void {
   cluster.found(RANGE, 'a', 'z');
   add(cluster, '1');
-  divide(cluster, registerKey('b0'), registerKey('m'));
+  split(cluster, registerKey('b0'), registerKey('m'));
   add(cluster, '2');
   join(cluster, registerKey('b0'), registerKey('n0'));
   add(cluster, '3');
@@ -42,7 +42,7 @@ describe('a split and a merge', () => {
     [1, true],
     [2, false],
   ] as const)
-    it(`lose and double nothing when store ${victim} ends at any transaction, ${isDurable ? 'with' : 'without'} it`, () => {
+    it(`lose and duplicate nothing when store ${victim} crashes at any transaction, ${isDurable ? 'with' : 'without'} it`, () => {
       expect(writes[victim]!).toBeGreaterThan(20);
       for (let cutAt = FIRST_CUT; cutAt <= writes[victim]!; cutAt++) {
         const cluster = new Cluster({ engines: () => new CutEngine() });

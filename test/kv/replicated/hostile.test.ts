@@ -2,11 +2,13 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ShoalError } from '../../../src/base/errors.js';
 import { VarintWriter } from '../../../src/base/varint.js';
+import type { KvWriter } from '../../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { ITEM } from '../../../src/kv/replicated/frames.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import { encodeChunk, PART } from '../../../src/kv/replicated/snapshot.js';
+import { cases } from '../../seed.js';
 import { Cluster, put } from './cluster.js';
 
 const RANGE = 5;
@@ -17,7 +19,7 @@ function frame(cluster: Cluster, from: number, to: number, kind: number, body: U
   return head.byte(kind).number(RANGE).blob(body).copy();
 }
 
-describe('frames that nobody of us has sent', () => {
+describe('forged frames', () => {
   it('change nothing, whatever is in them', () => {
     const cluster = new Cluster();
     cluster.found(RANGE);
@@ -47,13 +49,13 @@ describe('frames that nobody of us has sent', () => {
           while (store.pending) store.turn();
         },
       ),
-      { numRuns: 500 },
+      { numRuns: cases(100) },
     );
     cluster.run(5000);
     for (const host of cluster.hosts) expect(cluster.held(host)).toEqual(['a=2']);
   });
 
-  it('make no state, though their checksums are right', () => {
+  it('install no snapshot, even with valid checksums', () => {
     const cluster = new Cluster();
     cluster.found(RANGE);
     cluster.put(RANGE, 'a', '1');
@@ -98,7 +100,7 @@ describe('frames that nobody of us has sent', () => {
 class FullEngine extends MemoryEngine {
   full = false;
 
-  override write(...[work, durable]: Parameters<MemoryEngine['write']>): void {
+  override write(work: (writer: KvWriter) => void, durable: () => void): void {
     super.write(writer => {
       work(writer);
       if (this.full) throw new ShoalError('SHOAL_STORAGE_FULL', 'no room');
@@ -106,8 +108,8 @@ class FullEngine extends MemoryEngine {
   }
 }
 
-describe('a store without room', () => {
-  it('leaves nothing of what it could not store, says that it is not known, and goes on when there is room', () => {
+describe('a store that is out of space', () => {
+  it('undoes the failed write, reports UNKNOWN, and resumes when there is space', () => {
     const cluster = new Cluster({ stores: 1, engines: () => new FullEngine() });
     cluster.found(RANGE);
     cluster.put(RANGE, 'a', '1');
@@ -127,7 +129,7 @@ describe('a store without room', () => {
     expect(cluster.put(RANGE, 'a', '3')).toBe('1');
   });
 
-  it('is no obstacle for a range that has others', () => {
+  it('does not block a range that has other replicas', () => {
     const cluster = new Cluster({ engines: () => new FullEngine() });
     cluster.found(RANGE);
     const full = cluster.hosts.indexOf(cluster.leaderOf(RANGE)!);
@@ -140,8 +142,8 @@ describe('a store without room', () => {
   });
 });
 
-describe('a replica that nobody counts any more', () => {
-  it('ends when it asks, though it does not campaign', () => {
+describe('a removed replica', () => {
+  it('is destroyed when it inquires, although it never campaigns', () => {
     const cluster = new Cluster({ stores: 4 });
     cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 3));
     const places = [0, 1, 2, 3].map(at => ({ store: cluster.hosts[at]!.store.id, role: at === 3 ? 1 : 0 }));
@@ -166,7 +168,7 @@ describe('a replica that nobody counts any more', () => {
 });
 
 describe('a replica without a state', () => {
-  it('asks by itself whether it is to wait on, and ends if it is not', () => {
+  it('inquires by itself whether it is still a member, and is destroyed if not', () => {
     const cluster = new Cluster({ stores: 2 });
     cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 1));
     cluster.put(RANGE, 'a', '1');

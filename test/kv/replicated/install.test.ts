@@ -23,9 +23,9 @@ function story(index: number, prepare: (engine: CutEngine) => void): Cluster {
   return cluster;
 }
 
-describe('a state that is being received', () => {
+describe('a snapshot that is being received', () => {
   for (const isDurable of [true, false])
-    it(`is whole or the old one after the process ended at any transaction, ${isDurable ? 'with' : 'without'} it`, () => {
+    it(`is complete or not yet in force after a crash at any transaction, ${isDurable ? 'with' : 'without'} it`, () => {
       const index = 2;
       let first = 0;
       const whole = story(index, engine => {
@@ -39,8 +39,8 @@ describe('a state that is being received', () => {
           engine.cutAt = engine.writes + cut;
           engine.isDurable = isDurable;
         });
-        const former = cluster.hosts[index]!;
-        for (let waited = 0; waited < 20_000 && cluster.hosts[index] === former; waited += 50)
+        const previous = cluster.hosts[index]!;
+        for (let waited = 0; waited < 20_000 && cluster.hosts[index] === previous; waited += 50)
           cluster.run(50);
         const host = cluster.hosts[index]!;
         // What is served is one of the two, whole; while it is neither, nothing is.

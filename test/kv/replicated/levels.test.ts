@@ -8,22 +8,22 @@ import { RANGE_VERSION, RANGE_VERSION_FIRST } from '../../../src/kv/replicated/r
 import { Cluster, put, Registers, registerKey } from './cluster.js';
 
 const RANGE = 5;
-const BOOKS = '../../../src/kv/replicated/records.js';
+const RECORDS = '../../../src/kv/replicated/records.js';
 const NEXT_VERSION = RANGE_VERSION + 1;
 
 /** The modules of this release once more, but for the level that they can follow. */
 async function nextRelease(): Promise<typeof RaftStore> {
   vi.resetModules();
-  vi.doMock(BOOKS, async original => ({ ...(await original<object>()), RANGE_VERSION: NEXT_VERSION }));
+  vi.doMock(RECORDS, async original => ({ ...(await original<object>()), RANGE_VERSION: NEXT_VERSION }));
   const next = await import('../../../src/kv/replicated/raft-store.js');
-  vi.doUnmock(BOOKS);
+  vi.doUnmock(RECORDS);
   vi.resetModules();
   return next.RaftStore;
 }
 
 const REMOVE = 0;
 
-/** Of the next release: an empty key, and the one to be removed. */
+/** The next release's new command consists of an empty key and the key to remove. */
 class NextRegisters extends Registers {
   override mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     if (input.bytes[input.position] !== REMOVE) return super.mutate(input, writer, output);
@@ -66,7 +66,7 @@ describe('a range on stores of two releases', () => {
     return cluster;
   }
 
-  it('is written to as the former one knows it, until all have the next one and its level is raised', () => {
+  it('uses the old format until all stores are upgraded and its level is raised', () => {
     const cluster = begun([Next, Next, RaftStore]);
     remove(cluster, 'a');
     for (const host of cluster.hosts) expect(cluster.held(host)).toEqual(['a=', 'b=of b', 'c=of c']);
@@ -80,7 +80,7 @@ describe('a range on stores of two releases', () => {
     for (const host of cluster.hosts) expect(cluster.held(host)).toEqual(['a=', 'c=of c']);
   });
 
-  it('lets any store go back before that, and none after it', () => {
+  it('allows a downgrade before the level is raised, and none afterwards', () => {
     const cluster = begun([Next, Next, Next]);
     cluster.releases[1] = RaftStore;
     cluster.restart(1);
@@ -96,7 +96,7 @@ describe('a range on stores of two releases', () => {
     expect(() => cluster.restart(1)).toThrow(words);
   });
 
-  it('keeps its level when it is divided, and stops a store that cannot follow it', () => {
+  it('keeps its level in a split, and stops a store that does not support it', () => {
     const cluster = begun([Next, Next, Next]);
     raise(cluster);
     const { store } = cluster.leaderOf(RANGE)!;

@@ -5,6 +5,7 @@ import type { Configuration } from '../../../src/kv/raft/configuration.js';
 import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
 import { ENTRY, type Entry } from '../../../src/kv/raft/ready.js';
 import { LOG_LIMITS, RangeLog } from '../../../src/kv/replicated/log.js';
+import { cases } from '../../seed.js';
 
 const RANGE = 7;
 const ALONE: Configuration = { voters: [1], outgoing: [], learners: [] };
@@ -78,7 +79,7 @@ function texts(list: readonly Entry[]): string[] {
 }
 
 describe('a log', () => {
-  it('is nothing where none was made, and after that what was made', () => {
+  it('does not exist until it is created, and can be opened afterwards', () => {
     const engine = new MemoryEngine();
     expect(RangeLog.open(RANGE, engine)).toBeUndefined();
     turn(engine, create(engine), () => undefined);
@@ -128,7 +129,7 @@ describe('a log', () => {
     }
   });
 
-  it('keeps a configuration that compaction takes the entry of', () => {
+  it('keeps a configuration whose entry is compacted', () => {
     const engine = new MemoryEngine();
     const log = create(engine);
     const change = { ...entry(3, 1), kind: ENTRY.CONFIGURATION, data: encodeConfiguration(PAIR) };
@@ -177,7 +178,7 @@ describe('a log', () => {
     expect(open(engine).term(4)).toBe(2);
   });
 
-  it('gives way to a received state, whatever it held', () => {
+  it('is replaced by a received snapshot, whatever it held', () => {
     const engine = new CountingEngine();
     const log = create(engine, { ...LOG_LIMITS, batchEntriesMax: 4 });
     turn(engine, log, (_, writer) => log.append(writer, entries(2, 20, 1)));
@@ -193,7 +194,7 @@ describe('a log', () => {
     expect(engine.count).toBe(2);
   });
 
-  it('does as a list does, and is opened as it was closed', () => {
+  it('behaves like a list, and reopens as it was closed', () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('append'), back: fc.nat(6), count: fc.integer({ min: 1, max: 9 }) }),
       fc.record({ kind: fc.constant('apply'), back: fc.nat(6), count: fc.nat(9) }),
@@ -235,7 +236,7 @@ describe('a log', () => {
             expect(read.term(index)).toBe(index < log.snapshot.index ? undefined : wanted);
         }
       }),
-      { numRuns: 300 },
+      { numRuns: cases(60) },
     );
   });
 });

@@ -30,7 +30,7 @@ function configure(cluster: Cluster, ...indices: number[]): void {
 }
 
 describe('a follower that the log does not reach', () => {
-  it('gets the state, in chunks, while writes go on', () => {
+  it('gets a snapshot in chunks while writes go on', () => {
     const cluster = new Cluster({
       store: { ...SMALL, snapshots: { chunkBytesMax: 100, windowChunksMax: 1 } },
     });
@@ -66,7 +66,7 @@ describe('a follower that the log does not reach', () => {
     expect(lagging.registers.get(RANGE)!.count).toBe(cluster.leaderOf(RANGE)!.registers.get(RANGE)!.count);
   });
 
-  it('gets what it has not from where it was, when chunks are lost or it is started anew', () => {
+  it('resumes the snapshot after lost chunks or a restart', () => {
     for (const restart of [false, true]) {
       const cluster = new Cluster({ store: SMALL });
       cluster.found(RANGE);
@@ -94,7 +94,7 @@ describe('a follower that the log does not reach', () => {
     }
   });
 
-  it('does not take a state that was altered on its way', () => {
+  it('rejects a snapshot that was altered in transit', () => {
     const cluster = new Cluster({ store: SMALL });
     cluster.found(RANGE);
     const index = cluster.hosts.findIndex(host => host !== cluster.leaderOf(RANGE));
@@ -117,7 +117,7 @@ describe('a follower that the log does not reach', () => {
 });
 
 describe('members', () => {
-  it('come, with the state, and go, with all that they had', () => {
+  it('join with a snapshot, and leave with all their data deleted', () => {
     const cluster = new Cluster({ stores: 5, store: SMALL });
     cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 1));
     fill(cluster, 0, 30);
@@ -132,7 +132,7 @@ describe('members', () => {
       expect(host.store.replica(RANGE)).toBeUndefined();
       let records = 0;
       host.engine.scan(Uint8Array.of(0x4c), Uint8Array.of(0x4d), () => ++records > 0);
-      // Who the store is, and the tombstone.
+      // Only the store's identity and the tombstone remain.
       expect(records).toBe(2);
     }
     fill(cluster, 40, 1);
@@ -140,7 +140,7 @@ describe('members', () => {
     for (const index of [0, 3, 4]) expect(cluster.held(cluster.hosts[index]!)).toHaveLength(36);
   });
 
-  it('are no voters before they have the state, however short the log is', () => {
+  it('do not vote before they have the snapshot, however short the log is', () => {
     const cluster = new Cluster({ store: SMALL });
     cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 1));
     fill(cluster, 0, 3);
@@ -208,7 +208,7 @@ describe('members', () => {
     fill(cluster, 0, 1);
   });
 
-  it('can be given up by force, and the lost ones are none any more', () => {
+  it('can be reduced by force, and the lost ones are then no longer members', () => {
     const cluster = new Cluster({ store: SMALL });
     cluster.found(RANGE);
     fill(cluster, 0, 3);
@@ -233,7 +233,7 @@ describe('members', () => {
     expect(cluster.put(RANGE, 'k0', 'x')).toBe('0000000000');
   });
 
-  it('are not changed by one who looked too long ago', () => {
+  it('are not changed by a command that is based on outdated members', () => {
     const cluster = new Cluster({ stores: 4 });
     cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 3));
     const host = cluster.leaderOf(RANGE)!;

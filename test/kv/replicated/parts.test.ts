@@ -20,15 +20,21 @@ import {
   writeDescriptor,
 } from '../../../src/kv/replicated/descriptor.js';
 import { openIdentity } from '../../../src/kv/replicated/identity.js';
-import { SEQUENCE_STATE, ProposalDedup, RUNS_MAX, SESSIONS_MAX } from '../../../src/kv/replicated/proposal-dedup.js';
+import {
+  ProposalDedup,
+  RUNS_MAX,
+  SEQUENCE_STATE,
+  SESSIONS_MAX,
+} from '../../../src/kv/replicated/proposal-dedup.js';
 import { RECORD, RECORDS_VERSION } from '../../../src/kv/replicated/records.js';
+import { cases } from '../../seed.js';
 
 function write(engine: MemoryEngine, work: () => void): void {
   engine.write(work, () => undefined);
 }
 
-describe('the numbers of what was applied', () => {
-  it('are known exactly, in whatever order they come, also when they are read again or put together', () => {
+describe('applied sequence numbers', () => {
+  it('are known exactly in any order, also after reopening and merging', () => {
     const step = fc.tuple(fc.integer({ min: 1, max: 3 }), fc.integer({ min: 1, max: 60 }), fc.boolean());
     fc.assert(
       fc.property(fc.array(step, { maxLength: 120 }), steps => {
@@ -38,7 +44,8 @@ describe('the numbers of what was applied', () => {
         write(engine, () => {
           for (const [at, [session, sequence, which]] of steps.entries()) {
             const half = halves[which ? 1 : 0]!;
-            if (half.lookup(session, sequence) === SEQUENCE_STATE.NEW) half.mark(session, sequence, 0, at, engine);
+            if (half.lookup(session, sequence) === SEQUENCE_STATE.NEW)
+              half.mark(session, sequence, 0, at, engine);
             model.add(`${which}${session}:${sequence}`);
           }
           for (const half of halves) half.finish(engine);
@@ -59,14 +66,16 @@ describe('the numbers of what was applied', () => {
         for (let session = 1; session <= 3; session++)
           for (let sequence = 1; sequence <= 61; sequence++) {
             const isApplied = [true, false].some(half => model.has(`${half}${session}:${sequence}`));
-            expect(both.lookup(session, sequence)).toBe(isApplied ? SEQUENCE_STATE.APPLIED : SEQUENCE_STATE.NEW);
+            expect(both.lookup(session, sequence)).toBe(
+              isApplied ? SEQUENCE_STATE.APPLIED : SEQUENCE_STATE.NEW,
+            );
           }
       }),
-      { numRuns: 100 },
+      { numRuns: cases(20) },
     );
   });
 
-  it('that are far behind are forgotten, which is not to say new', () => {
+  it('that are far behind count as forgotten, not as new', () => {
     const engine = new MemoryEngine();
     const sessions = new ProposalDedup(4);
     write(engine, () => {
@@ -80,7 +89,7 @@ describe('the numbers of what was applied', () => {
     expect(sessions.lookup(1, 4 * RUNS_MAX + 1)).toBe(SEQUENCE_STATE.NEW);
   });
 
-  it('below the lowest that has no answer go, and are not new', () => {
+  it('below the lowest unanswered one are forgotten, and do not count as new', () => {
     const engine = new MemoryEngine();
     const sessions = new ProposalDedup(4);
     const key = recordKey(new ByteWriter(32), RECORD.SESSIONS, 4).copy();
@@ -100,13 +109,16 @@ describe('the numbers of what was applied', () => {
     const read = new ProposalDedup(4);
     read.open(engine);
     for (const known of [sessions, read]) {
-      for (const gone of [1, 2, last - 12, last - 11]) expect(known.lookup(1, gone)).toBe(SEQUENCE_STATE.FORGOTTEN);
-      for (const kept of [last - 10, last - 2, last]) expect(known.lookup(1, kept)).toBe(SEQUENCE_STATE.APPLIED);
-      for (const open of [last - 9, last - 1, last + 1]) expect(known.lookup(1, open)).toBe(SEQUENCE_STATE.NEW);
+      for (const gone of [1, 2, last - 12, last - 11])
+        expect(known.lookup(1, gone)).toBe(SEQUENCE_STATE.FORGOTTEN);
+      for (const kept of [last - 10, last - 2, last])
+        expect(known.lookup(1, kept)).toBe(SEQUENCE_STATE.APPLIED);
+      for (const open of [last - 9, last - 1, last + 1])
+        expect(known.lookup(1, open)).toBe(SEQUENCE_STATE.NEW);
     }
   });
 
-  it('are told apart by whoever asks in any order and tells the lowest without answer', () => {
+  it('are distinguished for a proposer that reports its lowest unanswered number, in any order', () => {
     const call = fc.record({
       wait: fc.nat(20),
       tries: fc.array(fc.nat(30), { maxLength: 3 }),
@@ -128,13 +140,14 @@ describe('the numbers of what was applied', () => {
         copies.sort((a, b) => a.atMs - b.atMs);
         const applied = new Set<number>();
         for (const { sequence, half, sentMs, atMs, endMs } of copies) {
-          // What has not ended when a copy is sent: the lowest of it.
+          // Each copy carries the lowest number that has not ended when it is sent.
           const lowest = calls.findIndex(({ wait }, at) => at + wait >= sentMs) + 1;
           const sessions = halves[half ? 1 : 0]!;
           const known = sessions.lookup(1, sequence);
           if (known === SEQUENCE_STATE.APPLIED) expect(applied.has(sequence)).toBe(true);
           // A call that has not ended is new to its range until it is applied, and then known.
-          if (atMs <= endMs) expect(known).toBe(applied.has(sequence) ? SEQUENCE_STATE.APPLIED : SEQUENCE_STATE.NEW);
+          if (atMs <= endMs)
+            expect(known).toBe(applied.has(sequence) ? SEQUENCE_STATE.APPLIED : SEQUENCE_STATE.NEW);
           if (known !== SEQUENCE_STATE.NEW) continue;
           expect(applied.has(sequence)).toBe(false);
           applied.add(sequence);
@@ -144,7 +157,7 @@ describe('the numbers of what was applied', () => {
     );
   });
 
-  it('are kept for so many sessions, and those of the one that was applied longest ago go', () => {
+  it('are kept for a bounded number of sessions, and the least recently used is evicted', () => {
     const engine = new MemoryEngine();
     const sessions = new ProposalDedup(4);
     write(engine, () => {
@@ -227,12 +240,12 @@ describe('a descriptor', () => {
 });
 
 describe('a command', () => {
-  it('says how far behind its proposer is with its answers, or does not, as those of version 1', () => {
+  it('carries its proposer’s lowest unanswered number, or omits it as in version 1', () => {
     const head = { command: 0, epoch: 0, lowest: 0, isInOrder: false };
     const body = Uint8Array.of(1, 2, 3);
-    const former = beginCommand(new ByteWriter(), COMMAND.SERVICE, 9).raw(body).copy();
+    const previous = beginCommand(new ByteWriter(), COMMAND.SERVICE, 9).raw(body).copy();
     for (const [data, lowest, isInOrder = false] of [
-      [former, 0],
+      [previous, 0],
       [serviceCommand(9, body), 0],
       [serviceCommand(9, body, 0), 1000],
       [serviceCommand(9, body, 7), 993],

@@ -35,7 +35,7 @@ describe('quiet ranges', () => {
     }
   });
 
-  it('stay quiet, and led, when a machine stands still for a while and finds what was said in the meantime', () => {
+  it('stay quiescent and keep their leader when a machine stalls and then reads its backlog', () => {
     const cluster = new Cluster();
     for (let range = 1; range <= RANGES; range++) cluster.found(range, String(range - 1), String(range));
     const termOf = () =>
@@ -50,7 +50,7 @@ describe('quiet ranges', () => {
     cluster.run(50);
     expect(awake(cluster)).toBe(0);
     expect(termOf()).toEqual(terms);
-    // Who is gone is found out as soon as ever.
+    // A dead store is still detected as quickly as before.
     cluster.cut(0);
     const led = [...cluster.hosts[0]!.store.replicas].filter(({ isLeader }) => isLeader);
     cluster.run(6000);

@@ -25,7 +25,7 @@ describe('a range of one voter', () => {
     expect(cluster.held(host)).toContain('k0=100');
   });
 
-  it('does a proposal once, however often and after whatever it comes again', () => {
+  it('applies a proposal once, however often and whenever it is repeated', () => {
     const cluster = new Cluster({ stores: 1 });
     cluster.found(RANGE);
     const first = cluster.hosts[0]!;
@@ -105,16 +105,16 @@ describe('a range of three voters', () => {
     expect(cluster.hosts[index]!.store.replica(RANGE)!.log.snapshot.index).toBe(1);
   });
 
-  it('has another leader when that of now is gone, also if the group was quiet', () => {
+  it('elects a new leader when the old one is gone, also if the group was quiescent', () => {
     const cluster = new Cluster();
     cluster.found(RANGE);
     cluster.put(RANGE, 'a', '1');
     cluster.until(() => cluster.hosts.every(({ store }) => store.replica(RANGE)!.raft.isQuiescent));
-    const former = cluster.leaderOf(RANGE)!;
+    const previous = cluster.leaderOf(RANGE)!;
     cluster.run(10_000);
-    expect(cluster.leaderOf(RANGE)).toBe(former);
-    cluster.cut(cluster.hosts.indexOf(former));
-    cluster.until(() => cluster.leaderOf(RANGE) !== former, 8000);
+    expect(cluster.leaderOf(RANGE)).toBe(previous);
+    cluster.cut(cluster.hosts.indexOf(previous));
+    cluster.until(() => cluster.leaderOf(RANGE) !== previous, 8000);
     expect(cluster.put(RANGE, 'a', '2')).toBe('1');
   });
 

@@ -4,7 +4,7 @@ import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { wholeService } from '../../../src/kv/kv.js';
 import { localSpan, type Span, stateSpans } from '../../../src/kv/replicated/spans.js';
 import { Cluster, CutEngine, type Host } from './cluster.js';
-import { divide, engineOf, FIRST_CUT, join, RANGE, rangeOf } from './splits.js';
+import { engineOf, FIRST_CUT, join, RANGE, rangeOf, split } from './splits.js';
 import { SUBJECTS, type Subject } from './subjects.js';
 
 const PARTS = 3;
@@ -23,7 +23,7 @@ function story(cluster: Cluster, subject: Subject): number {
   const { low, high, splitKey } = subject;
   cluster.found(RANGE);
   ask(cluster, subject, 0);
-  divide(cluster, low, splitKey);
+  split(cluster, low, splitKey);
   ask(cluster, subject, 1);
   const child = rangeOf(cluster, high);
   expect(child).not.toBe(rangeOf(cluster, low));
@@ -45,8 +45,8 @@ function told(subject: Subject, reader: Host['engine']): string[] {
   return out.sort();
 }
 
-/** What a range has that is never divided, after the same commands. */
-function undivided(subject: Subject): string[] {
+/** Returns the contents of a range that got the same commands and was never split. */
+function neverSplit(subject: Subject): string[] {
   const engine = new MemoryEngine();
   const coprocessor = subject.coprocessor(RANGE);
   coprocessor.reset(wholeService(subject.service), engine);
@@ -86,18 +86,18 @@ function check(cluster: Cluster, subject: Subject, child: number, wanted: readon
   }
 }
 
-describe.each(SUBJECTS)('a range of $name that is divided and joined', subject => {
-  const wanted = undivided(subject);
+describe.each(SUBJECTS)('a range of $name that is split and merged', subject => {
+  const wanted = neverSplit(subject);
   let writes = 0;
 
-  it('has what one has that never was, the same on all stores', () => {
+  it('holds the same data as a range that was never split, on all stores', () => {
     const cluster = clusterOf(subject);
     check(cluster, subject, story(cluster, subject), wanted);
     writes = Math.min(...cluster.hosts.map(host => engineOf(host).writes));
     expect(writes).toBeGreaterThan(30);
   });
 
-  it('has it though some store ends at any transaction', () => {
+  it('holds that data even if a store crashes at any transaction', () => {
     for (let cutAt = FIRST_CUT; cutAt <= writes; cutAt++) {
       const cluster = clusterOf(subject);
       const engine = engineOf(cluster.hosts[cutAt % 3]!);
@@ -109,9 +109,9 @@ describe.each(SUBJECTS)('a range of $name that is divided and joined', subject =
         throw new Error(`cut at ${cutAt}`, { cause: error });
       }
     }
-  }, 60_000);
+  });
 
-  it('names a key to divide it at, with either half there', () => {
+  it('suggests a split key that leaves data in both halves', () => {
     const engine = new MemoryEngine();
     const coprocessor = subject.coprocessor(RANGE);
     const whole = wholeService(subject.service);

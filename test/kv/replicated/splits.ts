@@ -2,7 +2,7 @@ import { expect } from 'vitest';
 import { type Cluster, CutEngine, type Host } from './cluster.js';
 
 export const RANGE = 5;
-/** The identity, and the founding, which whoever founds repeats. */
+/** The first transactions write the identity and bootstrap the range, and the tests do not crash in them. */
 export const FIRST_CUT = 3;
 
 /** The range that has the key, as the newest descriptor says. */
@@ -20,7 +20,7 @@ export function rangeOf(cluster: Cluster, at: Uint8Array): number {
   return found;
 }
 
-/** One transition at a time, whoever crashes meanwhile: what it was asked for comes about, or can be asked for again. */
+/** Runs one transition to its end, and requests it again if a crash has lost it. */
 function bringAbout(
   cluster: Cluster,
   isDone: () => boolean,
@@ -40,8 +40,8 @@ function ranges(cluster: Cluster): Set<number> {
   return new Set(cluster.hosts.flatMap(({ store }) => [...store.replicas].map(({ rangeId }) => rangeId)));
 }
 
-/** Divides the range that has `first` at `key`. */
-export function divide(cluster: Cluster, first: Uint8Array, key: Uint8Array): void {
+/** Splits the range that holds `first` at `key`. */
+export function split(cluster: Cluster, first: Uint8Array, key: Uint8Array): void {
   bringAbout(
     cluster,
     () => rangeOf(cluster, key) !== rangeOf(cluster, first),
@@ -50,7 +50,7 @@ export function divide(cluster: Cluster, first: Uint8Array, key: Uint8Array): vo
   );
 }
 
-/** Has the range with `key` taken over by the one with `first`. */
+/** Merges the range that holds `key` into the one that holds `first`. */
 export function join(cluster: Cluster, first: Uint8Array, key: Uint8Array): void {
   const child = rangeOf(cluster, key);
   bringAbout(

@@ -11,7 +11,7 @@ export interface Asked {
   readonly body: Uint8Array;
 }
 
-/** What a service's ranges are asked in a story in which they are divided and joined, and what must be there then. */
+/** Describes one service's commands for a scenario with a split and a merge, and the expected result. */
 export interface Subject {
   readonly name: string;
   readonly service: number;
@@ -20,11 +20,11 @@ export interface Subject {
   readonly low: Uint8Array;
   readonly high: Uint8Array;
   readonly splitKey: Uint8Array;
-  /** In the first, second and third part of the story: before the division, between, and after the union. */
+  /** The commands of the scenario's three parts: before the split, between split and merge, and after the merge. */
   asked(part: number, reader: KvReader): readonly Asked[];
-  /** What an entry says of itself; the same wherever its range was divided. */
+  /** Describes an entry in a way that does not depend on where its range was split. */
   told(key: Uint8Array, value: Uint8Array, reader: KvReader): string;
-  /** What the range says of itself is what lies in it. */
+  /** Checks that the range's counters match its contents. */
   check(coprocessor: Coprocessor, reader: KvReader): void;
 }
 
@@ -64,12 +64,12 @@ const map: Subject = {
     const gone = TENANTS.slice(1, 3).map(name => `${name}/${part - 1}`);
     return [...puts, ...gone.map(key => ({ key: mapKey(key), body: encodeDelete({ key, nowMs: part }) }))];
   },
-  // Revisions are of the range: they follow from how it was divided.
+  // Revisions are counted per range, so they depend on how it was split.
   told: (key, value) => entry(key, value.subarray(3)),
   check(coprocessor, reader) {
     const { entries, bytes, revision } = coprocessor as MapCoprocessor;
     expect({ entries, bytes }).toEqual(countOf(SERVICE.MAP, reader));
-    // Before the division; by either half, from there; and behind the greater of both.
+    // Revisions count up before the split, then in each half separately, and after the merge from the greater one.
     expect(revision).toBe(8 + 4 + 8);
   },
 };

@@ -55,7 +55,7 @@ describe('a split', () => {
     expect(cluster.put(RANGE, 'b1', 'x')).toBe('1');
   });
 
-  it('does once what was proposed before and is proposed again after', () => {
+  it('applies a proposal once if it is repeated after the split', () => {
     const cluster = new Cluster();
     cluster.found(RANGE, 'a', 'z');
     const leader = cluster.leaderOf(RANGE)!;
@@ -70,7 +70,7 @@ describe('a split', () => {
     expect(host.told.map(({ outcome }) => outcome)).toEqual([OUTCOME.DONE_BEFORE, OUTCOME.WRONG_RANGE]);
   });
 
-  it('reaches who was away, by the log or by states of both', () => {
+  it('reaches a store that was down, by the log or by snapshots of both halves', () => {
     for (const limits of [{}, SMALL]) {
       const cluster = new Cluster({ store: limits });
       cluster.found(RANGE, 'a', 'z');
@@ -138,18 +138,18 @@ describe('a merge', () => {
     }
   });
 
-  it('knows what both had applied, and answers who still waits at the source', () => {
+  it('remembers the proposals of both ranges, and answers those pending at the source', () => {
     const cluster = new Cluster();
     const child = pair(cluster);
-    const former = cluster.leaderOf(child)!;
-    former.store.propose(child, 2, 9, 1, put('n0', 'x'));
+    const previous = cluster.leaderOf(child)!;
+    previous.store.propose(child, 2, 9, 1, put('n0', 'x'));
     cluster.run(200);
-    former.store.merge(child, RANGE, 1, 700);
-    former.store.propose(child, 2, 9, 2, put('n0', 'y'));
-    former.store.propose(child, 3, 9, 3, put('n0', 'z'));
+    previous.store.merge(child, RANGE, 1, 700);
+    previous.store.propose(child, 2, 9, 2, put('n0', 'y'));
+    previous.store.propose(child, 3, 9, 3, put('n0', 'z'));
     cluster.until(() => cluster.hosts.every(({ store }) => store.replica(child) === undefined));
-    expect(former.outcomeOf(9, 2)).toBe(OUTCOME.WRONG_RANGE);
-    expect([OUTCOME.MERGING, OUTCOME.WRONG_RANGE]).toContain(former.outcomeOf(9, 3));
+    expect(previous.outcomeOf(9, 2)).toBe(OUTCOME.WRONG_RANGE);
+    expect([OUTCOME.MERGING, OUTCOME.WRONG_RANGE]).toContain(previous.outcomeOf(9, 3));
     const host = cluster.leaderOf(RANGE)!;
     host.store.propose(RANGE, cluster.epochOf(RANGE), 9, 1, put('n0', 'x'));
     cluster.run(200);
@@ -157,7 +157,7 @@ describe('a merge', () => {
     expect(cluster.held(host)).toContain('n0=x');
   });
 
-  it('waits for a store that is away, but only for a moment: its keys wait too', () => {
+  it('waits only briefly for a store that is down, because the source is frozen meanwhile', () => {
     const cluster = new Cluster();
     const child = pair(cluster);
     const index = cluster.hosts.findIndex(
@@ -197,7 +197,7 @@ describe('a merge', () => {
     );
   });
 
-  it('is given up when the target is moved away, or is over', () => {
+  it('is abandoned when the target is moved away or discarded', () => {
     for (const isOver of [false, true]) {
       const cluster = new Cluster({ stores: 4 });
       cluster.found(1, 'a', 'm', cluster.hosts.slice(0, 3));
@@ -230,7 +230,7 @@ describe('a merge', () => {
     }
   });
 
-  it('reaches a store that was away when it was committed, by the log or by the state', () => {
+  it('reaches a store that was down at the commit, by the log or by a snapshot', () => {
     for (const limits of [{}, SMALL]) {
       const cluster = new Cluster({ store: limits });
       const child = pair(cluster);
@@ -275,7 +275,7 @@ describe('a merge', () => {
     return { cluster, child, host, hear: () => delete raft.step };
   }
 
-  it('is applied by a store that is first sent the state of a later child of the target', () => {
+  it('is applied by a store that first gets the snapshot of a later child of the target', () => {
     const { cluster, host, hear } = behind();
     const later = split(cluster, RANGE, 'n');
     cluster.run(3000);
@@ -285,7 +285,7 @@ describe('a merge', () => {
     expect(cluster.held(host)).toHaveLength(6);
   });
 
-  it('ends a source that was away for more merges than a state names', () => {
+  it('destroys a source that missed more merges than a snapshot lists', () => {
     const cluster = new Cluster({ store: SMALL });
     const child = pair(cluster);
     const leaders = [RANGE, child].map(range => cluster.leaderOf(range));
@@ -315,9 +315,9 @@ describe('a merge', () => {
     expect([boundaryOf(host, RANGE), boundaryOf(host, upper)]).toEqual(['a..m', 'm..z']);
   });
 
-  it('costs a store that has given up the source its replica of the target, and no more', () => {
+  it('costs a store that has destroyed the source only its replica of the target', () => {
     const { cluster, child, host, hear } = behind();
-    host.store.doomed.push({ replica: host.store.replica(child), target: RANGE });
+    host.store.toDestroy.push({ replica: host.store.replica(child), target: RANGE });
     hear();
     cluster.run(5000);
     expect([host.store.replica(RANGE), cluster.held(host)]).toEqual([undefined, []]);

@@ -31,7 +31,7 @@ function travels(logBehindBytesMax: number): { readonly cluster: Cluster; readon
   return { cluster, transfers };
 }
 
-describe('a state that travels while puts go on', () => {
+describe('a snapshot that is sent during writes', () => {
   it('is followed by the log, which is kept as long as it is needed', () => {
     const { cluster, transfers } = travels(1_000_000);
     expect(transfers.size).toBe(1);
@@ -55,7 +55,7 @@ describe('a state that travels while puts go on', () => {
     expect(cluster.held(second!)).toEqual(cluster.held(first!));
   });
 
-  it('and finds no room there holds up no other', () => {
+  it('delays no other snapshot while the receiver cannot admit it', () => {
     const cluster = new Cluster({ stores: 2, store: { snapshots: { transfersMax: 1 } } });
     const [first, second] = cluster.hosts as [Cluster['hosts'][0], Cluster['hosts'][0]];
     const [twin, other] = [6, 7];

@@ -1,15 +1,19 @@
+import { BoundedWait } from '../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
-import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { type Placement, writePlacement } from '../contract/placement.js';
 import { readLookup } from '../contract/retain.js';
-import { DelayedRefusals } from '../kv/coprocessor/delayed-refusals.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import { STEP_END, stepsInAll, writeStep } from '../kv/coprocessor/import-progress.js';
-import { isMovedOutInAny, type Placements } from '../kv/coprocessor/placements.js';
+import {
+  DELAYED_REFUSALS_MAX,
+  type DelayedRefusal,
+  isMovedOutInAny,
+  type Placements,
+} from '../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
 import { MemoryEngine } from '../kv/engine/memory-engine.js';
 import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
@@ -68,10 +72,14 @@ export class RetainService implements RangeProposerOwner {
   private readonly options: RetainServiceOptions;
   private readonly sysEngine = new MemoryEngine();
   private readonly sys: RetainCoprocessor;
-  private readonly lookups = new Fifo<Lookup>();
-  /** The delayed refusals of requests for tenants that have moved out. */
-  private readonly refused = new DelayedRefusals((peer, callId) =>
+  /** The lookups that wait for a turn. They time out only while a range has no local replica. */
+  private readonly lookups = new BoundedWait<Lookup>(({ peer, callId }) =>
     this.reply(peer, callId, STATUS.NO_QUORUM),
+  );
+  /** The delayed refusals of requests for tenants that have moved out. */
+  private readonly refused = new BoundedWait<DelayedRefusal>(
+    ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
+    DELAYED_REFUSALS_MAX,
   );
   private readonly frame = new ByteWriter(64 * 1024);
   private readonly reader = new ByteReader();
@@ -107,7 +115,7 @@ export class RetainService implements RangeProposerOwner {
 
   /** Drops the delayed refusals for an mqtt thread that has died. */
   peerLost(peer: number): void {
-    this.refused.forget(peer);
+    this.refused.take(one => one.peer === peer);
   }
 
   /** Proposes a command for whose result no caller waits. */
@@ -252,7 +260,7 @@ export class RetainService implements RangeProposerOwner {
 
   /** Refuses a request after a delay, because its tenant is moving or has moved to another store group. */
   private refuseLater(peer: number, callId: number, waitMs: number): void {
-    this.refused.add(peer, callId, this.options.clock.monotonicMs() + waitMs);
+    this.refused.push({ peer, callId, dueMs: this.options.clock.monotonicMs() + waitMs });
   }
 
   private reply(peer: number, callId: number, status: number): void {
@@ -292,15 +300,6 @@ export class RetainService implements RangeProposerOwner {
     else this.options.send(peer, frame.bytes, 0, frame.length);
   }
 
-  private refuseLookups(): void {
-    const { lookups } = this;
-    const nowMs = this.options.clock.monotonicMs();
-    while (lookups.length > 0 && lookups.at(0)!.dueMs <= nowMs) {
-      const { peer, callId } = lookups.shift()!;
-      this.reply(peer, callId, STATUS.NO_QUORUM);
-    }
-  }
-
   // -- Time ----------------------------------------------------------------------------------------------------
 
   /**
@@ -309,8 +308,8 @@ export class RetainService implements RangeProposerOwner {
    */
   tick(nowMs: number): void {
     const { proposer, range, options } = this;
-    this.refused.tick(options.clock.monotonicMs());
-    if (range === undefined) return this.refuseLookups();
+    this.refused.refuseOverdue(options.clock.monotonicMs());
+    if (range === undefined) return this.lookups.refuseOverdue(options.clock.monotonicMs());
     if (!proposer.leadsFirst || proposer.isBehind) return;
     const wasSplit = proposer.ranges[0]!.descriptor?.epoch !== 1;
     const due = this.expiry.due(options.engine, nowMs, wasSplit);

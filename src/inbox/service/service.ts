@@ -1,3 +1,4 @@
+import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { type CounterBlock, QUEUED, QUEUED_BYTES, SESSIONS } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
@@ -13,10 +14,14 @@ import {
 import { writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
-import { DelayedRefusals } from '../../kv/coprocessor/delayed-refusals.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
-import { isMovedOutInAny, type Placements } from '../../kv/coprocessor/placements.js';
+import {
+  DELAYED_REFUSALS_MAX,
+  type DelayedRefusal,
+  isMovedOutInAny,
+  type Placements,
+} from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import type { Boundary } from '../../kv/kv.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
@@ -104,10 +109,13 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   private readonly fanout: ChunkedFanout;
   private readonly out = new FrameBatch();
   readonly prelude: Buffer;
-  private parked: Parked[] = [];
+  private readonly parked = new BoundedWait<Parked>(({ peer, callId }) =>
+    this.reply(peer, callId, STATUS.UNAVAILABLE),
+  );
   /** The delayed refusals of INSERT requests for tenants that have moved out. */
-  private readonly refused = new DelayedRefusals((peer, callId) =>
-    this.reply(peer, callId, STATUS.NO_QUORUM),
+  private readonly refused = new BoundedWait<DelayedRefusal>(
+    ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
+    DELAYED_REFUSALS_MAX,
   );
   private claims = 0;
   private hasStarted = false;
@@ -279,7 +287,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { bytes, position, end } = output ?? this.router.inferOutput(kind, command);
     // The tenant is moving, or has moved, to another store group.
     if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM)
-      this.refused.add(peer, callId, this.options.monotonicMs() + TIMINGS.refuseAfterMs);
+      this.refused.push({ peer, callId, dueMs: this.options.monotonicMs() + TIMINGS.refuseAfterMs });
     else this.out.reply(peer, callId, bytes, position, end);
   }
 
@@ -431,14 +439,9 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   private unpark(sessions: Sessions): void {
-    const { parked } = this;
-    this.parked = [];
-    const nowMs = this.options.monotonicMs();
-    for (const one of parked) {
-      if (!sessions.firedWills.has(one.name)) this.claim(one.peer, one.callId, one.body);
-      else if (one.dueMs <= nowMs) this.reply(one.peer, one.callId, STATUS.UNAVAILABLE);
-      else this.parked.push(one);
-    }
+    for (const { peer, callId, body } of this.parked.take(({ name }) => !sessions.firedWills.has(name)))
+      this.claim(peer, callId, body);
+    this.parked.refuseOverdue(this.options.monotonicMs());
   }
 
   /** True if the service needs another turn even if no frame arrives. */
@@ -458,7 +461,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { sessions, options } = this;
     const nowMs = options.nowMs();
     this.dispatcher.nowMs = nowMs;
-    this.refused.tick(options.monotonicMs());
+    this.refused.refuseOverdue(options.monotonicMs());
     if (options.monotonicMs() < this.detachPreviousUntilMs) this.detachPrevious(false);
     if (sessions === undefined || !this.proposer.leadsFirst || this.proposer.isBehind) return;
     this.sweeper.tick(sessions, this.proposer.coprocessors[0]!.meta, nowMs);
@@ -474,8 +477,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.proposer.forget(peer);
     this.sweeper.peerLost(peer, this.out);
     this.fanout.peerLost(peer);
-    this.parked = this.parked.filter(one => one.peer !== peer);
-    this.refused.forget(peer);
+    this.parked.take(one => one.peer === peer);
+    this.refused.take(one => one.peer === peer);
     for (const attachment of this.dispatcher.attachmentsOf(peer)) {
       this.dispatcher.detach(attachment);
       const session = this.memory.attached.get(attachment);

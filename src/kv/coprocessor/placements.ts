@@ -6,6 +6,19 @@ import { localKey, prefixEnd, rawText } from '../keys.js';
 
 const KIND_PLACEMENT = 0x73;
 
+/**
+ * A request for a tenant that has moved out. It is refused only at `dueMs`, because its sender may learn by then which
+ * store group now serves the tenant.
+ */
+export interface DelayedRefusal {
+  readonly peer: number;
+  readonly callId: number;
+  readonly dueMs: number;
+}
+
+/** A service delays at most this many refusals, and refuses further requests at once. */
+export const DELAYED_REFUSALS_MAX = 100_000;
+
 interface NumberedPlacement extends Placement {
   /** The number of this change among all placement changes of the range. */
   readonly change: number;

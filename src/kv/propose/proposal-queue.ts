@@ -1,3 +1,4 @@
+import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
@@ -141,7 +142,7 @@ export class ProposalQueue<Call = number> {
    * progress.
    */
   private isRejected = false;
-  private waiters: Waiter[] = [];
+  private readonly waiters = new BoundedWait<Waiter>(({ run }) => run());
   private readonly command = new ByteReader();
   private readonly output = new ByteReader();
 
@@ -368,7 +369,7 @@ export class ProposalQueue<Call = number> {
           unapplied.push({ caller, callId: callIds[i]!, command });
       }
     }
-    return { unapplied, dueMs, waiters: this.waiters };
+    return { unapplied, dueMs, waiters: this.waiters.take() };
   }
 
   // -- Time ----------------------------------------------------------------------------------------------------
@@ -457,11 +458,7 @@ export class ProposalQueue<Call = number> {
     if (this.waiters.length === 0) return;
     const nowMs = this.clock.monotonicMs();
     const next = (this.inFlight[0] ?? this.waiting.at(0))?.number ?? this.lastNumber + 1;
-    const { waiters } = this;
-    this.waiters = [];
-    for (const one of waiters) {
-      if (one.upTo < next || one.dueMs <= nowMs) one.run();
-      else this.waiters.push(one);
-    }
+    for (const { run } of this.waiters.take(({ upTo }) => upTo < next)) run();
+    this.waiters.refuseOverdue(nowMs);
   }
 }

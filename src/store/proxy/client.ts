@@ -1,6 +1,6 @@
+import { BoundedWait } from '../../base/bounded-wait.js';
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock, Log } from '../../base/env.js';
-import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contract/hosts.js';
@@ -80,7 +80,7 @@ export class StoreProxyClient implements PendingWrites {
   private lastFrameMs = Number.NEGATIVE_INFINITY;
   private upMs = 0;
   private readonly avoided = new Map<number, number>();
-  private readonly waiting = new Fifo<Waiting>();
+  private readonly waiting = new BoundedWait<Waiting>(one => this.timeOut(one));
   private heldBytes = 0;
   /** The call id of each unanswered BACKEND_LOST, by thread. A thread's frames are dropped until it has answered. */
   private readonly muted = new Map<number, number>();
@@ -156,7 +156,7 @@ export class StoreProxyClient implements PendingWrites {
     this.avoided.set(this.backend, clock.monotonicMs() + AVOIDED_MS);
     this.backend = this.state = 0;
     this.isConfirmed = false;
-    this.waiting.takeAll();
+    this.waiting.take();
     this.heldBytes = 0;
     const rounds = [...this.rounds.values()];
     this.rounds.clear();
@@ -255,10 +255,7 @@ export class StoreProxyClient implements PendingWrites {
   /** Drops the waiting frames of a local thread that has died and been replaced, and tells the backend. */
   threadLost(peer: number): void {
     this.muted.delete(peer);
-    for (const one of this.waiting.takeAll()) {
-      this.heldBytes -= one.frame.length;
-      if (one.peer !== peer) this.hold(one);
-    }
+    for (const { frame } of this.waiting.take(one => one.peer === peer)) this.heldBytes -= frame.length;
     if (this.backend === 0) return;
     this.begin(OP.PROXY_LOST).u16(peer);
     this.post();
@@ -344,18 +341,15 @@ export class StoreProxyClient implements PendingWrites {
       }
     } else this.choose();
     this.pump();
-    if ((this.waiting.at(0)?.dueMs ?? nowMs) < nowMs) this.refuseAll(nowMs);
+    this.waiting.refuseAllIfOverdue(nowMs);
   }
 
-  /**
-   * Refuses all waiting requests once the oldest has timed out. Otherwise they could overtake it when it is retried.
-   */
-  private refuseAll(nowMs: number): void {
-    for (const one of this.waiting.takeAll()) {
-      this.heldBytes -= one.frame.length;
-      if (one.barrier !== undefined) one.barrier();
-      else if (!this.refuse(one.peer, one.frame)) this.hold({ ...one, dueMs: nowMs + TIMINGS.refuseAfterMs });
-    }
+  /** Releases a barrier or refuses a request that has timed out. A frame that records a fact is queued again. */
+  private timeOut(one: Waiting): void {
+    this.heldBytes -= one.frame.length;
+    if (one.barrier !== undefined) one.barrier();
+    else if (!this.refuse(one.peer, one.frame))
+      this.hold({ ...one, dueMs: this.options.clock.monotonicMs() + TIMINGS.refuseAfterMs });
   }
 }
 

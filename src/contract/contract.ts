@@ -25,7 +25,7 @@
  * | ROUTES_CONFIRM | mqtt → match | | u8 STATUS |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
  * | RETAIN_SET, RETAIN_LOOKUP | mqtt → retain | see contract/retain.ts | |
- * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or the mqtt thread itself | see contract/session-dict.ts | |
+ * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or itself (node/threads/own-clients.ts) | see contract/session-dict.ts | |
  * | SHARD_PUBLISH … | mqtt, main → mqtt | see contract/shard.ts | |
  * | KV_OPEN … | main ↔ stores | see contract/kv-relay.ts | |
  * | STORE_FRAME … | store ↔ store of another node | see contract/stores.ts | |

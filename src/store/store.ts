@@ -81,7 +81,7 @@ export interface StoreRangesOptions {
    * there is none.
    */
   readonly matchPeer: number | undefined;
-  /** The services whose ranges this store replicates. The default is all of {@link EVERYWHERE}. */
+  /** The services whose ranges this store replicates. The default is all of {@link FULLY_REPLICATED}. */
   readonly services?: ReadonlySet<number>;
   /** Sends a frame to another thread of this node. */
   readonly send: FrameSender;

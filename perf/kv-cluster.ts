@@ -247,7 +247,7 @@ export async function measureIdleCluster(count: number, seconds: number): Promis
     const one = await cluster.cpu(seconds);
     const wanted = { count, withinMs: SPLITS_MS };
     const counts = await Promise.all(peers.map(peer => peer.tell('split', wanted)));
-    if (counts.some(have => have < count)) throw new Error(`only ${divided} ranges were made`);
+    if (counts.some(have => have < count)) throw new Error(`only ${counts} ranges were made`);
     await cluster.quiet(count);
     while ((await Promise.all(peers.map(peer => peer.tell('spread', {})))).some(given => given > 0))
       await cluster.quiet(count);

@@ -4,13 +4,13 @@ import type { Publication } from '../src/kv/balance/store-statuses.js';
 import { Attempts } from '../src/kv/client/attempts.js';
 import { kvService, serverIdOf } from '../src/kv/client/service.js';
 import { StoreLinks } from '../src/kv/client/store-links.js';
-import { storeHandlers } from '../src/kv/client/store-server.js';
 import type { SnapshotEngine } from '../src/kv/engine/engine.js';
 import type { Boundary } from '../src/kv/kv.js';
 import { RaftStore } from '../src/kv/replicated/raft-store.js';
 import type { CoprocessorFactory } from '../src/kv/replicated/replica-table.js';
 import type { Rpc } from '../src/rpc/rpc.js';
 import { StoreDriver } from '../src/store/io/driver.js';
+import { storeHandlers } from './kv-handlers.js';
 
 export interface KvDirectOptions {
   readonly engine: SnapshotEngine;

@@ -126,7 +126,7 @@ function deltaBytes(delta: Delta): number {
   return bytes;
 }
 
-/** Whether `value` is a message whose fields have the right types and are within the limits of this file. */
+/** Returns whether `value` is a message whose fields have the right types and are within the limits of this file. */
 export function isCrdtMessage(value: unknown): value is CrdtMessage {
   if (typeof value !== 'object' || value === null) return false;
   const message = value as Record<string, unknown>;

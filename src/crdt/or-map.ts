@@ -160,7 +160,7 @@ export class OrMap {
     return this.origins.get(replica)?.live(counter);
   }
 
-  /** Whether the dot lives or was dropped here. */
+  /** Returns whether the dot lives or was dropped here. */
   hasSeen(replica: number, counter: number): boolean {
     return this.origins.get(replica)?.hasSeen(counter) ?? false;
   }

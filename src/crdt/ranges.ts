@@ -3,7 +3,7 @@
  * not adjacent. What is known of a replica's counters is nearly always one range, and grows at its upper end.
  */
 
-/** Whether all of `[from, to]` is in the set. */
+/** Returns whether all of `[from, to]` is in the set. */
 export function rangesCover(ranges: readonly number[], from: number, to: number): boolean {
   for (let i = ranges.length - 2; i >= 0; i -= 2) {
     if (ranges[i]! <= from) return to <= ranges[i + 1]!;

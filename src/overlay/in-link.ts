@@ -30,14 +30,14 @@ export class InLink {
     return true;
   }
 
-  /** Whether the reliable message is the next one. */
+  /** Accepts a reliable message if it is the next in order, and returns whether it was. */
   take(sequence: number): boolean {
     if (sequence !== this.next) return false;
     this.next++;
     return true;
   }
 
-  /** Whether the unordered message is heard for the first time: a bitmap that slides with the highest number. */
+  /** Returns whether an unordered message is new, using a bitmap that slides with the highest number. */
   takeUnordered(number: number): boolean {
     this.seen ??= new Uint32Array(WINDOW / 32);
     const { seen } = this;

@@ -180,7 +180,7 @@ export class Links {
 
   // -- Receiving ---------------------------------------------------------------------------------------------
 
-  /** Whether the message is to be delivered. */
+  /** Handles a data message, and returns whether it must be delivered to its member. */
   onData(host: HostId, message: DataMessage, isCarrier: boolean): boolean {
     let link = this.ins.get(host);
     if (link === undefined) {

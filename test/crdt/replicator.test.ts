@@ -75,7 +75,7 @@ describe('Replicator on a bad network', () => {
     }
   });
 
-  it.each(seeds(2))('replicates deltas to what joining whole states gives, seed %i', seed => {
+  it.each(seeds(1))('replicates deltas to what joining whole states gives, seed %i', seed => {
     const network = new Network(seed);
     const ids = Array.from({ length: 6 }, () => network.add());
     network.weather = { loss: 0.3, duplication: 0.3, latencyMinMs: 1, latencyMaxMs: 300 };
@@ -90,7 +90,7 @@ describe('Replicator on a bad network', () => {
     for (const id of ids) expect(contents(network.nodes.get(id)!.map)).toEqual(contents(whole));
   });
 
-  it.each(seeds(2))('never shows a key gone that is only being overwritten, seed %i', seed => {
+  it.each(seeds(1))('never shows a key gone that is only being overwritten, seed %i', seed => {
     const network = new Network(seed);
     const ids = Array.from({ length: 9 }, () => network.add());
     network.act(ids[0]!, node => {

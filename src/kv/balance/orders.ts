@@ -214,7 +214,7 @@ export function formatRange(range: number): string {
 }
 
 /** Returns a store's name, or its id if the name is unknown. */
-export function formatStore(view: ClusterView, store: number): string {
+function formatStore(view: ClusterView, store: number): string {
   return statusOf(view, store)?.name || store.toString(36);
 }
 

@@ -1,9 +1,7 @@
 import { VarintReader, VarintWriter } from '../../base/varint.js';
-import { rpcFailure } from '../../rpc/failure.js';
-import type { BidiWriter, Handlers } from '../../rpc/handler.js';
+import type { BidiWriter } from '../../rpc/handler.js';
 import { type AttemptAnswer, readAttempt, writeAnswer } from './attempt-codec.js';
 import type { Attempt } from './client.js';
-import type { kvService } from './service.js';
 
 /** Receives the answer to an attempt exactly once, immediately or later. */
 export interface AttemptCaller {
@@ -18,21 +16,6 @@ export interface StoreHandler {
   attempt(attempt: Attempt, caller: AttemptCaller): void;
   /** Handles an unvalidated order, and calls `answered` once, now or later, with at most `ORDER_BYTES_MAX` bytes. */
   steer(order: Uint8Array, answered: (answer: Uint8Array) => void): void;
-}
-
-/** Returns one store's handlers for the `kv` service. `soon` runs a callback once, after the current turn. */
-export function storeHandlers(
-  store: StoreHandler,
-  soon: (run: () => void) => void,
-): Handlers<typeof kvService.methods> {
-  return {
-    frames: () => ({ message: bytes => store.frame(bytes) }),
-    calls: writer => new CallsHandler(store, writer, soon),
-    steer: ({ order }, reply) => store.steer(order, answer => reply.done(answer)),
-    // The owner of the store replaces this handler, because only it knows the data (store/transfer/handler.ts).
-    state: (_, reply) =>
-      reply.failed(rpcFailure('unavailable', 'this server does not serve state transfers')),
-  };
 }
 
 /** A caller's stream is paused while this many of its attempts are unanswered. */

@@ -15,7 +15,7 @@ import { copyOf, prefixEnd, SERVICE } from '../keys.js';
  * With the flag set, a PUT or DELETE applies only if the entry has the given revision, where 0 means that it must not
  * exist. `from` is the key at which a listing resumes. It includes the service byte, because it also selects the range.
  */
-export const MAP_VERSION = 1;
+const MAP_VERSION = 1;
 export const MAP_KEY_BYTES_MAX = 512;
 export const MAP_VALUE_BYTES_MAX = 64 * 1024;
 /** The maximum number of entries in one LIST answer. */

@@ -50,7 +50,7 @@ export interface MapLimits {
 }
 
 /** The limits of the whole map. The first range gets them as its quota, so all stores must use the same values. */
-export const MAP_LIMITS: MapLimits = { entriesMax: 1_000_000, bytesMax: 1024 * 1024 * 1024 };
+const MAP_LIMITS: MapLimits = { entriesMax: 1_000_000, bytesMax: 1024 * 1024 * 1024 };
 
 const KIND_META = 0x63;
 const META_VERSION = 1;

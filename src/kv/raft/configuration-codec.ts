@@ -17,7 +17,7 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration | undefine
   return reader.isDone ? configuration : undefined;
 }
 
-export function writeConfiguration(writer: VarintWriter, configuration: Configuration): void {
+function writeConfiguration(writer: VarintWriter, configuration: Configuration): void {
   writeIds(writer, configuration.voters);
   writeIds(writer, configuration.outgoing);
   writeIds(writer, configuration.learners);
@@ -27,7 +27,7 @@ export function writeConfiguration(writer: VarintWriter, configuration: Configur
  * Reads a configuration, and marks the reader as broken if it is malformed or breaks the rules of
  * {@link Configuration}.
  */
-export function readConfiguration(reader: VarintReader): Configuration {
+function readConfiguration(reader: VarintReader): Configuration {
   const voters = readIds(reader);
   const outgoing = readIds(reader);
   const learners = readIds(reader);

@@ -23,12 +23,12 @@ export function isJoint(configuration: Configuration): boolean {
   return configuration.outgoing.length > 0;
 }
 
-/** Whether `id` may campaign, and its vote and log count. */
+/** Returns whether `id` may campaign, and its vote and log count. */
 export function isVoter(configuration: Configuration, id: ReplicaId): boolean {
   return configuration.voters.includes(id) || configuration.outgoing.includes(id);
 }
 
-/** Whether `id` alone is the quorum. */
+/** Returns whether `id` alone is the quorum. */
 export function isSoleVoter(configuration: Configuration, id: ReplicaId): boolean {
   const { voters, outgoing } = configuration;
   return voters.length === 1 && voters[0] === id && outgoing.length === 0;

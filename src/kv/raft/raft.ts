@@ -147,7 +147,7 @@ export class Raft {
     return this.core.progress;
   }
 
-  /** Whether a lease read would be answered at once. */
+  /** True if a lease read would be answered at once. */
   get hasLease(): boolean {
     this.core.readClock();
     return this.core.hasCommittedInTerm && this.core.nowMs < leaseUntilMs(this.core);

@@ -50,7 +50,7 @@ export interface Destruction {
 }
 
 /** A new range starts as if entry 1 had been applied and compacted, so that later members must get a snapshot. */
-export const FIRST_INDEX = 1;
+const FIRST_INDEX = 1;
 const FINAL_FLOOR = Number.MAX_SAFE_INTEGER;
 const EMPTY_CONFIGURATION: Configuration = { voters: [], outgoing: [], learners: [] };
 

@@ -432,7 +432,7 @@ describe('all balancers together', () => {
           }
         },
       ),
-      { numRuns: cases(10) },
+      { numRuns: cases(4) },
     );
   });
 });

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { storeHandlers } from '../../../perf/kv-handlers.js';
 import { VarintReader, VarintWriter } from '../../../src/base/varint.js';
 import { ORDER_BYTES_MAX } from '../../../src/kv/balance/order-codec.js';
 import {
@@ -13,7 +14,7 @@ import { ASK, type Attempt } from '../../../src/kv/client/client.js';
 import { kvService, serverIdOf } from '../../../src/kv/client/service.js';
 import { OPEN_MAX, StoreCalls } from '../../../src/kv/client/store-calls.js';
 import { StoreLinks } from '../../../src/kv/client/store-links.js';
-import { type AttemptCaller, SERVED_OPEN_MAX, storeHandlers } from '../../../src/kv/client/store-server.js';
+import { type AttemptCaller, SERVED_OPEN_MAX } from '../../../src/kv/client/store-server.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { type Node, World } from '../../rpc/world.js';
 
@@ -250,7 +251,7 @@ describe('StoreCalls', () => {
   });
 });
 
-describe('storeHandlers', () => {
+describe('CallsHandler', () => {
   it('ends the stream of a caller that speaks nonsense, and serves the others', () => {
     const { world, asking, store } = start();
     const over: string[] = [];

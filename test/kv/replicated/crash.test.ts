@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Cluster, CutEngine, registerKey } from './cluster.js';
+import { cutPoints } from './cut-points.js';
 import { engineOf, FIRST_CUT, join, RANGE, rangeOf, split } from './splits.js';
 
 const KEYS = ['b0', 'b1', 'm0', 'n0'];
@@ -44,7 +45,7 @@ describe('a split and a merge', () => {
   ] as const)
     it(`lose and duplicate nothing when store ${victim} crashes at any transaction, ${isDurable ? 'with' : 'without'} it`, () => {
       expect(writes[victim]!).toBeGreaterThan(20);
-      for (let cutAt = FIRST_CUT; cutAt <= writes[victim]!; cutAt++) {
+      for (const cutAt of cutPoints(FIRST_CUT, writes[victim]!)) {
         const cluster = new Cluster({ engines: () => new CutEngine() });
         const engine = engineOf(cluster.hosts[victim]!);
         engine.cutAt = cutAt;

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Cluster, CutEngine } from './cluster.js';
+import { cutPoints } from './cut-points.js';
 
 const RANGE = 5;
 const SMALL = {
@@ -34,7 +35,7 @@ describe('a snapshot that is being received', () => {
       whole.until(() => whole.held(whole.hosts[index]!).length === 48);
       const count = (whole.hosts[index]!.engine as CutEngine).writes - first;
       expect(count).toBeGreaterThan(8);
-      for (let cut = 1; cut <= count; cut++) {
+      for (const cut of cutPoints(1, count)) {
         const cluster = story(index, engine => {
           engine.cutAt = engine.writes + cut;
           engine.isDurable = isDurable;

@@ -4,6 +4,7 @@ import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { wholeService } from '../../../src/kv/kv.js';
 import { localSpan, type Span, stateSpans } from '../../../src/kv/replicated/spans.js';
 import { Cluster, CutEngine, type Host } from './cluster.js';
+import { cutPoints } from './cut-points.js';
 import { engineOf, FIRST_CUT, join, RANGE, rangeOf, split } from './splits.js';
 import { SUBJECTS, type Subject } from './subjects.js';
 
@@ -98,7 +99,7 @@ describe.each(SUBJECTS)('a range of $name that is split and merged', subject => 
   });
 
   it('holds that data even if a store crashes at any transaction', () => {
-    for (let cutAt = FIRST_CUT; cutAt <= writes; cutAt++) {
+    for (const cutAt of cutPoints(FIRST_CUT, writes)) {
       const cluster = clusterOf(subject);
       const engine = engineOf(cluster.hosts[cutAt % 3]!);
       engine.cutAt = cutAt;

@@ -285,7 +285,7 @@ describe('a merge', () => {
     expect(cluster.held(host)).toHaveLength(6);
   });
 
-  it('destroys a source that missed more merges than a snapshot lists', () => {
+  it('destroys a source that missed more merges than a snapshot lists', { tags: 'long' }, () => {
     const cluster = new Cluster({ store: SMALL });
     const child = pair(cluster);
     const leaders = [RANGE, child].map(range => cluster.leaderOf(range));

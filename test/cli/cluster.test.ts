@@ -202,15 +202,25 @@ describe('evict at a terminal', () => {
     return command.outcome();
   }
 
-  it.skipIf(lacksProgram('script'))('asks for confirmation, and evicts only after a yes', async () => {
-    for (const [answer, code] of [
-      ['n\r', 1],
-      ['\r', 1],
-      ['\u0004', 1],
-      ['\u0003', 130],
-    ] as const)
-      expect(await typed(answer), JSON.stringify(answer)).toMatchObject({ code });
-    expect(evicted).toEqual([]);
+  const noTerminal = lacksProgram('script');
+
+  for (const [[answer, code], tier] of rotate('declined eviction', [
+    ['n\r', 1],
+    ['\r', 1],
+    ['\u0004', 1],
+    ['\u0003', 130],
+  ])) {
+    it.skipIf(noTerminal)(
+      `asks for confirmation, and does nothing after ${JSON.stringify(answer)}`,
+      tier,
+      async () => {
+        expect(await typed(answer)).toMatchObject({ code });
+        expect(evicted).toEqual([]);
+      },
+    );
+  }
+
+  it.skipIf(noTerminal)('evicts after a yes', async () => {
     const yes = await typed('y\r');
     expect([yes.code, yes.stdout]).toEqual([0, expect.stringContaining('evicted b (10.0.0.98:4800, id 98)')]);
     expect(evicted.splice(0)).toEqual([{ id: 98 }]);

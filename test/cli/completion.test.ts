@@ -5,6 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { rotate } from '../e2e/rotation.js';
 import { lacksProgram } from '../requirements.js';
 import { COMMAND, RunningCommand } from './command.js';
+import { runInProcess } from './in-process.js';
 
 let directory: string;
 beforeAll(() => {
@@ -32,6 +33,12 @@ const CASES = [
   ["shoalmq completion ''", 'bash zsh fish'],
   ["shoalmq start --config ''", ''],
 ] as const;
+
+it.each(CASES)('finds the completions of %s', async (line, words) => {
+  const typed = line.replaceAll("''", '').split(' ').slice(1);
+  const { stdout } = await runInProcess(['complete', '--', ...typed], directory);
+  expect(stdout.trimEnd().replaceAll('\n', ' ')).toBe(words);
+});
 
 describe.skipIf(lacksProgram('bash'))('bash', () => {
   for (const [[line, words], tier] of rotate('completion', CASES)) {

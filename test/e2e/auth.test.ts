@@ -6,6 +6,7 @@ import { setPassword } from '../../src/plugin/io/password-edit.js';
 import { useBroker } from './broker.js';
 import { attempt, connackCode, connect, open, unique, VERSIONS } from './client/client.js';
 import { eventually } from './deadline.js';
+import { LONG } from './rotation.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-auth-'));
 const passwordFile = join(directory, 'passwords');
@@ -89,10 +90,14 @@ describe('passwords', () => {
     expect(connackCode(await attempt(broker, { transport: 'ws' }))).not.toBe(0);
   });
 
-  it('a hundred clients that connect at once are all verified', async () => {
-    const clients = await Promise.all(Array.from({ length: 100 }, () => connect(broker, bob)));
-    await Promise.all(clients.map(client => client.ping()));
-  });
+  for (const [count, tier] of [
+    [10, {}],
+    [100, LONG],
+  ] as const)
+    it(`${count} clients that connect at once are all verified`, tier, async () => {
+      const clients = await Promise.all(Array.from({ length: count }, () => connect(broker, bob)));
+      await Promise.all(clients.map(client => client.ping()));
+    });
 
   it('tenants do not see each other, though topics and client identifiers are the same', async () => {
     const clientId = unique('same');

@@ -7,6 +7,7 @@ import { lacks } from '../requirements.js';
 import { Broker, get } from './broker.js';
 import { connect, cutAllClients } from './client/client.js';
 import { eventually } from './deadline.js';
+import { LONG } from './rotation.js';
 
 const disk = mkdtempSync(join(tmpdir(), 'shoal-full-'));
 const isMounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=8m', 'tmpfs', disk]).status === 0;
@@ -69,7 +70,7 @@ describe.skipIf(lacks(isMounted ? undefined : 'only root can mount a small disk'
       expect(broker.log()).not.toMatch(/mdb|Write error/);
     });
 
-    it('a broker that starts without any free space serves and deletes stored messages', async () => {
+    it('a broker that starts without any free space serves and deletes stored messages', LONG, async () => {
       cutAllClients();
       await broker.stop();
       fillDisk('of-others-too');

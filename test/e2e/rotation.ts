@@ -1,6 +1,11 @@
 import { randomFor } from '../seed.js';
 
-export const LONG = { tags: 'long' } as const;
+/** The options of a test or suite that decide whether `npm test` runs it. */
+export interface Tier {
+  readonly tags?: 'long';
+}
+
+export const LONG: Tier = { tags: 'long' };
 
 /**
  * Pairs each variant of a slow test with its test options. The seed picks one variant for `npm test`, and the others get
@@ -8,7 +13,7 @@ export const LONG = { tags: 'long' } as const;
  *
  *     for (const [transport, tier] of rotate('slow consumer', TRANSPORTS)) it(`over ${transport}`, tier, ...);
  */
-export function rotate<const T>(name: string, variants: readonly T[]): [T, { tags?: 'long' }][] {
+export function rotate<const T>(name: string, variants: readonly T[]): [T, Tier][] {
   const picked = randomFor(name).below(variants.length);
   return variants.map((variant, index) => [variant, index === picked ? {} : LONG]);
 }

@@ -21,7 +21,7 @@ async function start(options: BrokerOptions = {}): Promise<Broker> {
 }
 
 /** Each of these tests starts its broker twice. */
-const tiers = new Map(rotate('stop and start', ['flood', 'wills', 'no wills']));
+const tiers = new Map(rotate('stop and start', ['flood', 'wills', 'no wills', 'hook', 'thread']));
 
 describe('SIGTERM', () => {
   it('sends 0x8B to MQTT 5 clients, closes all connections on every transport, and exits with 0 (4.13)', async () => {
@@ -112,10 +112,10 @@ export const hooks = {
   afterAll(() => rmSync(folder, { recursive: true }));
   const set = { 'shutdown.timeoutMs': 300, 'auth.plugin': plugin, 'auth.anonymous': true };
 
-  for (const [[cause, topic], tier] of rotate('stuck stop', [
-    ['a hook that never resolves', undefined],
-    ['a thread that is stuck', 'hang'],
-  ]))
+  for (const [cause, topic, tier] of [
+    ['a hook that never resolves', undefined, tiers.get('hook')!],
+    ['a thread that is stuck', 'hang', tiers.get('thread')!],
+  ] as const)
     it(`because of ${cause} ends in SIGKILL after shutdown.timeoutMs, with one line`, tier, async () => {
       const broker = await start({ transports: TRANSPORTS, set: { ...set, 'threads.mqtt': 2 } });
       for (const transport of TRANSPORTS) await connect(broker, { transport });

@@ -1,4 +1,4 @@
-/** TLS settings. protocol/tls.suite.ts covers listeners with the defaults. */
+/** TLS settings. protocol/tls-suite.ts covers listeners with the defaults. */
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

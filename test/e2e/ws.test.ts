@@ -1,6 +1,6 @@
 import { describe } from 'vitest';
 import { useBroker } from './broker.js';
-import { webSocketSuite } from './protocol/websocket.suite.js';
+import { webSocketSuite } from './protocol/websocket-suite.js';
 
 const WITHOUT_NATIVE = new URL('no-native-websockets.cjs', import.meta.url).pathname;
 

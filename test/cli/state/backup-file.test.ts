@@ -70,7 +70,7 @@ describe('a backup file', () => {
 
   it('says that the disk is full', async () => {
     symlinkSync('/dev/full', `${file}.part`);
-    await expect(write('one')).rejects.toEqual(refusal('SHOAL_STORAGE_FULL', 'no room'));
+    await expect(write('one')).rejects.toEqual(refusal('SHOAL_STORAGE_FULL', 'not enough disk space'));
   });
 
   it('is refused when it was cut short or altered', async () => {

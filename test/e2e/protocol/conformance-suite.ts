@@ -14,8 +14,14 @@ function noise(length: number): Buffer {
   return bytes;
 }
 
-const combinations = TRANSPORTS.flatMap(transport =>
-  VERSIONS.map(version => [VERSION_NAMES[version], transport, version] as const),
+/** `npm test` runs one version on each transport, and the tests with much data on only one of the transports. */
+const combinations = rotate('conformance with much data', TRANSPORTS).flatMap(([transport, muchData]) =>
+  rotate(`conformance over ${transport}`, VERSIONS).map(([version, tier]) => ({
+    transport,
+    version,
+    tier,
+    muchData,
+  })),
 );
 
 /**
@@ -23,8 +29,8 @@ const combinations = TRANSPORTS.flatMap(transport =>
  * holds back, and ends of connections that go unnoticed. The other suites cover each rule in depth.
  */
 export function conformanceSuite(broker: Broker): void {
-  for (const [[name, transport, version], tier] of rotate('conformance', combinations))
-    describe(`${name} over ${transport}`, () => {
+  for (const { transport, version, tier, muchData } of combinations)
+    describe(`${VERSION_NAMES[version]} over ${transport}`, tier, () => {
       const join = (options: ConnectOptions = {}) => connect(broker, { transport, version, ...options });
       /** Connects to a persistent session. */
       const joinPersistent = (clientId: string) =>
@@ -73,7 +79,7 @@ export function conformanceSuite(broker: Broker): void {
         await client.expect('pingresp');
       });
 
-      it('messages of every QoS reach subscribers of every QoS, in order, once', tier, async () => {
+      it('messages of every QoS reach subscribers of every QoS, in order, once', async () => {
         const publisher = await join();
         const topic = unique('t');
         for (const granted of QOS) {
@@ -166,7 +172,7 @@ export function conformanceSuite(broker: Broker): void {
 
       it(
         'a packet of nearly the largest size arrives whole; a larger one ends the connection',
-        tier,
+        muchData,
         async () => {
           const [client, topic] = [await join(), unique('l')];
           await client.subscribe(topic, { qos: 1 });
@@ -182,7 +188,7 @@ export function conformanceSuite(broker: Broker): void {
 
       it(
         'a subscriber that does not read for a while loses nothing of QoS 1, and holds nobody up',
-        tier,
+        muchData,
         async () => {
           const [slow, fast, publisher, topic] = [await join(), await join(), await join(), unique('b')];
           for (const client of [slow, fast]) await client.subscribe(topic, { qos: 1 });

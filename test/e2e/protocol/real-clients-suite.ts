@@ -5,6 +5,7 @@ import { lacksProgram } from '../../requirements.js';
 import { type Broker, PEER } from '../broker.js';
 import { unique } from '../client/client.js';
 import { until } from '../deadline.js';
+import { rotate } from '../rotation.js';
 
 export function realClientsSuite(broker: Broker): void {
   describe('MQTT.js', () => {
@@ -39,8 +40,8 @@ export function realClientsSuite(broker: Broker): void {
     });
 
     for (const scheme of ['mqtt', 'mqtts', 'ws', 'wss'] as const) {
-      for (const protocolVersion of [3, 4, 5] as const) {
-        it(`${scheme}, level ${protocolVersion}: publish and subscribe at every QoS`, async () => {
+      for (const [protocolVersion, tier] of rotate(`MQTT.js over ${scheme}`, [3, 4, 5])) {
+        it(`${scheme}, level ${protocolVersion}: publish and subscribe at every QoS`, tier, async () => {
           const base = {
             protocolVersion,
             ...(protocolVersion === 3 ? { protocolId: 'MQIsdp' as const } : {}),
@@ -164,40 +165,41 @@ export function realClientsSuite(broker: Broker): void {
       describe.each([
         ['TCP', plain],
         ['TLS', secure],
-      ])('over %s', (_name, where) => {
-        it.each(['mqttv31', 'mqttv311', 'mqttv5'])('-V %s: every QoS arrives', async version => {
-          const topic = unique('t');
-          const subscriber = await subscribed([
-            ...where(),
-            '-V',
-            version,
-            '-t',
-            `${topic}/#`,
-            '-q',
-            '2',
-            '-C',
-            '3',
-            '-F',
-            '%t %q %p',
-          ]);
-          for (const qos of [0, 1, 2]) {
-            const sent = await run('mosquitto_pub', [
+      ])('over %s', (name, where) => {
+        for (const [version, tier] of rotate(`mosquitto over ${name}`, ['mqttv31', 'mqttv311', 'mqttv5']))
+          it(`-V ${version}: every QoS arrives`, tier, async () => {
+            const topic = unique('t');
+            const subscriber = await subscribed([
               ...where(),
               '-V',
               version,
               '-t',
-              `${topic}/${qos}`,
+              `${topic}/#`,
               '-q',
-              String(qos),
-              '-m',
-              `m${qos}`,
-            ]).done;
-            expect(sent).toEqual({ code: 0, text: '' });
-          }
-          const { code, text } = await subscriber.done;
-          expect(code).toBe(0);
-          expect(text.trim().split('\n')).toEqual([0, 1, 2].map(qos => `${topic}/${qos} ${qos} m${qos}`));
-        });
+              '2',
+              '-C',
+              '3',
+              '-F',
+              '%t %q %p',
+            ]);
+            for (const qos of [0, 1, 2]) {
+              const sent = await run('mosquitto_pub', [
+                ...where(),
+                '-V',
+                version,
+                '-t',
+                `${topic}/${qos}`,
+                '-q',
+                String(qos),
+                '-m',
+                `m${qos}`,
+              ]).done;
+              expect(sent).toEqual({ code: 0, text: '' });
+            }
+            const { code, text } = await subscriber.done;
+            expect(code).toBe(0);
+            expect(text.trim().split('\n')).toEqual([0, 1, 2].map(qos => `${topic}/${qos} ${qos} m${qos}`));
+          });
       });
 
       it('a retained message waits for mosquitto_sub --retained-only', async () => {

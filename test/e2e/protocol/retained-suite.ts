@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import type { Broker } from '../broker.js';
 import { connect, unique, VERSIONS } from '../client/client.js';
+import { LONG } from '../rotation.js';
 
 export function retainedSuite(broker: Broker): void {
   it.each(VERSIONS)(
@@ -111,20 +112,24 @@ export function retainedSuite(broker: Broker): void {
     expect((await client.receiveTexts(2)).sort()).toEqual(['a', 'b']);
   });
 
-  it('three thousand that match a wildcard arrive once each through a small receive window', async () => {
-    const publisher = await connect(broker);
-    const root = unique('many');
-    const count = 3000;
-    for (let batch = 0; batch < count; batch += 100) {
-      for (let index = batch; index < batch + 100; index++) {
-        publisher.post(`${root}/${index % 50}/${index}`, `${index}`, { retain: true, qos: 1 });
+  // Both counts exceed the default limit of a queue.
+  for (const [count, tier] of [
+    [1200, {}],
+    [3000, LONG],
+  ] as const)
+    it(`${count} that match a wildcard arrive once each through a small receive window`, tier, async () => {
+      const publisher = await connect(broker);
+      const root = unique('many');
+      for (let batch = 0; batch < count; batch += 100) {
+        for (let index = batch; index < batch + 100; index++) {
+          publisher.post(`${root}/${index % 50}/${index}`, `${index}`, { retain: true, qos: 1 });
+        }
+        for (let index = 0; index < 100; index++) await publisher.expect('puback');
       }
-      for (let index = 0; index < 100; index++) await publisher.expect('puback');
-    }
-    const subscriber = await connect(broker, { version: 5, properties: { receiveMaximum: 20 } });
-    await subscriber.subscribe(`${root}/#`, { qos: 1 });
-    const texts = await subscriber.receiveTexts(count);
-    expect(new Set(texts).size).toBe(count);
-    await subscriber.expectNoMoreRetained();
-  });
+      const subscriber = await connect(broker, { version: 5, properties: { receiveMaximum: 20 } });
+      await subscriber.subscribe(`${root}/#`, { qos: 1 });
+      const texts = await subscriber.receiveTexts(count);
+      expect(new Set(texts).size).toBe(count);
+      await subscriber.expectNoMoreRetained();
+    });
 }

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import type { Broker } from '../broker.js';
 import { connect, unique } from '../client/client.js';
+import type { Tier } from '../rotation.js';
 import { delayedWill, offline, resume } from './sessions.js';
 
 /** Stores something in a broker, and returns the check to make after the restart. */
@@ -67,8 +68,9 @@ function will(delaySeconds: number, isConnected: boolean): Preparation {
   };
 }
 
-export function restartSuite(broker: Broker, tier: { tags?: 'long' }): void {
-  it('a restart keeps sessions, retained messages and delayed wills', tier, async () => {
+/** `tierOf` returns the options of a test, which decide whether `npm test` runs it. */
+export function restartSuite(broker: Broker, tierOf: (test: 'stop' | 'kill') => Tier): void {
+  it('a restart keeps sessions, retained messages and delayed wills', tierOf('stop'), async () => {
     const checks = [await sessions(broker), await retainedMessages(broker), await will(3, false)(broker)];
     await broker.restart();
     for (const check of checks) await check();
@@ -76,7 +78,7 @@ export function restartSuite(broker: Broker, tier: { tags?: 'long' }): void {
 
   it(
     'the delayed will of a client that was connected at kill -9 is published after the restart',
-    tier,
+    tierOf('kill'),
     async () => {
       const check = await will(2, true)(broker);
       await broker.kill9();

@@ -9,7 +9,7 @@ const broker = useBroker({
   transports: ['tcp', 'ws'],
   set: {
     'limits.connectTimeoutMs': 2000,
-    'limits.keepAliveSecondsMax': 3,
+    'limits.keepAliveSecondsMax': 4,
     'limits.inflightInboundMax': 7,
     'limits.packetBytesMax': 4096,
     'limits.topicAliasMax': 3,
@@ -45,7 +45,7 @@ describe.concurrent('time-outs', () => {
   it('a longer keep-alive is cut to the maximum, which CONNACK announces [MQTT-3.2.2-21]', async () => {
     const shorter = await connect(broker, { version: 5, keepalive: 1 });
     const client = await connect(broker, { version: 5, keepalive: 600 });
-    expect(client.connack.properties?.serverKeepAlive).toBe(3);
+    expect(client.connack.properties?.serverKeepAlive).toBe(4);
     await client.expectRefused(0x8d);
     expect(shorter.closed, 'the client with the shorter keep-alive goes first').toBeDefined();
   });

@@ -123,13 +123,15 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', () => {
     server = undefined;
   });
 
-  async function load(fault: Fault): Promise<{ accounts: Counts; injected: Injected }> {
+  async function load(
+    fault: Fault,
+    times: readonly string[],
+  ): Promise<{ accounts: Counts; injected: Injected }> {
     const injected: Injected = { published: 0, dropped: 0, repeated: 0, overtaken: 0 };
     server = relay(fault, injected);
     await new Promise<void>(resolve => server!.listen(0, '127.0.0.1', resolve));
     const address = server.address();
     if (address === null || typeof address === 'string') throw new Error('no port');
-    const times = ['--warmup', '0.1', '--seconds', '0.2', '--drain', '0.3'];
     const { accounts } = await run([
       'pairs',
       '-P',
@@ -144,7 +146,7 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', () => {
   }
 
   it('finds nothing wrong with a correct broker', async () => {
-    const { accounts, injected } = await load(() => 'deliver');
+    const { accounts, injected } = await load(() => 'deliver', ['--warmup', '0.5', '--seconds', '0.5']);
     expect(accounts.sent).toBe(injected.published);
     expect(accounts.sent).toBeGreaterThan(64);
     expect(accounts).toMatchObject({
@@ -158,11 +160,13 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', () => {
   });
 
   it('counts each lost, repeated and overtaken message of a faulty broker', async () => {
+    // Lost messages never arrive, so the generator waits for the whole drain time.
+    const times = ['--warmup', '0.1', '--seconds', '0.2', '--drain', '3'];
     const { accounts, injected } = await load(number => {
       if (number % 10 === 3) return 'drop';
       if (number % 10 === 5) return 'repeat';
       return number % 10 === 7 ? 'hold' : 'deliver';
-    });
+    }, times);
     expect(injected.dropped).toBeGreaterThan(5);
     const heldAtTheEnd = accounts.lost - injected.dropped;
     expect(heldAtTheEnd === 0 || heldAtTheEnd === 1).toBe(true);
@@ -175,7 +179,7 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', () => {
     server = retainer();
     await new Promise<void>(resolve => server!.listen(0, '127.0.0.1', resolve));
     const { port } = server.address() as AddressInfo;
-    const to = ['--port', String(port), '--drain', '1'];
+    const to = ['--port', String(port)];
     const { accounts } = await run(['retained', '--retained', '300', '-P', '3', '--qos', '1', ...to]);
     expect(accounts).toMatchObject({ received: 300, clearsReceived: 300, lost: 0, duplicates: 0, stray: 1 });
   });

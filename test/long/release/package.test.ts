@@ -62,7 +62,7 @@ async function pack(): Promise<string> {
   const unpacked = pages
     .flatMap(page => linksOf(page, checkout))
     .filter(({ file }) => !paths.some(path => path === file || path.startsWith(`${file}/`)));
-  expect(unpacked, 'links to files that the package lacks').toEqual([]);
+  expect.soft(unpacked, 'links to files that the package lacks').toEqual([]);
   return join(checkout, packed!.filename);
 }
 

@@ -121,7 +121,7 @@ function substitute(pattern: Rule, { user, clientId }: Identity): Rule | undefin
 }
 
 /** True when every topic that matches `filter` (a topic, too, is a filter) also matches `rule`. */
-export function covers(rule: readonly string[], filter: readonly string[]): boolean {
+function covers(rule: readonly string[], filter: readonly string[]): boolean {
   const isDollar = filter[0]!.startsWith('$');
   for (let at = 0; at < rule.length; at += 1) {
     const level = rule[at]!;
@@ -136,7 +136,7 @@ export function covers(rule: readonly string[], filter: readonly string[]): bool
 }
 
 /** True when some topic matches both filters. */
-export function intersects(left: readonly string[], right: readonly string[]): boolean {
+function intersects(left: readonly string[], right: readonly string[]): boolean {
   const length = Math.max(left.length, right.length);
   for (let at = 0; at < length; at += 1) {
     const one = left[at];

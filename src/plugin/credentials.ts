@@ -33,7 +33,7 @@ export interface Credentials {
 export const SCRAM_METHOD = 'SCRAM-SHA-256';
 
 /** Longest login: a CONNECT user name is no longer. */
-export const LOGIN_BYTES_MAX = 65_535;
+const LOGIN_BYTES_MAX = 65_535;
 
 const REMEDY = 'Delete the line, and set the password anew by "shoalmq passwd FILE USER".';
 
@@ -157,7 +157,7 @@ function parseScram(secret: string): ScramKeys | undefined {
   return whole && sane ? keys : undefined;
 }
 
-/** The secret part of a line. */
+/** Formats SCRAM keys as the secret part of a line in the password file. */
 export function formatScram({ iterations, salt, storedKey, serverKey }: ScramKeys): string {
   const text = (bytes: Buffer) => bytes.toString('base64');
   return `${SCRAM_METHOD}$${iterations}:${text(salt)}$${text(storedKey)}:${text(serverKey)}`;

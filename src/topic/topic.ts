@@ -59,9 +59,9 @@ export interface TopicLimits {
   readonly topicBytesMax: number;
 }
 
-export const DEFAULT_TOPIC_LIMITS: TopicLimits = { levelsMax: 16, levelBytesMax: 256, topicBytesMax: 1024 };
+const DEFAULT_TOPIC_LIMITS: TopicLimits = { levelsMax: 16, levelBytesMax: 256, topicBytesMax: 1024 };
 
-/** All that the protocol itself allows. */
+/** The most generous limits that the protocol allows. */
 export const PROTOCOL_TOPIC_LIMITS: TopicLimits = {
   levelsMax: 65_536,
   levelBytesMax: 65_535,
@@ -133,12 +133,7 @@ export function topicNameFault(
 }
 
 /** Checks a plain topic filter (no share prefix) in UTF-8 at `bytes[start, end)`; allocates nothing. */
-export function topicFilterFault(
-  bytes: Uint8Array,
-  start: number,
-  end: number,
-  limits: TopicLimits,
-): TopicFault {
+function topicFilterFault(bytes: Uint8Array, start: number, end: number, limits: TopicLimits): TopicFault {
   if (start >= end) return TOPIC_FAULT.empty;
   if (!isValidMqttUtf8(bytes, start, end)) return TOPIC_FAULT.illFormed;
   for (let at = start; at < end; at++) {
@@ -166,13 +161,13 @@ function limitFault(bytes: Uint8Array, start: number, end: number, limits: Topic
   return levels > limits.levelsMax ? TOPIC_FAULT.tooManyLevels : TOPIC_FAULT.none;
 }
 
-/** As {@link topicNameFault}, for text. */
+/** Checks a topic name that is given as a string, like {@link topicNameFault}. */
 export function checkTopicName(text: string, limits: TopicLimits = DEFAULT_TOPIC_LIMITS): TopicCheck {
   return checkText(text, limits, topicNameFault);
 }
 
-/** As {@link topicFilterFault}, for text. For what a SUBSCRIBE holds use {@link parseFilter}. */
-export function checkTopicFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LIMITS): TopicCheck {
+/** Checks a filter without a share prefix that is given as a string. */
+function checkTopicFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LIMITS): TopicCheck {
   return checkText(text, limits, topicFilterFault);
 }
 

@@ -17,7 +17,7 @@ export class TopicTrie<V> {
   private readonly held = new HeldValues<V | Bag<V>>();
   /** Filters that hold at least one value. */
   sizeFilters = 0;
-  /** (filter, value) pairs. */
+  /** The number of (filter, value) pairs in the trie. */
   sizeValues = 0;
 
   constructor(keys: HashKeys) {

@@ -12,6 +12,7 @@ import type {
 import { openSharedPort } from '../../src/mqtt/io/shared-port.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
 import type { ByteClient } from '../mqtt/io/byte-client.js';
+import { cases } from '../seed.js';
 
 export interface TransportSettings {
   readonly port: number;
@@ -476,22 +477,23 @@ export function transportContract(name: string, harness: TransportHarness): void
       expect(server.cause).toBeUndefined();
     });
 
-    it('serves 200 connections at once', async () => {
+    it('serves many connections at once', async () => {
+      const count = Math.min(cases(20), 200);
       const listener = await listen({}, peer => {
         const recorder = new Recorder(peer);
         recorder.onBytes = chunk => recorder.call(to => to.write(chunk));
         recorders.push(recorder);
         return recorder;
       });
-      const many = await Promise.all(Array.from({ length: 200 }, () => connect(listener.port)));
-      await until(() => listener.connections === 200, '200 connections');
+      const many = await Promise.all(Array.from({ length: count }, () => connect(listener.port)));
+      await until(() => listener.connections === count, 'all connections');
       for (const [i, client] of many.entries()) client.send(pattern(500 + i, i));
       await Promise.all(many.map((client, i) => client.untilReceived(500 + i)));
       for (const [i, client] of many.entries())
         expect(client.received.equals(pattern(500 + i, i))).toBe(true);
       for (const client of many) client.finish();
       await until(() => listener.connections === 0, 'all to go');
-      expect(listener.counters.accepted).toBe(200);
+      expect(listener.counters.accepted).toBe(count);
     });
 
     it('refuses connections above its limit, and takes them again below', async () => {

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { AclAuthorizer, covers, intersects } from '../../src/plugin/acl.js';
-import { parseAcl } from '../../src/plugin/acl-file.js';
+import { AclAuthorizer } from '../../src/plugin/acl.js';
+import { DENY, parseAcl, READ } from '../../src/plugin/acl-file.js';
 import type { Identity } from '../../src/plugin/plugin.js';
 import { cases } from '../seed.js';
 
@@ -129,6 +129,16 @@ describe('AclAuthorizer', () => {
 });
 
 describe('covers and intersects, against all topics of a small alphabet', () => {
+  const rule = (access, levels) => ({ access, levels, filter: levels.join('/') });
+  const allows = (anonymous, filter) =>
+    new AclAuthorizer({ anonymous, users: new Map(), patterns: [], notes: [] }).maySubscribe(
+      { tenant: 'default', user: '', clientId: 'c', attributes: {} },
+      filter.join('/'),
+    );
+  // A read rule allows exactly the filters that it covers, and a deny rule forbids exactly those that it intersects.
+  const covers = (left, right) => allows([rule(READ, left)], right);
+  const intersects = (left, right) => !allows([rule(READ, right), rule(DENY, left)], right);
+
   const names = ['a', 'b', '', '$s'];
   const topics: string[][] = [];
   const grow = (prefix: string[]) => {

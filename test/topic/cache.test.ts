@@ -96,7 +96,7 @@ describe('TopicTable', () => {
     for (const name of hot) insert(table, name);
     for (let i = 0; i < 5000; i++) {
       insert(table, `cold/${i}`);
-      for (const name of hot) expect(find(table, name)?.name).toBe(name);
+      expect(hot.every(name => find(table, name)?.name === name)).toBe(true);
     }
     expect(table.evictions).toBe(5010 - 100);
     expect(table.hits).toBe(50_000);

@@ -1,7 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
-  checkTopicFilter,
   checkTopicName,
   isLimitFault,
   matches,
@@ -9,15 +8,14 @@ import {
   parseFilter,
   TOPIC_FAULT,
   TOPIC_FAULT_TEXT,
-  topicFilterFault,
   topicNameFault,
 } from '../../src/topic/topic.js';
 import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS } from './arbitrary.js';
 
 const limits = { levelsMax: 4, levelBytesMax: 6, topicBytesMax: 12 };
 
-function faultOf(check: ReturnType<typeof checkTopicName>): number {
-  return check.kind === 'ok' ? TOPIC_FAULT.none : check.fault;
+function faultOf(check: ReturnType<typeof checkTopicName | typeof parseFilter>): number {
+  return check.kind === 'invalid' ? check.fault : TOPIC_FAULT.none;
 }
 
 describe('topic names', () => {
@@ -47,7 +45,7 @@ describe('topic names', () => {
     expect(checkTopicName('/'.repeat(65_535), PROTOCOL_TOPIC_LIMITS).kind).toBe('ok');
     expect(faultOf(checkTopicName('x'.repeat(65_536), endless))).toBe(TOPIC_FAULT.tooLong);
     expect(faultOf(checkTopicName('é'.repeat(32_768), endless))).toBe(TOPIC_FAULT.tooLong);
-    expect(faultOf(checkTopicFilter('é'.repeat(32_768), endless))).toBe(TOPIC_FAULT.tooLong);
+    expect(faultOf(parseFilter('é'.repeat(32_768), endless))).toBe(TOPIC_FAULT.tooLong);
   });
 
   test('only the named range of the bytes is looked at', () => {
@@ -55,7 +53,7 @@ describe('topic names', () => {
     expect(topicNameFault(bytes, 2, 4, limits)).toBe(TOPIC_FAULT.none);
     expect(topicNameFault(bytes, 2, 5, limits)).toBe(TOPIC_FAULT.wildcard);
     expect(topicNameFault(bytes, 2, 2, limits)).toBe(TOPIC_FAULT.empty);
-    expect(topicFilterFault(bytes, 1, 4, limits)).toBe(TOPIC_FAULT.illFormed);
+    expect(faultOf(parseFilter(bytes.toString('utf8', 1, 4), limits))).toBe(TOPIC_FAULT.illFormed);
   });
 
   test('every fault has its text, and says whether it is a limit', () => {
@@ -73,16 +71,16 @@ describe('topic names', () => {
 
 describe('topic filters', () => {
   test.each(['a#', '#/', '#/a', 'a/#/b', 'a/b#', '##', '/##'])('%j misplaces # [MQTT-4.7.1-1]', filter => {
-    expect(faultOf(checkTopicFilter(filter))).toBe(TOPIC_FAULT.poundMisplaced);
+    expect(faultOf(parseFilter(filter))).toBe(TOPIC_FAULT.poundMisplaced);
   });
 
   test.each(['a+', '+a', 'a/+b', 'a/b+', '++', 'a/++/b', '+#'])('%j misplaces + [MQTT-4.7.1-2]', filter => {
-    expect(faultOf(checkTopicFilter(filter))).toBe(TOPIC_FAULT.plusMisplaced);
+    expect(faultOf(parseFilter(filter))).toBe(TOPIC_FAULT.plusMisplaced);
   });
 
   test('all awkward filters are valid, and all awkward topics', () => {
     for (const filter of ADVERSARIAL_FILTERS)
-      expect(faultOf(checkTopicFilter(filter)), filter).toBe(TOPIC_FAULT.none);
+      expect(faultOf(parseFilter(filter)), filter).toBe(TOPIC_FAULT.none);
     for (const topic of ADVERSARIAL_TOPICS)
       expect(faultOf(checkTopicName(topic)), topic).toBe(TOPIC_FAULT.none);
   });
@@ -99,7 +97,7 @@ describe('topic filters', () => {
         );
     fc.assert(
       fc.property(text, filter => {
-        expect(checkTopicFilter(filter).kind === 'ok').toBe(inWords(filter));
+        expect(parseFilter(filter).kind !== 'invalid').toBe(inWords(filter));
         expect(checkTopicName(filter).kind === 'ok').toBe(!/[+#]/.test(filter));
       }),
     );

@@ -99,15 +99,16 @@ describe('TopicTrie', () => {
 
   test('many values on one filter: each once, removed in any order', () => {
     const trie = new TopicTrie<number>(keys);
-    for (let i = 0; i < 20_000; i++) expect(trie.add('a/+', i)).toBe(true);
+    const values = Array.from({ length: 20_000 }, (_, i) => i);
+    expect(values.every(i => trie.add('a/+', i))).toBe(true);
     expect(trie.add('a/+', 777)).toBe(false);
     expect(trie.sizeFilters).toBe(1);
-    for (let i = 0; i < 20_000; i += 2) expect(trie.remove('a/+', i)).toBe(true);
+    expect(values.every(i => i % 2 === 1 || trie.remove('a/+', i))).toBe(true);
     expect(trie.remove('a/+', 2)).toBe(false);
     const out: number[] = [];
     trie.match('a/b', out);
     expect(out.sort((a, b) => a - b)).toEqual(Array.from({ length: 10_000 }, (_, i) => i * 2 + 1));
-    for (let i = 1; i < 20_000; i += 2) expect(trie.remove('a/+', i)).toBe(true);
+    expect(values.every(i => i % 2 === 0 || trie.remove('a/+', i))).toBe(true);
     expect(trie.sizeValues).toBe(0);
     expect(trie.nodeCount).toBe(1);
   });

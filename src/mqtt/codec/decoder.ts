@@ -64,7 +64,7 @@ const PARTIAL_BYTES_FIRST = 16 * 1024;
 const HEADER_BYTES_MAX = 5;
 
 export class Decoder {
-  /** 0 until a CONNECT was decoded. */
+  /** The connection's protocol version, or 0 until a CONNECT was decoded. */
   version: ProtocolVersion | 0 = 0;
   /** Length of the packet that the sink is being told of, fixed header included; for counting. */
   packetBytes = 0;

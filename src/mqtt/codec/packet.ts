@@ -123,15 +123,15 @@ export function subackReturnCode(version: ProtocolVersion, reasonCode: number): 
 export type UserProperty = readonly [name: string, value: string];
 
 export interface WillMessage {
-  /** Not empty, valid UTF-8, without wildcards. */
+  /** The will's topic, which is non-empty, valid UTF-8 and without wildcards. */
   readonly topic: string;
   readonly qos: 0 | 1 | 2;
   readonly retain: boolean;
   /** A copy of its own, not a view of the received bytes. */
   readonly payload: Buffer;
-  /** Seconds; 0 before MQTT 5. */
+  /** The Will Delay Interval in seconds. It is 0 before MQTT 5. */
   readonly delaySeconds: number;
-  /** Seconds, -1 for none. */
+  /** The Message Expiry Interval in seconds, or -1 for none. */
   readonly messageExpirySeconds: number;
   /** The Payload Format Indicator: -1 if absent, 0 for bytes, 1 for UTF-8. */
   readonly payloadFormat: number;
@@ -148,7 +148,7 @@ export interface ConnectPacket {
   readonly version: ProtocolVersion;
   /** Clean Start, or Clean Session before MQTT 5. */
   readonly cleanStart: boolean;
-  /** Seconds, 0 for none. */
+  /** The Keep Alive in seconds, or 0 for none. */
   readonly keepAliveSeconds: number;
   /** May be empty: the server then assigns one [MQTT-3.1.3-6]. */
   readonly clientId: string;
@@ -156,7 +156,10 @@ export interface ConnectPacket {
   /** The password, copied out of the received bytes. */
   readonly password: Buffer | null;
   readonly will: WillMessage | null;
-  /** Seconds; before MQTT 5, 0 for a clean session and {@link SESSION_EXPIRY_NEVER} for any other. */
+  /**
+   * The Session Expiry Interval. Before MQTT 5 it is 0 for a clean session and {@link SESSION_EXPIRY_NEVER} for any
+   * other.
+   */
   readonly sessionExpirySeconds: number;
   /** How many QoS 1 and 2 messages may await the client's acknowledgement; 65,535 if absent. */
   readonly receiveMax: number;
@@ -193,9 +196,9 @@ export interface SubscriptionRequest {
 export interface SubscribePacket {
   readonly kind: 'subscribe';
   readonly packetId: number;
-  /** At least one. */
+  /** The requested subscriptions. There is at least one. */
   readonly subscriptions: readonly SubscriptionRequest[];
-  /** 1 to 268,435,455, 0 for none. */
+  /** The Subscription Identifier, from 1 to 268,435,455, or 0 for none. */
   readonly subscriptionId: number;
   readonly userProperties: readonly UserProperty[];
 }
@@ -203,14 +206,14 @@ export interface SubscribePacket {
 export interface UnsubscribePacket {
   readonly kind: 'unsubscribe';
   readonly packetId: number;
-  /** At least one, each not empty and valid UTF-8. */
+  /** The filters to remove. There is at least one, and each is non-empty and valid UTF-8. */
   readonly filters: readonly string[];
   readonly userProperties: readonly UserProperty[];
 }
 
 export interface DisconnectPacket {
   readonly kind: 'disconnect';
-  /** 0 before MQTT 5. */
+  /** The reason code of the DISCONNECT, which is 0 before MQTT 5. */
   readonly reasonCode: number;
   /** The Session Expiry Interval in seconds, or -1 if absent. */
   readonly sessionExpirySeconds: number;
@@ -220,7 +223,7 @@ export interface DisconnectPacket {
 
 export interface AuthPacket {
   readonly kind: 'auth';
-  /** 0x18 (continue) or 0x19 (re-authenticate). */
+  /** The reason code of the AUTH: 0x18 (continue) or 0x19 (re-authenticate). */
   readonly reasonCode: number;
   readonly authenticationMethod: string;
   readonly authenticationData: Buffer | null;
@@ -237,7 +240,7 @@ export type ControlPacket =
   | DisconnectPacket
   | AuthPacket;
 
-/** Why a connection's bytes are refused. */
+/** Describes why a connection's input is refused. */
 export interface Violation {
   /** MQTT 5's: 0x81 malformed, 0x82 protocol error, 0x84 version, 0x94 topic alias, 0x95 too large. */
   readonly reasonCode: number;

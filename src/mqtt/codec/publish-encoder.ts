@@ -11,11 +11,11 @@ import { PROPERTY } from './properties.js';
 export class OutgoingPublish {
   version: ProtocolVersion = 4;
   qos = 0;
-  /** 0 or 1; must be 0 at QoS 0 [MQTT-3.3.1-2]. */
+  /** The DUP flag, 0 or 1. It must be 0 at QoS 0 [MQTT-3.3.1-2]. */
   dup = 0;
-  /** 0 or 1. */
+  /** The RETAIN flag, 0 or 1. */
   retain = 0;
-  /** Not 0 where QoS is not 0 [MQTT-2.2.1-4]. May be patched afterwards at {@link packetIdOffset}. */
+  /** The packet id, which must not be 0 at QoS 1 and 2 [MQTT-2.2.1-4]. */
   packetId = 0;
   topic: Uint8Array = NO_BYTES;
   topicStart = 0;
@@ -28,23 +28,20 @@ export class OutgoingPublish {
   expirySeconds = -1;
   /** One for each matching subscription that has one, 1 to 268,435,455 [MQTT-3.3.4-3]. MQTT 5 only. */
   subscriptionIds: readonly number[] = NO_IDS;
-  /** 0 for none. With an empty topic range it stands for the topic, else it sets the alias. MQTT 5 only. */
+  /**
+   * The MQTT 5 topic alias, or 0 for none. With an empty topic range it replaces the topic; otherwise the packet sets
+   * the alias.
+   */
   topicAlias = 0;
   payload: Uint8Array = NO_BYTES;
   payloadStart = 0;
   payloadEnd = 0;
 }
 
-/** Bytes that {@link writePublish} will write. */
+/** Returns the number of bytes that {@link writePublish} will write. */
 export function publishLength(publish: OutgoingPublish): number {
   const remaining = remainingLength(publish, propertyBlockBytes(publish));
   return 1 + variableIntegerBytes(remaining) + remaining;
-}
-
-/** Where in the written packet, counted from its first byte, the two bytes of the packet id lie (QoS 1 and 2). */
-export function packetIdOffset(publish: OutgoingPublish): number {
-  const remaining = remainingLength(publish, propertyBlockBytes(publish));
-  return 1 + variableIntegerBytes(remaining) + 2 + publish.topicEnd - publish.topicStart;
 }
 
 /** Writes the packet at `at` of `into`, which has {@link publishLength} bytes there; returns where it ends. */

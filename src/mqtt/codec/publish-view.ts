@@ -26,22 +26,22 @@ export class PublishView {
   retain = 0;
   topicStart = 0;
   topicEnd = 0;
-  /** 0 at QoS 0. */
+  /** The packet id, which is 0 at QoS 0. */
   packetId = 0;
   /** The property block without its length; empty before MQTT 5. */
   propertiesStart = 0;
   propertiesEnd = 0;
   payloadStart = 0;
   payloadEnd = 0;
-  /** 0 for none. */
+  /** The topic alias, or 0 for none. */
   topicAlias = 0;
-  /** Seconds; -1 for none. */
+  /** The Message Expiry Interval in seconds, or -1 for none. */
   messageExpirySeconds = -1;
   /** Where the expiry's four bytes lie (big-endian); -1 for none. */
   messageExpiryAt = -1;
   /** The Payload Format Indicator: -1 if absent, 0 for bytes, 1 for UTF-8 [MQTT-3.3.2-4]. */
   payloadFormat = -1;
-  /** Both 0 where there is none; valid UTF-8 without wildcards. */
+  /** The range of the Response Topic, which is valid UTF-8 without wildcards. Both offsets are 0 if there is none. */
   responseTopicStart = 0;
   responseTopicEnd = 0;
   /**

@@ -101,7 +101,7 @@ export class Outbox {
   flushOne(writer: Writer): void {
     const tail = writer.tail;
     if (tail === null || tail === this.root || writer.peer === null) return;
-    writer.tail = this.root; // stays on the dirty list
+    writer.tail = this.root; // The writer stays on the dirty list.
     // The arena must not be used here, because this tree may outlive a flush that is in progress.
     if (tail.joined === null) tail.joined = join(tail, null);
     this.write(writer, writer.peer, tail.joined);

@@ -105,12 +105,6 @@ export class Caller {
     for (const peer of new Set(unreached)) this.peerLost(peer);
   }
 
-  /** Discards the frame that was begun. */
-  cancel(): void {
-    this.open = false;
-    this.call = null;
-  }
-
   /** Starts a reply to the request `callId`. The caller writes the body and then calls `send`. */
   beginReply(callId: number, status: number): ByteWriter {
     assert(!this.open, 'one frame at a time');

@@ -14,7 +14,7 @@ export interface LeaseWaiter {
  * The shard asks the match thread for a renewal four times a second, and the cache is valid for half a second after
  * each reply, because earlier invalidations arrive before the reply. A match thread that has stalled replies only when
  * it has heard from all other nodes (routes/interest.ts). A reply to a request from before a stall of this thread is
- * ignored, because it may be as old as the stall. The time scale in base/timings.ts applies to these times.
+ * ignored, because it may be as old as the stall.
  *
  * Outside a cluster the lease is always valid.
  */
@@ -104,7 +104,7 @@ export class CacheLease {
   }
 }
 
-/** Milliseconds. */
+/** A longer gap between two checks means that this thread has stalled. */
 const STALL_MS = 500;
 const LEASE_MS = 500;
 const RENEW_MS = 250;

@@ -123,7 +123,7 @@ function hasCapacity(member: Subscription, qos: number): boolean {
 }
 
 /** A uniform 32-bit number for a pair (Thaler and Ravishankar's highest random weight). */
-export function rendezvousWeight(source: number, member: number): number {
+function rendezvousWeight(source: number, member: number): number {
   let x = Math.imul(source ^ 0x9e3779b9, 0x85ebca6b) ^ Math.imul(member ^ 0x7f4a7c15, 0xc2b2ae35);
   x = Math.imul(x ^ (x >>> 16), 0x7feb352d);
   x = Math.imul(x ^ (x >>> 15), 0x846ca68b);

@@ -10,8 +10,8 @@ import { deriveScramKeys } from './scram.js';
 
 const PASSWORD_FILE_BYTES_MAX = 256 * 1024 * 1024;
 
-/** A CONNECT cannot carry more. */
-export const PASSWORD_BYTES_MAX = 65_535;
+/** The longest password that a CONNECT can carry. */
+const PASSWORD_BYTES_MAX = 65_535;
 
 export type PasswordKind = 'argon2' | 'scram';
 

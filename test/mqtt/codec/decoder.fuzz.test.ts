@@ -10,10 +10,10 @@ import { CONNECT_BYTES, connected, decodeAll, type Recorded, RecordingSink } fro
 
 const VERSIONS = [3, 4, 5] as const;
 
-/** A stream with every kind of packet, determined by the seed. */
+/** Returns a stream of packets of mixed kinds that the seed determines. */
 function corpus(version: 3 | 4 | 5): Packet[] {
   return [
-    ...fc.sample(clientPacket(version), { numRuns: 40, seed: SEED }),
+    ...fc.sample(clientPacket(version), { numRuns: cases(8), seed: SEED }),
     // One whose remaining length takes two bytes.
     { cmd: 'publish', topic: 'long', payload: Buffer.alloc(200, 'x'), qos: 1, messageId: 5 } as Packet,
   ];
@@ -25,7 +25,7 @@ function encoded(version: 3 | 4 | 5): Buffer[] {
 
 function connects(version: 3 | 4 | 5): Buffer[] {
   return fc
-    .sample(connectPacket(version), { numRuns: 12, seed: SEED })
+    .sample(connectPacket(version), { numRuns: cases(3), seed: SEED })
     .map(packet => generate(packet, { protocolVersion: version }));
 }
 
@@ -124,9 +124,10 @@ describe.each(VERSIONS)('version %i', version => {
     }
   });
 
-  it('survives every single flipped bit', () => {
+  /** Flips every `stride`th bit of each packet, one at a time. */
+  const flipBits = (stride: number) => {
     const check = (start: 0 | 3 | 4 | 5, bytes: Buffer) => {
-      for (let bit = 0; bit < bytes.length * 8; bit++) {
+      for (let bit = SEED % stride; bit < bytes.length * 8; bit += stride) {
         const flipped = Buffer.from(bytes);
         flipped[bit >> 3]! ^= 1 << (bit & 7);
         const events = decodeAll(start, flipped);
@@ -137,7 +138,9 @@ describe.each(VERSIONS)('version %i', version => {
     };
     for (const bytes of encoded(version).slice(0, 20)) check(version, bytes);
     for (const bytes of connects(version).slice(0, 5)) check(0, bytes);
-  });
+  };
+  it('survives a sample of single flipped bits', () => flipBits(13));
+  it('survives every single flipped bit', { tags: 'long' }, () => flipBits(1));
 
   it('survives packets spliced from others', () => {
     const packets = encoded(version);

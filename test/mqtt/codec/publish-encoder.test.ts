@@ -2,12 +2,7 @@ import fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import type { ProtocolVersion } from '../../../src/mqtt/codec/packet.js';
-import {
-  OutgoingPublish,
-  packetIdOffset,
-  publishLength,
-  writePublish,
-} from '../../../src/mqtt/codec/publish-encoder.js';
+import { OutgoingPublish, publishLength, writePublish } from '../../../src/mqtt/codec/publish-encoder.js';
 import { canPassThrough, type PublishView } from '../../../src/mqtt/codec/publish-view.js';
 import { cases } from '../../seed.js';
 import { outgoing, publishPacket, versions } from './packet-arbitrary.js';
@@ -78,7 +73,6 @@ describe('PUBLISH', () => {
           properties,
         });
         expect(into.subarray(at, at + length)).toEqual(expected);
-        if (input.qos > 0) expect(into.readUInt16BE(at + packetIdOffset(publish))).toBe(input.packetId);
       }),
       { numRuns: cases(200) },
     );

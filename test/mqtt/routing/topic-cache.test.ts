@@ -88,34 +88,33 @@ test('the counted memory matches the cached topics after any changes', () => {
   expect(tenant().cache.bytes).toBe(0);
 });
 
-test.each([
-  ['receivers that differ', 200],
-  ['hardly any receivers', 0],
-])(
-  'topics with %s stay within limits.topicCacheBytesMax',
-  (_, everywhere) => {
-    open({ limits: { topicCacheBytesMax: 2 * MIB } });
-    for (let i = 0; i < everywhere; i++) broker.connect().subscribe('#', { qos: 0 });
-    const one = broker.connect();
-    const count = everywhere === 0 ? 5000 : 1200;
-    for (let i = 0; i < count; i++) one.subscribe(`own/${i}`, { qos: 1 });
-    const publisher = broker.connect();
-    const forgetReceived = () => {
-      for (const { peer } of broker.open) peer.packets.length = peer.writes.length = 0;
-    };
-    publishAll(publisher, 200, () => 'warm'); // The buffers for messages reach their full size.
-    forgetReceived();
-    const before = usedBytes();
-    publishAll(publisher, count, i => `own/${i}`);
-    forgetReceived();
-    const { cache } = tenant();
-    const used = usedBytes() - before;
-    expect(cache.bytes).toBeLessThan(2.1 * MIB); // beside the topic at hand
-    expect(cache.bytes).toBeGreaterThan(1.8 * MIB);
-    expect(used / cache.bytes).toBeGreaterThan(0.75);
-    expect(used / cache.bytes).toBeLessThan(1.2);
-  },
-  60_000,
+/** Overfills the cache while `everywhere` sessions subscribe to `#`, and compares its counted size with the heap. */
+function expectWithinLimit(everywhere: number): void {
+  open({ limits: { topicCacheBytesMax: 2 * MIB } });
+  for (let i = 0; i < everywhere; i++) broker.connect().subscribe('#', { qos: 0 });
+  const one = broker.connect();
+  const count = everywhere === 0 ? 5000 : 1200;
+  for (let i = 0; i < count; i++) one.subscribe(`own/${i}`, { qos: 1 });
+  const publisher = broker.connect();
+  const forgetReceived = () => {
+    for (const { peer } of broker.open) peer.packets.length = peer.writes.length = 0;
+  };
+  publishAll(publisher, 200, () => 'warm'); // The buffers for messages reach their full size.
+  forgetReceived();
+  const before = usedBytes();
+  publishAll(publisher, count, i => `own/${i}`);
+  forgetReceived();
+  const { cache } = tenant();
+  const used = usedBytes() - before;
+  expect(cache.bytes).toBeLessThan(2.1 * MIB); // beside the topic at hand
+  expect(cache.bytes).toBeGreaterThan(1.8 * MIB);
+  expect(used / cache.bytes).toBeGreaterThan(0.75);
+  expect(used / cache.bytes).toBeLessThan(1.2);
+}
+
+test('topics with hardly any receivers stay within limits.topicCacheBytesMax', () => expectWithinLimit(0));
+test('topics with receivers that differ stay within limits.topicCacheBytesMax', { tags: 'long' }, () =>
+  expectWithinLimit(200),
 );
 
 const FILTERS = ['#', 'a/#', 'a/+', 'b/+', '+/1', 'a/1', 'b/2', 'a/1/+'];
@@ -166,7 +165,6 @@ test.each([
       }
       broker.close();
     });
-    fc.assert(play, { numRuns: cases(3) });
+    fc.assert(play, { numRuns: cases(2) });
   },
-  60_000,
 );

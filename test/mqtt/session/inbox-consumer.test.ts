@@ -34,7 +34,7 @@ describe('a persistent session', () => {
     expect(broker.connect(KEEP).messages()).toEqual([]);
   });
 
-  it('gets a queue longer than there are packet ids whole and once, after a crash', () => {
+  it('gets a queue longer than there are packet ids whole and once, after a crash', { tags: 'long' }, () => {
     open({ limits: { queueMessagesMax: 100_000, queueBytesMax: 2 ** 30 } });
     broker.connect({ ...KEEP, properties: { receiveMaximum: 1 } }).subscribe('t', { qos: 1 });
     const publisher = broker.connect({ version: 4 });
@@ -108,7 +108,9 @@ describe('a persistent session', () => {
     broker.connect(KEEP).expectNothing();
   });
 
-  it('goes on with packet id 1 behind 65,535, and waits for an id that is still in flight', () => {
+  it('goes on with packet id 1 behind 65,535, and waits for an id that is still in flight', {
+    tags: 'long',
+  }, () => {
     open({ limits: { queueMessagesMax: 100_000, inflightOutboundMax: 65_535 } });
     const client = broker.connect(KEEP);
     client.subscribe('t', { qos: 1 });

@@ -46,10 +46,10 @@ describe('InflightOut', () => {
     const seen = new Set<number>();
     for (let i = 0; i < 140_000; i++) {
       last = window.takeNext(last, AWAITING.PUBACK);
-      expect(last).not.toBe(stuck);
       seen.add(last);
       window.release(last);
     }
+    expect(seen.has(stuck)).toBe(false);
     expect(last).toBeGreaterThan(0);
     expect(seen.size).toBeGreaterThan(50_000);
     expect(window.count).toBe(1);

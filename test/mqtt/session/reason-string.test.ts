@@ -61,7 +61,7 @@ describe('SUBACK', () => {
   });
 
   it('leaves it out where it would be larger than the client takes [MQTT-3.9.2-1]', () => {
-    const client = open({}, { properties: { maximumPacketSize: 45 } });
+    const client = open({}, { properties: { maximumPacketSize: 54 } });
     expect(subscribe(client, 'no').properties.reasonString).toBe(
       'not authorized to subscribe to this filter',
     );

@@ -1,12 +1,17 @@
 /** Wills and QoS 2 for shared groups, with a death or an outage at each step. */
 import { describe, expect, it } from 'vitest';
+import { cases, SEED } from '../../seed.js';
 import { Broker } from '../harness.js';
 
 const kept = (clientId: string, more = {}) => ({ clientId, expiry: 1000, clean: false, ...more });
 const WILL = { topic: 'state', payload: 'offline', qos: 2, retain: true };
-/** More than any of these takes. */
+/** Every scenario here completes within this many turns. */
 const TURNS = 100;
-const EACH_TURN = Array.from({ length: TURNS }, (_, turns) => turns);
+/** The long tier injects the fault after every turn, and `npm test` after every third, starting at one that the seed picks. */
+const STRIDE = Math.ceil(TURNS / cases(34));
+const FAULT_TURNS = Array.from({ length: TURNS }, (_, turns) => turns).filter(
+  turns => turns % STRIDE === SEED % STRIDE,
+);
 
 const open = () => new Broker({ shards: 2, pollFramesMax: 1, ringBytes: 1 << 16 });
 
@@ -29,7 +34,7 @@ function loseMajority({ store }: Broker) {
 
 describe('the will of a persistent session', () => {
   it('comes once to stored sessions and groups of them, whenever the process dies', () => {
-    for (const turns of EACH_TURN) {
+    for (const turns of FAULT_TURNS) {
       const broker = open();
       subscriber(broker, 'state', kept('plain'));
       for (const name of ['m1', 'm2']) subscriber(broker, '$share/g/state', kept(name));
@@ -44,7 +49,7 @@ describe('the will of a persistent session', () => {
   });
 
   it('comes once to clients of another thread, also to one that subscribes after its own thread has died', () => {
-    for (const turns of EACH_TURN) {
+    for (const turns of FAULT_TURNS) {
       const broker = open();
       const early = subscriber(broker, 'state');
       broker.connect(kept('device', { will: WILL })).peer.cut();
@@ -102,7 +107,7 @@ describe('the will of a persistent session', () => {
 
 describe('a persistent member of a shared group on another thread', () => {
   it('gets QoS 2 of a persistent publisher once, whenever the process dies', () => {
-    const answered = EACH_TURN.map(turns => {
+    const answered = FAULT_TURNS.map(turns => {
       const broker = open();
       subscriber(broker, '$share/g/t', kept('member'));
       const publisher = broker.connect(kept('publisher'));

@@ -120,7 +120,7 @@ const queues: Content = {
       if (version === 5) expectRich(properties);
       await withClient(place, client => client.publish(`${place.name}/now/${version}`, 'new', { qos: 1 }));
       await reader.receive({ topic: `${place.name}/now/${version}`, payload: 'new' });
-      await reader.expectNothing(50);
+      await reader.expectNoMore();
       await reader.disconnect();
     }
   },
@@ -162,7 +162,7 @@ const inFlight: Content = {
       reader.send({ cmd: 'pubcomp', messageId: 1 });
       await reader.receive({ messageId: 2, qos: 2, dup: true, payload: 'not acknowledged' });
       await reader.receive({ messageId: 3, qos: 1, dup: true, payload: 'not acknowledged' });
-      await reader.expectNothing(50);
+      await reader.expectNoMore();
       await reader.disconnect();
     }
   },
@@ -198,7 +198,7 @@ const received: Content = {
     const reader = await resume(place, 'received');
     const texts = await reader.receiveTexts(4);
     expect(texts).toEqual(['7 of 4', '65535 of 4', '7 of 5', '65535 of 5']);
-    await reader.expectNothing(50);
+    await reader.expectNoMore();
     await reader.disconnect();
   },
 };
@@ -216,10 +216,10 @@ const options: Content = {
   async check(place) {
     const reader = await resume(place, 'options');
     const at = (name: string) => `${place.name}/options/${name}`;
-    // A subscription without an identifier matches beside one with.
+    // Both a subscription with an identifier and one without match this topic.
     await reader.publish(at('own'), 'mine', { qos: 2 });
     await reader.receive({ topic: at('own'), payload: 'mine', qos: 2 });
-    await reader.expectNothing(50);
+    await reader.expectNoMore();
     await reader.unsubscribe(at('+'));
     await reader.publish(at('own'), 'mine', { qos: 2 });
     await withClient(place, async client => {
@@ -275,11 +275,11 @@ const wills: Content = {
     await withClient(place, async reader => {
       await reader.subscribe(`${place.name}/wills`, { qos: 2 });
       await (await resume(place, 'back')).disconnect();
-      await reader.expectNothing(50);
+      await reader.expectNoMore();
       // The end of a session also ends the delay of its will.
       await withClient(place, async () => undefined, { clientId: `${place.name}-will`, clean: true });
       await reader.receive({ payload: 'lebt wohl', qos: 2, properties: { contentType: 'text/plain' } });
-      await reader.expectNothing(50);
+      await reader.expectNoMore();
     });
   },
 };
@@ -317,7 +317,7 @@ const retained: Content = {
         expect(found.has(message.topic), `${message.topic} comes once`).toBe(false);
         found.set(message.topic, message);
       }
-      await client.expectNothing(50);
+      await client.expectNoMoreRetained();
       expectRich(found.get(at('rich'))?.properties);
       for (const [topic, payload, qos] of RETAINED) {
         expect(found.get(at(topic))?.qos, topic).toBe(qos);
@@ -367,7 +367,7 @@ const tenants: Content = {
       await reader.receive({ payload, retain: false });
       await reader.subscribe(`${place.name}/tenants`, { qos: 1 });
       await reader.receive({ payload, retain: true });
-      await reader.expectNothing(50);
+      await reader.expectNoMore();
       await reader.disconnect();
     }
   },

@@ -23,7 +23,7 @@ export interface ClusterContext {
 /** A part of this node that communicates with its counterparts on other nodes. */
 export interface ClusterPart {
   /** Called when the node's RPC port is open, before any other host is known. */
-  join(ground: ClusterContext): void;
+  join(context: ClusterContext): void;
   /** Receives the output of all agents. A part ignores agents that are not its own. */
   onAgentOutput(output: AgentOutput): void;
   /** Called when the membership view has changed. */

@@ -44,10 +44,10 @@ export class RulesFile implements Closable {
     } catch {
       return;
     }
-    const steering = decodeOverrides(bytes);
-    if (steering === undefined)
+    const overrides = decodeOverrides(bytes);
+    if (overrides === undefined)
       this.log.warn({ file: this.file }, 'the rules file has an unknown format and is ignored');
-    else if (this.kv.statuses.restoreOverrides(steering)) this.saved = steering;
+    else if (this.kv.statuses.restoreOverrides(overrides)) this.saved = overrides;
   }
 
   sync(): void {

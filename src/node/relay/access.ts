@@ -133,10 +133,10 @@ export class KvAccess implements Closable {
   }
 
   private refreshRoute(): void {
-    const picture = this.statuses.view();
-    if (picture === this.seen) return;
-    this.seen = picture;
-    this.route.update(picture);
+    const view = this.statuses.view();
+    if (view === this.seen) return;
+    this.seen = view;
+    this.route.update(view);
     this.client.rangesChanged();
     this.client.tick();
     this.arm();

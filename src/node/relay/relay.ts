@@ -54,7 +54,7 @@ interface OwnStore {
  * | frames of stores | ring → StoreLinks → the remote server's stream `frames` → ring; within one node, ring → ring |
  * | requests of callers | stream `calls` → KV_CALL → the thread, and KV_ANSWERS back; the main thread numbers the callers |
  * | orders | `steer` → KV_STEER with a call id → its reply; only the ring for a local store |
- * | statuses and rules | KV_PUBLISH → map `stores` of agent `kv` → KV_HEARD to every store thread, and `statuses` here |
+ * | statuses and rules | KV_PUBLISH → map `stores` of agent `kv` → KV_MAP_CHANGED to every store thread, and `statuses` here |
  *
  * Each store thread is a server of the `kv` service from its KV_OPEN to its death. The server id derives from the store
  * id, which lasts as long as the data, so other nodes find a restarted thread or process under the same id.

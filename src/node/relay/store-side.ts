@@ -39,7 +39,7 @@ const DEPTH_BYTES_MAX = 64 * 1024 * 1024;
 const FRAMES_DEPTH_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
- * The store thread's side of contract/kv-relay.ts. It passes frames from the main thread to the store's {@link KvHost},
+ * The store thread's side of contract/kv-relay.ts. It passes frames from the main thread to the store's {@link StoreDriver},
  * and the store's output to the main thread.
  *
  * While the ring to the main thread is congested, frames for other stores are dropped, and the store repeats the

@@ -15,6 +15,7 @@ import {
   stopAfterAll,
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
+import { cases, randomFor } from '../seed.js';
 
 const TAKEN_OVER = 0x8e;
 
@@ -126,7 +127,8 @@ describe('the death', () => {
       expiry: 600,
     }));
     for (const { at, ...options } of sessions) await (await client(at, options)).subscribe(topic, { qos: 1 });
-    for (const victim of backends) {
+    // The long tier kills all three in turn.
+    for (const victim of randomFor('victims').sample(backends, cases(1))) {
       await victim.broker.kill9();
       const writer = await reconnect(0, { clientId: unique('writer') });
       await writer.publish(topic, victim.name, { qos: 1 });

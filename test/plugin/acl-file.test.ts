@@ -30,8 +30,21 @@ describe('words of an ACL file', () => {
   });
 
   it.each([
-    ...['rw', 'raed', 'redwrite', 'read/write', 'read:', 'dney', 'Denied', 'denny', 'forbid', 'allow'],
-    ...['r', 'wirte', 'readonly', 'publish', '"deny"'],
+    'rw',
+    'raed',
+    'redwrite',
+    'read/write',
+    'read:',
+    'dney',
+    'Denied',
+    'denny',
+    'forbid',
+    'allow',
+    'r',
+    'wirte',
+    'readonly',
+    'publish',
+    '"deny"',
   ])('are an error when misspelt: %s', word => {
     expect(() => parseAcl(`user a\ntopic ${word} home/#`, 'my.acl')).toThrow(
       `my.acl line 2: "${word}" is not one of read, write, readwrite, deny`,

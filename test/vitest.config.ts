@@ -14,9 +14,16 @@ const COMMON = {
   tags: [{ name: 'long', description: 'Only `npm run test:long` runs it.' }],
 } as const;
 
-/** These suites leave their process as they found it, so they share one, and load and warm up the source only once. */
-const PURE =
-  'test/{crdt,inbox,kv/balance,kv/raft,kv/replicated,kv/propose,mqtt,mqtt/!(io|codec),overlay,retain,routes,rpc,session-dict,underlay}/!(admission|levels|lmdb|topic-cache).test.ts';
+/**
+ * These unit tests replace modules, measure the heap or use the process's own state, so each gets a process of its own. All
+ * others share a few processes, which load and warm up the source only once.
+ */
+const ISOLATED = [
+  'test/{cli,embed}/**/*.test.ts',
+  'test/kv/replicated/levels.test.ts',
+  'test/mqtt/{io/tcp-choice,routing/topic-cache}.test.ts',
+  'test/topic/memory.test.ts',
+];
 
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
 const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
@@ -24,6 +31,7 @@ const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
 /** With extra root certificates Node.js takes four times as long to start, and only installs from a registry need them. */
 const env = (timeScale: string) => ({ SHOALMQ_TIME_SCALE: timeScale, NODE_EXTRA_CA_CERTS: '' });
 
+const SHARED = { isolate: false, restoreMocks: true };
 const ONE_AT_A_TIME = { maxWorkers: 1, globalSetup: ['test/programs.ts'] };
 
 const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
@@ -50,10 +58,11 @@ export default defineConfig({
     projects: [
       project('unit', 1, {
         include: ['test/**/*.test.ts'],
-        exclude: [...inFolder('{e2e,sim,cluster,long}'), PURE],
+        exclude: [...inFolder('{e2e,sim,cluster,long}'), ...ISOLATED],
+        ...SHARED,
       }),
-      project('pure', 1, { include: [PURE], isolate: false, restoreMocks: true }),
-      project('sim', 1, { include: inFolder('sim'), exclude: inFolder('sim/long') }),
+      project('isolated', 1, { include: ISOLATED }),
+      project('sim', 1, { include: inFolder('sim'), exclude: inFolder('sim/long'), ...SHARED }),
       project('e2e', 2, { include: inFolder('e2e'), env: env(FAST), maxConcurrency: 40 }),
       project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ONE_AT_A_TIME }),
       project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...ONE_AT_A_TIME }),

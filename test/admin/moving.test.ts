@@ -8,7 +8,6 @@ import { FULLY_REPLICATED, SERVICE } from '../../src/kv/keys.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { TransferHandler } from '../../src/store/transfer/handler.js';
 import { hashKeys } from '../../src/topic/hash.js';
-import { seeded } from '../e2e/seeded.js';
 import {
   attach,
   attachRequest,
@@ -24,6 +23,7 @@ import {
 import { message, NO_LOG, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, set, setRequest } from '../retain/retain-calls.js';
 import { cases, SEED } from '../seed.js';
+import { SeededRandom } from '../sim/random.js';
 
 const STORE = 1;
 const PLACES = [TENANT, 'b', ...['c1', 'c3', 'r/1', 'r/3'].map(name => `${TENANT}/${name}`)];
@@ -227,7 +227,8 @@ describe('a tenant that is moved', () => {
   it.each(seeds)(
     'loses nothing although stores restart, ranges split and merge, and nodes freeze during the move (seed %i)',
     async seed => {
-      const random = seeded(seed);
+      const numbers = new SeededRandom(seed);
+      const random = () => numbers.fraction();
       const any = <T>(all: readonly T[]) => all[Math.floor(random() * all.length)]!;
       const cluster = new Cluster();
       const groups = [...cluster.groups.values()];

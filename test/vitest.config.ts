@@ -23,6 +23,8 @@ const ISOLATED = [
   'test/kv/replicated/levels.test.ts',
   'test/mqtt/{io/tcp-choice,routing/topic-cache}.test.ts',
   'test/topic/memory.test.ts',
+  'test/{rpc,underlay}/io/hostile.test.ts',
+  'test/mqtt/codec/decoder.fuzz.test.ts',
 ];
 
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */

@@ -18,7 +18,7 @@ export type WillPolicy =
    * The server ends the connection through no fault of the client. A stored will is published only if the client does
    * not return.
    */
-  | 'put-off-will';
+  | 'defer-will';
 
 /** Handles a client's DISCONNECT. The will is discarded unless the reason code asks for it to be published. */
 export function onDisconnect(session: Session, packet: DisconnectPacket): void {
@@ -76,7 +76,7 @@ function removeSession(session: Session, willPolicy: WillPolicy, done: () => voi
     shard.broker.reroute(tenant, publication, group);
   const { will } = session;
   const persists = inboxConsumer !== null && session.expirySeconds > 0;
-  const isPutOff = willPolicy === 'put-off-will';
+  const isPutOff = willPolicy === 'defer-will';
   const isDelayed = will !== null && (will.delaySeconds > 0 || isPutOff) && persists;
   // A will cannot be put off without a stored session, so a retained will, whose effect lasts, is published now.
   const isDue = willPolicy === 'keep-will' || (isPutOff && will?.retain === true);

@@ -179,7 +179,7 @@ export class Session extends Publisher {
   onStoreLost(): void {
     if (this.inboxConsumer !== null) this.failUnstored();
     // The client is not at fault, so a stored will is put off.
-    const willPolicy = this.inboxConsumer === null ? 'keep-will' : 'put-off-will';
+    const willPolicy = this.inboxConsumer === null ? 'keep-will' : 'defer-will';
     if (!this.ended)
       this.connection.fail(
         REASON.serverBusy,

@@ -339,7 +339,7 @@ class MqttWorker {
   }
 
   private get willPolicy(): WillPolicy {
-    return this.config.shutdown.publishWills ? 'keep-will' : 'put-off-will';
+    return this.config.shutdown.publishWills ? 'keep-will' : 'defer-will';
   }
 
   private async drain(): Promise<void> {

@@ -262,7 +262,7 @@ describe('an orderly stop', () => {
     open();
     const device = broker.connect(options);
     device.publish('status', 'online', { qos: 1, retain: true });
-    broker.shards[0]!.drain('put-off-will');
+    broker.shards[0]!.drain('defer-will');
     broker.pump();
     broker = broker.crashed();
     broker.pump();

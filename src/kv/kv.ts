@@ -51,7 +51,7 @@ export interface Coprocessor {
    * the boundary has changed, through a split or a merge, and the entries inside it are untouched.
    */
   reset(boundary: Boundary, reader: KvReader, isReshaped?: boolean): void;
-  /** Sets the range's feature level (replicated/records.ts), which applies to the commands that follow. */
+  /** Sets the range's version (replicated/records.ts), which applies to the commands that follow. */
   setLevel?(level: number): void;
   /** Returns a human-readable reason if the range cannot be split at `key`. All replicas return the same. */
   checkSplit?(key: Uint8Array, reader: KvReader): string | undefined;

@@ -144,7 +144,7 @@ describe('the doctor', () => {
       statuses,
       access,
       ownStores: [1],
-      begunServices: new Set<number>(),
+      bootstrappedServices: new Set<number>(),
       steer: async () => rpcFailure('unavailable', ''),
       publish: () => undefined,
     };

@@ -16,7 +16,7 @@ import type { Rules } from './rules.js';
  * | placement.ts | moves a replica from the store with the highest cost to the one with the lowest |
  * | split.ts | splits a range that is too large, too busy or too slow, or has too large a fan-out |
  * | merge.ts | merges cold neighbours, after moving them to the same stores and the same leader |
- * | upgrade.ts | raises a range's feature level once all stores support the next one |
+ * | upgrade.ts | raises a range's version once all stores support the next one |
  * | redundant.ts | retires obsolete replicas, and discards empty ranges of a duplicate bootstrap |
  *
  * store-statuses.ts builds the view from the statuses that stores publish (own-status.ts, status-codec.ts) and the
@@ -132,7 +132,7 @@ export interface Discard {
   readonly genesis: number;
 }
 
-/** Raises a range's feature level to one that all its current and possible stores support. */
+/** Raises a range's version to one that all its current and possible stores support. */
 export interface Raise {
   readonly kind: 'raise';
   readonly range: number;

@@ -26,7 +26,7 @@ export interface StoreStatus {
   readonly name: string;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
-  /** The highest feature level that the store supports (RANGE_VERSION in replicated/records.ts). */
+  /** The highest range version that the store supports (RANGE_VERSION in replicated/records.ts). */
   readonly level: number;
   /** The store's replicas, sorted by range id. */
   readonly replicas: readonly ReplicaStatus[];
@@ -44,7 +44,7 @@ export interface ReplicaStatus {
   readonly members: readonly Member[];
   /** The index of the entry that last changed `members`. A higher index means newer members. */
   readonly membersAt: number;
-  /** The range's feature level, which all its replicas support. */
+  /** The range's version, which all its replicas support. */
   readonly level: number;
   /** Identifies the bootstrap that the range descends from. All ranges of a key space should have the same genesis. */
   readonly genesis: number;

@@ -22,7 +22,7 @@ export interface PublishedStore {
   readonly draining: boolean;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
-  /** The highest feature level that the store supports. */
+  /** The highest range version that the store supports. */
   readonly level: number;
 }
 

@@ -183,7 +183,7 @@ export class StoreStatuses {
   }
 
   private replicaOf(range: number, entry: PublishedReplica, nowMs: number): ReplicaStatus {
-    // Fail if the range's feature level is too high for this release, or the store would wait for its data forever.
+    // Fail if the range's version is too high for this release, or the store would wait for its data forever.
     if (this.self !== 0) assertLevelSupported(entry.level);
     const ageMs = Math.max(0, this.clock.wallMs() - entry.load.epochSinceMs);
     return { ...entry, range, load: { ...entry.load, epochSinceMs: nowMs - ageMs }, silent: [] };

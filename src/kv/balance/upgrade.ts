@@ -2,7 +2,7 @@ import { type Balancer, type Decision, NO_ACTION } from './balancer.js';
 import { ledBy, type ReplicaStatus, type StoreStatus, serviceOf, statusOf } from './cluster-view.js';
 
 /**
- * Raises a range's feature level (RANGE_VERSION in replicated/records.ts) to the highest one that its members and all
+ * Raises a range's version (RANGE_VERSION in replicated/records.ts) to the highest one that its members and all
  * stores that accept its service support. Lost stores count until they are forgotten, because they may return with
  * their old release. A level never falls, so raising it rules out a downgrade. An operator can keep that option by
  * stopping this balancer before the upgrade.

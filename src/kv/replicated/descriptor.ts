@@ -52,7 +52,7 @@ export interface Descriptor {
   readonly genesis: number;
   /** One of SERVICE in keys.ts. */
   readonly service: number;
-  /** The feature level that all replicas of the range support (RANGE_VERSION in records.ts). */
+  /** The range version that all replicas of the range support (RANGE_VERSION in records.ts). */
   readonly level: number;
   readonly epoch: number;
   readonly boundary: Boundary;

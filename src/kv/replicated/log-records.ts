@@ -109,7 +109,7 @@ export function readVersion(reader: ByteReader): number {
   return version;
 }
 
-/** Reads a range's feature level, and throws SHOAL_STORAGE_VERSION if this release does not support it. */
+/** Reads a range's version, and throws SHOAL_STORAGE_VERSION if this release does not support it. */
 export function readLevel(reader: ByteReader): number {
   const level = reader.u8();
   assert(level > 0, 'a descriptor begins with its level');
@@ -117,7 +117,7 @@ export function readLevel(reader: ByteReader): number {
   return Math.max(level, RANGE_VERSION_FIRST);
 }
 
-/** Throws SHOAL_STORAGE_VERSION if this release cannot run a replica at the given feature level. */
+/** Throws SHOAL_STORAGE_VERSION if this release cannot run a replica at the given range version. */
 export function assertLevelSupported(level: number): void {
   if (level <= RANGE_VERSION) return;
   throw new ShoalError(

@@ -31,7 +31,7 @@ export const RECORD = {
 export const RECORDS_VERSION = 2;
 
 /**
- * The highest feature level of a range that this release supports. A level covers everything that replicas on different
+ * The highest range version that this release supports. A version covers everything that replicas on different
  * releases must agree on: commands, messages, and replicated records. Every range starts at the first level, and its
  * leader raises the level once all stores support the next one (balance/upgrade.ts). A level never falls.
  *
@@ -48,6 +48,6 @@ export const RANGE_VERSION = 6;
 export const ONCE_VERSION = 6;
 export const SPLIT_VERSION = 5;
 export const SPLIT_NEEDS_UPGRADE = 'all nodes must run this release first';
-/** From this feature level on, a tenant can be placed on the stores of another group. */
+/** From this range version on, a tenant can be placed on the stores of another group. */
 export const PLACEMENT_VERSION = 4;
 export const RANGE_VERSION_FIRST = 2;

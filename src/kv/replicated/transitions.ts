@@ -102,7 +102,7 @@ export function applyTransition(
     case COMMAND.RAISE:
       return raise(state, body.u8());
     default:
-      // The command belongs to a higher feature level, and is never proposed to a range below that level.
+      // The command belongs to a higher range version, and is never proposed to a range below that version.
       return OUTCOME.REFUSED;
   }
 }

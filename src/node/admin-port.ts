@@ -1,5 +1,5 @@
-import { TIMERS } from '../admin/io/timers.js';
 import { openAdminServer } from '../admin/io/server.js';
+import { TIMERS } from '../admin/io/timers.js';
 import { announceUrl, renewToken } from '../admin/io/token.js';
 import { maintenanceRoutes } from '../admin/maintenance-routes.js';
 import { clusterRoutes } from '../admin/members-routes.js';

@@ -37,9 +37,9 @@ import {
 } from '../../src/plugin/plugin.js';
 import { RoutesService } from '../../src/routes/service.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
-import { InlineMesh } from '../shard/inline-mesh.js';
 import { StoreRanges } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
+import { InlineMesh } from '../shard/inline-mesh.js';
 import { FakePeer } from './fake-peer.js';
 import { type ConnectOptions, TestClient } from './test-client.js';
 

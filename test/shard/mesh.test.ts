@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
-import { InlineMesh } from './inline-mesh.js';
 import { createMesh, Mesh } from '../../src/shard/mesh.js';
 import type { Bell, MeshPart } from '../../src/shard/shard.js';
 import { cases } from '../seed.js';
+import { InlineMesh } from './inline-mesh.js';
 
 interface Arrival {
   readonly at: number;

@@ -14,10 +14,10 @@ import { wholeService } from '../../src/kv/kv.js';
 import { decodeMapAnswer, encodeGet, encodePut, type MapAnswer } from '../../src/kv/map/map-codec.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { KvThread } from '../../src/node/relay/store-side.js';
-import { InlineMesh } from '../shard/inline-mesh.js';
 import { StoreDriver } from '../../src/store/io/driver.js';
 import { StoreRanges } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
+import { InlineMesh } from '../shard/inline-mesh.js';
 
 const MAIN = 0;
 const STORE = 1;

@@ -6,7 +6,7 @@ import { dueMsOf } from './keys.js';
  * cannot find them in time order.
  */
 export class Deadlines {
-  /** The keys whose deadlines fall in or before the second `second`. */
+  /** The keys that are due in the current second or are overdue. */
   private readonly current = new Set<string>();
   private readonly later = new Map<number, Set<string>>();
   private second = 0;

@@ -124,5 +124,5 @@ function onlyApplies({ ready, install, raft }: Replica): boolean {
 
 /** At most this many turns are held before a flush. */
 const TURNS_MAX = 16;
-/** Held turns are flushed after this many ticks, even if nothing else is written. */
+/** Applied entries stay unflushed for at most this many ticks, even if nothing else is written. */
 const TICKS_MAX = 2;

@@ -1,17 +1,17 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isUnreachable, type Peers } from '../../admin/calls-doctor.js';
 import type { Finding } from '../../admin/finding.js';
-import { type Answers, askReports, askOverNewConnection, peersOf } from '../../admin/io/peers.js';
+import { type Answers, askOverNewConnection, askReports, peersOf } from '../../admin/io/peers.js';
 import { reach, worthReaching } from '../../admin/io/reach.js';
 import type { LinkHealth } from '../../admin/links-doctor.js';
 import {
   type Evicted,
   type HostName,
   hostsInView,
+  type MembershipStatus,
   type MembersReport,
   type Modules,
   membersReport,
-  type MembershipStatus,
   type WantedHost,
   withAnswers,
 } from '../../admin/members.js';
@@ -319,7 +319,9 @@ export class Cluster implements Closable {
       this.collectReports(),
       reach(worthReaching(this.diagnosisInput())),
     ]);
-    const unresponsive = [...this.peers(asked)].filter(([, peer]) => isUnreachable(peer)).slice(0, UNRESPONSIVE_MAX);
+    const unresponsive = [...this.peers(asked)]
+      .filter(([, peer]) => isUnreachable(peer))
+      .slice(0, UNRESPONSIVE_MAX);
     // A call that failed as unavailable may not have dialed at all, so it is repeated on a new connection.
     const refused = unresponsive.filter(([, { answer }]) => answer?.kind === 'unavailable');
     const [ports, again] = await Promise.all([

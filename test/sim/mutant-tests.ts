@@ -36,7 +36,9 @@ export function itCatches(suite: string, mutation: Mutation): void {
         `${SEARCH_SEEDS} seeds missed it\nreplay: npm run sim -- --suite ${suite} --mutants ${name}`,
       );
     if (!finding.isRecorded)
-      console.warn(`To save the search, give ${name} caught: ['${finding.scenario}', ${finding.seed}].`);
+      console.warn(
+        `To save the search, give ${name} caught: { scenario: '${finding.scenario}', seed: ${finding.seed} }.`,
+      );
   });
 }
 
@@ -54,7 +56,7 @@ export function describeAnchors(suite: string, scenarios: readonly Playable[]): 
 
     it.each(mutations)('$name fits the source', ({ scenario, caught, edits }) => {
       expect(names).toContain(scenario);
-      expect(names).toContain(caught?.[0] ?? scenario);
+      expect(names).toContain(caught?.scenario ?? scenario);
       applyEdits(edits);
       // A name that was renamed in the source would make the mutant fail for the wrong reason.
       for (const { file, to } of edits) {

@@ -53,16 +53,16 @@ export async function catchMutant(
   seedsMax = SEARCH_SEEDS,
 ): Promise<Finding | undefined> {
   const mutated = await loadSuite(suite, edits);
-  const runs = caught === undefined ? [] : [{ scenario: caught[0], seed: caught[1], isRecorded: true }];
+  const runs: Run[] = caught === undefined ? [] : [caught];
   for (let seed = 1; seed <= seedsMax; seed += 1)
-    runs.push({ scenario: seed % 2 === 1 ? scenario : SUITES[suite]!.chaos, seed, isRecorded: false });
+    runs.push({ scenario: seed % 2 === 1 ? scenario : SUITES[suite]!.chaos, seed });
   for (const run of runs) {
     const { failure } = playRun(mutated, run);
     if (failure === undefined) continue;
     if (failure.startsWith('ReferenceError'))
       throw new Error(`the edit no longer fits the source: ${failure}`);
     await mustHoldUnmutated(suite, run);
-    return { ...run, failure };
+    return { ...run, failure, isRecorded: run === caught };
   }
   return undefined;
 }

@@ -1,3 +1,5 @@
+import type { Run } from './playable.js';
+
 /** One change to a source file. */
 export interface Edit {
   /** The file's path from the root of the repository, without `.ts`. */
@@ -13,8 +15,8 @@ export interface Mutation {
   readonly about: string;
   /** The scenario that is most likely to catch the mutant. A search alternates between it and the suite's chaos. */
   readonly scenario: string;
-  /** A run that catches the mutant. Only the mutants that escapes.ts lists have none. */
-  readonly caught?: readonly [scenario: string, seed: number];
+  /** A run that catches the mutant. A mutant without one is searched for, unless escapes.ts lists it. */
+  readonly caught?: Run;
   readonly edits: readonly Edit[];
 }
 

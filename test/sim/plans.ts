@@ -5,8 +5,8 @@ import type { Playable, Run } from './playable.js';
 export interface Variant extends Omit<Run, 'seed'> {
   /** The number of seeds that the long tier plays. */
   readonly seeds: number;
-  /** The simulated duration of a run in a round, if it is shorter than in the long tier. */
-  readonly briefMs?: number;
+  /** Settings that make the run cheaper in a round than in the long tier. */
+  readonly brief?: Pick<Run, 'hosts' | 'forMs'>;
   /** Keeps an expensive variant out of the rounds. */
   readonly isLong?: boolean;
 }
@@ -35,7 +35,7 @@ const UNDERLAY: Plan = {
         seeds: name === 'chaos' ? 7 : 1,
       })),
     ),
-  runsPerRound: 8,
+  runsPerRound: 6,
   regressions: [
     {
       scenario: 'leave',
@@ -95,7 +95,7 @@ const OVERLAY: Plan = {
 const KV: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({ scenario: name, seeds: { calm: 2, chaos: 30 }[name] ?? 6 })),
-  runsPerRound: 3,
+  runsPerRound: 2,
   regressions: [
     {
       scenario: 'partitions',
@@ -115,7 +115,7 @@ const RANGES: Plan = {
     scenarios.map(({ name }) => ({
       scenario: name,
       seeds: 1,
-      briefMs: BRIEF_RANGES_MS,
+      brief: { hosts: 3, forMs: BRIEF_RANGES_MS },
       isLong: name === 'range-recovery',
     })),
   runsPerRound: 1,
@@ -141,9 +141,9 @@ const SESSIONS: Plan = {
     scenarios.map(({ name }) => ({
       scenario: name,
       seeds: name === 'session-squall' ? 101 : 1,
-      briefMs: 15_000,
+      brief: { forMs: 15_000 },
     })),
-  runsPerRound: 4,
+  runsPerRound: 3,
   regressions: [
     {
       scenario: 'session-parts',

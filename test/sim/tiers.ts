@@ -58,12 +58,8 @@ export async function describeSuite(suite: string): Promise<readonly Playable[]>
     const circle = variants(scenarios).filter(({ isLong }) => isLong !== true);
     const first = FURTHER_ROUNDS === 0 ? 0 : runsPerRound;
     for (let seed = SEED + first; seed < SEED + (FURTHER_ROUNDS + 1) * runsPerRound; seed += 1) {
-      const { briefMs, ...variant } = circle[seed % circle.length]!;
-      itHolds(
-        suite,
-        scenarios,
-        briefMs === undefined ? { ...variant, seed } : { ...variant, seed, forMs: briefMs },
-      );
+      const { brief, ...variant } = circle[seed % circle.length]!;
+      itHolds(suite, scenarios, { ...variant, ...brief, seed });
     }
   });
 

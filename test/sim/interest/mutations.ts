@@ -6,12 +6,14 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'suback-unawaited',
     about: 'a SUBACK does not wait for any other node',
     scenario: 'interest-calm',
+    caught: { scenario: 'interest-calm', seed: 1 },
     edits: [edit('src/routes/interest', 'stream.seen >= seq || stream.isHolding', 'true')],
   },
   {
     name: 'second-unawaited',
     about: 'a second subscriber does not wait for a filter that is still being announced',
     scenario: 'interest-calm',
+    caught: { scenario: 'interest-calm', seed: 1 },
     edits: [edit('src/routes/origin', 'state.announced > this.requiredSeq', 'state.announced > this.seq')],
   },
   {
@@ -19,6 +21,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about:
       'a node confirms a filter before its mqtt threads have dropped the matching topics from their caches',
     scenario: 'interest-threads',
+    caught: { scenario: 'interest-threads', seed: 1 },
     edits: [
       edit(
         'src/routes/service',
@@ -31,24 +34,28 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'seen-out-of-order',
     about: 'a node confirms all earlier filters with a later one, even if its caches are not clean yet',
     scenario: 'interest-threads',
+    caught: { scenario: 'interest-threads', seed: 1 },
     edits: [edit('src/routes/host-stream', '!arrival.isClean', 'false')],
   },
   {
     name: 'silent-too-soon',
     about: 'a SUBACK stops waiting for a node after half a second of silence',
     scenario: 'interest-threads',
+    caught: { scenario: 'interest-chaos', seed: 220, forMs: 12_000 },
     edits: [edit('src/routes/interest', 'SILENT_TICKS = 7', 'SILENT_TICKS = 3')],
   },
   {
     name: 'unsent-is-silent',
     about: 'a SUBACK does not wait for a silent node that has not been sent all changes',
     scenario: 'interest-returns',
+    caught: { scenario: 'interest-returns', seed: 1 },
     edits: [edit('src/routes/interest', 'stream.hasAll ? !this', 'stream !== null ? !this')],
   },
   {
     name: 'overdue-awaited',
     about: 'a SUBACK waits without limit for a node that lags',
     scenario: 'interest-threads',
+    caught: { scenario: 'interest-threads', seed: 1 },
     edits: [edit('src/routes/interest', 'this.ticks - first.tick < OVERDUE_TICKS', 'true')],
   },
   {
@@ -56,6 +63,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about:
       'a filter is withdrawn half a minute after its last subscriber left, although a new one has subscribed',
     scenario: 'interest-returns',
+    caught: { scenario: 'interest-returns', seed: 1 },
     edits: [
       edit(
         'src/routes/origin',
@@ -68,6 +76,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'told-early',
     about: 'a match thread announces its filter set before all its mqtt threads have reported their routes',
     scenario: 'interest-restarts',
+    caught: { scenario: 'interest-chaos', seed: 208, forMs: 12_000 },
     edits: [edit('src/routes/service', 'this.options.shardPeers.every(', 'this.options.shardPeers.some(')],
   },
   {
@@ -92,6 +101,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'former-set-dropped',
     about: 'the filter set of a previous incarnation is dropped before the new set is complete',
     scenario: 'interest-restarts',
+    caught: { scenario: 'interest-restarts', seed: 1 },
     edits: [
       edit(
         'src/routes/host-stream',
@@ -104,6 +114,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'full-link-forgotten',
     about: 'changes that do not fit into a congested link are never sent',
     scenario: 'interest-late',
+    caught: { scenario: 'interest-late', seed: 1 },
     edits: [
       edit(
         'src/routes/interest',
@@ -122,12 +133,14 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'silent-awaited',
     about: 'a thread that was paused also waits for silent nodes',
     scenario: 'interest-freezes',
+    caught: { scenario: 'interest-freezes', seed: 1 },
     edits: [edit('src/routes/interest', 'SILENT_TICKS = 7', 'SILENT_TICKS = 7000')],
   },
   {
     name: 'resumes-unasked',
     about: 'a match thread that was paused continues without asking the other nodes for changes',
     scenario: 'interest-freezes',
+    caught: { scenario: 'interest-chaos', seed: 204, forMs: 12_000 },
     edits: [edit('src/routes/interest', 'gapMs <= STALL_MS', 'gapMs <= 1e9')],
   },
   {
@@ -142,6 +155,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'stranger-is-silent',
     about: 'a new match thread gives up on a host that it has never heard from as soon as on other hosts',
     scenario: 'interest-strangers',
+    caught: { scenario: 'interest-strangers', seed: 205, forMs: 12_000 },
     edits: [
       edit(
         'src/routes/interest',
@@ -154,24 +168,28 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'opens-blind',
     about: 'a match thread answers before it has the filter sets of all nodes',
     scenario: 'interest-restarts',
+    caught: { scenario: 'interest-restarts', seed: 1 },
     edits: [edit('src/routes/interest', 'missing.length > 0 && !isLate', 'false')],
   },
   {
     name: 'opens-unacquainted',
     about: 'a match thread answers although other nodes list hosts that it does not know',
     scenario: 'interest-restarts',
+    caught: { scenario: 'interest-chaos', seed: 216, forMs: 12_000 },
     edits: [edit('src/routes/interest', 'this.ticks - this.listedTick < UNKNOWN_TICKS', 'false')],
   },
   {
     name: 'stays-holding',
     about: 'a node that has started routing is still treated as one that holds back all messages',
     scenario: 'interest-restarts',
+    caught: { scenario: 'interest-restarts', seed: 1 },
     edits: [edit('src/routes/interest', 'stream.isHolding = false', 'stream.isBehind = false')],
   },
   {
     name: 'trusts-for-ever',
     about: 'an mqtt thread trusts its cache even if the match thread is unresponsive',
     scenario: 'interest-threads',
+    caught: { scenario: 'interest-threads', seed: 201, forMs: 12_000 },
     edits: [edit('src/mqtt/routing/cache-lease', 'nowMs < this.validUntilMs', 'true')],
   },
   {
@@ -184,6 +202,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'trusts-old-receivers',
     about: 'messages go to the receivers that an mqtt thread had looked up before it was paused',
     scenario: 'interest-returns',
+    caught: { scenario: 'interest-returns', seed: 1 },
     edits: [edit('src/mqtt/publish/publisher', '!this.router.cacheLease.isCurrent', 'false')],
   },
 ];

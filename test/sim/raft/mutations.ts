@@ -6,6 +6,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'votes-twice',
     about: 'a replica votes for every candidate, even if it has voted in the term',
     scenario: 'elections',
+    caught: { scenario: 'elections', seed: 1 },
     edits: [
       edit(
         'src/kv/raft/election',
@@ -18,12 +19,14 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'vote-forgotten',
     about: 'a replica persists its term but not its vote',
     scenario: 'crashes',
+    caught: { scenario: 'crashes', seed: 1 },
     edits: [edit('src/kv/raft/raft', 'return { term, vote, commit', 'return { term, vote: NOBODY, commit')],
   },
   {
     name: 'vote-before-durable',
     about: 'a replica sends its vote before the vote is on disk',
     scenario: 'crashes',
+    caught: { scenario: 'crashes', seed: 1 },
     edits: [
       edit(
         'src/kv/raft/core',
@@ -36,6 +39,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'answer-before-durable',
     about: 'a follower acknowledges entries before they are on disk',
     scenario: 'crashes',
+    caught: { scenario: 'crashes', seed: 1 },
     edits: [
       edit(
         'src/kv/raft/core',
@@ -48,6 +52,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'leader-counts-itself',
     about: 'the leader counts its own entries before they are on its disk',
     scenario: 'crashes',
+    caught: { scenario: 'crashes', seed: 1 },
     edits: [
       edit(
         'src/kv/raft/core',
@@ -60,6 +65,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'old-log-elected',
     about: 'a replica votes for candidates whose log lacks entries',
     scenario: 'elections',
+    caught: { scenario: 'elections', seed: 1 },
     edits: [edit('src/kv/raft/log', 'return lastTerm > this.lastTerm ||', 'return lastTerm >= 0 ||')],
   },
   {
@@ -72,6 +78,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'pre-vote-suffices',
     about: 'a candidate becomes leader as soon as it wins the pre-vote',
     scenario: 'elections',
+    caught: { scenario: 'elections', seed: 1 },
     edits: [
       edit(
         'src/kv/raft/election',
@@ -84,6 +91,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'pre-votes-kept',
     about: 'a candidate counts pre-votes as votes',
     scenario: 'elections',
+    caught: { scenario: 'elections', seed: 1 },
     edits: [edit('src/kv/raft/election', 'votes.clear();', '')],
   },
   {
@@ -96,18 +104,21 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'matching-entries-cut',
     about: 'a duplicate append truncates the entries that followed it',
     scenario: 'elections',
+    caught: { scenario: 'chaos', seed: 8 },
     edits: [edit('src/kv/raft/log', 'this.term(entry.index) === entry.term', 'entry.index === 0')],
   },
   {
     name: 'conflicts-kept',
     about: 'a follower keeps its own entries where they conflict with those of the leader',
     scenario: 'crashes',
+    caught: { scenario: 'crashes', seed: 1 },
     edits: [edit('src/kv/raft/log', 'this.term(entry.index) === entry.term', 'entry.index > 0')],
   },
   {
     name: 'previous-unchecked',
     about: 'a follower appends entries without checking the term of the previous entry',
     scenario: 'crashes',
+    caught: { scenario: 'crashes', seed: 1 },
     edits: [
       edit('src/kv/raft/log', 'this.term(previousIndex) !== previousTerm', 'previousIndex > this.lastIndex'),
     ],
@@ -116,6 +127,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'heartbeat-commit-unbounded',
     about: 'heartbeats carry a commit index beyond the match index of the follower',
     scenario: 'partitions',
+    caught: { scenario: 'partitions', seed: 1 },
     edits: [
       edit('src/kv/raft/core', 'Math.min(follower.match, this.log.commitIndex)', 'this.log.commitIndex'),
     ],
@@ -130,12 +142,14 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lease-unchecked',
     about: 'the leader answers lease reads without a valid lease',
     scenario: 'partitions',
+    caught: { scenario: 'partitions', seed: 1 },
     edits: [edit('src/kv/raft/reads', 'lease && core.nowMs < leaseUntilMs(core)', 'lease')],
   },
   {
     name: 'read-unconfirmed',
     about: 'the leader answers reads before a quorum has confirmed the round',
     scenario: 'partitions',
+    caught: { scenario: 'partitions', seed: 1 },
     edits: [
       edit('src/kv/raft/reads', 'const confirmed = core.quorumRound();', 'const confirmed = core.round;'),
     ],
@@ -144,36 +158,42 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'read-before-first-commit',
     about: 'a new leader answers reads before it has committed an entry of its term',
     scenario: 'elections',
+    caught: { scenario: 'elections', seed: 206 },
     edits: [edit('src/kv/raft/reads', 'if (!core.hasCommittedInTerm)', 'if (!core.isLeader)')],
   },
   {
     name: 'lease-kept-in-transfer',
     about: 'the leader keeps its lease during a leadership transfer',
     scenario: 'transfer',
+    caught: { scenario: 'transfer', seed: 7 },
     edits: [edit('src/kv/raft/transfer', 'core.isLeaseGivenUp = true;', '')],
   },
   {
     name: 'lease-from-answer',
     about: 'the lease starts when the answer arrives, not when the round was sent',
     scenario: 'partitions',
+    caught: { scenario: 'partitions', seed: 201 },
     edits: [edit('src/kv/raft/replication', 'core.roundSentMs(round)', 'core.nowMs')],
   },
   {
     name: 'restarted-votes-at-once',
     about: 'a restarted follower votes although it may have granted a lease before the restart',
     scenario: 'transfer',
+    caught: { scenario: 'transfer', seed: 201 },
     edits: [edit('src/kv/raft/core', 'this.nowMs + timing.electionTimeoutMinMs', 'Number.NEGATIVE_INFINITY')],
   },
   {
     name: 'disloyal',
     about: 'a follower votes for other candidates while it still hears from its leader',
     scenario: 'partitions',
+    caught: { scenario: 'partitions', seed: 202 },
     edits: [edit('src/kv/raft/election', 'core.nowMs < core.loyalUntilMs', 'core.nowMs < 0')],
   },
   {
     name: 'joint-union',
     about: 'in a joint configuration, a majority of the union of both sets commits',
     scenario: 'membership',
+    caught: { scenario: 'membership', seed: 207 },
     edits: [
       edit(
         'src/kv/raft/quorum',
@@ -191,6 +211,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'joint-incoming-only',
     about: 'in a joint configuration, elections need only a majority of the new voters',
     scenario: 'membership',
+    caught: { scenario: 'membership', seed: 207 },
     edits: [
       edit(
         'src/kv/raft/quorum',
@@ -216,6 +237,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'joint-left-early',
     about: 'the leader leaves a joint configuration before it is committed',
     scenario: 'membership',
+    caught: { scenario: 'membership', seed: 207 },
     edits: [
       edit(
         'src/kv/raft/membership',
@@ -228,6 +250,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'state-goes-back',
     about: 'a follower installs a snapshot that is older than its own state',
     scenario: 'snapshots',
+    caught: { scenario: 'snapshots', seed: 201 },
     edits: [
       edit('src/kv/raft/raft', 'core.isLeader || meta.index <= log.commitIndex', 'core.isLeader'),
       edit('src/kv/raft/raft', 'log.term(meta.index) === meta.term', 'meta.index < 0'),
@@ -238,6 +261,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'applied-twice',
     about: 'a restarted replica applies entries again that it had applied before',
     scenario: 'crashes',
+    caught: { scenario: 'crashes', seed: 202 },
     edits: [
       edit(
         'src/kv/raft/log',
@@ -250,6 +274,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'sessions-not-sent',
     about: 'a snapshot lacks the table of applied proposals',
     scenario: 'snapshots',
+    caught: { scenario: 'snapshots', seed: 201 },
     edits: [
       edit('test/sim/raft/storage', 'sessions: new Sessions(this.sessions),', 'sessions: new Sessions(),'),
     ],
@@ -258,6 +283,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'repetitions-applied',
     about: 'a replica applies a repeated proposal again',
     scenario: 'elections',
+    caught: { scenario: 'elections', seed: 201 },
     edits: [edit('test/sim/raft/sessions', 'if (this.has(id, sequence))', 'if (id < 0)')],
   },
 ];

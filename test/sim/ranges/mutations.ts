@@ -6,6 +6,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-out-of-order',
     about: 'commands of a proposal queue are applied although earlier ones are not',
     scenario: 'range-parts',
+    caught: { scenario: 'range-parts', seed: 1 },
     edits: [
       edit(
         'src/kv/replicated/state',
@@ -18,6 +19,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-asks-once',
     about: 'a proposal queue never repeats a proposal, even after a time-out or a change of leader',
     scenario: 'range-crashes',
+    caught: { scenario: 'range-crashes', seed: 201, hosts: 3, forMs: 300_000 },
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
@@ -36,6 +38,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-refuses-one',
     about: 'a batch that has timed out is refused alone, and later batches are still applied',
     scenario: 'range-parts',
+    caught: { scenario: 'range-parts', seed: 201, hosts: 3, forMs: 300_000 },
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
@@ -48,6 +51,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-drops-all',
     about: 'a refusal also drops the commands that must be applied in any case',
     scenario: 'range-parts',
+    caught: { scenario: 'range-parts', seed: 201, hosts: 3, forMs: 300_000 },
     edits: [
       edit('src/kv/propose/proposal-queue', 'if (kept.length === preludes)', 'if (kept.length >= preludes)'),
     ],
@@ -56,6 +60,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-without-prelude',
     about: 'only the first entry of a proposal queue carries the prelude that its commands depend on',
     scenario: 'housekeeping',
+    caught: { scenario: 'housekeeping', seed: 201, hosts: 3, forMs: 300_000 },
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
@@ -74,6 +79,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lowest-forgotten',
     about: 'deduplication also forgets the lowest sequence number that is still unanswered',
     scenario: 'range-crashes',
+    caught: { scenario: 'range-crashes', seed: 201, hosts: 3, forMs: 300_000 },
     edits: [
       edit(
         'src/kv/replicated/proposal-dedup',
@@ -86,6 +92,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'answered-is-new',
     about: 'deduplication treats sequence numbers that were answered and forgotten as new',
     scenario: 'range-parts',
+    caught: { scenario: 'range-parts', seed: 201, hosts: 3, forMs: 300_000 },
     edits: [edit('src/kv/replicated/proposal-dedup', 'session.floor = floor;', '')],
   },
   {
@@ -118,6 +125,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'split-without-epoch',
     about: 'the lower half of a split keeps its epoch',
     scenario: 'range-parts',
+    caught: { scenario: 'range-parts', seed: 201, hosts: 3, forMs: 300_000 },
     edits: [
       edit(
         'src/kv/replicated/transitions',
@@ -187,6 +195,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lost-not-told',
     about: 'a replica that returns after it was removed is not told of its removal',
     scenario: 'range-recovery',
+    caught: { scenario: 'range-recovery', seed: 201, hosts: 3 },
     edits: [
       edit('src/kv/replicated/dispatch', 'if (this.isGone(replica, message.from))', 'if (message.from < 0)'),
       edit('src/kv/replicated/dispatch', ': this.isGone(replica, id))', ': id < 0)'),

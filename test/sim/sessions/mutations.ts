@@ -6,24 +6,28 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'outrun-let-in',
     about: 'a delayed connection takes the session back from a later connection',
     scenario: 'session-parts',
+    caught: { scenario: 'session-parts', seed: 201, hosts: 3, forMs: 15_000 },
     edits: [edit('src/inbox/state/lifecycle', 'session.lastAttachment > seen', 'session.lastAttachment < 0')],
   },
   {
     name: 'former-owner-heard',
     about: 'a QoS 1 message is accepted from a connection that has lost its session',
     scenario: 'session-ambushes',
+    caught: { scenario: 'session-ambushes', seed: 202 },
     edits: [edit('src/inbox/state/insertion', 'if (source !== 0 &&', 'if (packetId !== 0 &&')],
   },
   {
     name: 'mark-forgotten',
     about: 'the receipt of a QoS 2 message is not recorded',
     scenario: 'session-crashes',
+    caught: { scenario: 'session-crashes', seed: 206, hosts: 3, forMs: 60_000 },
     edits: [edit('src/inbox/state/insertion', 'writer.put(keys.received(session, packetId), note);', '')],
   },
   {
     name: 'own-settings',
     about: 'the attachment numbers of a replica depend on a random value of its own node',
     scenario: 'session-peace',
+    caught: { scenario: 'session-peace', seed: 201, hosts: 3, forMs: 15_000 },
     edits: [
       edit(
         'src/inbox/state/lifecycle',
@@ -36,6 +40,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'sent-again-as-new',
     about: 'messages that were sent to a lost connection are not sent again',
     scenario: 'session-peace',
+    caught: { scenario: 'session-peace', seed: 202, hosts: 3, forMs: 15_000 },
     edits: [
       edit(
         'src/inbox/service/dispatcher',
@@ -55,12 +60,14 @@ export const MUTATIONS: readonly Mutation[] = [
     about:
       'a restarted node does not detach the clients of its previous incarnation, so their wills are never published',
     scenario: 'session-crashes',
+    caught: { scenario: 'session-crashes', seed: 202, hosts: 3, forMs: 15_000 },
     edits: [edit('src/inbox/service/service', 'if (!hasAny)', 'if (self > 0)')],
   },
   {
     name: 'will-outlives-return',
     about: 'the will of a client is published although the client has reconnected',
     scenario: 'session-peace',
+    caught: { scenario: 'session-squall', seed: 204 },
     edits: [
       edit(
         'src/inbox/state/lifecycle',
@@ -79,6 +86,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'clean-keeps-queue',
     about: 'a clean start keeps the existing session',
     scenario: 'session-peace',
+    caught: { scenario: 'session-peace', seed: 202, hosts: 3, forMs: 15_000 },
     edits: [
       edit(
         'src/inbox/state/lifecycle',
@@ -103,6 +111,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-out-of-order',
     about: 'commands of a proposal queue are applied although earlier ones are not',
     scenario: 'session-parts',
+    caught: { scenario: 'session-parts', seed: 202, hosts: 3, forMs: 15_000 },
     edits: [
       edit(
         'src/kv/replicated/state',
@@ -115,6 +124,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'subscriptions-forgotten',
     about: 'a session that is loaded from disk has no subscriptions',
     scenario: 'session-crashes',
+    caught: { scenario: 'session-crashes', seed: 201, hosts: 3, forMs: 15_000 },
     edits: [edit('src/inbox/state/sessions', 'of filters.splice(0)', 'of []')],
   },
   {
@@ -133,12 +143,14 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'listeners-not-told',
     about: 'connections of a node that was cut off are not told that their sessions were detached',
     scenario: 'session-parts',
+    caught: { scenario: 'session-parts', seed: 210, hosts: 3, forMs: 60_000 },
     edits: [edit('src/inbox/service/service', 'if (this.lost.length > 0)', 'if (this.claims < 0)')],
   },
   {
     name: 'last-share-forgotten',
     about: 'a fan-out to many sessions skips its last chunk',
     scenario: 'session-peace',
+    caught: { scenario: 'session-peace', seed: 201, hosts: 3, forMs: 15_000 },
     edits: [
       edit(
         'src/inbox/service/chunked-fanout',
@@ -169,6 +181,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'piece-widened',
     about: 'a command that one half had not applied is proposed to the whole merged range',
     scenario: 'session-ambushes',
+    caught: { scenario: 'session-ambushes', seed: 209 },
     edits: [
       edit(
         'src/kv/propose/range-proposer',
@@ -193,12 +206,14 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'will-forgotten',
     about: 'a range does not record which sessions have received a will',
     scenario: 'session-ambushes',
+    caught: { scenario: 'session-ambushes', seed: 202 },
     edits: [edit('src/inbox/state/insertion', 'bytesOf(join(before, now))', 'bytesOf(before)')],
   },
   {
     name: 'reach-kept',
     about: 'only the range of the publisher releases a packet id',
     scenario: 'session-peace',
+    caught: { scenario: 'session-peace', seed: 201, hosts: 3, forMs: 15_000 },
     edits: [
       edit('src/inbox/state/publisher-dedup', 'this.release(stamp, input.u16(), writer);', 'input.u16();'),
     ],
@@ -219,6 +234,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'merge-waits-for-dead',
     about: 'a merge blocks its keys while it waits for a node that is down',
     scenario: 'session-outages',
+    caught: { scenario: 'session-outages', seed: 201, hosts: 3, forMs: 15_000 },
     edits: [
       edit('src/kv/replicated/reconfigurer', 'this.timing.gatherTimeoutMs;', 'this.timing.mergeTimeoutMs;'),
     ],
@@ -247,6 +263,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'rekey-loses',
     about: 'a session is moved to its new keys without its data',
     scenario: 'session-crashes',
+    caught: { scenario: 'session-squall', seed: 204 },
     edits: [edit('src/inbox/state/rekey', 'writer.put(moved(key), value);', '')],
   },
 ];

@@ -103,9 +103,9 @@ describe('passwords', () => {
     const clientId = unique('same');
     const topic = unique('t');
     const acme = await connect(broker, { clientId, ...carol });
-    const plain = await connect(broker, { clientId, ...admin });
+    const plain = await connect(broker, { version: 5, clientId, ...admin });
     await acme.subscribe('#', { qos: 1 });
-    await plain.subscribe('#', { qos: 1 });
+    await plain.subscribe('#', { qos: 1, rh: 2 });
     await plain.publish(topic, 'from default', { qos: 1, retain: true });
     await plain.receive({ payload: 'from default' });
     await acme.publish(topic, 'from acme', { qos: 1 });

@@ -149,8 +149,8 @@ describe('/metrics', () => {
     const check = (rises: object) => expect(rises).toEqual(measures);
     await expectRises(Object.keys(measures), check, async () => {
       const first = await connect(broker, { version: 5, clientId, expiry: 60 });
-      await first.subscribe(topic, { qos: 1, rh: 0 });
       await first.publish(topic, 'kept', { qos: 1, retain: true });
+      await first.subscribe(topic, { qos: 1, rh: 0 });
       await first.expect('publish');
       const second = await connect(broker, { version: 5, clientId, clean: false, expiry: 0 });
       await second.expect('publish', { dup: true });

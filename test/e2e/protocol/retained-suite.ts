@@ -22,6 +22,7 @@ export function retainedSuite(broker: Broker): void {
     const client = await connect(broker);
     const topic = unique('r');
     await client.subscribe(topic, { qos: 1 });
+    await client.expectNoMoreRetained();
     await client.publish(topic, 'x', { retain: true, qos: 1 });
     await client.receive({ payload: 'x', retain: false });
   });

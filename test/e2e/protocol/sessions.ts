@@ -22,7 +22,8 @@ export async function offline(
 /** Returns a client that receives the wills published to `topic` with their own QoS and retain flag. */
 export async function watcher(broker: Target, topic: string): Promise<TestClient> {
   const client = await connect(broker, { version: 5 });
-  await client.subscribe(topic, { qos: 2, rap: true });
+  // A message that is retained while the lookup for this subscription runs would arrive twice.
+  await client.subscribe(topic, { qos: 2, rap: true, rh: 2 });
   return client;
 }
 

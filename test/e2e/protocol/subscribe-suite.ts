@@ -190,7 +190,7 @@ export function subscribeSuite(broker: Broker): void {
     it.each([false, true])('retain as published %s [MQTT-3.3.1-12] [MQTT-3.3.1-13]', async rap => {
       const client = await connect(broker, { version: 5 });
       const topic = unique('t');
-      await client.subscribe(topic, { rap });
+      await client.subscribe(topic, { rap, rh: 2 });
       await client.publish(topic, 'kept', { retain: true });
       await client.receive({ payload: 'kept', retain: rap });
       await client.publish(topic, 'passing');

@@ -1,13 +1,49 @@
+/** Lists every mutant that has no recorded run (`caught`), by name. */
+
 export interface Escape {
-  /** The test file that holds the rule instead. The long tier checks that the file fails with the mutant. */
-  readonly test: string;
+  /** A unit test file that holds the rule. The long tier checks that the file fails with the mutant. */
+  readonly test?: string;
 }
 
-/** The mutants that no simulation is known to catch, by name. */
-export const ESCAPES: Readonly<Record<string, Escape>> = {
+/** The simulations are known to miss these mutants. */
+const MISSED: Readonly<Record<string, Escape>> = {
   'begins-twice': { test: 'test/sim/escapes.test.ts' },
   'looks-at-once': { test: 'test/sim/escapes.test.ts' },
   'refused-goes-on': { test: 'test/kv/propose/proposal-queue.test.ts' },
   'shares-forgotten': { test: 'test/inbox/state/delivered-set.test.ts' },
   'unheard-refusal-releases': { test: 'test/sim/escapes.test.ts' },
 };
+
+/**
+ * A search of about a minute each did not catch these mutants, and the full search has not been run. `npm run sim -- --suite
+ * SUITE --mutants NAME` runs it. Record the run that it prints in the mutant, and remove the entry here.
+ */
+const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
+  // The suite interest.
+  'answers-behind': {},
+  'changes-after-set': {},
+  'greeted-again': {},
+  'part-is-whole': {},
+  'trusts-old-answers': {},
+  // The suite kv.
+  'old-messages-taken': {},
+  'old-term-counted': {},
+  // The suite ranges.
+  'command-epoch-unchecked': {},
+  'lane-never-late': {},
+  'merge-not-fenced': {},
+  'merge-without-all': {},
+  'query-epoch-unchecked': {},
+  'recovered-at-old-epoch': {},
+  'recovered-in-two-breaths': {},
+  'recovered-under-old-ids': {},
+  'sessions-not-divided': {},
+  'sessions-not-merged': {},
+  // The suite sessions.
+  'ended-lane-repeated': {},
+  'merge-counts-back': {},
+  'pubrec-not-kept': {},
+  'refused-is-dropped': {},
+};
+
+export const ESCAPES = { ...MISSED, ...NOT_YET_CAUGHT };

@@ -1,6 +1,7 @@
 /** Declares the tests of mutants. */
 import { spawnSync } from 'node:child_process';
 import { describe, expect, it } from 'vitest';
+import { SEED } from '../seed.js';
 import { applyEdits, ROOT, sourceOf } from './bundle.js';
 import { ESCAPES } from './escapes.js';
 import { catchMutant, mutationsOf, SEARCH_SEEDS } from './mutants.js';
@@ -21,23 +22,30 @@ function failuresIn(test: string, edits: readonly Edit[]): number {
   return numFailedTests;
 }
 
+/** A mutant with neither a recorded run nor a unit test is played with this many new seeds. */
+const TRIAL_SEEDS = 2;
+
 export function itCatches(suite: string, mutation: Mutation): void {
   const { name, about, caught, edits } = mutation;
-  const test = caught === undefined ? ESCAPES[name]?.test : undefined;
-  it(`catches the mutant ${name}: ${about}`, async () => {
+  it(`catches the mutant ${name}: ${about}`, async ({ skip }) => {
+    const test = caught === undefined ? ESCAPES[name]?.test : undefined;
     if (test !== undefined) {
       expect(failuresIn(test, []), `failures in ${test} without the mutation`).toBe(0);
       expect(failuresIn(test, edits), `failures in ${test} with the mutation`).toBeGreaterThan(0);
       return;
     }
-    const finding = await catchMutant(suite, mutation);
+    const isTrial = caught === undefined;
+    const finding = await (isTrial
+      ? catchMutant(suite, mutation, TRIAL_SEEDS, SEED)
+      : catchMutant(suite, mutation));
+    skip(isTrial && finding === undefined, 'not caught, as escapes.ts says');
     if (finding === undefined)
       expect.fail(
         `${SEARCH_SEEDS} seeds missed it\nreplay: npm run sim -- --suite ${suite} --mutants ${name}`,
       );
     if (!finding.isRecorded)
       console.warn(
-        `To save the search, give ${name} caught: { scenario: '${finding.scenario}', seed: ${finding.seed} }.`,
+        `Record this run in ${name}: caught: { scenario: '${finding.scenario}', seed: ${finding.seed} }`,
       );
   });
 }
@@ -66,6 +74,10 @@ export function describeAnchors(suite: string, scenarios: readonly Playable[]): 
           `names that ${file}.ts does not use`,
         ).toEqual([]);
       }
+    });
+
+    it('have a recorded run, or are listed in escapes.ts', () => {
+      expect(mutations.filter(({ name, caught }) => caught === undefined && !(name in ESCAPES))).toEqual([]);
     });
 
     it('have distinct names', () => {

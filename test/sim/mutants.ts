@@ -46,15 +46,16 @@ async function mustHoldUnmutated(suite: string, run: Run): Promise<void> {
   holding.add(flags);
 }
 
-/** Plays the mutant's recorded run, and then the seeds 1 to `seedsMax`, until a run fails. Returns undefined if none does. */
+/** Plays the mutant's recorded run, and then `seeds` seeds from `firstSeed` on, until a run fails. Returns undefined if none does. */
 export async function catchMutant(
   suite: string,
   { scenario, caught, edits }: Mutation,
-  seedsMax = SEARCH_SEEDS,
+  seeds = SEARCH_SEEDS,
+  firstSeed = 1,
 ): Promise<Finding | undefined> {
   const mutated = await loadSuite(suite, edits);
   const runs: Run[] = caught === undefined ? [] : [caught];
-  for (let seed = 1; seed <= seedsMax; seed += 1)
+  for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1)
     runs.push({ scenario: seed % 2 === 1 ? scenario : SUITES[suite]!.chaos, seed });
   for (const run of runs) {
     const { failure } = playRun(mutated, run);
@@ -78,7 +79,7 @@ function checkerOf(failure: string): string {
 }
 
 /**
- * Plays the named mutants, or all if `names` is empty, and prints a table. A mutant that is known to escape is searched for
+ * Plays the named mutants, or all if `names` is empty, and prints a table. A mutant that escapes.ts lists is searched for
  * only if it is named. Returns the number of mutants that were played and not caught.
  */
 export async function printMutants(
@@ -99,7 +100,7 @@ export async function printMutants(
     const { name, about } = mutation;
     const row = (cells: string) => process.stdout.write(`| ${name} | ${about} | ${cells} |\n`);
     if (names.length === 0 && mutation.caught === undefined && ESCAPES[name] !== undefined) {
-      row(`not played; see ${ESCAPES[name].test} | |`);
+      row('not played; see test/sim/escapes.ts | |');
       continue;
     }
     const finding = await catchMutant(suite, mutation, seedsMax);

@@ -15,7 +15,7 @@ export interface Mutation {
   readonly about: string;
   /** The scenario that is most likely to catch the mutant. A search alternates between it and the suite's chaos. */
   readonly scenario: string;
-  /** A run that catches the mutant. A mutant without one is searched for, unless escapes.ts lists it. */
+  /** A run that catches the mutant. A mutant without one must be listed in escapes.ts. */
   readonly caught?: Run;
   readonly edits: readonly Edit[];
 }

@@ -136,6 +136,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'quiet-commit-unbounded',
     about: 'a leader that quiesces sends its commit index to followers that lag',
     scenario: 'partitions',
+    caught: { scenario: 'partitions', seed: 213 },
     edits: [edit('src/kv/raft/quiescence', 'if (match === lastIndex)', '')],
   },
   {
@@ -224,6 +225,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'configuration-kept',
     about: 'a configuration stays in force after its entry is truncated',
     scenario: 'membership',
+    caught: { scenario: 'membership', seed: 213 },
     edits: [
       edit('src/kv/raft/log', 'this.configurations.truncate(index);', ''),
       edit(

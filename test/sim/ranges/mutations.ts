@@ -32,6 +32,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-last-alone',
     about: 'when an entry is applied, a proposal queue does not answer the callers of earlier entries',
     scenario: 'range-crashes',
+    caught: { scenario: 'range-chaos', seed: 204, hosts: 4, forMs: 300_000 },
     edits: [edit('src/kv/propose/proposal-queue', 'this.finish(undefined);', 'this.inFlight.shift();')],
   },
   {

@@ -194,6 +194,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'reach-forgotten',
     about: 'a range does not record which sessions have received a QoS 2 message from another range',
     scenario: 'session-ambushes',
+    caught: { scenario: 'session-squall', seed: 212 },
     edits: [edit('src/inbox/state/insertion', 'publishers.addDelivered(stamp, packetId,', 'void (')],
   },
   {
@@ -222,6 +223,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'attachments-collide',
     about: 'each range numbers attachments independently',
     scenario: 'session-peace',
+    caught: { scenario: 'session-peace', seed: 210, hosts: 3, forMs: 60_000 },
     edits: [edit('src/inbox/state/lifecycle', 'given ?? lastAttachment', 'lastAttachment')],
   },
   {
@@ -251,6 +253,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about:
       'a message that is waiting when its connection ends is accepted even if the session has a new owner',
     scenario: 'session-ambushes',
+    caught: { scenario: 'session-ambushes', seed: 229 },
     edits: [
       edit(
         'src/mqtt/publish/store-calls',

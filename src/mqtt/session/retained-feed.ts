@@ -23,6 +23,13 @@ const SEEN_MAX = 4096;
 /** Payloads are compared only to tell two messages of one millisecond apart. */
 const KEYS = hashKeys(0);
 
+interface LiveMessage {
+  readonly atMs: number;
+  readonly hash: number;
+  /** The number of SUBSCRIBEs that the message is known to follow: all that the feed had seen by then, or 0. */
+  readonly afterSubscribes: number;
+}
+
 /**
  * Sends retained messages to a session that has subscribed. The feed requests one page at a time, for many filters
  * together, and requests the next only when the session has taken the last, so the receiver sets the pace. For a
@@ -36,6 +43,8 @@ const KEYS = hashKeys(0);
  * The older one must not arrive last. The feed therefore notes the live messages from the SUBSCRIBE until its own last
  * message is sent, and skips older ones. In a queue, the feed's messages are those that are to be sent with RETAIN
  * although their `Publication.retain` is false.
+ *
+ * A lookup can also find a message that was published after the SUBACK. The feed skips it if it was delivered live.
  */
 export class RetainedFeed implements Source {
   readonly sourceKey = 0;
@@ -58,9 +67,11 @@ export class RetainedFeed implements Source {
    */
   private inInbox = 0;
   /** SUBSCRIBEs that are not answered yet. */
-  subscribing = 0;
+  private subscribing = 0;
+  /** The number of SUBSCRIBEs that the feed has seen. */
+  private subscribes = 0;
   /** The latest live message with RETAIN that the session received, by topic. */
-  private readonly seen = new Map<string, { readonly atMs: number; readonly hash: number }>();
+  private readonly seen = new Map<string, LiveMessage>();
   private readonly message = new Message();
   /** A placeholder for every retained topic. Caching each of them would evict the topics that clients publish to. */
   private readonly topic: Topic;
@@ -70,6 +81,15 @@ export class RetainedFeed implements Source {
     this.topic = new Topic(session.tenant, '');
     const share = Math.ceil(session.shard.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
+  }
+
+  beginSubscribe(): void {
+    this.subscribing++;
+    this.subscribes++;
+  }
+
+  endSubscribe(): void {
+    this.subscribing--;
   }
 
   /** Queues a subscription for lookup. The caller calls `pump` after adding the last one. */
@@ -83,20 +103,25 @@ export class RetainedFeed implements Source {
     this.waiting.delete(filter);
   }
 
-  /** Notes that the session received a live message that was published with RETAIN. */
-  noteLive(publication: Publication): void {
+  /**
+   * Notes that the session received a live message that was published with RETAIN. A message from the inbox may have been
+   * queued long before the SUBSCRIBE, so it never replaces its own retained copy.
+   */
+  noteLive(publication: Publication, isFromInbox = false): void {
     const { seen } = this;
     const topic = publication.topicBytes.toString('utf8');
     seen.delete(topic);
-    seen.set(topic, { atMs: publication.publishedAtMs, hash: hashOf(publication) });
+    const afterSubscribes = isFromInbox || this.subscribing > 0 ? 0 : this.subscribes;
+    seen.set(topic, { atMs: publication.publishedAtMs, hash: hashOf(publication), afterSubscribes });
     if (seen.size > SEEN_MAX) for (const oldest of seen.keys()) return void seen.delete(oldest);
   }
 
-  /** Returns whether the session has already received a newer message on the same topic. */
+  /** Returns whether the session has already received a newer message on the same topic, or this one after its SUBACK. */
   private isSuperseded(publication: Publication): boolean {
     if (this.seen.size === 0) return false;
     const seen = this.seen.get(publication.topicBytes.toString('utf8'));
     if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
+    if (seen.afterSubscribes === this.subscribes) return true;
     return publication.publishedAtMs < seen.atMs || hashOf(publication) !== seen.hash;
   }
 
@@ -106,7 +131,7 @@ export class RetainedFeed implements Source {
    */
   shouldSend(publication: Publication, retain: number): boolean {
     const isInbox = this.session.inboxConsumer !== null;
-    if (isInbox && publication.retain) this.noteLive(publication);
+    if (isInbox && publication.retain) this.noteLive(publication, true);
     if (publication.retain || retain === 0) return true;
     if (isInbox && this.inInbox > 0) this.inInbox--;
     return !this.isSuperseded(publication);

@@ -107,7 +107,7 @@ export class Subscribing extends Control {
 
   override begin(): void {
     const { session, packet } = this;
-    (session.retainedFeed ??= new RetainedFeed(session)).subscribing++;
+    (session.retainedFeed ??= new RetainedFeed(session)).beginSubscribe();
     const answers = decideFilters(session.shard, session.identity, packet.subscriptions);
     whenDecided(session.shard, answers, decided => {
       this.decided = decided;
@@ -326,7 +326,7 @@ function sendRetained(session: Session, granted: readonly Granted[]): void {
     const subscription = session.subscriptions.get(request.filter);
     if (subscription !== undefined) feed.add(subscription);
   }
-  feed.subscribing--;
+  feed.endSubscribe();
   feed.pump();
 }
 

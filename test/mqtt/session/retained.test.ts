@@ -188,6 +188,30 @@ describe('retained messages', () => {
     expect(client.payloads()).toEqual(['for the route', 'new']);
   });
 
+  it.each([0, 1, 2] as const)(
+    'are not sent again after they were delivered live behind the SUBACK, at QoS %i',
+    qos => {
+      const publisher = open().connect();
+      const client = broker.connect({ properties: { receiveMaximum: 1 } });
+      client.subscribe('busy', { qos: 1 });
+      publisher.publish('busy', 'takes the only in-flight slot, so the lookup waits', { qos: 1 });
+      client.subscribe('r', { qos: 2 });
+      publisher.publish('r', 'once', { qos, retain: true });
+      expect(client.receive().slice(1)).toEqual(['once']);
+    },
+  );
+
+  it('are sent again for a SUBSCRIBE that follows their live delivery [MQTT-3.8.4-4]', () => {
+    const publisher = open().connect();
+    const client = broker.connect({ properties: { receiveMaximum: 1 } });
+    client.subscribe('busy', { qos: 1 });
+    publisher.publish('busy', 'takes the only in-flight slot, so the lookup waits', { qos: 1 });
+    client.subscribe('r', { qos: 1 });
+    publisher.publish('r', 'twice', { qos: 1, retain: true });
+    client.subscribe('r', { qos: 1 });
+    expect(client.receive().slice(1)).toEqual(['twice', 'twice']);
+  });
+
   it('that wait for an in-flight slot are skipped when a newer one has overtaken them', () => {
     const publisher = open().connect();
     for (const topic of ['r/1', 'r/2']) publisher.publish(topic, 'old', { qos: 1, retain: true });

@@ -1,6 +1,6 @@
 /**
  * `npm run perf:micro`: runs the benchmark.js suites of perf/micro, one after another, and prints one table.
- * A suite is a file micro/NAME.bench.ts that exports `suite(): Benchmark.Suite | Promise<Benchmark.Suite>`; it is
+ * A suite is a file micro/*.bench.ts that exports `suite(): Benchmark.Suite | Promise<Benchmark.Suite>`; it is
  * built, run and forgotten before the next one, so that a million filters of one do not burden another.
  * `npm run perf:micro -- trie ring` runs only files whose names contain one of these words.
  */

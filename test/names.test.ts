@@ -19,7 +19,7 @@ import { kvMetrics } from '../src/node/metrics/kv.js';
 import { overlayMetrics, rpcMetrics } from '../src/node/metrics/rpc.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
 import { SysTopics } from '../src/node/metrics/sys-topics.js';
-import { readSources, type SyntaxNode } from './tidy/source-tree.js';
+import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
 
 /**
  * Names that others program against stand in docs/names.md, and this holds the page to them. One that is missing now breaks
@@ -69,7 +69,7 @@ function commands(command: Command, above = ''): string[] {
 
 function members(...paths: string[]): string {
   const lines: string[] = [];
-  for (const { tree } of readSources(['src']).filter(({ path }) => paths.includes(path))) {
+  for (const { tree } of paths.map(path => parseSource(path, readFileSync(path, 'utf8')))) {
     for (const { declaration } of tree.body as { declaration?: SyntaxNode }[]) {
       if (declaration?.type !== 'TSInterfaceDeclaration') continue;
       const { id, body } = declaration as unknown as { id: { name: string }; body: { body: Member[] } };

@@ -72,11 +72,6 @@ const OUTER_WORLD: ReadonlySet<string> = new Set([
   'console',
 ]);
 
-/** Product files that no entry point reaches, and why they are there. */
-const UNREACHED: Readonly<Record<string, string>> = {
-  'src/shard/inline.ts': 'the mesh in one thread, for simulation',
-};
-
 /** Components without an entry file, and why. */
 const NO_ENTRY: Readonly<Record<string, string>> = {
   base: 'its files are independent of each other',
@@ -193,7 +188,7 @@ describe('layers', () => {
     };
     for (const { path } of product) if (isEntry(path)) reach(path);
     const unreached = product.map(({ path }) => path).filter(path => !reached.has(path));
-    expect(unreached).toEqual(Object.keys(UNREACHED));
+    expect(unreached).toEqual([]);
   });
 });
 

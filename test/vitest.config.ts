@@ -65,7 +65,7 @@ export default defineConfig({
       }),
       project('isolated', 1, { include: ISOLATED }),
       project('sim', 1, { include: inFolder('sim'), exclude: inFolder('sim/long'), ...SHARED }),
-      project('e2e', 2, { include: inFolder('e2e'), env: env(FAST), maxConcurrency: 40 }),
+      project('e2e', 2, { include: inFolder('e2e'), env: env(FAST), maxConcurrency: 40, ...SHARED }),
       project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ONE_AT_A_TIME }),
       project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...ONE_AT_A_TIME }),
       project('long-sim', 5, { include: inFolder('sim/long'), maxWorkers: 2 }),

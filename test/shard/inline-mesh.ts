@@ -1,6 +1,9 @@
 import { assert } from '../../src/base/assert.js';
 import { createMesh, Mesh, type MeshOptions } from '../../src/shard/mesh.js';
-import { type Bell, FRAME_BYTES_MAX, type PeerFrameHandler, RING_BYTES } from '../../src/shard/shard.js';
+import { type Bell, FRAME_BYTES_MAX, type PeerFrameHandler } from '../../src/shard/shard.js';
+
+/** Smaller than the product's rings, whose allocation would take half the time of a typical test. */
+const RING_BYTES = 128 * 1024;
 
 export interface InlineMeshOptions extends MeshOptions {
   /** Capacity of each ring in bytes, as in `createMesh`. */

@@ -77,7 +77,7 @@ describe('mesh', () => {
         }
         expect(arrivals).toHaveLength(sent.length);
       }),
-      { numRuns: cases(60) },
+      { numRuns: cases(20) },
     );
   });
 

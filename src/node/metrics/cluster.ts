@@ -22,6 +22,7 @@ export type Values = readonly (readonly [labels: Readonly<Record<string, string>
 export function clusterMetrics(sources: ClusterSources): CollectedMetric[] {
   return [
     ...viewMetrics(sources),
+    ...seedMetrics(sources),
     ...protocolMetrics(sources),
     ...networkMetrics(sources),
     indexMetric(sources),
@@ -54,7 +55,7 @@ export function collected(
   return { name, help, type, get };
 }
 
-function viewMetrics({ machine, driver, events, membership }: ClusterSources): CollectedMetric[] {
+function viewMetrics({ machine, events, membership }: ClusterSources): CollectedMetric[] {
   return [
     family('gauge', 'member', '1 in the cluster; 0 after leaving or being evicted.', () => [
       [{}, membership() === 'member' ? 1 : 0],
@@ -88,6 +89,11 @@ function viewMetrics({ machine, driver, events, membership }: ClusterSources): C
     family('counter', 'events_total', 'Changes of the view since the start.', () =>
       [...events].map(([event, count]) => [{ event }, count] as const),
     ),
+  ];
+}
+
+function seedMetrics({ machine, driver }: ClusterSources): CollectedMetric[] {
+  return [
     family(
       'gauge',
       'seeds',

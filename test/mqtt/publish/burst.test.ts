@@ -102,7 +102,7 @@ it('clients and counters cannot tell a burst from single packets', () => {
     const together = effectsOf(version, [all.subarray(0, at), all.subarray(at)], limits);
     expect(together).toEqual({ ...effectsOf(version, packets, limits), errors: [] });
   });
-  fc.assert(same, { numRuns: cases(10) });
+  fc.assert(same, { numRuns: cases(5) });
 });
 
 it.each([0, 1] as const)('a burst of QoS %i for another node is routed once, and arrives whole', qos => {

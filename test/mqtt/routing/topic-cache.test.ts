@@ -112,7 +112,9 @@ function expectWithinLimit(everywhere: number): void {
   expect(used / cache.bytes).toBeLessThan(1.2);
 }
 
-test('topics with hardly any receivers stay within limits.topicCacheBytesMax', () => expectWithinLimit(0));
+test('topics with hardly any receivers stay within limits.topicCacheBytesMax', { tags: 'long' }, () =>
+  expectWithinLimit(0),
+);
 test('topics with receivers that differ stay within limits.topicCacheBytesMax', { tags: 'long' }, () =>
   expectWithinLimit(200),
 );

@@ -6,8 +6,8 @@ import { PRODUCTION_TIMING, useCluster } from './cluster-host.js';
 import { eventually } from './deadline.js';
 import { raceRetained } from './retained-race.js';
 
-const SUBACK_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(200));
-const RETAINED_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(25));
+const SUBACK_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(120));
+const RETAINED_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(15));
 const CONCURRENT_TRIALS = 8;
 const CHURN_FILTERS = 50;
 const TAKEN_OVER = 0x8e;

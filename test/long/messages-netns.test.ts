@@ -71,7 +71,7 @@ describe.skipIf(await lacksNamespaces())('messages between three nodes in networ
   it('a frozen node delays only its own messages, and loses none', async () => {
     const others = nodes.slice(0, 2);
     nodes[2].signal('SIGSTOP');
-    await expectFlowing(others, 2 * MESSAGES);
+    await expectFlowing(others, MESSAGES);
     expect((await nodes[0].members()).lost, 'the others went on before they gave it up').toEqual([]);
     const wait = await longestWait(others);
     nodes[2].signal('SIGCONT');

@@ -15,34 +15,34 @@ const MISSED: Readonly<Record<string, Escape>> = {
 };
 
 /**
- * A search of about a minute each did not catch these mutants, and the full search has not been run. `npm run sim -- --suite
+ * A search of up to a minute each did not catch these mutants, and the full search has not been run. `npm run sim -- --suite
  * SUITE --mutants NAME` runs it. Record the run that it prints in the mutant, and remove the entry here.
  */
 const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
   // The suite interest.
   'answers-behind': {},
   'changes-after-set': {},
-  'greeted-again': {},
+  'greeted-again': { test: 'test/routes/interest.test.ts' },
   'part-is-whole': {},
   'trusts-old-answers': {},
   // The suite kv.
-  'old-messages-taken': {},
-  'old-term-counted': {},
+  'old-messages-taken': { test: 'test/kv/raft/golden.test.ts' },
+  'old-term-counted': { test: 'test/kv/raft/golden.test.ts' },
   // The suite ranges.
-  'command-epoch-unchecked': {},
-  'lane-never-late': {},
-  'merge-not-fenced': {},
-  'merge-without-all': {},
-  'query-epoch-unchecked': {},
-  'recovered-at-old-epoch': {},
+  'command-epoch-unchecked': { test: 'test/kv/replicated/transitions.test.ts' },
+  'lane-never-late': { test: 'test/kv/propose/proposal-queue.test.ts' },
+  'merge-not-fenced': { test: 'test/kv/replicated/transitions.test.ts' },
+  'merge-without-all': { test: 'test/kv/replicated/transitions.test.ts' },
+  'query-epoch-unchecked': { test: 'test/kv/replicated/raft-store.test.ts' },
+  'recovered-at-old-epoch': { test: 'test/kv/replicated/members.test.ts' },
   'recovered-in-two-breaths': {},
-  'recovered-under-old-ids': {},
-  'sessions-not-divided': {},
-  'sessions-not-merged': {},
+  'recovered-under-old-ids': { test: 'test/kv/replicated/members.test.ts' },
+  'sessions-not-divided': { test: 'test/kv/replicated/transitions.test.ts' },
+  'sessions-not-merged': { test: 'test/kv/replicated/transitions.test.ts' },
   // The suite sessions.
   'ended-lane-repeated': {},
   'merge-counts-back': {},
-  'pubrec-not-kept': {},
+  'pubrec-not-kept': { test: 'test/inbox/inbox.test.ts' },
   'refused-is-dropped': {},
 };
 

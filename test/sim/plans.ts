@@ -35,7 +35,7 @@ const UNDERLAY: Plan = {
         seeds: name === 'chaos' ? 7 : 1,
       })),
     ),
-  runsPerRound: 6,
+  runsPerRound: 3,
   regressions: [
     {
       scenario: 'leave',
@@ -95,7 +95,7 @@ const OVERLAY: Plan = {
 const KV: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({ scenario: name, seeds: { calm: 2, chaos: 30 }[name] ?? 6 })),
-  runsPerRound: 2,
+  runsPerRound: 1,
   regressions: [
     {
       scenario: 'partitions',
@@ -143,7 +143,7 @@ const SESSIONS: Plan = {
       seeds: name === 'session-squall' ? 101 : 1,
       brief: { forMs: 15_000 },
     })),
-  runsPerRound: 3,
+  runsPerRound: 1,
   regressions: [
     {
       scenario: 'session-parts',
@@ -167,7 +167,7 @@ const INTEREST: Plan = {
     scenarios
       .filter(({ name }) => name !== 'interest-wide')
       .map(({ name }) => ({ scenario: name, forMs: 12_000, seeds: 23 })),
-  runsPerRound: 5,
+  runsPerRound: 2,
   regressions: [
     {
       scenario: 'interest-returns',

@@ -97,7 +97,7 @@ describe('the checkers of the overlay find', { tags: 'long' }, () => {
     [
       'registrations that are not written again after a cut',
       'halves',
-      () => void vi.spyOn(Registry.prototype as unknown as Parts, 'attend').mockImplementation(() => {}),
+      () => void vi.spyOn(Registry.prototype as unknown as Parts, 'repairOwn').mockImplementation(() => {}),
       /no agreement|is not as registered|only .* sees/,
     ],
     [
@@ -197,7 +197,7 @@ describe('the checkers of the overlay find', { tags: 'long' }, () => {
 
 /** The private methods that the tests replace. */
 interface Parts {
-  attend(): void;
+  repairOwn(): void;
   held(): undefined;
   planMesh(): void;
 }

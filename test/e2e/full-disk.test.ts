@@ -82,7 +82,7 @@ describe.skipIf(lacks(isMounted ? undefined : 'only root can mount a small disk'
       await readiness(503);
       for (let i = 0; i < 20; i++)
         expect(await client.publish(`fill/${i}`, '', { qos: 1, retain: true })).toBeLessThan(0x80);
-      rmSync(join(disk, 'of-others'));
+      rmSync(join(disk, 'of-others'), { force: true });
       rmSync(join(disk, 'of-others-too'));
       await launched;
       expect(await isStored('fill/0', PAYLOAD)).toBe(true);

@@ -9,6 +9,8 @@ const COMMON = {
   root: new URL('..', import.meta.url).pathname,
   setupFiles: ['test/leaks.ts', 'test/setup.ts'],
   pool: 'forks',
+  // The projects share the transformed source through this cache.
+  experimental: { fsModuleCache: true },
   testTimeout: HUNG_MS,
   hookTimeout: HUNG_MS,
   tags: [{ name: 'long', description: 'Only `npm run test:long` runs it.' }],

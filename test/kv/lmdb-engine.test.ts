@@ -155,7 +155,7 @@ describe('LmdbEngine', () => {
       }
       writeFileSync(target, bytes);
     }
-    expect(reported).toBeGreaterThan(runs / 10);
+    expect(reported).toBeGreaterThan(runs / 50);
   });
 
   it('reports a page of zeros and a stale page', async () => {

@@ -111,7 +111,7 @@ function run(args: readonly string[]): Promise<{ accounts: Counts }> {
   });
 }
 
-describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', () => {
+describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', { tags: 'long' }, () => {
   let server: Server | undefined;
 
   beforeAll(() => {

@@ -180,7 +180,7 @@ const INTEREST: Plan = {
       fault: 'a node met a replaced match thread that then fell silent',
     },
   ],
-  repeated: { scenario: 'interest-chaos', forMs: 12_000 },
+  repeated: { scenario: 'interest-chaos', forMs: 12_000, isLong: true },
 };
 
 export const PLANS: Readonly<Record<string, Plan>> = {

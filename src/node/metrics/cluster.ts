@@ -25,6 +25,7 @@ export function clusterMetrics(sources: ClusterSources): CollectedMetric[] {
     ...seedMetrics(sources),
     ...protocolMetrics(sources),
     ...networkMetrics(sources),
+    ...connectionMetrics(sources),
     indexMetric(sources),
   ];
 }
@@ -185,6 +186,11 @@ function networkMetrics({ machine, driver }: ClusterSources): CollectedMetric[] 
         [{ outcome: 'dropped' }, counters.tooLarge],
       ],
     ),
+  ];
+}
+
+function connectionMetrics({ driver }: ClusterSources): CollectedMetric[] {
+  return [
     family('counter', 'refused_connections_total', 'Incoming connections that were refused.', () => {
       const stats = driver.stats();
       return [

@@ -48,7 +48,9 @@ function publishAll(publisher: TestClient, count: number, topicOf: (i: number) =
   broker.pump();
 }
 
-test('topics with the same 300 offline sessions cost what a topic costs, not 300 times that', () => {
+test('topics with the same 300 offline sessions cost what a topic costs, not 300 times that', {
+  tags: 'long',
+}, () => {
   open();
   sleepers(300, 'jobs/#');
   const publisher = broker.connect();

@@ -91,7 +91,7 @@ function idle(transport: 'tcp' | 'ws', bytes: number): Row {
 
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
-/** The rows of the first table of docs/performance.md, in its order. */
+/** The rows that `npm run perf` measures, in the order of its table. */
 export const ROWS: readonly Row[] = [
   {
     name: 'fan-out-q0',

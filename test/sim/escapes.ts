@@ -43,7 +43,6 @@ const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
   'ended-lane-repeated': {},
   'merge-counts-back': {},
   'pubrec-not-kept': { test: 'test/inbox/inbox.test.ts' },
-  'refused-is-dropped': {},
 };
 
 export const ESCAPES = { ...MISSED, ...NOT_YET_CAUGHT };

@@ -8,18 +8,14 @@ import { catchMutant, mutationsOf, SEARCH_SEEDS } from './mutants.js';
 import type { Edit, Mutation } from './mutation.js';
 import type { Playable } from './playable.js';
 
-/** Runs a file of unit tests on the edited source, and returns the number of tests that fail. */
+/** Runs a file of unit tests, including its long ones, on the edited source, and returns the number of tests that fail. */
 function failuresIn(test: string, edits: readonly Edit[]): number {
   const vitest = ['node_modules/vitest/vitest.mjs', 'run', '--config', 'test/sim/mutated.config.ts'];
-  const { stdout, stderr } = spawnSync(
-    process.execPath,
-    [...vitest, '--tags-filter=!long', '--reporter=json', test],
-    {
-      cwd: ROOT,
-      env: { ...process.env, SHOALMQ_CASES: '1', SHOALMQ_EDITS: JSON.stringify(edits) },
-      encoding: 'utf8',
-    },
-  );
+  const { stdout, stderr } = spawnSync(process.execPath, [...vitest, '--reporter=json', test], {
+    cwd: ROOT,
+    env: { ...process.env, SHOALMQ_CASES: '1', SHOALMQ_EDITS: JSON.stringify(edits) },
+    encoding: 'utf8',
+  });
   expect(stdout, stderr).toContain('"numTotalTests"');
   const { numTotalTests, numFailedTests } = JSON.parse(stdout.slice(stdout.indexOf('{"num')));
   expect(numTotalTests, `the number of tests in ${test}`).toBeGreaterThan(0);

@@ -80,6 +80,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'refused-is-dropped',
     about: 'the end of a connection is not recorded if there is no majority at the time',
     scenario: 'session-freezes',
+    caught: { scenario: 'session-freezes', seed: 238481247 },
     edits: [edit('src/inbox/service/service', 'return !CANCELLABLE.has(kind);', 'return false;')],
   },
   {

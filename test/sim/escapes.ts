@@ -7,6 +7,7 @@ export interface Escape {
 
 /** The simulations are known to miss these mutants. */
 const MISSED: Readonly<Record<string, Escape>> = {
+  'answers-behind': {},
   'begins-twice': { test: 'test/sim/escapes.test.ts' },
   'looks-at-once': { test: 'test/sim/escapes.test.ts' },
   'refused-goes-on': { test: 'test/kv/propose/proposal-queue.test.ts' },
@@ -20,11 +21,7 @@ const MISSED: Readonly<Record<string, Escape>> = {
  */
 const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
   // The suite interest.
-  'answers-behind': {},
-  'changes-after-set': {},
   'greeted-again': { test: 'test/routes/interest.test.ts' },
-  'part-is-whole': {},
-  'trusts-old-answers': {},
   // The suite kv.
   'old-messages-taken': { test: 'test/kv/raft/golden.test.ts' },
   'old-term-counted': { test: 'test/kv/raft/golden.test.ts' },
@@ -40,8 +37,6 @@ const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
   'sessions-not-divided': { test: 'test/kv/replicated/transitions.test.ts' },
   'sessions-not-merged': { test: 'test/kv/replicated/transitions.test.ts' },
   // The suite sessions.
-  'ended-lane-repeated': {},
-  'merge-counts-back': {},
   'pubrec-not-kept': { test: 'test/inbox/inbox.test.ts' },
 };
 

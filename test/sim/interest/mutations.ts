@@ -83,6 +83,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'changes-after-set',
     about: 'changes that happen while a filter set is being sent are not announced',
     scenario: 'interest-returns',
+    caught: { scenario: 'interest-returns', seed: 25 },
     edits: [
       edit(
         'src/routes/interest',
@@ -95,6 +96,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'part-is-whole',
     about: 'changes are confirmed while parts of the filter set are still missing',
     scenario: 'interest-restarts',
+    caught: { scenario: 'interest-chaos', seed: 6 },
     edits: [edit('src/routes/interest', 'stream.hasFullSet ? seq : 0', 'seq')],
   },
   {
@@ -196,6 +198,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'trusts-old-answers',
     about: 'an mqtt thread accepts an answer that arrived while the thread was paused',
     scenario: 'interest-threads',
+    caught: { scenario: 'interest-threads', seed: 21 },
     edits: [edit('src/mqtt/routing/cache-lease', 'requestedMs < this.resumedMs', 'false')],
   },
   {

@@ -170,6 +170,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'ended-lane-repeated',
     about: 'commands that a range had applied before it was split are proposed to its halves again',
     scenario: 'session-ambushes',
+    caught: { scenario: 'session-ambushes', seed: 81 },
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
@@ -231,6 +232,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'merge-counts-back',
     about: 'a merged range continues with the counters of its lower half',
     scenario: 'session-ambushes',
+    caught: { scenario: 'session-ambushes', seed: 15 },
     edits: [edit('src/inbox/inbox', 'this.meta.absorb(absorbed, writer);', '')],
   },
   {

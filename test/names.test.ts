@@ -2,11 +2,7 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { Command } from 'commander';
 import { expect, it } from 'vitest';
-import { maintenanceRoutes } from '../src/admin/maintenance-routes.js';
-import { clusterRoutes } from '../src/admin/members-routes.js';
-import { placeRoutes } from '../src/admin/places-routes.js';
-import { kvRoutes } from '../src/admin/ranges-routes.js';
-import { serviceRoutes } from '../src/admin/services-routes.js';
+import { routeTable } from '../src/api/table.js';
 import { ByteReader } from '../src/base/bytes.js';
 import { ERRORS } from '../src/base/errors.js';
 import { CounterBlock, METRICS } from '../src/base/metrics.js';
@@ -95,14 +91,10 @@ function metrics(): string {
 }
 
 function routes(): string {
-  const all = [
-    clusterRoutes(undefined, NOBODY),
-    serviceRoutes(undefined),
-    maintenanceRoutes(NOBODY),
-    kvRoutes(NOBODY, NOBODY, NOBODY),
-    placeRoutes(NOBODY),
-  ];
-  return ['GET /metrics', 'GET /healthz', 'GET /readyz', ...all.flatMap(one => [...one.keys()])].join('\n');
+  const all = routeTable(NOBODY).filter(({ path }) => !path.startsWith('/groups/'));
+  return ['GET /metrics', 'GET /healthz', 'GET /readyz', ...all.map(one => `${one.method} ${one.path}`)].join(
+    '\n',
+  );
 }
 
 function sysTopics(): string {

@@ -45,6 +45,7 @@ const RANKS: Readonly<Record<string, number>> = {
   'session-dict': 7,
   mqtt: 7,
   admin: 7,
+  api: 8,
   store: 8,
   node: 9,
   cli: 10,
@@ -56,6 +57,7 @@ const ENTRY_RANK = 10;
 const PURE_PACKAGES: Readonly<Record<string, string>> = {
   'mqtt-packet': 'src/mqtt/codec/',
   flatbuffers: 'src/schema/',
+  zod: 'src/api/',
 };
 
 /** Pure code gets these globals as an argument instead (`Env`). */

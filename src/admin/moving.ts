@@ -11,7 +11,7 @@ import {
   STATE_REQUEST,
 } from '../contract/state.js';
 import { SERVICE } from '../kv/keys.js';
-import { askStores, PIECE_BYTES_MAX, type Stores } from './state-routes.js';
+import { askStores, PIECE_BYTES_MAX, type Stores } from './state-commands.js';
 
 /** Thrown when a tenant's move cannot continue now. The message tells the operator why, and the move can be resumed. */
 export class MoveStalled extends Error {}

@@ -5,10 +5,10 @@ import { ASK } from '../kv/client/client.js';
 import { SERVICE } from '../kv/keys.js';
 import { encodeDelete, encodeGet, mapKey, mapKeyFault } from '../kv/map/map-codec.js';
 import type { Finding } from './finding.js';
-import { call, type MapAccess } from './map-routes.js';
+import { call, type MapAccess } from './map-commands.js';
 import { type RangeRow, rangesReport, serviceWords } from './ranges.js';
+import type { KvSource } from './ranges-commands.js';
 import { kvFindings, type Probe } from './ranges-doctor.js';
-import type { KvSource } from './ranges-routes.js';
 
 /** The most ranges of the map that the doctor probes. */
 const PROBES_MAX = 16;

@@ -5,7 +5,7 @@
  * | --- | --- |
  * | control-plane.ts | the main thread's services: client ids, the relay of stores, the list of other nodes |
  * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
- * | admin-port.ts | the HTTP port for operators |
+ * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, draining, the tenant mover |

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Places } from '../../src/admin/places.js';
-import type { Stores } from '../../src/admin/state-routes.js';
+import type { Stores } from '../../src/admin/state-commands.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';

@@ -4,11 +4,10 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Route } from '../../src/admin/admin.js';
 import type { HttpListener } from '../../src/admin/io/http.js';
-import { openAdminServer } from '../../src/admin/io/server.js';
 import { announceUrl } from '../../src/admin/io/token.js';
 import { member, report } from '../admin/member-rows.js';
+import { type Handler, serveHandlers } from '../api/calls.js';
 import { freePort } from '../e2e/broker.js';
 import { rotate } from '../e2e/rotation.js';
 import { lacksProgram } from '../requirements.js';
@@ -177,7 +176,7 @@ describe('evict at a terminal', () => {
   let node: HttpListener;
   beforeAll(async () => {
     const members = report([member('b'), member('c'), member('d', { name: 'c' })]);
-    const routes = new Map<string, Route>([
+    const routes = new Map<string, Handler>([
       ['GET /cluster/members', () => ({ status: 200, body: members })],
       [
         'POST /cluster/evict',
@@ -188,7 +187,7 @@ describe('evict at a terminal', () => {
       ],
     ]);
     writeFileSync(join(directory, 'admin.token'), 'x'.repeat(43));
-    node = await openAdminServer({ host: '127.0.0.1', port: 0, token: 'x'.repeat(43), routes });
+    node = await serveHandlers(routes, 'x'.repeat(43));
     announceUrl(directory, `http://127.0.0.1:${node.port}`);
   });
   afterAll(() => node.close());

@@ -2,11 +2,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Answer, Route } from '../../src/admin/admin.js';
+import type { Answer } from '../../src/admin/admin.js';
 import type { HttpListener } from '../../src/admin/io/http.js';
-import { openAdminServer } from '../../src/admin/io/server.js';
 import { rangesReport, storesReport } from '../../src/admin/ranges.js';
 import { NOW_MS, pictureOf } from '../admin/stores.js';
+import { type Handler, serveHandlers } from '../api/calls.js';
 import { COMMAND, type Outcome, RunningCommand } from './command.js';
 import { runInProcess } from './in-process.js';
 
@@ -40,7 +40,7 @@ const PATHS = [
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'shoalmq-kv-cli-'));
   writeFileSync(join(directory, 'token'), TOKEN, { mode: 0o600 });
-  const routes = new Map<string, Route>(
+  const routes = new Map<string, Handler>(
     PATHS.map(path => [
       path,
       body => {
@@ -49,7 +49,7 @@ beforeAll(async () => {
       },
     ]),
   );
-  server = await openAdminServer({ host: '127.0.0.1', port: 0, token: TOKEN, routes });
+  server = await serveHandlers(routes, TOKEN);
   const picture = pictureOf(3, [{ id: 40, stores: [1, 2, 3] }], { 3: { alive: false } });
   answers.set('GET /kv/ranges', { status: 200, body: rangesReport(picture) });
   answers.set('GET /kv/stores', { status: 200, body: storesReport(picture, [1], NOW_MS) });

@@ -35,40 +35,100 @@ export function findAdmin({ node }: Config, options: AdminOptions): AdminPort {
   return { url, token: readToken(options.tokenFile ?? tokenFile(node.dataDir)) };
 }
 
+type Method = 'GET' | 'POST' | 'PUT' | 'DELETE';
+
+/** Appends the defined values of `query` to a path. */
+export function withQuery(
+  path: string,
+  query: Readonly<Record<string, string | number | boolean | undefined>>,
+): string {
+  const search = new URLSearchParams();
+  for (const [name, value] of Object.entries(query))
+    if (value !== undefined) search.append(name, String(value));
+  return search.size === 0 ? path : `${path}?${search}`;
+}
+
 /**
- * Sends a request to the administration port, and returns the parsed response.
+ * Sends a request to the administration port, and returns the parsed response, or undefined for status 204. Names in
+ * `path` must be percent-encoded.
  *
  * @throws ShoalError SHOAL_ADMIN_UNREACHABLE, or SHOAL_ADMIN_REFUSED with the node's error message.
  */
-export async function askAdmin<T>(
-  { url, token, scope = '' }: AdminPort,
-  method: 'GET' | 'POST',
-  path: string,
-  body?: object,
-): Promise<T> {
+export async function askAdmin<T>(port: AdminPort, method: Method, path: string, body?: object): Promise<T> {
   const signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS);
-  let status: number | undefined;
+  let status: number;
   let text: string;
   try {
-    const target = new URL(scope + path, url);
-    // `fetch` is avoided because it refuses ports that browsers block, and loading it takes a third of a command's
-    // time.
-    const { request } = await (target.protocol === 'https:' ? import('node:https') : import('node:http'));
-    const options = { method, headers: { Authorization: `Bearer ${token}` }, signal };
-    const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      request(target, options, resolve).on('error', reject).end(JSON.stringify(body));
-    });
-    status = response.statusCode;
+    const response = await send(port, method, path, body, signal);
+    status = response.statusCode!;
     text = await textOf(response);
   } catch (cause) {
-    const { code, message } = cause as NodeJS.ErrnoException;
-    const reason = signal.aborted ? `within ${ANSWER_TIMEOUT_MS / 1_000} s` : (code ?? message);
-    throw new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${url} (${reason})`, { cause });
+    throw unreachable(port, cause, signal.aborted);
   }
+  if (status === 204) return undefined as T;
   const answer = parsed(text);
-  if (status === 200 && answer !== undefined) return answer as T;
-  const words = answer?.error ?? `${url} is not the administration port of a node (HTTP status ${status})`;
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', String(words));
+  if (status < 300 && answer !== undefined) return answer as T;
+  throw refused(port, status, text);
+}
+
+/**
+ * Calls a route that answers with a stream, and yields its items until the node ends it.
+ *
+ * @throws ShoalError SHOAL_ADMIN_UNREACHABLE, or SHOAL_ADMIN_REFUSED with the node's error message.
+ */
+export async function* streamAdmin<T>(
+  port: AdminPort,
+  method: Method,
+  path: string,
+  body?: object,
+): AsyncIterable<T> {
+  const ended = new AbortController();
+  const timer = setTimeout(() => ended.abort(), ANSWER_TIMEOUT_MS);
+  try {
+    const response = await send(port, method, path, body, ended.signal);
+    if (response.statusCode !== 200) throw refused(port, response.statusCode!, await textOf(response));
+    clearTimeout(timer);
+    let rest = '';
+    for await (const chunk of response.setEncoding('utf8')) {
+      const lines = (rest + chunk).split('\n');
+      rest = lines.pop()!;
+      for (const line of lines) if (line !== '') yield JSON.parse(line) as T;
+    }
+  } catch (cause) {
+    throw cause instanceof ShoalError ? cause : unreachable(port, cause, ended.signal.aborted);
+  } finally {
+    clearTimeout(timer);
+    ended.abort();
+  }
+}
+
+async function send(
+  { url, token, scope = '' }: AdminPort,
+  method: Method,
+  path: string,
+  body: object | undefined,
+  signal: AbortSignal,
+): Promise<IncomingMessage> {
+  const origin = new URL('/', url);
+  // `fetch` is avoided because it refuses ports that browsers block, and loading it takes a third of a command's time.
+  const { request } = await (origin.protocol === 'https:' ? import('node:https') : import('node:http'));
+  const text = JSON.stringify(body) ?? '';
+  const headers = { Authorization: `Bearer ${token}`, 'Content-Length': Buffer.byteLength(text) };
+  // The path bypasses the URL parser, which would resolve a name such as "..".
+  const options = { method, path: scope + path, headers, signal };
+  return new Promise((resolve, reject) => request(origin, options, resolve).on('error', reject).end(text));
+}
+
+function unreachable({ url }: AdminPort, cause: unknown, isLate: boolean): ShoalError {
+  const { code, message } = cause as NodeJS.ErrnoException;
+  const reason = isLate ? `within ${ANSWER_TIMEOUT_MS / 1_000} s` : (code ?? message);
+  return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${url} (${reason})`, { cause });
+}
+
+function refused({ url }: AdminPort, status: number, text: string): ShoalError {
+  const words =
+    parsed(text)?.error ?? `${url} is not the administration port of a node (HTTP status ${status})`;
+  return new ShoalError('SHOAL_ADMIN_REFUSED', String(words));
 }
 
 function parsed(text: string): { readonly error?: unknown } | undefined {

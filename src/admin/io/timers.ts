@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Timers } from '../ranges-routes.js';
+import type { Timers } from '../ranges-commands.js';
 
 export const TIMERS: Timers = {
   sleep: ms => sleep(ms),

@@ -2,7 +2,7 @@ import { Argument, type Command } from 'commander';
 import { clean } from '../../admin/finding.js';
 import { type AdminPort, askAdmin } from '../../admin/io/client.js';
 import type { RangesReport, StoresReport } from '../../admin/ranges.js';
-import type { BalancersReport, OrderReport, RulesReport } from '../../admin/ranges-routes.js';
+import type { BalancersReport, OrderReport, RulesReport } from '../../admin/ranges-commands.js';
 import { ShoalError } from '../../base/errors.js';
 import { addRule } from '../arguments.js';
 import { type AskingOptions, agrees, askingStores, type ConfigReader, portOf, print } from '../asking.js';

@@ -7,7 +7,7 @@ import {
   type MapListed,
   type MapOutcome,
   TIMEOUT_MS,
-} from '../../admin/map-routes.js';
+} from '../../admin/map-commands.js';
 import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
 import { readAll, wholeNumber } from '../arguments.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';

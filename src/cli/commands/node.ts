@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import { clean } from '../../admin/finding.js';
 import { type AdminPort, askAdmin } from '../../admin/io/client.js';
-import type { NodeRow, NodesReport, RebalanceReport } from '../../admin/maintenance-routes.js';
+import type { NodeRow, NodesReport, RebalanceReport } from '../../admin/maintenance-commands.js';
 import { ShoalError } from '../../base/errors.js';
 import { wholeNumber } from '../arguments.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';

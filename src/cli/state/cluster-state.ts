@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type AdminPort, askAdmin } from '../../admin/io/client.js';
-import type { MapFound, MapOutcome } from '../../admin/map-routes.js';
-import type { RulesReport } from '../../admin/ranges-routes.js';
-import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../admin/state-routes.js';
+import type { MapFound, MapOutcome } from '../../admin/map-commands.js';
+import type { RulesReport } from '../../admin/ranges-commands.js';
+import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../admin/state-commands.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord, writeRecord } from '../../contract/state.js';

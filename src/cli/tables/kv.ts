@@ -1,7 +1,7 @@
 import { clean, duration } from '../../admin/finding.js';
-import type { MapListed } from '../../admin/map-routes.js';
+import type { MapListed } from '../../admin/map-commands.js';
 import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../admin/ranges.js';
-import type { BalancersReport, RulesReport } from '../../admin/ranges-routes.js';
+import type { BalancersReport, RulesReport } from '../../admin/ranges-commands.js';
 import { alignedTable } from './cluster.js';
 
 /** Formats the reports on the replicated storage as tables. */

@@ -1,5 +1,5 @@
 import { clean } from '../../admin/finding.js';
-import type { NodeRow, RebalanceReport } from '../../admin/maintenance-routes.js';
+import type { NodeRow, RebalanceReport } from '../../admin/maintenance-commands.js';
 import { MOVES_VOTES } from '../../kv/balance/departure.js';
 
 /** Formats the progress and the results of `shoalmq node drain` and `shoalmq node rebalance`. */

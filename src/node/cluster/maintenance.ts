@@ -1,5 +1,5 @@
 import { distribute, Maintenance, type MaintenanceOrder } from '../../admin/maintenance.js';
-import type { MaintenanceSource, NodeName } from '../../admin/maintenance-routes.js';
+import type { MaintenanceSource, NodeName } from '../../admin/maintenance-commands.js';
 import { type MaintenanceReport, maintenanceService } from '../../admin/maintenance-service.js';
 import { serverIdOf } from '../../admin/node-service.js';
 import type { Env } from '../../base/env.js';

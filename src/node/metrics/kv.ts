@@ -1,6 +1,6 @@
 import { TIMERS } from '../../admin/io/timers.js';
 import { RANGE_STATES, type RangeRow, rangesReport, STORE_STATES, storesReport } from '../../admin/ranges.js';
-import type { KvSource } from '../../admin/ranges-routes.js';
+import type { KvSource } from '../../admin/ranges-commands.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
 import { type BalancerReport, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
 import { collected } from './cluster.js';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import type { NodeRow } from '../../../src/admin/maintenance-routes.js';
+import type { NodeRow } from '../../../src/admin/maintenance-commands.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../../../src/cli/tables/node.js';
 
 const ROW: NodeRow = {

@@ -13,12 +13,12 @@ import { ASK } from '../kv/client/client.js';
 import { SERVICE } from '../kv/keys.js';
 import { MapListing } from '../kv/map/map-listing.js';
 import type { RpcResult } from '../rpc/failure.js';
-import { type Answer, type Route, refusal } from './admin.js';
-import { call, type MapAccess } from './map-routes.js';
+import { type Answer, ok, type Refusal, refusal } from './admin.js';
+import { call, type MapAccess } from './map-commands.js';
 import { storeName } from './ranges.js';
 
 /**
- * Serves the routes that read the cluster's stored state for a backup, and import it again. The state is a stream of
+ * Reads the cluster's stored state for a backup, and imports it again. The state is a stream of
  * records (contract/state.ts), and each request carries one piece of it. The state `later` asks the caller to retry.
  */
 
@@ -58,41 +58,34 @@ interface StateSource {
   state(store: number, ask: Uint8Array): Promise<RpcResult<Uint8Array>>;
 }
 
-const SERVICES: Readonly<Record<string, number>> = {
-  sessions: SERVICE.SESSIONS,
-  retained: SERVICE.RETAINED,
-};
-const READ_USAGE =
-  'the body has to be {"service": "sessions", "retained" or "map"}, with "store", "reader" and "after" from the previous answer';
-const IMPORT_USAGE =
-  'the body has to be {"service": "sessions" or "retained", "source": NUMBER, "at": NUMBER, "piece": BASE64}';
+const SERVICES = { sessions: SERVICE.SESSIONS, retained: SERVICE.RETAINED } as const;
 const MAP_MS = 5_000;
 
-export function stateRoutes(kv: StateSource): readonly (readonly [string, Route])[] {
-  return [
-    ['POST /kv/state/read', body => read(kv, (body ?? {}) as Body)],
-    ['POST /kv/state/adopt', body => importState(kv, (body ?? {}) as Body)],
-  ];
+interface ReadRequest {
+  readonly service: keyof typeof SERVICES | 'map';
+  readonly store?: number | undefined;
+  readonly reader: number;
+  readonly after: string;
 }
 
-interface Body {
-  readonly service?: unknown;
-  readonly store?: unknown;
-  readonly reader?: unknown;
-  readonly after?: unknown;
-  readonly source?: unknown;
-  readonly at?: unknown;
-  readonly piece?: unknown;
+interface ImportRequest {
+  readonly service: keyof typeof SERVICES;
+  readonly store?: number | undefined;
+  readonly source: number;
+  readonly at: number;
+  /** The piece in Base64. */
+  readonly piece: string;
 }
 
-async function read(kv: StateSource, { service, store, reader = 0, after = '' }: Body): Promise<Answer> {
-  if (service === 'map') return typeof after === 'string' ? readMap(kv, after) : refusal(400, READ_USAGE);
-  const known = SERVICES[String(service)];
-  if (known === undefined || !isNumber(reader) || !isStore(store)) return refusal(400, READ_USAGE);
+export async function readState(
+  kv: StateSource,
+  { service, store, reader, after }: ReadRequest,
+): Promise<Answer<StateRead>> {
+  if (service === 'map') return readMap(kv, after);
   const asked = await askStores(
     kv,
     store,
-    encodeStateRequest({ kind: STATE_REQUEST.READ, service: known, reader }),
+    encodeStateRequest({ kind: STATE_REQUEST.READ, service: SERVICES[service], reader }),
   );
   if (asked.kind === 'refused') return asked.answer;
   const page = asked.kind === 'none' ? undefined : readStatePage(asked.reader);
@@ -112,7 +105,7 @@ async function read(kv: StateSource, { service, store, reader = 0, after = '' }:
 }
 
 /** Reads one page of the map. A node without a cluster has no map, and returns an empty last page. */
-async function readMap({ access }: StateSource, after: string): Promise<Answer> {
+async function readMap({ access }: StateSource, after: string): Promise<Answer<StateRead>> {
   const end = { state: 'page' as const, store: 0, reader: 0, after: '', piece: '', last: true };
   if (access === undefined) return ok<StateRead>(end);
   const listing = new MapListing({ withValues: true, ...(after === '' ? {} : { after }) });
@@ -131,16 +124,13 @@ async function readMap({ access }: StateSource, after: string): Promise<Answer> 
   return ok<StateRead>({ ...end, piece: piece.view().toString('base64'), last: listing.isDone });
 }
 
-async function importState(
+export async function importState(
   kv: StateSource,
-  { service, store, source, at = 0, piece = '' }: Body,
-): Promise<Answer> {
-  const known = SERVICES[String(service)];
-  const isWhole = known !== undefined && isNumber(source) && isNumber(at) && typeof piece === 'string';
-  if (!isWhole || !isStore(store)) return refusal(400, IMPORT_USAGE);
+  { service, store, source, at, piece }: ImportRequest,
+): Promise<Answer<StateImported>> {
   const given = {
     kind: STATE_REQUEST.IMPORT,
-    service: known,
+    service: SERVICES[service],
     source,
     at,
     piece: Buffer.from(piece, 'base64'),
@@ -163,7 +153,7 @@ type Asked =
   | { readonly kind: 'answer'; readonly store: number; readonly reader: ByteReader }
   /** No store has the whole service, or the store is too busy. */
   | { readonly kind: 'none'; readonly store: number }
-  | { readonly kind: 'refused'; readonly answer: Answer };
+  | { readonly kind: 'refused'; readonly answer: Refusal };
 
 /**
  * Sends a request to `store`. If that is undefined, it uses the first store that has the whole service, and tries this
@@ -186,16 +176,4 @@ export async function askStores(kv: Stores, store: number | undefined, bytes: Ui
     }
   }
   return { kind: 'none', store: 0 };
-}
-
-function isNumber(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
-}
-
-function isStore(value: unknown): value is number | undefined {
-  return value === undefined || (isNumber(value) && value > 0);
-}
-
-function ok<T extends object>(body: T): Answer {
-  return { status: 200, body };
 }

@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import {
   chmodSync,
   existsSync,
@@ -12,17 +13,17 @@ import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
-import type { Route, Routes } from '../../../src/admin/admin.js';
-import { askAdmin, findAdmin } from '../../../src/admin/io/client.js';
-import type { HttpListener } from '../../../src/admin/io/http.js';
-import { openAdminServer } from '../../../src/admin/io/server.js';
-import { announcedUrl, announceUrl, readToken, renewToken, tokenFile } from '../../../src/admin/io/token.js';
-import { loadConfig } from '../../../src/config/config.js';
-import { freePort } from '../../e2e/broker.js';
+import { askAdmin, findAdmin, streamAdmin } from '../../src/admin/io/client.js';
+import type { HttpListener } from '../../src/admin/io/http.js';
+import { announcedUrl, announceUrl, readToken, renewToken, tokenFile } from '../../src/admin/io/token.js';
+import { loadConfig } from '../../src/config/config.js';
+import { freePort } from '../e2e/broker.js';
+import { DEADLINE_MS } from '../e2e/deadline.js';
+import { type Handler, serveHandlers } from './calls.js';
 
 const TOKEN = 'a'.repeat(43);
 const bodies: unknown[] = [];
-const routes: Routes = new Map<string, Route>([
+const routes = new Map<string, Handler>([
   ['GET /thing', () => ({ status: 200, body: { thing: 1 } })],
   [
     'POST /thing',
@@ -31,12 +32,22 @@ const routes: Routes = new Map<string, Route>([
       return { status: 200, body: { done: true } };
     },
   ],
+  ['DELETE /thing', () => ({ status: 204 })],
+  ['GET /file', () => ({ status: 200, contentType: 'text/html', bytes: new TextEncoder().encode('<p>') })],
+  ['GET /stream', (_, { signal }) => ({ status: 200, items: itemsUntil(signal) })],
   ['GET /fails', () => Promise.reject(new Error('it failed'))],
 ]);
 
+let streamsEnded = 0;
+async function* itemsUntil(signal: AbortSignal) {
+  yield* [{ line: 'a\nb' }, { line: 'c' }];
+  await once(signal, 'abort');
+  streamsEnded++;
+}
+
 let server: HttpListener;
 beforeAll(async () => {
-  server = await openAdminServer({ host: '127.0.0.1', port: 0, token: TOKEN, routes });
+  server = await serveHandlers(routes, TOKEN);
 });
 afterAll(() => server.close());
 beforeEach(() => {
@@ -115,20 +126,39 @@ describe('a request', () => {
     },
   );
 
-  it('for an unknown path or method gets a list of the routes', async () => {
+  it('for an unknown path or method is told where the routes are listed', async () => {
     expect(await ask({ path: '/nowhere' })).toEqual({
       status: 404,
-      body: '{"error":"no such route; there are GET /thing, POST /thing, GET /fails"}\n',
+      body: '{"error":"no such route; GET /api/v1/openapi.json lists all routes"}\n',
     });
-    expect(await ask({ method: 'DELETE' })).toEqual({
+    expect(await ask({ method: 'PUT' })).toEqual({
       status: 405,
-      body: '{"error":"/thing takes GET, POST"}\n',
+      body: '{"error":"/thing takes GET, POST, DELETE"}\n',
     });
   });
 
   it('whose route throws gets an error, and the server keeps running', async () => {
-    expect(await ask({ path: '/fails' })).toEqual({ status: 500, body: 'it failed\n' });
+    expect(await ask({ path: '/fails' })).toEqual({
+      status: 500,
+      body: expect.stringContaining('failed unexpectedly'),
+    });
     expect(await ask({})).toMatchObject({ status: 200 });
+  });
+});
+
+describe('a reply', () => {
+  const port = () => ({ url: `http://127.0.0.1:${server.port}`, token: TOKEN });
+
+  it('may be empty or a file', async () => {
+    expect(await askAdmin(port(), 'DELETE', '/thing')).toBeUndefined();
+    expect(await ask({ path: '/file' })).toEqual({ status: 200, body: '<p>' });
+  });
+
+  it('may be a stream, which ends when the caller leaves', async () => {
+    const items = [];
+    for await (const item of streamAdmin(port(), 'GET', '/stream')) if (items.push(item) === 2) break;
+    expect(items).toEqual([{ line: 'a\nb' }, { line: 'c' }]);
+    await expect.poll(() => streamsEnded, { timeout: DEADLINE_MS }).toBe(1);
   });
 });
 
@@ -136,7 +166,7 @@ describe('a body', () => {
   it('reaches its route as parsed JSON', async () => {
     await ask({ method: 'POST', body: '{"name":"b"}' });
     await ask({ method: 'POST' });
-    expect(bodies).toEqual([{ name: 'b' }, undefined]);
+    expect(bodies).toEqual([{ name: 'b' }, {}]);
   });
 
   it('is refused if it is not JSON or is too long', async () => {
@@ -197,7 +227,9 @@ describe('the token', () => {
       message: expect.stringContaining(words),
     });
     await expect(askAdmin({ url, token: 'wrong' }, 'GET', '/thing')).rejects.toMatchObject(refused('token'));
-    await expect(askAdmin({ url, token: TOKEN }, 'GET', '/x')).rejects.toMatchObject(refused('there are'));
+    await expect(askAdmin({ url, token: TOKEN }, 'GET', '/x')).rejects.toMatchObject(
+      refused('no such route'),
+    );
     await expect(askAdmin({ url, token: TOKEN }, 'GET', '/fails')).rejects.toMatchObject(
       refused('status 500'),
     );
@@ -214,7 +246,7 @@ describe('the token', () => {
   });
 
   it('reaches a node on a port that browsers keep away from', async () => {
-    const other = await openAdminServer({ host: '127.0.0.1', port: 6566, token: TOKEN, routes });
+    const other = await serveHandlers(routes, TOKEN, 6566);
     onTestFinished(() => other.close());
     const port = { url: `http://127.0.0.1:${other.port}`, token: TOKEN };
     expect(await askAdmin(port, 'GET', '/thing')).toEqual({ thing: 1 });

@@ -1,13 +1,15 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { type MapAccess, mapRoutes } from '../../src/admin/map-routes.js';
+import type { MapAccess } from '../../src/admin/map-commands.js';
 import { examineKv } from '../../src/admin/ranges-probe.js';
+import { kvRoutes } from '../../src/api/routes/kv.js';
 import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../src/kv/balance/status-codec.js';
 import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
 import type { CallSink } from '../../src/kv/client/client.js';
 import { ASK } from '../../src/kv/client/client.js';
 import { rpcFailure } from '../../src/rpc/failure.js';
+import { pictureOf } from '../admin/stores.js';
 import { OneRange } from '../kv/map/map-model.js';
-import { pictureOf } from './stores.js';
+import { call } from './calls.js';
 
 const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 
@@ -38,8 +40,8 @@ beforeEach(() => {
 });
 
 async function ask(word: string, body: object): Promise<readonly [number, Record<string, unknown>]> {
-  const route = new Map(mapRoutes({ access }, CLOCK)).get(`POST /kv/map/${word}`)!;
-  const { status, body: answer } = await route(body);
+  const routes = kvRoutes({ groups: new Map([['', { access }]]), env: { clock: CLOCK } } as never);
+  const { status, body: answer } = await call(routes, `POST /kv/map/${word}`, { body });
   return [status, answer as Record<string, unknown>];
 }
 
@@ -106,11 +108,11 @@ describe('the map, at the administration port', () => {
 
   it.each([
     ['get', { key: '' }, 'not be empty'],
-    ['get', { key: 7 }, 'has to be a text'],
+    ['get', { key: 7 }, 'key: expected string'],
     ['put', { key: 'k'.repeat(513), value }, 'at most 512 bytes'],
-    ['put', { key: 'a' }, 'Base64'],
-    ['put', { key: 'a', value, expected: -1 }, 'whole number'],
-    ['delete', { key: 'a', expected: 'x' }, 'whole number'],
+    ['put', { key: 'a' }, 'value: expected string'],
+    ['put', { key: 'a', value, expected: -1 }, 'expected: too small'],
+    ['delete', { key: 'a', expected: 'x' }, 'expected: expected number'],
     ['get', { key: 'a', timeoutMs: 60_000 }, 'timeoutMs'],
     ['list', { prefix: 7 }, 'prefix'],
     ['list', { entriesMax: 0 }, 'entriesMax'],

@@ -1,9 +1,10 @@
 import { createServer, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Answer, Routes } from '../../src/admin/admin.js';
+import type { Answer } from '../../src/admin/admin.js';
 import { askOverNewConnection } from '../../src/admin/io/peers.js';
 import type { ServicesReport } from '../../src/admin/services.js';
-import { serviceRoutes } from '../../src/admin/services-routes.js';
+import type { Route } from '../../src/api/api.js';
+import { serviceRoutes } from '../../src/api/routes/services.js';
 import type { Env } from '../../src/base/env.js';
 import { loadConfig } from '../../src/config/config.js';
 import { type Cluster, makeCluster } from '../../src/node/cluster/cluster.js';
@@ -13,6 +14,7 @@ import { DIRECTIVES_MAX } from '../../src/rpc/traffic.js';
 import { freePort } from '../e2e/broker.js';
 import { NO_THREADS, noClients } from '../node/cluster-nodes.js';
 import { randomFor } from '../seed.js';
+import { call } from './calls.js';
 
 const random = randomFor('services-routes');
 
@@ -32,7 +34,7 @@ const NO_DIRECTIVES = {
 };
 
 let cluster: Cluster;
-let routes: Routes;
+let routes: Route[];
 
 beforeAll(async () => {
   const set = [`cluster.port=${await freePort()}`, 'rpc.port=0', 'node.name=alone', 'rpc.groups=x'];
@@ -51,7 +53,7 @@ beforeAll(async () => {
 afterAll(() => cluster.close());
 
 async function ask(route: string, body?: object): Promise<Answer> {
-  return await routes.get(route)!(body);
+  return call(routes, route, { body });
 }
 
 describe('services of a node that is alone', () => {
@@ -151,7 +153,7 @@ describe('traffic', () => {
   ])('refuses %j', async body => {
     expect(await ask('POST /traffic/set', body)).toMatchObject({
       status: 400,
-      body: { error: expect.stringContaining('the body has to be') },
+      body: { error: expect.stringContaining('the body is invalid') },
     });
     expect((await ask('GET /traffic')).body).toEqual(NO_DIRECTIVES);
   });
@@ -178,9 +180,9 @@ describe('traffic', () => {
 describe('a node in no cluster', () => {
   it('says so on each path', async () => {
     const none = serviceRoutes(undefined);
-    expect([...none.keys()]).toEqual([...routes.keys()]);
-    for (const route of none.values())
-      expect(await route(undefined)).toMatchObject({
+    const body = { prefix: 'x', weights: { a: 1 } };
+    for (const { method, path } of none)
+      expect(await call(none, `${method} ${path}`, { body })).toMatchObject({
         status: 409,
         body: { error: expect.stringContaining('no cluster') },
       });

@@ -1,11 +1,13 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import type { Routes } from '../../src/admin/admin.js';
 import { Maintenance, type MaintenanceOrder } from '../../src/admin/maintenance.js';
-import { type MaintenanceSource, maintenanceRoutes } from '../../src/admin/maintenance-routes.js';
+import type { MaintenanceSource } from '../../src/admin/maintenance-commands.js';
 import { type MaintenanceReport, maintenanceService } from '../../src/admin/maintenance-service.js';
+import type { Route } from '../../src/api/api.js';
+import { maintenanceRoutes } from '../../src/api/routes/maintenance.js';
 import { type Departure, departure, MOVES_VOTES } from '../../src/kv/balance/departure.js';
 import { type RpcResult, rpcFailure } from '../../src/rpc/failure.js';
-import { pictureOf } from './stores.js';
+import { pictureOf } from '../admin/stores.js';
+import { call } from './calls.js';
 
 /** Nodes 1, 2, 3 called a, b, c, each with a store of its own, as the first one sees them. Orders go through the codec. */
 class Nodes implements MaintenanceSource {
@@ -48,7 +50,7 @@ class Nodes implements MaintenanceSource {
 }
 
 let nodes: Nodes;
-let routes: Routes;
+let routes: Route[];
 
 beforeEach(() => {
   nodes = new Nodes();
@@ -56,7 +58,7 @@ beforeEach(() => {
 });
 
 async function post(path: string, body: object = {}) {
-  return routes.get(`POST ${path}`)!(body);
+  return call(routes, `POST ${path}`, { body });
 }
 
 async function refused(path: string, body: object): Promise<string> {
@@ -76,7 +78,7 @@ describe('a drain', () => {
     });
     expect(await post('/node/undrain', { node: 'b' })).toMatchObject({ body: { phase: 'serving' } });
     expect(await post('/node/drain', RATE)).toMatchObject({ body: { name: 'a', isSelf: true } });
-    const all = await routes.get('GET /node/maintenance')!(undefined);
+    const all = await call(routes, 'GET /node/maintenance');
     expect(all.body).toMatchObject({
       nodes: [{ phase: 'announced' }, { phase: 'serving' }, { phase: 'serving' }],
     });
@@ -123,7 +125,7 @@ describe('a drain', () => {
   });
 
   it('says what is wrong with an order', async () => {
-    expect(await refused('/node/drain', { node: 'b' })).toMatch(/"clientsPerSecond": 1 to/);
+    expect(await refused('/node/drain', { node: 'b' })).toMatch(/clientsPerSecond: expected number/);
     expect(await refused('/node/drain', { node: 'd', ...RATE })).toBe(
       'no node of the cluster is called d; there are a, b, c',
     );

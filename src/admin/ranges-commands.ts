@@ -7,13 +7,12 @@ import { encodeOverrides, RULES_KEY, type RuleOverrides, rulesOf } from '../kv/b
 import { BOUNDARY_BYTES_MAX } from '../kv/balance/status-codec.js';
 import type { Publication, StoreStatuses } from '../kv/balance/store-statuses.js';
 import type { RpcResult } from '../rpc/failure.js';
-import { type Answer, type Route, type Routes, refusal } from './admin.js';
+import { type Answer, type Refusal, refusal } from './admin.js';
 import { clean } from './finding.js';
-import { type MapAccess, mapRoutes } from './map-routes.js';
-import { keyOf, namedRange, namedStore, rangesReport, storeName, storesReport } from './ranges.js';
-import { stateRoutes } from './state-routes.js';
+import type { MapAccess } from './map-commands.js';
+import { keyOf, namedRange, namedStore, type StoreName, storeName } from './ranges.js';
 
-/** The interface through which the routes reach the replicated storage. node/relay/relay.ts implements it. */
+/** The interface through which the commands reach the replicated storage. node/relay/relay.ts implements it. */
 export interface KvSource {
   readonly statuses: StoreStatuses;
   /** The ids of this node's stores. */
@@ -52,57 +51,34 @@ export interface RulesReport {
   readonly rules: readonly { readonly name: string; readonly value: number; readonly initial: number }[];
 }
 
+/** The rules and the stopped balancers after a change. */
+export interface OverridesReport extends RulesReport {
+  readonly stopped: readonly string[];
+}
+
 /** The outcome of an operator's order. `begun` means that it did not finish within {@link ORDER_WAIT_MS}. */
 export interface OrderReport {
   readonly state: 'done' | 'begun';
 }
 
-/** The longest time that a route waits for an order to take effect. */
+/** The longest time that a command waits for an order to take effect. */
 const ORDER_WAIT_MS = 8_000;
 const POLL_MS = 50;
 /** The time that each store has to report on its balancers. */
 const BALANCERS_TIMEOUT_MS = 3_000;
 const PAUSE_TIMEOUT_MS = 500;
 
-/** The timers that routes use (io/timers.ts). Tests replace them with fake ones. */
+/** The timers that commands use (io/timers.ts). Tests replace them with fake ones. */
 export interface Timers {
   sleep(ms: number): Promise<void>;
   /** Resolves to the promise's value, or to undefined after `timeoutMs`. */
   inTime<T>(promise: Promise<T>, timeoutMs: number): Promise<T | undefined>;
 }
 
-interface RouteContext {
+export interface KvContext {
   readonly kv: KvSource;
   readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'>;
   readonly timers: Timers;
-}
-
-/** Returns the administration routes of the replicated storage. */
-export function kvRoutes(kv: KvSource, clock: RouteContext['clock'], timers: Timers): Routes {
-  const context = { kv, clock, timers };
-  const ok = (body: object): Answer => ({ status: 200, body });
-  return new Map<string, Route>([
-    ['GET /kv/ranges', () => ok(rangesReport(kv.statuses.view()))],
-    ['GET /kv/stores', () => ok(storesReport(kv.statuses.view(), kv.ownStores, clock.monotonicMs()))],
-    ['GET /kv/balancers', async () => ok(await balancersReport(context))],
-    ['POST /kv/balancers', body => setBalancer(context, body)],
-    ['GET /kv/rules', () => ok(rulesReport(kv.statuses.overrides))],
-    ['POST /kv/rules', body => setRules(context, body)],
-    ['POST /kv/transfer', body => order(context, 'transfer', body)],
-    ['POST /kv/split', body => order(context, 'split', body)],
-    ['POST /kv/merge', body => order(context, 'merge', body)],
-    ['POST /kv/move', body => order(context, 'move', body)],
-    ['POST /kv/recover', body => order(context, 'recover', body)],
-    ['POST /kv/forget', body => forget(kv, body)],
-    ...mapRoutes(kv, clock),
-    ...stateRoutes(kv),
-  ]);
-}
-
-/** Mounts routes under `/groups/GROUP`. The routes of the default group, '', stay where they are. */
-export function mountInGroup(group: string, routes: Routes): Routes {
-  if (group === '') return routes;
-  return new Map([...routes].map(([path, route]) => [path.replace(' ', ` /groups/${group}`), route]));
 }
 
 // -- Orders --------------------------------------------------------------------------------------------------
@@ -110,23 +86,24 @@ export function mountInGroup(group: string, routes: Routes): Routes {
 /** A parsed order with the store that gets it first, or the refusal of a bad request. */
 type ParsedOrder =
   | { readonly kind: 'order'; readonly order: RangeOrder; readonly store: number }
-  | { readonly kind: 'refused'; readonly answer: Answer };
+  | { readonly kind: 'refused'; readonly answer: Refusal };
 
-const USAGE: Readonly<Record<RangeOrder['kind'], string>> = {
-  transfer: '{"range": TEXT, "to": STORE}',
-  split: '{"range": TEXT}, optionally with "key": TEXT for the split key',
-  merge: '{"range": TEXT}',
-  move: '{"range": TEXT, "from": STORE, "to": STORE}',
-  recover: '{"range": TEXT, "store": STORE}, with "forced": true',
-};
+/** An order as the operator gives it, with names instead of ids. */
+export interface OrderRequest {
+  readonly kind: RangeOrder['kind'];
+  readonly range: string;
+  /** The target of a transfer, the source and target of a move, or the survivor of a recovery. */
+  readonly stores: readonly string[];
+  readonly key?: string | undefined;
+  readonly forced?: boolean;
+}
 
-async function order(
-  { kv, clock, timers }: RouteContext,
-  kind: RangeOrder['kind'],
-  body: unknown,
-): Promise<Answer> {
+export async function order(
+  { kv, clock, timers }: KvContext,
+  request: OrderRequest,
+): Promise<Answer<OrderReport>> {
   const view = kv.statuses.view();
-  const wanted = parseOrder(view, kind, body);
+  const wanted = parseOrder(view, request);
   if (wanted.kind === 'refused') return wanted.answer;
   const isSeen = watch(view, wanted.order, wanted.store);
   await pauseBalancers(kv, view, timers);
@@ -173,27 +150,21 @@ async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promise<Orde
   );
 }
 
-function parseOrder(view: ClusterView, kind: RangeOrder['kind'], body: unknown): ParsedOrder {
-  const refused = (answer: Answer): ParsedOrder => ({ kind: 'refused', answer });
-  const malformed = () => refused(refusal(400, `the body has to be ${USAGE[kind]}`));
-  if (typeof body !== 'object' || body === null) return malformed();
-  const { range: rangeText, to, from, key, store: storeText, forced } = body as Record<string, unknown>;
-  if (typeof rangeText !== 'string') return malformed();
+function parseOrder(view: ClusterView, request: OrderRequest): ParsedOrder {
+  const refused = (answer: Refusal): ParsedOrder => ({ kind: 'refused', answer });
+  const { kind, range: rangeText, key, forced } = request;
   const found = namedRange(view, shown(rangeText));
   if (found.kind === 'unknown') return refused(refusal(404, found.why));
   const { value: replica } = found;
   const { range } = replica;
   const stores: StoreStatus[] = [];
-  const names = { transfer: [to], move: [from, to], recover: [storeText], split: [], merge: [] }[kind];
-  for (const words of names) {
-    if (typeof words !== 'string') return malformed();
+  for (const words of request.stores) {
     const named = namedStore(view, shown(words));
     if (named.kind === 'unknown') return refused(refusal(404, named.why));
     stores.push(named.value);
   }
   const [one, other] = stores.map(({ store }) => store);
   if (kind === 'recover') {
-    if (forced !== undefined && typeof forced !== 'boolean') return malformed();
     if (!stores[0]!.alive)
       return refused(refusal(409, `${stores[0]!.name} is lost, so it cannot recover the range`));
     return { kind: 'order', order: { kind, range, forced: forced === true }, store: one! };
@@ -208,7 +179,6 @@ function parseOrder(view: ClusterView, kind: RangeOrder['kind'], body: unknown):
   if (kind === 'move') return toLeader({ kind, range, from: one!, to: other! });
   if (kind === 'merge') return toLeader({ kind, range });
   if (key === undefined) return toLeader({ kind, range, key: undefined });
-  if (typeof key !== 'string' || key === '') return malformed();
   const at = keyOf(serviceOf(replica), key);
   return at.length > BOUNDARY_BYTES_MAX
     ? refused(refusal(400, `a key has ${BOUNDARY_BYTES_MAX} bytes at most`))
@@ -245,9 +215,7 @@ function shown(words: string): string {
 
 // -- Stores that are gone for good ---------------------------------------------------------------------------
 
-function forget(kv: KvSource, body: unknown): Answer {
-  const { store: words } = (body ?? {}) as { store?: unknown };
-  if (typeof words !== 'string') return refusal(400, 'the body has to be {"store": STORE}');
+export function forget(kv: KvSource, words: string): Answer<{ readonly forgotten: StoreName }> {
   const view = kv.statuses.view();
   const named = namedStore(view, shown(words));
   if (named.kind === 'unknown') return refusal(404, named.why);
@@ -260,7 +228,7 @@ function forget(kv: KvSource, body: unknown): Answer {
 
 // -- Balancers and rules -------------------------------------------------------------------------------------
 
-async function balancersReport({ kv, timers }: RouteContext): Promise<BalancersReport> {
+export async function balancersReport({ kv, timers }: KvContext): Promise<BalancersReport> {
   const view = kv.statuses.view();
   const stores = view.stores.filter(({ alive, services }) => alive && services.length > 0);
   const bytes = encodeOrder({ kind: 'balancers' });
@@ -295,12 +263,8 @@ async function balancersReport({ kv, timers }: RouteContext): Promise<BalancersR
   };
 }
 
-/** Starts or stops a balancer. The body is `{"name": "merge", "running": false}`. */
-function setBalancer(context: RouteContext, body: unknown): Answer {
+export function setBalancer(context: KvContext, name: string, running: boolean): Answer<OverridesReport> {
   const { kv } = context;
-  const { name, running } = (body ?? {}) as { name?: unknown; running?: unknown };
-  if (typeof name !== 'string' || typeof running !== 'boolean')
-    return refusal(400, 'the body has to be {"name": TEXT, "running": true or false}');
   const names = BALANCERS.map(balancer => balancer.name);
   if (!names.includes(name))
     return refusal(404, `no balancer is called ${shown(name)}; there are ${names.join(', ')}`);
@@ -309,24 +273,24 @@ function setBalancer(context: RouteContext, body: unknown): Answer {
   return publishOverrides(context, { changes, stopped: running ? others : [...others, name].sort() });
 }
 
-function rulesReport(overrides: RuleOverrides): RulesReport {
+export function rulesReport(overrides: RuleOverrides): RulesReport {
   const values = rulesOf(overrides);
   const names = Object.keys(DEFAULT_RULES) as (keyof Rules)[];
   return { rules: names.map(name => ({ name, value: values[name], initial: DEFAULT_RULES[name] })) };
 }
 
-/** Changes rules. The body is `{"set": {"voters": 5}, "unset": ["settleMs"]}`, and either field may be missing. */
-function setRules(context: RouteContext, body: unknown): Answer {
+export function setRules(
+  context: KvContext,
+  set: Readonly<Record<string, number>>,
+  unset: readonly string[],
+): Answer<OverridesReport> {
   const { kv } = context;
-  const { set = {}, unset = [] } = (body ?? {}) as { set?: unknown; unset?: unknown };
-  if (typeof set !== 'object' || set === null || Array.isArray(set) || !Array.isArray(unset))
-    return refusal(400, 'the body has to be {"set": {RULE: NUMBER}, "unset": [RULE]}');
   const { changes, stopped } = kv.statuses.overrides;
   const wanted: Record<string, unknown> = { ...changes, ...set };
   for (const name of unset) {
-    if (typeof name !== 'string' || !Object.hasOwn(DEFAULT_RULES, name)) {
+    if (!Object.hasOwn(DEFAULT_RULES, name)) {
       const all = Object.keys(DEFAULT_RULES).join(', ');
-      return refusal(404, `no rule is called ${shown(String(name))}; there are ${all}`);
+      return refusal(404, `no rule is called ${shown(name)}; there are ${all}`);
     }
     delete wanted[name];
   }
@@ -338,7 +302,10 @@ function setRules(context: RouteContext, body: unknown): Answer {
   return publishOverrides(context, { changes: Object.fromEntries(different), stopped });
 }
 
-function publishOverrides({ kv, clock }: RouteContext, changed: Omit<RuleOverrides, 'atMs'>): Answer {
+function publishOverrides(
+  { kv, clock }: KvContext,
+  changed: Omit<RuleOverrides, 'atMs'>,
+): Answer<OverridesReport> {
   const atMs = Math.max(Math.round(clock.wallMs()), kv.statuses.overrides.atMs + 1);
   const overrides = { ...changed, atMs };
   kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(overrides) }]);

@@ -1,14 +1,13 @@
 import { type Departure, MOVES_VOTES } from '../kv/balance/departure.js';
 import type { RpcResult } from '../rpc/failure.js';
 import type { HostId } from '../underlay/message.js';
-import { type Answer, type Route, type Routes, refusal } from './admin.js';
+import { type Answer, type Refusal, refusal } from './admin.js';
 import { clean } from './finding.js';
 import { excesses, type MaintenanceOrder, type Phase } from './maintenance.js';
 import type { MaintenanceReport } from './maintenance-service.js';
-import { NO_CLUSTER } from './members-routes.js';
 import { serviceWords } from './ranges.js';
 
-/** The interface through which the maintenance routes reach the cluster. node/cluster/maintenance.ts implements it. */
+/** The interface through which the maintenance commands reach the cluster. node/cluster/maintenance.ts implements it. */
 export interface MaintenanceSource {
   /** The id of this host, or undefined if it is in no cluster. */
   readonly self: HostId | undefined;
@@ -56,28 +55,7 @@ export interface RebalanceReport {
   readonly giving: readonly { readonly name: string; readonly clients: number; readonly away: number }[];
 }
 
-const SECONDS_MAX = 3_600;
-const RATE_MAX = 1_000_000;
-
-/** Returns the routes for draining and rebalancing nodes. `source` is undefined on a node without a cluster. */
-export function maintenanceRoutes(source: MaintenanceSource | undefined): Routes {
-  const withNodes = (route: (source: MaintenanceSource, body: Fields) => Answer | Promise<Answer>): Route => {
-    return body =>
-      source?.self === undefined
-        ? refusal(409, NO_CLUSTER)
-        : route(source, typeof body === 'object' && body !== null ? (body as Fields) : {});
-  };
-  return new Map<string, Route>([
-    ['GET /node/maintenance', withNodes(async found => ({ status: 200, body: await nodesReport(found) }))],
-    ['POST /node/drain', withNodes(drain)],
-    ['POST /node/undrain', withNodes(undrain)],
-    ['POST /node/rebalance', withNodes(rebalance)],
-  ]);
-}
-
-type Fields = Readonly<Record<string, unknown>>;
-
-async function nodesReport(source: MaintenanceSource): Promise<NodesReport> {
+export async function nodesReport(source: MaintenanceSource): Promise<NodesReport> {
   const names = [...source.nodes()].sort((one, other) => (one.name < other.name ? -1 : 1));
   const answers = await Promise.all(names.map(({ id }) => source.ask(id, { kind: 'look' })));
   return { nodes: names.map((name, at) => rowOf(source, name, answers[at]!)) };
@@ -99,23 +77,18 @@ function rowOf(source: MaintenanceSource, node: NodeName, answer: RpcResult<Main
 
 // -- Drain ---------------------------------------------------------------------------------------------------
 
-/**
- * Drains a node. The body is `{"node": "b", "noticeSeconds": 10, "clientsPerSecond": 500, "forGood": false, "forced":
- * false}`, and only the rate is required.
- */
-async function drain(source: MaintenanceSource, body: Fields): Promise<Answer> {
-  const { noticeSeconds = 0, clientsPerSecond, forGood = false, forced = false } = body;
-  if (
-    !isAmount(noticeSeconds, SECONDS_MAX) ||
-    !isRate(clientsPerSecond) ||
-    typeof forGood !== 'boolean' ||
-    typeof forced !== 'boolean'
-  )
-    return refusal(
-      400,
-      `the body has to be {"node": TEXT, "clientsPerSecond": 1 to ${RATE_MAX}}, with "noticeSeconds": 0 to ${SECONDS_MAX}, "forGood" and "forced"`,
-    );
-  const node = nodeOf(source, body.node);
+export interface DrainRequest {
+  /** The name or id of the node. The default is this node. */
+  readonly node?: string | undefined;
+  readonly noticeSeconds: number;
+  readonly clientsPerSecond: number;
+  readonly forGood: boolean;
+  readonly forced: boolean;
+}
+
+export async function drain(source: MaintenanceSource, request: DrainRequest): Promise<Answer<NodeRow>> {
+  const { noticeSeconds, clientsPerSecond, forGood, forced } = request;
+  const node = nodeOf(source, request.node);
   if ('status' in node) return node;
   if (!forced) {
     const why = await whyNot(source, node, forGood);
@@ -153,13 +126,16 @@ function mayTakeClients(answer: RpcResult<MaintenanceReport>): boolean {
   return answer.value.takesClients && answer.value.phase === 'serving';
 }
 
-function undrain(source: MaintenanceSource, body: Fields): Answer | Promise<Answer> {
-  const node = nodeOf(source, body.node);
+export async function undrain(
+  source: MaintenanceSource,
+  wanted: string | undefined,
+): Promise<Answer<NodeRow>> {
+  const node = nodeOf(source, wanted);
   return 'status' in node ? node : sendOrder(source, node, { kind: 'undrain' });
 }
 
 /** Finds a node by name or id, or returns a refusal. Returns this node if `wanted` is undefined. */
-function nodeOf(source: MaintenanceSource, wanted: unknown): NodeName | Answer {
+function nodeOf(source: MaintenanceSource, wanted: string | undefined): NodeName | Refusal {
   const nodes = source.nodes();
   const found = nodes.filter(({ id, name }) =>
     wanted === undefined ? id === source.self : name === wanted || String(id) === wanted,
@@ -178,7 +154,7 @@ async function sendOrder(
   source: MaintenanceSource,
   node: NodeName,
   order: MaintenanceOrder,
-): Promise<Answer> {
+): Promise<Answer<NodeRow>> {
   const answer = await source.ask(node.id, order);
   if (answer.kind === 'ok') return { status: 200, body: rowOf(source, node, answer) };
   const name = clean(node.name);
@@ -192,10 +168,11 @@ async function sendOrder(
 
 // -- Rebalance -----------------------------------------------------------------------------------------------
 
-/** Rebalances clients. The body is `{"clientsPerSecond": 100}`, and the rate applies to each overloaded node. */
-async function rebalance(source: MaintenanceSource, { clientsPerSecond }: Fields): Promise<Answer> {
-  if (!isRate(clientsPerSecond))
-    return refusal(400, `the body has to be {"clientsPerSecond": 1 to ${RATE_MAX}}`);
+/** Rebalances clients. The rate applies to each overloaded node. */
+export async function rebalance(
+  source: MaintenanceSource,
+  clientsPerSecond: number,
+): Promise<Answer<RebalanceReport>> {
   const serving = (await nodesReport(source)).nodes.filter(
     ({ phase, takesClients }) => takesClients && phase === 'serving',
   );
@@ -214,12 +191,4 @@ async function rebalance(source: MaintenanceSource, { clientsPerSecond }: Fields
   const clients = serving.reduce((sum, node) => sum + node.clients, 0);
   const body: RebalanceReport = { share: Math.ceil(clients / serving.length), giving: giving.flat() };
   return { status: 200, body };
-}
-
-function isRate(value: unknown): value is number {
-  return isAmount(value, RATE_MAX) && Number.isInteger(value) && value > 0;
-}
-
-function isAmount(value: unknown, max: number): value is number {
-  return typeof value === 'number' && value >= 0 && value <= max;
 }

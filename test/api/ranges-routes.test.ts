@@ -1,12 +1,15 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import type { Answer, Routes } from '../../src/admin/admin.js';
+import type { Answer } from '../../src/admin/admin.js';
 import { TIMERS } from '../../src/admin/io/timers.js';
 import type { RangesReport, StoresReport } from '../../src/admin/ranges.js';
-import { type BalancersReport, type KvSource, kvRoutes } from '../../src/admin/ranges-routes.js';
+import type { BalancersReport, KvSource } from '../../src/admin/ranges-commands.js';
+import type { Route } from '../../src/api/api.js';
+import { kvRoutes } from '../../src/api/routes/kv.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
 import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
 import { rpcFailure } from '../../src/rpc/failure.js';
 import { StoreManagers } from '../kv/balance/store-managers.js';
+import { call } from './calls.js';
 
 const RANGE = 40;
 
@@ -65,18 +68,19 @@ class Operated implements KvSource {
 }
 
 let kv: Operated;
-let routes: Routes;
+let routes: Route[];
 let nowMs: number;
 
 beforeEach(() => {
   kv = new Operated();
   nowMs = 0;
   // A route that polls for an effect reads the clock each time.
-  routes = kvRoutes(kv, { monotonicMs: () => (nowMs += 1_000), wallMs: () => 5 }, TIMERS);
+  const clock = { monotonicMs: () => (nowMs += 1_000), wallMs: () => 5 };
+  routes = kvRoutes({ groups: new Map([['', kv]]), env: { clock }, timers: TIMERS });
 });
 
 async function ask(route: string, body?: object): Promise<Answer> {
-  return await routes.get(route)!(body);
+  return call(routes, route, { body });
 }
 
 async function refusal(route: string, body: object): Promise<readonly [number, string]> {
@@ -133,7 +137,7 @@ describe('orders', () => {
   it('are refused with the reason when they are invalid', async () => {
     expect(await refusal('POST /kv/transfer', {})).toEqual([
       400,
-      expect.stringContaining('{"range": TEXT, "to": STORE}'),
+      expect.stringContaining('range: expected string, received undefined; to: expected string'),
     ]);
     expect(await refusal('POST /kv/transfer', { range })).toEqual([400, expect.any(String)]);
     expect(await refusal('POST /kv/merge', { range: 7 })).toEqual([400, expect.any(String)]);
@@ -261,7 +265,7 @@ describe('balancers and rules', () => {
 describe('the map of a node without a cluster', () => {
   it('is refused, with advice on joining a cluster', async () => {
     for (const word of ['get', 'put', 'delete', 'list'])
-      expect(await refusal(`POST /kv/map/${word}`, { key: 'a' })).toEqual([
+      expect(await refusal(`POST /kv/map/${word}`, { key: 'a', value: '' })).toEqual([
         409,
         expect.stringContaining('cluster.seeds'),
       ]);

@@ -1,0 +1,171 @@
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import { isIP } from 'node:net';
+import { Readable } from 'node:stream';
+import { type FastifyError, type FastifyReply, type FastifyRequest, fastify } from 'fastify';
+import { type Refusal, refusal } from '../../admin/admin.js';
+import { clean } from '../../admin/finding.js';
+import { isToken } from '../../admin/io/token.js';
+import type { Log } from '../../base/env.js';
+import type { Caller, Method, Reply, Route } from '../api.js';
+import { forbidden, invoke } from '../invoke.js';
+import { isEmqxPath, STREAM_TYPE } from '../openapi.js';
+
+export interface ApiServerOptions {
+  /** The value of `admin.host`. */
+  readonly host: string;
+  readonly token: string;
+  readonly routes: readonly Route[];
+  readonly log: Log;
+}
+
+export type RequestListener = (request: IncomingMessage, response: ServerResponse) => void;
+
+/** The default body limit fits the largest map value in Base64, with the JSON around it. */
+const BODY_BYTES_MAX = 128 * 1024;
+const PARAMETER_LENGTH_MAX = 65_535;
+const METHODS: readonly Method[] = ['GET', 'POST', 'PUT', 'DELETE'];
+const TOKEN_HOLDER: Caller = { name: 'admin.token', role: 'administrator', tenant: undefined };
+
+const HEADERS = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' };
+
+const EMQX_CODES: Readonly<Record<number, string>> = {
+  400: 'INVALID_PARAMETER',
+  401: 'BAD_API_KEY_OR_SECRET',
+  403: 'UNAUTHORIZED_ROLE',
+  404: 'NOT_FOUND',
+  429: 'TOO_MANY_REQUESTS',
+  500: 'INTERNAL_ERROR',
+  503: 'SERVICE_UNAVAILABLE',
+  504: 'SERVICE_UNAVAILABLE',
+};
+
+/** Builds the fastify application for a table of routes, and returns the function that serves its requests. */
+export async function createApiServer(options: ApiServerOptions): Promise<RequestListener> {
+  const { routes, log } = options;
+  // The routes have zod schemas. Without these stand-ins, fastify would load its own schema compilers.
+  const unused = () => () => undefined as never;
+  const app = fastify({
+    bodyLimit: BODY_BYTES_MAX,
+    exposeHeadRoutes: false,
+    routerOptions: { maxParamLength: PARAMETER_LENGTH_MAX },
+    schemaController: { compilersFactory: { buildValidator: unused, buildSerializer: unused } },
+    frameworkErrors: (_error, _request, reply) =>
+      send(reply, refusal(400, 'the path is not percent-encoded UTF-8')),
+  });
+  const callers = new WeakMap<FastifyRequest, Caller>();
+  // Access is checked before the body is read, so that a stranger cannot make the node buffer or parse anything.
+  app.addHook('onRequest', async (request, reply) => {
+    const { route } = request.routeOptions.config as { readonly route?: Route };
+    const admitted = admit(request, route, options);
+    if (admitted !== undefined && 'status' in admitted) return send(reply, admitted);
+    if (admitted !== undefined) callers.set(request, admitted);
+    // A body is JSON whatever its declared type, because `curl -d` declares a form and older commands declare nothing.
+    request.raw.headers['content-type'] = 'application/json';
+  });
+  app.addContentTypeParser('application/json', { parseAs: 'buffer' }, parseJson);
+  app.setErrorHandler((error: FastifyError, request, reply) => send(reply, refusalOf(error, request, log)));
+  app.setNotFoundHandler((request, reply) => {
+    const [path = ''] = request.url.split('?', 1);
+    const allowed = METHODS.filter(method => app.findRoute({ method, url: path }) !== null).join(', ');
+    if (allowed === '')
+      return send(reply, refusal(404, 'no such route; GET /api/v1/openapi.json lists all routes'));
+    return send(reply, { ...refusal(405, `${clean(path)} takes ${allowed}`), headers: { Allow: allowed } });
+  });
+  for (const route of routes)
+    app.route({
+      method: route.method,
+      url: route.path,
+      config: { route },
+      bodyLimit: route.bodyBytesMax ?? BODY_BYTES_MAX,
+      handler: async (request, reply) => {
+        const { params, query, body, headers } = request;
+        const raw = {
+          params,
+          query,
+          body,
+          headers,
+          caller: callers.get(request),
+          signal: closeSignal(reply),
+        };
+        return send(reply, await invoke(route, raw));
+      },
+    });
+  await app.ready();
+  return app.routing;
+}
+
+function admit(
+  { headers }: FastifyRequest,
+  route: Route | undefined,
+  { host, token }: ApiServerOptions,
+): Caller | Reply | undefined {
+  if (!isOwnName(headers.host ?? '', host))
+    return refusal(421, 'the Host header names another server than this one');
+  if (route?.role === 'public') return undefined;
+  const given = /^Bearer (\S+)$/i.exec(headers.authorization ?? '')?.[1];
+  if (given !== undefined && isToken(token, given))
+    return (route && forbidden(route, TOKEN_HOLDER)) ?? TOKEN_HOLDER;
+  const refused = refusal(
+    401,
+    'the token is missing or wrong; it is in the file admin.token in the data directory',
+  );
+  return { ...refused, headers: { 'WWW-Authenticate': 'Bearer' } };
+}
+
+/** Returns whether the Host header is safe from DNS rebinding: anyone can point a name here, but not an IP address. */
+function isOwnName(header: string, ownHost: string): boolean {
+  const name = /^(\[[^\]]*\]|[^:]*)(?::\d+)?$/.exec(header)?.[1]?.toLowerCase();
+  if (name === undefined || name === '') return false;
+  const bare = name.replace(/^\[(.*)\]$/, '$1');
+  return isIP(bare) !== 0 || bare === 'localhost' || bare === ownHost.toLowerCase();
+}
+
+async function parseJson(_request: FastifyRequest, body: Buffer): Promise<unknown> {
+  try {
+    return body.length === 0 ? undefined : JSON.parse(body.toString());
+  } catch {
+    throw Object.assign(new Error('the body is not JSON'), { statusCode: 400 });
+  }
+}
+
+function refusalOf(error: FastifyError, { routeOptions }: FastifyRequest, log: Log): Refusal {
+  const { statusCode = 500 } = error;
+  if (statusCode === 413) return refusal(413, `a body has ${routeOptions.bodyLimit} bytes at most`);
+  if (statusCode < 500) return refusal(statusCode, error.message);
+  log.error(
+    { err: error, route: `${routeOptions.method} ${routeOptions.url}` },
+    'a request to the API failed',
+  );
+  return refusal(500, "the node failed unexpectedly (HTTP status 500); the node's log has the details");
+}
+
+function closeSignal({ raw }: FastifyReply): AbortSignal {
+  if (raw.destroyed) return AbortSignal.abort();
+  const closed = new AbortController();
+  raw.once('close', () => closed.abort());
+  return closed.signal;
+}
+
+function send(reply: FastifyReply, answer: Reply): FastifyReply {
+  const { request } = reply;
+  reply.code(answer.status).headers({ ...HEADERS, ...answer.headers });
+  // The connection is closed so that the node does not read the rest of a refused body.
+  if (answer.status >= 400 && !request.raw.complete) reply.header('Connection', 'close');
+  if ('items' in answer)
+    return reply.type(STREAM_TYPE).send(Readable.from(linesOf(answer.items), { objectMode: false }));
+  if ('bytes' in answer) return reply.type(answer.contentType).send(answer.bytes);
+  if (!('body' in answer)) return reply.send();
+  const body = isEmqxPath(request.url) ? emqxBody(answer.status, answer.body) : answer.body;
+  return reply.type('application/json').send(Buffer.from(`${JSON.stringify(body)}\n`));
+}
+
+/** The first line is empty. It makes the headers leave at once, so that the caller knows that the stream has begun. */
+async function* linesOf(items: AsyncIterable<unknown>): AsyncIterable<string> {
+  yield '\n';
+  for await (const item of items) yield `${JSON.stringify(item)}\n`;
+}
+
+function emqxBody(status: number, body: unknown): unknown {
+  const { error, code = EMQX_CODES[status] ?? 'BAD_REQUEST' } = body as Partial<Refusal['body']>;
+  return status >= 400 && error !== undefined ? { code, message: error } : body;
+}

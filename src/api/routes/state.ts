@@ -1,0 +1,55 @@
+import { z } from 'zod';
+import { importState, readState } from '../../admin/state-commands.js';
+import { prefixFault } from '../../kv/map/map-codec.js';
+import { checkedText } from '../invoke.js';
+import { storeRoute } from './store-route.js';
+
+const count = z.int().min(0);
+const store = z.int().min(1).optional().describe('The store of the previous answer.');
+const piece = z.string().describe('A piece of the stream of records, in Base64.');
+
+export const STATE_ROUTES = [
+  storeRoute({
+    method: 'POST',
+    path: '/kv/state/read',
+    summary: 'Read the next piece of the stored state for a backup',
+    role: 'administrator',
+    isReadOnly: true,
+    body: z.object({
+      service: z.enum(['sessions', 'retained', 'map']),
+      store,
+      reader: count.default(0),
+      after: checkedText(prefixFault).default(''),
+    }),
+    response: z.object({
+      state: z.enum(['page', 'later']),
+      store: count,
+      reader: count,
+      after: z.string(),
+      piece,
+      last: z.boolean(),
+    }),
+    handle: ({ kv }, body) => readState(kv, body),
+  }),
+  storeRoute({
+    method: 'POST',
+    path: '/kv/state/adopt',
+    summary: 'Import the next piece of a backup',
+    role: 'administrator',
+    body: z.object({
+      service: z.enum(['sessions', 'retained']),
+      store,
+      source: count,
+      at: count.default(0),
+      piece: piece.default(''),
+    }),
+    response: z.object({
+      state: z.enum(['taken', 'later']),
+      store: count,
+      held: count,
+      steps: count,
+      taken: count,
+    }),
+    handle: ({ kv }, body) => importState(kv, body),
+  }),
+];

@@ -1,0 +1,39 @@
+import type { Finding } from '../admin/finding.js';
+import type { MaintenanceSource } from '../admin/maintenance-commands.js';
+import type { Places } from '../admin/places.js';
+import type { KvSource, Timers } from '../admin/ranges-commands.js';
+import type { Env } from '../base/env.js';
+import type { Route } from './api.js';
+import { withOpenApi } from './openapi.js';
+import { kvRoutes } from './routes/kv.js';
+import { maintenanceRoutes } from './routes/maintenance.js';
+import { clusterRoutes, type Membership } from './routes/members.js';
+import { placeRoutes } from './routes/places.js';
+import { type ServiceControl, serviceRoutes } from './routes/services.js';
+
+/** The interfaces through which the routes reach the node. node/api-sources.ts provides them. */
+export interface ApiSources {
+  readonly version: string;
+  readonly env: Env;
+  readonly timers: Timers;
+  /** Undefined on a standalone node. */
+  readonly cluster: (Membership & ServiceControl) | undefined;
+  /** Returns the doctor's findings about everything but the membership. */
+  readonly examine: () => Promise<readonly Finding[]>;
+  readonly maintenance: MaintenanceSource;
+  readonly places: Places;
+  /** The stores of each group by group name, including the default group ''. */
+  readonly groups: ReadonlyMap<string, KvSource>;
+}
+
+/** Returns all routes of the administration port. */
+export function routeTable(sources: ApiSources): readonly Route[] {
+  const routes = [
+    ...clusterRoutes(sources.cluster, sources.examine),
+    ...serviceRoutes(sources.cluster),
+    ...maintenanceRoutes(sources.maintenance),
+    ...kvRoutes(sources),
+    ...placeRoutes(sources.places),
+  ];
+  return withOpenApi(routes, sources.version);
+}

@@ -1,0 +1,44 @@
+import type { Finding } from '../admin/finding.js';
+import { TIMERS } from '../admin/io/timers.js';
+import { findingOfGroup, placeFindings } from '../admin/places-doctor.js';
+import { examineKv } from '../admin/ranges-probe.js';
+import { createApiServer, type RequestListener } from '../api/io/server.js';
+import { type ApiSources, routeTable } from '../api/table.js';
+import type { Env } from '../base/env.js';
+import type { Config } from '../config/config.js';
+import type { ControlPlane } from './control-plane.js';
+import { packageVersion } from './process/version.js';
+
+/** Connects the API's routes to this node. admin-port.ts loads this file at the port's first request. */
+
+/** How long `cluster doctor` waits for the placement of tenants. Stores that do not answer are a separate finding. */
+const PLACES_MS = 4_000;
+
+export function serveApi(
+  config: Config,
+  env: Env,
+  control: ControlPlane,
+  token: string,
+): Promise<RequestListener> {
+  const sources: ApiSources = {
+    version: packageVersion(),
+    env,
+    timers: TIMERS,
+    cluster: control.cluster,
+    examine: () => examine(env, control),
+    maintenance: control.maintenance,
+    places: control.tenantMover.places,
+    groups: control.groups.byName,
+  };
+  return createApiServer({ host: config.admin.host, token, routes: routeTable(sources), log: env.log });
+}
+
+async function examine({ clock }: Env, { groups, tenantMover }: ControlPlane): Promise<Finding[]> {
+  const storeFindings = [...groups.byName].map(async ([group, relay]) =>
+    (await examineKv(relay, clock)).map(finding => findingOfGroup(group, finding)),
+  );
+  const placementFindings = TIMERS.inTime(tenantMover.places.report(), PLACES_MS).then(report =>
+    report === undefined ? [] : placeFindings(report, tenantMover.obstacleFor),
+  );
+  return (await Promise.all([...storeFindings, placementFindings])).flat();
+}

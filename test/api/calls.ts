@@ -1,0 +1,48 @@
+import { z } from 'zod';
+import type { Answer } from '../../src/admin/admin.js';
+import { type HttpListener, openHttp } from '../../src/admin/io/http.js';
+import type { ApiRequest, Caller, Method, Reply, Route } from '../../src/api/api.js';
+import { invoke, type RawRequest } from '../../src/api/invoke.js';
+import { createApiServer } from '../../src/api/io/server.js';
+
+const ADMINISTRATOR: Caller = { name: 'test', role: 'administrator', tenant: undefined };
+const nothing = () => undefined;
+const SILENT = { debug: nothing, info: nothing, warn: nothing, error: nothing };
+
+/** Calls a route such as `GET /api/v1/clients/:id` without HTTP, and checks its answer against the response schema. */
+export async function call(
+  routes: readonly Route[],
+  name: string,
+  request: Partial<RawRequest> = {},
+): Promise<Answer> {
+  const route = routes.find(({ method, path }) => `${method} ${path}` === name)!;
+  const { signal } = new AbortController();
+  const defaults = { params: {}, query: {}, body: undefined, headers: {}, caller: ADMINISTRATOR, signal };
+  const answer = (await invoke(route, { ...defaults, ...request })) as Answer;
+  if (answer.status === 200 && !route.isStream) route.response?.parse(answer.body);
+  return answer;
+}
+
+export type Handler = (body: unknown, request: ApiRequest) => Reply | Promise<Reply>;
+
+/** Opens a real administration port whose routes, such as `GET /thing`, are the given functions. */
+export async function serveHandlers(
+  handlers: ReadonlyMap<string, Handler>,
+  token: string,
+  port = 0,
+): Promise<HttpListener> {
+  const routes = [...handlers].map(([name, handler]): Route => {
+    const [method, path] = name.split(' ') as [Method, string];
+    return {
+      method,
+      path,
+      summary: name,
+      role: 'administrator',
+      scope: 'cluster',
+      ...(method === 'POST' && { body: z.unknown() }),
+      handle: request => handler(request.body, request),
+    };
+  });
+  const serve = await createApiServer({ host: '127.0.0.1', token, routes, log: SILENT });
+  return openHttp('admin', '127.0.0.1', port, async (request, response) => serve(request, response));
+}

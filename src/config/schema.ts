@@ -305,6 +305,10 @@ const features = z.strictObject({
   wildcards: flag(true, '+ and # in filters'),
   sharedSubscriptions: flag(true, '$share and $oshare'),
   subscriptionIdentifiers: flag(true, 'subscription identifiers (MQTT 5)'),
+  copyPerSubscription: flag(
+    true,
+    'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',
+  ),
 });
 
 export const configSchema = z.strictObject({

@@ -7,6 +7,11 @@ export const OPTION = {
   RETAIN_AS_PUBLISHED: 0x08,
   RETAIN_HANDLING: 0x30,
   RESERVED: 0xc0,
+  /**
+   * The broker sets this bit, which clients must leave clear, on a subscription that gets its own copy of each message.
+   * The other matching subscriptions of a session share one copy.
+   */
+  OWN_COPY: 0x40,
 } as const;
 
 export interface Subscription {

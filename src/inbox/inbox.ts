@@ -19,7 +19,7 @@ import { INBOX_COMMAND } from './state/commands.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
 import { KIND } from './state/keys.js';
-import { SessionLifecycle } from './state/lifecycle.js';
+import { type LifecycleListener, SessionLifecycle } from './state/lifecycle.js';
 import { PublisherDedup } from './state/publisher-dedup.js';
 import { Queue, type QueuedSink } from './state/queue.js';
 import { RangeMeta } from './state/range-meta.js';
@@ -101,9 +101,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.meta = new RangeMeta(rangeId);
     this.placements = this.meta.placements;
     this.publishers = new PublisherDedup(sessions, this.meta);
-    this.lifecycle = new SessionLifecycle(sessions, this.meta, attachment =>
-      applyListener.sessionLost(attachment),
-    );
+    this.lifecycle = new SessionLifecycle(sessions, this.meta, applyListener);
     this.queue = new Queue(sessions, this.meta, this.publishers, applyListener.queued);
     this.insertion = new Insertion(sessions, this.meta, this.publishers, this.queue);
     this.importProgress = new ImportProgress(SERVICE.SESSIONS, rangeId);
@@ -278,10 +276,8 @@ export class InboxCoprocessor implements Coprocessor {
 }
 
 /** Receives the events that occur on a node while its replicas apply inbox commands. */
-export interface ApplyListener {
+export interface ApplyListener extends LifecycleListener {
   readonly queued: QueuedSink;
-  /** Reports that a connection has lost its session through a command that the connection did not send. */
-  sessionLost(attachment: number): void;
   /**
    * Reports that a range was reloaded from storage. Derived state must be dropped, and all filters are announced again.
    */

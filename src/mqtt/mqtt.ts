@@ -121,6 +121,7 @@ export interface Features {
   readonly wildcards: boolean;
   readonly sharedSubscriptions: boolean;
   readonly subscriptionIdentifiers: boolean;
+  readonly copyPerSubscription: boolean;
 }
 
 /** The settings and collaborators of a shard. */

@@ -19,6 +19,8 @@ export class Subscription {
   readonly qos: number;
   readonly noLocal: boolean;
   readonly retainAsPublished: boolean;
+  /** True if the subscription is never merged with others (`OPTION.OWN_COPY`). */
+  readonly hasOwnCopy: boolean;
   /** Subscription identifiers, ascending by subscription; null when there are none. */
   readonly ids: readonly number[] | null;
   readonly group: LocalGroup | null;
@@ -37,6 +39,7 @@ export class Subscription {
     this.qos = options & OPTION.QOS;
     this.noLocal = (options & OPTION.NO_LOCAL) !== 0;
     this.retainAsPublished = (options & OPTION.RETAIN_AS_PUBLISHED) !== 0;
+    this.hasOwnCopy = (options & OPTION.OWN_COPY) !== 0;
     this.ids = ids;
     this.group = group;
     this.parts = parts;
@@ -115,7 +118,7 @@ export class Topic extends TopicEntry {
   answerBytes = 0;
   /** True while `localSubscribers` is still valid. */
   resolved = false;
-  /** This shard's ordinary subscriptions that match, one per session. */
+  /** This shard's ordinary subscriptions that match, one for each copy to send. */
   localSubscribers: readonly Subscription[] = NONE;
   localList: SharedSubscribers | null = null;
   localBytes = 0;

@@ -141,6 +141,7 @@ export class StoreRanges {
       congested,
       stored: options.stored,
       hashKeys: options.hashKeys,
+      log: env.log,
       limits: limits.inbox,
       isGone: options.isGone,
       nowMs: options.nowMs,

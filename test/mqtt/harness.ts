@@ -262,7 +262,11 @@ export class Broker {
     const u32 = () => (this.storeRandom = (Math.imul(this.storeRandom, 1_664_525) + 1_013_904_223) >>> 0);
     const store = new StoreRanges({
       engine: this.engine,
-      env: { clock: this.clock, random: { u32 }, log: NO_LOG },
+      env: {
+        clock: this.clock,
+        random: { u32 },
+        log: { ...NO_LOG, warn: fields => this.warnings.push(fields) },
+      },
       nowMs: () => Math.floor(this.wallMs),
       limits: { inbox: this.limits, retain: { messagesMax, bytesMax } },
       hashKeys: hashKeys(HASH_SEED),

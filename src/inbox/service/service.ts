@@ -1,5 +1,7 @@
 import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { Log } from '../../base/env.js';
+import { LimitedLog } from '../../base/limited-log.js';
 import { type CounterBlock, QUEUED, QUEUED_BYTES, SESSIONS } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
@@ -47,6 +49,7 @@ export interface InboxServiceOptions {
   readonly store: () => number;
   readonly limits: InboxLimits;
   readonly hashKeys: HashKeys;
+  readonly log: Log;
   /** The peers that publish wills: mqtt threads, or other nodes' stores if this node has none. The list may change. */
   readonly mqttPeers: readonly number[];
   /** A random number that is new each time this thread starts. */
@@ -87,6 +90,7 @@ const CHUNKS_VERSION = 3;
 const SUPERSEDED_RETRY_MS = 1000;
 /** Commands from this thread's previous incarnation may still be applied for this long after a restart. */
 const PREVIOUS_INCARNATION_MS = 60_000;
+const EXPIRY_LINES_PER_SECOND_MAX = 20;
 
 /**
  * Serves the persistent-session requests of this node's mqtt threads. Each request becomes a command to the cluster's
@@ -117,6 +121,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
     DELAYED_REFUSALS_MAX,
   );
+  private readonly expiryLog: LimitedLog;
   private claims = 0;
   private hasStarted = false;
   /** The attachments that may have lost their sessions. They may belong to this node or to another. */
@@ -142,6 +147,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
         this.submit(command => writeSeqs(command.u8(INBOX_COMMAND.ACKED), attachment, seqs), true),
     });
     this.filters = new StoredFilters(send);
+    const warn = (fields: object, message: string) => options.log.warn(fields, message);
+    this.expiryLog = new LimitedLog(warn, EXPIRY_LINES_PER_SECOND_MAX, options.monotonicMs);
     this.fanout = new ChunkedFanout({
       chunkSessions: options.chunkSessions,
       propose: (number, from, to, body) => {
@@ -372,6 +379,15 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   sessionLost(attachment: number): void {
     this.lost.push(attachment);
+  }
+
+  /** Logs the messages that are lost with a session. Every replica sees the expiry, so only the leader reports it. */
+  sessionExpired({ tenant, clientId, queueMessages: messages, expirySeconds }: Session): void {
+    if (messages === 0 || !this.proposer.leadsFirst) return;
+    this.expiryLog.write(
+      () => ({ tenant, clientId, messages, expirySeconds }),
+      'a session has expired with messages in its queue; the client chooses the expiry in MQTT 5, and limits.sessionExpirySecondsMax bounds it in all versions',
+    );
   }
 
   reset(): void {

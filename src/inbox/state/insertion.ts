@@ -5,6 +5,7 @@ import { type Addressee, InsertOutcome, InsertReader, isToBeDrawn } from '../../
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
+import { COPIES_VERSION } from '../../kv/replicated/records.js';
 import {
   bytesOf,
   type DeliveredSet,
@@ -134,7 +135,9 @@ export class Insertion {
 
   private toSubscribers(tenant: string, chunk: Chunk, clientFilter: ClientFilter, writer: KvWriter): void {
     const { request } = this;
-    for (const wanted of this.sessions.subscribersOf(tenant)?.match(request, chunk, clientFilter) ?? NONE) {
+    const hasCopies = this.meta.version >= COPIES_VERSION;
+    const matched = this.sessions.subscribersOf(tenant)?.match(request, chunk, hasCopies, clientFilter);
+    for (const wanted of matched ?? NONE) {
       const result = this.queue.enqueue(tenant, wanted, request, writer);
       if (result !== INSERT_RESULT.GONE) this.outcome.add(wanted.clientId, result);
     }

@@ -42,17 +42,24 @@ export const ATTACH = {
   SUPERSEDED: 2,
 } as const;
 
+/** Receives the events of sessions that no reply reports. */
+export interface LifecycleListener {
+  /** Reports that a connection has lost its session through a command that the connection did not send. */
+  sessionLost(attachment: number): void;
+  /** Reports that a session ends because its expiry interval has passed. Its queue has not been deleted yet. */
+  sessionExpired(session: Session): void;
+}
+
 /** Applies the commands that attach, detach and end sessions, and manages their wills. */
 export class SessionLifecycle {
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
-  private readonly sessionLost: (attachment: number) => void;
+  private readonly listener: LifecycleListener;
 
-  /** `sessionLost` is called for each connection that loses its session through a command that it did not send. */
-  constructor(sessions: Sessions, meta: RangeMeta, sessionLost: (attachment: number) => void) {
+  constructor(sessions: Sessions, meta: RangeMeta, listener: LifecycleListener) {
     this.meta = meta;
     this.sessions = sessions;
-    this.sessionLost = sessionLost;
+    this.listener = listener;
   }
 
   // -- Connections ---------------------------------------------------------------------------------------------
@@ -77,7 +84,8 @@ export class SessionLifecycle {
       output.u8(ATTACH.SUPERSEDED);
       return;
     }
-    if (session?.isAttached) this.sessionLost(session.attachment);
+    if (session?.isAttached) this.listener.sessionLost(session.attachment);
+    if (session?.isExpired(nowMs)) this.listener.sessionExpired(session);
     if (session !== undefined && (cleanStart || session.isExpired(nowMs))) {
       this.end(session, writer);
       session = undefined;
@@ -190,7 +198,7 @@ export class SessionLifecycle {
     for (const session of [...this.sessions.attached.values()]) {
       if (!isAffected(session) || !this.meta.holds(session)) continue;
       session.sentSeq = session.nextSeq - 1;
-      this.sessionLost(session.attachment);
+      this.listener.sessionLost(session.attachment);
       this.detachSession(session, nowMs, graceMs, writer);
     }
   }
@@ -372,7 +380,9 @@ export class SessionLifecycle {
       if (clientId === undefined || this.meta.placements.isMovedOut(tenant)) continue;
       const session = this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const isSameInstance = session?.instance === readOrdered53(key, key.length - 7);
-      if (isSameInstance && session.isExpired(nowMs)) this.end(session, writer);
+      if (!isSameInstance || !session.isExpired(nowMs)) continue;
+      this.listener.sessionExpired(session);
+      this.end(session, writer);
     }
   }
 

@@ -150,10 +150,14 @@ export class Subscribers {
     return boundsOf(matched, count);
   }
 
-  /** Returns each session in `chunk` whose ordinary subscriptions match the message, once per session. */
+  /**
+   * Returns each session in `chunk` whose ordinary subscriptions match the message, once for each copy that it gets. If
+   * `hasCopies` is false, OPTION.OWN_COPY is ignored, as replicas of older releases ignore it.
+   */
   match(
     insert: InsertReader,
     chunk: Chunk,
+    hasCopies: boolean,
     isMeant?: (clientId: string) => boolean,
   ): readonly MatchedSession[] {
     const { qos, retain: isRetained, topicStart, topicEnd } = insert.message;
@@ -168,11 +172,21 @@ export class Subscribers {
       return session === undefined ? NONE : [session];
     }
     const byClient = new Map<string, MatchedSession>();
+    const separate: string[] = [];
     for (const text of matched) {
-      const session = matchedSessionOf(text, qos, isRetained, insert, byClient);
-      if (session !== undefined) byClient.set(session.clientId, session);
+      if (hasCopies && (text.charCodeAt(0) & OWN_COPY_BIT) !== 0) separate.push(text);
+      else {
+        const session = matchedSessionOf(text, qos, isRetained, insert, byClient);
+        if (session !== undefined) byClient.set(session.clientId, session);
+      }
     }
-    return [...byClient.values()].filter(session => session.qos > 0);
+    const copies = [...byClient.values()].filter(session => session.qos > 0);
+    // The order of the trie differs between replicas, but all must give a session's copies the same sequence numbers.
+    for (const text of separate.sort()) {
+      const session = matchedSessionOf(text, qos, isRetained, insert);
+      if (session !== undefined) copies.push(session);
+    }
+    return copies;
   }
 
   private matchChunk(topic: string, chunk: Chunk): string[] {
@@ -243,11 +257,13 @@ type Shared = Extract<ParsedFilter, { kind: 'shared' }>;
 
 const NONE: readonly never[] = [];
 
-/** The four option bits of a subscription are encoded as one character, counted from `@`. */
+/** The four low option bits of a subscription and its OWN_COPY are encoded as one character, counted from `@`. */
 const OPTIONS_AT = 0x40;
+const OWN_COPY_BIT = 0x10;
 
 function textOf(clientId: string, { options, subscriptionId }: Subscription): string {
-  const first = String.fromCharCode(OPTIONS_AT | (options & 15));
+  const ownCopy = (options & OPTION.OWN_COPY) === 0 ? 0 : OWN_COPY_BIT;
+  const first = String.fromCharCode(OPTIONS_AT | ownCopy | (options & 15));
   return `${first}${subscriptionId === 0 ? '' : subscriptionId.toString(36)}\0${clientId}`;
 }
 

@@ -43,8 +43,10 @@ export const RECORDS_VERSION = 2;
  *   4  tenants move between groups of stores (coprocessor/placements.ts)
  *   5  sessions are keyed by client, and ranges of sessions and retained messages split (propose/range-proposer.ts)
  *   6  ranges deduplicate wills, and record who has received a chunked QoS 2 message (inbox/state/delivered-set.ts)
+ *   7  a subscription can get its own copy of a message (OPTION.OWN_COPY in contract/subscription.ts)
  */
-export const RANGE_VERSION = 6;
+export const RANGE_VERSION = 7;
+export const COPIES_VERSION = 7;
 export const ONCE_VERSION = 6;
 export const SPLIT_VERSION = 5;
 export const SPLIT_NEEDS_UPGRADE = 'all nodes must run this release first';

@@ -118,6 +118,7 @@ function parseConnect(reader: FieldReader): ControlPacket | null {
   return {
     kind: 'connect',
     version,
+    isBridge: protocolLevel !== version,
     cleanStart,
     keepAliveSeconds,
     clientId,
@@ -137,8 +138,15 @@ function parseConnect(reader: FieldReader): ControlPacket | null {
 }
 
 function protocolVersion(name: 'MQTT' | 'MQIsdp', level: number): ProtocolVersion | 0 {
-  if (name === 'MQIsdp') return level === 3 ? 3 : 0;
-  return level === 4 || level === 5 ? level : 0;
+  const version = versionOfLevel(level);
+  return (name === 'MQIsdp') === (version === 3) ? version : 0;
+}
+
+/** Returns the version that a protocol level stands for, or 0. The levels with the high bit are those of bridges. */
+export function versionOfLevel(level: number | undefined): ProtocolVersion | 0 {
+  if (level === 3 || level === 0x83) return 3;
+  if (level === 4 || level === 0x84) return 4;
+  return level === 5 ? 5 : 0;
 }
 
 function sessionExpirySeconds(version: ProtocolVersion, cleanStart: boolean, properties: Properties): number {

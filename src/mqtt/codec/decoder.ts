@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.js';
-import { checkAckProperties, parseControl } from './control.js';
+import { checkAckProperties, parseControl, versionOfLevel } from './control.js';
 import { connectViolation, HEADER_ACCEPTED, headerViolation } from './fixed-header.js';
 import {
   type ControlPacket,
@@ -343,8 +343,7 @@ const PROTOCOL_BYTES = 9;
 
 /** Returns the version of a CONNECT that is not parsed any further, or 0 if it cannot be determined. */
 function versionOf(buffer: Buffer, start: number): ProtocolVersion | 0 {
-  const level = buffer[start + 2 + buffer.readUInt16BE(start)];
-  return level === 3 || level === 4 || level === 5 ? level : 0;
+  return versionOfLevel(buffer[start + 2 + buffer.readUInt16BE(start)]);
 }
 
 /** A bit for each packet type (1 << type) that may carry the reason code (MQTT 5, tables 3-4, 3-5, 3-6, 3-7). */

@@ -146,6 +146,11 @@ export interface WillMessage {
 export interface ConnectPacket {
   readonly kind: 'connect';
   readonly version: ProtocolVersion;
+  /**
+   * True for the protocol levels 0x83 and 0x84, by which a bridge of mosquitto (`try_private`) asks for No Local and
+   * Retain As Published on all its subscriptions. MQTT 3.1 and 3.1.1 have no other way to say that.
+   */
+  readonly isBridge: boolean;
   /** Clean Start, or Clean Session before MQTT 5. */
   readonly cleanStart: boolean;
   /** The Keep Alive in seconds, or 0 for none. */

@@ -1,9 +1,18 @@
 import type { Log } from '../../base/env.js';
+import { LimitedLog } from '../../base/limited-log.js';
+import type { Action } from '../../plugin/plugin.js';
 import type { Connection } from './connection.js';
 import type { OnRejected } from './transport.js';
 
-/** The most info lines that a thread writes per second. The next line that is written counts the omitted ones. */
-const LINES_A_SECOND_MAX = 50;
+/** Each thread has these limits. They are separate, so that a flood of denied packets hides no refused client. */
+const REFUSALS_PER_SECOND_MAX = 50;
+const DENIALS_PER_SECOND_MAX = 10;
+/** A longer topic is cut off in the log. */
+const TOPIC_LENGTH_MAX = 256;
+const DENIED = {
+  publish: 'a PUBLISH is denied: the client may not publish to the topic',
+  subscribe: 'a SUBSCRIBE is denied: the client may not subscribe to the filter',
+} as const;
 
 /** Identifies a client in the log. */
 export interface ClientName {
@@ -12,43 +21,34 @@ export interface ClientName {
 }
 
 /**
- * Logs refused and disconnected clients with the reason at level info, and ordinary connects and disconnects at level
- * debug. Info lines are rate-limited, so that thousands of retrying clients cannot fill the disk.
+ * Logs refused and disconnected clients and denied packets at level info, and ordinary connects and disconnects at
+ * level debug. Info lines are rate-limited, so that thousands of retrying clients cannot fill the disk.
  */
 export class ClientLog {
   private readonly log: Log;
-  private readonly nowMs: () => number;
-  private second = -1;
-  private lines = 0;
-  private omitted = 0;
+  private readonly refusals: LimitedLog;
+  private readonly denials: LimitedLog;
 
   constructor(log: Log, nowMs: () => number) {
+    const info = (fields: object, message: string) => log.info(fields, message);
     this.log = log;
-    this.nowMs = nowMs;
+    this.refusals = new LimitedLog(info, REFUSALS_PER_SECOND_MAX, nowMs);
+    this.denials = new LimitedLog(info, DENIALS_PER_SECOND_MAX, nowMs);
   }
 
   /** Logs a refused or disconnected client. `fields` holds the MQTT 5 reason code and, for a violation, the clause. */
   rejected(connection: Connection, fields: object, why: string): void {
-    this.info({ ...fields, ...nameOf(connection) }, why);
+    this.refusals.write(() => ({ ...fields, ...nameOf(connection) }), why);
   }
 
   /** Logs a connection that a listener rejected before any MQTT packet was read. */
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) =>
-    this.info({ remoteAddress, remotePort }, why);
+    this.refusals.write(() => ({ remoteAddress, remotePort }), why);
 
-  private info(fields: object, why: string): void {
-    const second = Math.floor(this.nowMs() / 1_000);
-    if (second !== this.second) {
-      this.second = second;
-      this.lines = 0;
-    }
-    if (++this.lines > LINES_A_SECOND_MAX) {
-      this.omitted++;
-      return;
-    }
-    const { omitted } = this;
-    this.omitted = 0;
-    this.log.info(omitted === 0 ? fields : { ...fields, omitted }, why);
+  /** Logs a PUBLISH to a topic, or a SUBSCRIBE to a filter, for which the client has no permission. */
+  denied(connection: Connection, tenant: string, action: Action, topic: string): void {
+    const fieldsOf = () => ({ tenant, topic: topic.slice(0, TOPIC_LENGTH_MAX), ...nameOf(connection) });
+    this.denials.write(fieldsOf, DENIED[action]);
   }
 
   lifecycle(connection: Connection, what: string): void {

@@ -57,17 +57,21 @@ export function deliverBurst(
   for (let part = parts.first(burst); part !== null; part = parts.next()) deliver(part, others, publisher);
 }
 
-/** Merges the subscriptions of each session, so that it receives a message once however many of its filters match. */
-export function onePerSession(matched: readonly Subscription[]): readonly Subscription[] {
+/**
+ * Merges the subscriptions of each session, so that it receives a message once however many of its filters match.
+ * Subscriptions that get their own copies stay separate [MQTT-3.3.4-5].
+ */
+export function onePerCopy(matched: readonly Subscription[]): readonly Subscription[] {
   if (matched.length < 2) return matched;
-  const bySession = new Map<object, Subscription[]>();
+  const byReceiver = new Map<object, Subscription[]>();
   for (const subscription of matched) {
-    const parts = bySession.get(subscription.session);
-    if (parts === undefined) bySession.set(subscription.session, [subscription]);
+    const receiver = subscription.hasOwnCopy ? subscription : subscription.session;
+    const parts = byReceiver.get(receiver);
+    if (parts === undefined) byReceiver.set(receiver, [subscription]);
     else parts.push(subscription);
   }
-  if (bySession.size === matched.length) return matched;
-  return Array.from(bySession.values(), parts => (parts.length === 1 ? parts[0]! : merge(parts)));
+  if (byReceiver.size === matched.length) return matched;
+  return Array.from(byReceiver.values(), parts => (parts.length === 1 ? parts[0]! : merge(parts)));
 }
 
 function withoutNoLocal(subscription: Subscription): Subscription {

@@ -39,7 +39,7 @@ import type { DropLog } from '../session/drop-log.js';
 import type { WillNumbers } from '../session/will.js';
 import { HostTarget, type InboxTarget, type Subscription, Tenant, Topic } from '../tenant.js';
 import { CacheLease } from './cache-lease.js';
-import { deliver, deliverBurst, onePerSession } from './deliver.js';
+import { deliver, deliverBurst, onePerCopy } from './deliver.js';
 import { LocalRoutes } from './local-routes.js';
 import { TopicGroup } from './shared-group.js';
 import { SharedRouter } from './shared-router.js';
@@ -317,7 +317,7 @@ export class Router {
     const { cache } = topic.tenant;
     cache.dropLocals(topic);
     if (!cache.shareLocals(topic, readable)) {
-      topic.localSubscribers = onePerSession(readable);
+      topic.localSubscribers = onePerCopy(readable);
       cache.keepLocals(topic, readable);
       if (topic.slot >= 0) this.trim(topic);
     }

@@ -29,9 +29,9 @@ export function receivePublish(session: Session, view: PublishView): void {
     shard.counters.values[DROPS + DROP.LIMIT]! += 1;
     return refusePublish(session, view, REASON.topicNameInvalid);
   }
-  if (topic.isReserved) return deny(session, view);
+  if (topic.isReserved) return deny(session, view, topic);
   if (!shard.permitsAll && !mayPublish(session, topic, view.qos, view.retain === 1))
-    return deny(session, view);
+    return deny(session, view, topic);
   if (view.payloadFormat === 1 && !isUtf8Payload(view)) {
     shard.counters.values[DROPS + DROP.PAYLOAD_FORMAT]! += 1;
     return refusePublish(session, view, REASON.payloadFormatInvalid);
@@ -127,7 +127,8 @@ function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean
   return session.publishAcl.mayPublish(session.shard.authorizer, session.identity, topic, qos, retain);
 }
 
-function deny(session: Session, view: PublishView): void {
+function deny(session: Session, view: PublishView, topic: Topic): void {
+  session.shard.clientLog.denied(session.connection, session.tenant.name, 'publish', topic.name);
   session.shard.counters.values[ACL_DENIALS]! += 1;
   session.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
   refusePublish(session, view, REASON.notAuthorized);

@@ -182,6 +182,7 @@ export class SessionOpener {
     session.expirySeconds = this.expirySeconds;
     session.will = this.will ?? packet.will;
     session.authMethod = packet.authenticationMethod;
+    session.isBridge = packet.isBridge;
     restoreReceived(session, received);
     if (attachment !== 0)
       session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);

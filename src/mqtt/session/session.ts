@@ -35,6 +35,8 @@ export class Session extends Publisher {
   identity: Identity;
   /** The authentication method of CONNECT; null when there was none. */
   authMethod: string | null = null;
+  /** True if the client has announced itself as a bridge (`ConnectPacket.isBridge`). */
+  isBridge = false;
   will: Will | null = null;
   /** Seconds that the session outlives its connection. */
   expirySeconds = 0;

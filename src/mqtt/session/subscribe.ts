@@ -1,7 +1,7 @@
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../base/metrics.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { writeAttachment } from '../../contract/inbox.js';
-import { writeFilters, writeSubscriptions } from '../../contract/subscription.js';
+import { OPTION, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
 import { groupKey, type ParsedFilter, parseFilter } from '../../topic/topic.js';
 import { decideFilters, whenDecided } from '../auth/async-acl.js';
 import { ReadAcl } from '../auth/read-acl.js';
@@ -128,7 +128,7 @@ export class Subscribing extends Control {
       let code = refusal(session, request, filter, subscriptionId, this.decided[index]);
       if (code === 0 && filter.kind !== 'invalid') {
         code = Math.min(request.qos, limits.qosMax);
-        const options = code | (request.noLocal ? 4 : 0) | (request.retainAsPublished ? 8 : 0);
+        const options = code | flagsOf(session, request, filter, subscriptionId);
         const isNew = session.subscriptions.get(request.filter) === undefined;
         granted.push({ request, filter, options, isNew, index });
         attach(session, request.filter, filter, options, subscriptionId);
@@ -173,6 +173,21 @@ export class Subscribing extends Control {
   }
 }
 
+/** Returns the options of a granted subscription, apart from its QoS. */
+function flagsOf(
+  { isBridge, shard }: Session,
+  request: SubscriptionRequest,
+  filter: Filter,
+  id: number,
+): number {
+  const isOrdinary = filter.kind !== 'shared';
+  return (
+    (request.noLocal || (isBridge && isOrdinary) ? OPTION.NO_LOCAL : 0) |
+    (request.retainAsPublished || isBridge ? OPTION.RETAIN_AS_PUBLISHED : 0) |
+    (id !== 0 && isOrdinary && shard.features.copyPerSubscription ? OPTION.OWN_COPY : 0)
+  );
+}
+
 /** Returns the reason code that refuses a filter, or 0 if the filter is granted. */
 function refusal(
   session: Session,
@@ -195,6 +210,7 @@ function refusal(
     return 0;
   }
   counters.values[ACL_DENIALS + 1]! += 1;
+  session.shard.clientLog.denied(session.connection, session.tenant.name, 'subscribe', request.filter);
   return REASON.notAuthorized;
 }
 

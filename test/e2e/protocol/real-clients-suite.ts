@@ -1,10 +1,13 @@
 import { type ChildProcess, spawn } from 'node:child_process';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import mqtt from 'mqtt';
 import { afterEach, describe, expect, it } from 'vitest';
-import { lacksProgram } from '../../requirements.js';
-import { type Broker, PEER } from '../broker.js';
-import { unique } from '../client/client.js';
-import { until } from '../deadline.js';
+import { findProgram, lacksProgram } from '../../requirements.js';
+import { type Broker, freePort, PEER } from '../broker.js';
+import { connect, unique } from '../client/client.js';
+import { eventually, until } from '../deadline.js';
 import { rotate } from '../rotation.js';
 
 export function realClientsSuite(broker: Broker): void {
@@ -118,6 +121,51 @@ export function realClientsSuite(broker: Broker): void {
         properties: { responseTopic: answers, correlationData: Buffer.from('77') },
       });
       expect(await answer).toEqual(['re: ping', '77']);
+    });
+  });
+
+  describe.skipIf(PEER !== 'shoalmq' || lacksProgram('mosquitto'))('a bridge of mosquitto', () => {
+    const variants = [
+      { version: 'mqttv31', isClean: true },
+      { version: 'mqttv311', isClean: false },
+    ];
+    it.for(variants)('$version hears no echo, and keeps RETAIN', async ({ version, isClean }, context) => {
+      const [topic, port] = [unique('b'), await freePort()];
+      const folder = mkdtempSync(join(tmpdir(), 'shoalmq-bridge-'));
+      const config = [
+        `listener ${port} 127.0.0.1`,
+        'allow_anonymous true',
+        `connection ${topic}`,
+        `address 127.0.0.1:${broker.ports.tcp}`,
+        `remote_clientid ${topic}`,
+        `bridge_protocol_version ${version}`,
+        `cleansession ${isClean}`,
+        'notifications false',
+        `topic ${topic}/# both 1`,
+      ];
+      writeFileSync(join(folder, 'mosquitto.conf'), `${config.join('\n')}\n`);
+      const here = await connect(broker, { version: 5 });
+      await here.publish(`${topic}/ready`, 'ready', { qos: 1, retain: true });
+      await here.subscribe(`${topic}/up`, { qos: 1 });
+      const child = spawn(findProgram('mosquitto')!, ['-c', join(folder, 'mosquitto.conf')], {
+        stdio: 'ignore',
+      });
+      context.onTestFinished(() => {
+        child.kill('SIGKILL');
+        rmSync(folder, { recursive: true });
+      });
+      const there = await eventually(() =>
+        connect({ host: broker.host, ports: { tcp: port } }, { version: 5 }),
+      );
+      await there.subscribe(`${topic}/#`, { qos: 1, rap: true });
+      await there.receive({ payload: 'ready' });
+      await there.publish(`${topic}/up`, 'up', { qos: 1 });
+      await there.receive({ payload: 'up' });
+      await here.receive({ payload: 'up' });
+      await here.publish(`${topic}/ready`, 'down', { qos: 1, retain: true });
+      // An echo of 'up' would come first.
+      expect(await there.receive()).toMatchObject({ payload: Buffer.from('down'), retain: true });
+      await here.publish(`${topic}/ready`, '', { qos: 1, retain: true });
     });
   });
 

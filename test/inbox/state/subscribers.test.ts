@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest';
 import { Want } from '../../../src/contract/interest.js';
+import { OPTION } from '../../../src/contract/subscription.js';
 import { EVERYBODY } from '../../../src/inbox/state/subscriber-chunks.js';
 import { Subscribers } from '../../../src/inbox/state/subscribers.js';
 import { hashKeys } from '../../../src/topic/hash.js';
@@ -27,9 +28,25 @@ it('matches the current subscribers in each chunk, although subscriptions change
   for (const [at, to] of bounds.slice(1).entries()) {
     const from = bounds[at];
     for (const insert of ['a/b', '$a/b'].map(insertOf)) {
-      const all = subscribers.match(insert, EVERYBODY, id => id >= from && (to === '' || id < to));
-      expect(names(subscribers.match(insert, { from, to }))).toEqual(names(all));
+      const all = subscribers.match(insert, EVERYBODY, true, id => id >= from && (to === '' || id < to));
+      expect(names(subscribers.match(insert, { from, to }, true))).toEqual(names(all));
     }
     for (let left = 2000; left > 0; left--) change(random.pick(['add', 'remove']));
+  }
+});
+
+it('gives own copies in the same order on every replica, and none below their range version', () => {
+  const subscriptions = ['a/b', 'a/+', '#'].map((filter, at) => ({
+    filter,
+    options: 1 | OPTION.OWN_COPY,
+    subscriptionId: 3 - at,
+  }));
+  for (const [seed, order] of [subscriptions, subscriptions.toReversed()].entries()) {
+    const subscribers = new Subscribers('t', hashKeys(seed), new Want(), () => undefined);
+    for (const subscription of order) subscribers.add('c', subscription);
+    const idsOf = hasCopies =>
+      subscribers.match(insertOf('a/b'), EVERYBODY, hasCopies).map(({ ids }) => ids.sort());
+    expect(idsOf(true)).toEqual([[1], [2], [3]]);
+    expect(idsOf(false)).toEqual([[1, 2, 3]]);
   }
 });

@@ -243,6 +243,7 @@ describe('CONNECT', () => {
       expect(decoder.version).toBe(version);
       const expected: ConnectPacket = {
         kind: 'connect',
+        isBridge: false,
         version,
         cleanStart: true,
         keepAliveSeconds: 0,
@@ -316,7 +317,9 @@ describe('CONNECT', () => {
   it.each([
     ['MQTT', 3],
     ['MQTT', 6],
-    ['MQTT', 0x84],
+    ['MQTT', 0x83],
+    ['MQIsdp', 0x84],
+    ['MQTT', 0x85],
     ['MQIsdp', 4],
     ['MQIsdp', 5],
   ])('of %s level %i is told apart, whatever follows', (protocolName, protocolLevel) => {

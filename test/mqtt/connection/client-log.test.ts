@@ -1,5 +1,5 @@
 import { afterEach, expect, it } from 'vitest';
-import { acceptAll } from '../../../src/plugin/plugin.js';
+import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
 
 let broker: Broker;
@@ -46,4 +46,41 @@ it('is not filled by clients that try again and again', () => {
   attempt();
   expect(broker.log).toHaveLength(51);
   expect(broker.log[50]).toMatchObject({ clientId: 'old', omitted: 30 });
+});
+
+it('logs denied packets at a limited rate', () => {
+  broker = new Broker({ authorizer: { ...permitAll, mayPublish: () => false, maySubscribe: () => false } });
+  const client = broker.connect({ clientId: 'a' });
+  broker.log.length = 0;
+  client.subscribe('secret/#');
+  for (let i = 0; i < 30; i++) client.publish('secret/x', 'x');
+  expect(broker.log).toHaveLength(10);
+  expect(broker.log.splice(0).slice(0, 2)).toMatchObject([
+    {
+      level: 'info',
+      message: expect.stringContaining('SUBSCRIBE is denied'),
+      clientId: 'a',
+      topic: 'secret/#',
+    },
+    { level: 'info', message: expect.stringContaining('PUBLISH is denied'), topic: 'secret/x', ...FROM },
+  ]);
+  broker.advance(1_000);
+  client.publish('secret/y', 'x', { qos: 1 });
+  expect(broker.log).toMatchObject([{ topic: 'secret/y', omitted: 21 }]);
+});
+
+it('logs a session that expires with queued messages, whether the sweeper or a CONNECT finds it', () => {
+  broker = new Broker();
+  for (const [clientId, expiry] of Object.entries({ swept: 2, empty: 2, late: 60 })) {
+    const client = broker.connect({ clientId, expiry });
+    client.subscribe(clientId === 'empty' ? 'other' : 't', { qos: 1 });
+    client.disconnect();
+  }
+  broker.connect().publish('t', 'x', { qos: 1 });
+  broker.advance(5_000);
+  expect(broker.warnings.splice(0)).toMatchObject([{ clientId: 'swept', messages: 1, expirySeconds: 2 }]);
+  broker.wallMs += 60_000;
+  broker.shards[0].tick();
+  broker.connect({ clientId: 'late', expiry: 60, clean: false });
+  expect(broker.warnings).toMatchObject([{ clientId: 'late', messages: 1 }]);
 });

@@ -22,8 +22,35 @@ describe('routing', () => {
     });
   });
 
-  it('passes on all identifiers of overlapping subscriptions, and none of others [MQTT-3.3.4-4]', () => {
-    open();
+  it.each([0, 10])('sends a copy for each identifier with session expiry %i [MQTT-3.3.4-5]', expiry => {
+    open({ shards: 2 });
+    const publisher = broker.connect({ shard: 1 });
+    publisher.publish('a/b', 'kept', { qos: 2, retain: true });
+    let client = broker.connect({ clientId: 'c', expiry });
+    const copies = () =>
+      client
+        .messages()
+        .map(({ properties, qos, retain }) => `${properties?.subscriptionIdentifier ?? '-'} ${qos} ${retain}`)
+        .sort();
+    client.subscribe('a/+', { qos: 1, id: 7, rap: true });
+    client.subscribe('a/#', { qos: 2, id: 9 });
+    client.subscribe('a/b', { qos: 0, id: 8 });
+    expect(copies()).toEqual(['7 1 true', '8 0 true', '9 2 true']);
+    client.subscribe('+/b', { qos: 0, rh: 2 });
+    client.subscribe('#', { qos: 1, rh: 2 });
+    if (expiry > 0) {
+      client.cut();
+      client = broker.connect({ clientId: 'c', expiry, clean: false });
+      expect(copies()).toEqual(['7 1 true', '9 2 true']);
+    }
+    publisher.publish('a/b', 'x', { qos: 2, retain: true });
+    expect(copies()).toEqual(['- 1 false', '7 1 true', '8 0 false', '9 2 false']);
+    publisher.publish('a/b', 'y');
+    expect(copies()).toEqual(['- 0 false', '7 0 false', '8 0 false', '9 0 false']);
+  });
+
+  it('can send one copy with all identifiers of overlapping subscriptions [MQTT-3.3.4-4]', () => {
+    open({ features: { copyPerSubscription: false } });
     const transient = broker.connect();
     const persistent = broker.connect({ expiry: 10 });
     for (const client of [transient, persistent]) {
@@ -106,7 +133,7 @@ describe('routing', () => {
   });
 
   it('keeps up to 255 identifiers for a persistent session, however many filters match', () => {
-    open();
+    open({ features: { copyPerSubscription: false } });
     const client = broker.connect({ expiry: 10 });
     const levels = 9;
     for (let bits = 0; bits < 2 ** levels; bits++) {

@@ -1,0 +1,142 @@
+/** The checker must reject wrong histories, or the programs would pass against any broker. */
+import { describe, expect, it } from 'vitest';
+import { randomFor } from '../seed.js';
+import { check } from './checker.js';
+import { generateProgram } from './generator.js';
+import { History } from './history.js';
+import type { ClientName, Program } from './program.js';
+import type { Copy, Message, Request, Subscription } from './server.js';
+import { shrink } from './shrink.js';
+
+/** Writes a history in which every request is answered at once. `a` publishes, and `b` and `c` subscribe. */
+class Script {
+  readonly history = new History();
+
+  constructor() {
+    for (const client of ['a', 'b', 'c'] as const) this.open(client);
+  }
+
+  request(client: ClientName, request: Request, answer?: number): this {
+    Object.assign(this.history.addChange(client, request), { answeredAt: this.history.tick(), answer });
+    return this;
+  }
+
+  open(client: ClientName, cleanStart = false, sessionPresent?: number): this {
+    return this.request(client, { kind: 'open', cleanStart, isPersistent: true }, sessionPresent);
+  }
+
+  close(client: ClientName): this {
+    return this.request(client, { kind: 'close' });
+  }
+
+  subscribe(options: Partial<Subscription> = {}, client: ClientName = 'b'): this {
+    const defaults = { filter: 't', qos: 1, noLocal: false, retainAsPublished: false } as Subscription;
+    return this.request(client, {
+      kind: 'subscribe',
+      subscription: { ...defaults, ...options },
+      retainHandling: 0,
+    });
+  }
+
+  publish(payload: string, options: Partial<Message> = {}): this {
+    const sent = this.history.addSent(
+      { client: 'a', topic: 't', qos: 1, retain: false, ...options },
+      payload,
+    );
+    Object.assign(sent, { acknowledgedAt: this.history.tick(), isCertain: true });
+    return this;
+  }
+
+  receive(payload: string, copy: Partial<Copy> = {}, client: ClientName = 'b'): this {
+    const defaults = { client, topic: 't', payload, qos: 1, retain: false, ids: [] } as const;
+    this.history.received.push({ ...defaults, ...copy, at: this.history.tick() });
+    return this;
+  }
+
+  nextRound(): this {
+    this.history.round++;
+    return this;
+  }
+
+  get broken(): string[] {
+    return check(this.history, { mergesOverlaps: true }).map(({ rule }) => rule);
+  }
+}
+
+const RETAIN = { retain: true };
+const QOS_0 = { qos: 0 } as const;
+const subscribed = (options?: Partial<Subscription>) => new Script().subscribe(options);
+
+describe('the checker', () => {
+  it('demands one copy in the right form', () => {
+    const published = () => subscribed({ id: 7 }).publish('m');
+    expect(published().receive('m', { ids: [7] }).broken).toEqual([]);
+    expect(published().broken).toEqual(['missing']);
+    for (const wrong of [{ ids: [] }, { ids: [7], ...QOS_0 }, { ids: [7], ...RETAIN }])
+      expect(published().receive('m', wrong).broken).toEqual(['surplus']);
+    expect(subscribed().receive('m').broken).toEqual(['unknown']);
+    expect(subscribed({ noLocal: true }).publish('m', { client: 'b' }).receive('m').broken).toEqual([
+      'surplus',
+    ]);
+  });
+
+  it('allows the old or the new QoS for a message that races with the change, but not none or both', () => {
+    for (const filter of ['t', '+']) {
+      const raced = () => subscribed(QOS_0).publish('m').subscribe({ filter });
+      expect(raced().receive('m').broken).toEqual([]);
+      expect(raced().receive('m', QOS_0).broken).toEqual([]);
+      expect(raced().broken).toEqual(['missing']);
+      expect(raced().receive('m').receive('m', QOS_0).broken).toEqual(['surplus']);
+    }
+  });
+
+  it('allows a retained message that races with a SUBSCRIBE to come live or retained, but not neither or both', () => {
+    const raced = () => new Script().publish('m', RETAIN).subscribe();
+    expect(raced().receive('m').broken).toEqual([]);
+    expect(raced().receive('m', RETAIN).broken).toEqual([]);
+    expect(raced().broken).toEqual(['retained']);
+    expect(raced().receive('m').receive('m', RETAIN).broken).toEqual(['surplus']);
+  });
+
+  it('rejects a retained message that was replaced or deleted', () => {
+    const replaced = (by: string) =>
+      new Script().publish('old', RETAIN).publish(by, RETAIN).nextRound().subscribe();
+    expect(replaced('new').receive('new', RETAIN).broken).toEqual([]);
+    expect(replaced('new').receive('old', RETAIN).broken).toEqual(['surplus', 'missing', 'retained']);
+    expect(replaced('').broken).toEqual([]);
+    expect(replaced('').receive('old', RETAIN).broken).toEqual(['surplus']);
+  });
+
+  it('demands the queue of a resumed session, and none after a clean start', () => {
+    const queued = () => subscribed().close('b').nextRound().publish('m').nextRound();
+    expect(queued().open('b', false, 1).broken).toEqual(['missing']);
+    expect(queued().open('b', false, 0).receive('m').broken).toEqual(['answer']);
+    expect(queued().open('b', true, 0).broken).toEqual([]);
+    expect(queued().open('b', true).nextRound().publish('n').receive('n').broken).toEqual(['surplus']);
+  });
+
+  it('demands the order of a publisher across its connections, except in a slow round', () => {
+    const reversed = subscribed().publish('1').close('a').open('a').publish('2').receive('2').receive('1');
+    expect(reversed.broken).toEqual(['order']);
+    reversed.history.slowRounds.add(0);
+    expect(reversed.broken).toEqual([]);
+  });
+
+  it('demands one member of a shared group', () => {
+    const shared = () => subscribed({ group: 'g' }).subscribe({ group: 'g' }, 'c').publish('m');
+    expect(shared().receive('m').broken).toEqual([]);
+    expect(shared().receive('m', {}, 'c').broken).toEqual([]);
+    expect(shared().broken).toEqual(['shared']);
+    expect(shared().receive('m').receive('m', {}, 'c').broken).toEqual(['shared']);
+  });
+});
+
+it('shrinks a program to the steps and options that make it fail', async () => {
+  const culprit = { client: 'a', do: 'publish', topic: 'culprit', qos: 2, retain: true, count: 9 } as const;
+  const program = generateProgram(randomFor('shrinking')).map(round => [...round, culprit]);
+  const fails = async (candidate: Program) =>
+    candidate.flat().some(step => step.do === 'publish' && step.topic === 'culprit' && step.qos === 2);
+  expect(await shrink(program, fails, () => false)).toEqual([
+    [{ client: 'a', do: 'publish', topic: 'culprit', qos: 2 }],
+  ]);
+});

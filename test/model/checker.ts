@@ -1,0 +1,347 @@
+/**
+ * Decides whether a history is one that the model allows.
+ *
+ * A message that races with changes of a session may be handled before, between or after them, but at one point: the copies
+ * that the client received must be those that the model gives for one of these states. Different sessions may place the
+ * message at different points, because the broker promises no order between clients.
+ */
+import {
+  type Change,
+  describeCopy,
+  describeSent,
+  type History,
+  type Received,
+  type Sent,
+} from './history.js';
+import { CLIENTS } from './program.js';
+import {
+  answer,
+  type Copy,
+  keyOf,
+  liveCopy,
+  liveOutcomes,
+  matches,
+  matching,
+  type Profile,
+  product,
+  retainedCopy,
+  type Subscription,
+  wantsRetained,
+} from './server.js';
+import { Timeline } from './timeline.js';
+
+export interface Violation {
+  readonly rule: 'answer' | 'unknown' | 'missing' | 'surplus' | 'shared' | 'retained' | 'order' | 'protocol';
+  readonly text: string;
+}
+
+/** A copy that a client may receive. */
+interface Due extends Copy {
+  readonly isOptional: boolean;
+}
+
+/** A SUBSCRIBE that asks for retained messages. `state` is the state that it leads to. */
+interface Lookup {
+  readonly change: Change;
+  readonly state: number;
+  readonly subscription: Subscription;
+}
+
+/** One way in which a client's copies of a message can be explained, by the shared groups that chose this client. */
+type Chosen = readonly string[];
+
+type Moment = Pick<Sent, 'round' | 'sentAt'>;
+
+export function check(history: History, profile: Profile): Violation[] {
+  return [...new Checker(history, profile).violations()];
+}
+
+class Checker {
+  private readonly history: History;
+  private readonly profile: Profile;
+  private readonly timelines: readonly Timeline[];
+
+  constructor(history: History, profile: Profile) {
+    this.history = history;
+    this.profile = profile;
+    this.timelines = CLIENTS.map(client => new Timeline(history, client, profile));
+  }
+
+  *violations(): Iterable<Violation> {
+    const { sent, received, slowRounds } = this.history;
+    for (const { client, payload, topic } of received)
+      if (!sent.some(message => message.payload === payload && message.topic === topic))
+        yield {
+          rule: 'unknown',
+          text: `${client} received "${payload}" on ${topic}, which was not published`,
+        };
+    const judged = sent.filter(({ payload, round }) => payload !== '' && !slowRounds.has(round));
+    for (const message of judged) yield* this.checkCopies(message);
+    for (const timeline of this.timelines) {
+      yield* this.checkAnswers(timeline);
+      yield* this.checkLastRetained(timeline);
+      yield* this.checkOrder(timeline, judged);
+    }
+  }
+
+  private *checkAnswers({ client, changes, states }: Timeline): Iterable<Violation> {
+    for (const [at, { request, round, answer: got }] of changes.entries()) {
+      const wanted = answer(states[at]!, request);
+      if (got === undefined || got === wanted) continue;
+      yield {
+        rule: 'answer',
+        text: `${client} got ${got} for ${request.kind} in round ${round}, not ${wanted}`,
+      };
+    }
+  }
+
+  // The copies of one message
+
+  private *checkCopies(message: Sent): Iterable<Violation> {
+    const choices: Chosen[][] = [];
+    for (const timeline of this.timelines) {
+      const copies = this.copiesOf(timeline, message);
+      const outcomes = this.outcomes(timeline, message);
+      const shared = this.sharedOutcomes(timeline, message);
+      const chosen = shared
+        .filter(({ due }) => outcomes.some(outcome => fits(copies, [...outcome, ...due])))
+        .map(({ groups }) => groups);
+      if (chosen.length === 0) {
+        const allowed = shared.flatMap(({ due }) => outcomes.map(outcome => [...outcome, ...due]));
+        return yield mismatch(timeline.client, message, copies, allowed);
+      }
+      choices.push([...new Map(chosen.map(groups => [groups.join(), groups])).values()]);
+    }
+    const needed = this.groupsThatNeed(message);
+    const isOneEach = (all: Chosen) =>
+      new Set(all).size === all.length && needed.every(key => all.includes(key));
+    if (product(choices).some(chosen => isOneEach(chosen.flat()))) return;
+    const counts = this.timelines.map(each => `${each.client} ${this.copiesOf(each, message).length}`);
+    const text = `${describeSent(message)} did not reach one member of each group; copies: ${counts.join(', ')}`;
+    yield { rule: 'shared', text };
+  }
+
+  private copiesOf({ client }: Timeline, { payload }: Sent): Received[] {
+    return this.history.received.filter(copy => copy.client === client && copy.payload === payload);
+  }
+
+  /** Returns the allowed lists of copies for subscriptions that are not shared: live copies up to a point, retained ones after it. */
+  private outcomes(timeline: Timeline, message: Sent): Due[][] {
+    const lookups = this.lookups(timeline).filter(lookup => this.mayFind(lookup, message));
+    return timeline.statesDuring(message).flatMap(state => {
+      const retained = lookups
+        .filter(lookup => lookup.state > state)
+        .map(lookup => this.retainedDue(timeline, lookup, message));
+      const subscriptions = matching(timeline.states[state]!, timeline.client, message).filter(
+        ({ group }) => group === undefined,
+      );
+      return liveOutcomes(subscriptions, message, this.profile).map(copies => [
+        ...copies.map(copy => {
+          const isOptional = !message.isCertain || timeline.mayLose(state, message.round, copy.qos);
+          return { ...copy, isOptional };
+        }),
+        ...retained,
+      ]);
+    });
+  }
+
+  // Shared subscriptions
+
+  /** Returns the copies that a client gets for each set of groups that may have chosen it. */
+  private sharedOutcomes(timeline: Timeline, message: Sent): { groups: Chosen; due: Due[] }[] {
+    const options = new Map<string, { groups: Chosen; due: Due[] }[]>();
+    const isRerouted = message.qos > 0 && this.timelines.some(each => this.endsAsMember(each, message));
+    const during = timeline.statesDuring(message);
+    // No marker follows a message that is handed on from a session that has ended, so it may meet any later state.
+    const states = isRerouted ? [...timeline.states.keys()].slice(during[0]) : during;
+    for (const state of states)
+      for (const subscription of sharedOf(timeline, state, message)) {
+        const key = keyOf(subscription);
+        const copy = liveCopy([subscription], message);
+        const mayLose = timeline.mayLose(state, message.round, copy.qos);
+        const isOptional = mayLose || timeline.unsubscribes(key, state, message.round);
+        if (!options.has(key)) options.set(key, [{ groups: [], due: [] }]);
+        options.get(key)!.push({ groups: [key], due: [{ ...copy, isOptional }] });
+        // A member may receive a QoS 1 message and end before it acknowledges, and then another member gets it too.
+        if (mayLose && copy.qos === 1) options.get(key)!.push({ groups: [], due: [{ ...copy, isOptional }] });
+      }
+    const distinct = [...options.values()].map(list => [
+      ...new Map(list.map(option => [JSON.stringify(option), option])).values(),
+    ]);
+    return product(distinct).map(way => ({
+      groups: way.flatMap(({ groups }) => groups),
+      due: way.flatMap(({ due }) => due),
+    }));
+  }
+
+  private endsAsMember(timeline: Timeline, message: Sent): boolean {
+    return timeline
+      .statesDuring(message)
+      .some(
+        state => sharedOf(timeline, state, message).length > 0 && timeline.mayLose(state, message.round, 1),
+      );
+  }
+
+  /** Returns the groups that must choose a member for a message, because one client was a member throughout. */
+  private groupsThatNeed(message: Sent): string[] {
+    if (!message.isCertain) return [];
+    const keysIn = (timeline: Timeline, state: number) => sharedOf(timeline, state, message).map(keyOf);
+    const needed = this.timelines.flatMap(timeline => {
+      const states = timeline.statesDuring(message);
+      return keysIn(timeline, states[0]!).filter(key =>
+        states.every(at => keysIn(timeline, at).includes(key)),
+      );
+    });
+    // Other nodes learn of a member's departure later, and a QoS 0 message that they send to it is not offered again.
+    const hasLeft = (key: string) =>
+      this.timelines.some(timeline => {
+        const isMember = timeline.states
+          .slice(0, timeline.stateAfter(message.round) + 1)
+          .map(({ isOnline, subscriptions }) => isOnline && subscriptions.has(key));
+        return isMember.some((was, at) => was && isMember[at + 1] === false);
+      });
+    return needed.filter(key => message.qos > 0 || !hasLeft(key));
+  }
+
+  // Retained messages
+
+  private lookups({ changes, states }: Timeline): Lookup[] {
+    return changes.flatMap((change, at) => {
+      const subscription = wantsRetained(states[at]!, change.request, this.profile);
+      return subscription === undefined ? [] : { change, state: at + 1, subscription };
+    });
+  }
+
+  /** Returns the messages that may have changed the retained message of a topic up to the end of a round. */
+  private writes(topic: string, round: number): Sent[] {
+    return this.history.sent.filter(each => each.retain && each.topic === topic && each.round <= round);
+  }
+
+  /** Returns whether a message had certainly taken effect when a later request was sent. */
+  private isDone(message: Sent, later: Moment): boolean {
+    if (message.acknowledgedAt < later.sentAt) return true;
+    return message.isCertain && message.round < later.round && !this.history.slowRounds.has(message.round);
+  }
+
+  /** Returns whether `write` had certainly been replaced when `later` was sent. */
+  private isReplaced(write: Sent, later: Moment): boolean {
+    const isSlow = this.history.slowRounds.has(write.round);
+    const isBefore = (next: Sent) =>
+      write.acknowledgedAt < next.sentAt || (!isSlow && (write.round < next.round || precedes(write, next)));
+    return this.writes(write.topic, later.round).some(next => isBefore(next) && this.isDone(next, later));
+  }
+
+  private mayFind({ change, subscription }: Lookup, message: Sent): boolean {
+    if (!message.retain || !matches(subscription.filter, message.topic)) return false;
+    return this.history.slowRounds.has(change.round) || !this.isReplaced(message, change);
+  }
+
+  /** Returns whether the client keeps a subscription, unchanged, until a retained message of this QoS must have arrived. */
+  private awaits(timeline: Timeline, { change, state, subscription }: Lookup, qos: number): boolean {
+    const key = keyOf(subscription);
+    const later = timeline.states.slice(state, timeline.stateAfter(change.round) + 1);
+    const isKept = later.every(
+      ({ isOnline, subscriptions }) =>
+        isOnline && subscriptions.get(key) === later[0]!.subscriptions.get(key),
+    );
+    return (
+      isKept && !timeline.mayLose(state, change.round, qos) && !this.history.slowRounds.has(change.round)
+    );
+  }
+
+  /** A retained copy is required if no other message can have been the retained one. A newer message may take its place. */
+  private retainedDue(timeline: Timeline, lookup: Lookup, message: Sent): Due {
+    const { change, subscription } = lookup;
+    const copy = retainedCopy(subscription, message);
+    const isOnly = this.writes(message.topic, change.round).every(
+      other => other === message || this.isReplaced(other, change),
+    );
+    const isOwn = subscription.noLocal && message.client === timeline.client;
+    const isRequired =
+      isOnly && !isOwn && this.isDone(message, change) && this.awaits(timeline, lookup, copy.qos);
+    return { ...copy, isOptional: !isRequired };
+  }
+
+  /** Checks that a new subscriber learns the last value of each topic, as a retained message or live. */
+  private *checkLastRetained(timeline: Timeline): Iterable<Violation> {
+    const { client } = timeline;
+    const topics = new Set(this.history.sent.map(({ topic }) => topic));
+    for (const lookup of this.lookups(timeline)) {
+      const { change, subscription } = lookup;
+      if (subscription.group !== undefined || !this.awaits(timeline, lookup, 0)) continue;
+      const end = { round: change.round + 1, sentAt: 0 };
+      for (const topic of topics) {
+        const writes = this.writes(topic, change.round);
+        if (!matches(subscription.filter, topic) || !writes.some(write => this.isDone(write, end))) continue;
+        const last = writes.filter(write => !this.isReplaced(write, end));
+        const isExcused = (write: Sent) =>
+          write.payload === '' || (subscription.noLocal && write.client === client);
+        if (last.some(write => isExcused(write) || this.copiesOf(timeline, write).length > 0)) continue;
+        const wanted = last.map(describeSent).join(' or ');
+        yield {
+          rule: 'retained',
+          text: `${client} subscribed in round ${change.round} and never got ${wanted}`,
+        };
+      }
+    }
+  }
+
+  // Order
+
+  /** Checks that the messages of one publisher, topic and QoS first arrive in the order in which they were sent. */
+  private *checkOrder(timeline: Timeline, judged: readonly Sent[]): Iterable<Violation> {
+    const last = new Map<string, Sent>();
+    const seen = new Set<string>();
+    for (const copy of this.history.received) {
+      const message = judged.find(({ payload }) => payload === copy.payload);
+      if (copy.client !== timeline.client || message === undefined) continue;
+      // Copies through a group may be handed on, and a retained copy may follow newer messages that were not retained.
+      if (timeline.states.some((_, state) => sharedOf(timeline, state, message).length > 0)) continue;
+      const stream = [message.client, message.topic, message.qos, copy.qos].join();
+      if (seen.has(`${message.payload} ${stream}`)) continue;
+      seen.add(`${message.payload} ${stream}`);
+      const newer = last.get(stream);
+      if (newer === undefined || newer.sentAt < message.sentAt) last.set(stream, message);
+      else if (precedes(message, newer) && (!copy.retain || newer.retain)) {
+        const text = `${copy.client} received ${describeSent(message)} after ${describeSent(newer)}`;
+        yield { rule: 'order', text };
+      }
+    }
+  }
+}
+
+/** Returns whether the server must handle `one` before `other`, which holds across the connections of a client. */
+function precedes(one: Sent, other: Sent): boolean {
+  const isSameStream = one.client === other.client && one.topic === other.topic && one.qos === other.qos;
+  return isSameStream && one.sentAt < other.sentAt && !one.isResumed && !other.isResumed;
+}
+
+function sharedOf({ client, states }: Timeline, state: number, message: Sent): Subscription[] {
+  return matching(states[state]!, client, message).filter(({ group }) => group !== undefined);
+}
+
+/** Returns whether each copy can be paired with one of `due`, so that only optional ones are left. */
+function fits([copy, ...rest]: readonly Received[], due: readonly Due[]): boolean {
+  if (copy === undefined) return due.every(({ isOptional }) => isOptional);
+  const isSame = ({ qos, retain, ids }: Due) =>
+    qos === copy.qos && retain === copy.retain && (copy.ids === undefined || copy.ids.join() === ids.join());
+  const candidates = due.filter(isSame);
+  const match = candidates.find(({ isOptional }) => !isOptional) ?? candidates[0];
+  return match !== undefined && fits(rest, due.toSpliced(due.indexOf(match), 1));
+}
+
+function mismatch(client: string, message: Sent, copies: readonly Received[], outcomes: Due[][]): Violation {
+  const list = (texts: string[]) => `[${texts.join(', ')}]`;
+  const describeDue = (due: Due) => `${due.isOptional ? 'perhaps ' : ''}${describeCopy(due)}`;
+  const allowed = [...new Set(outcomes.map(outcome => list(outcome.map(describeDue))))].join(' or ');
+  const isPart = outcomes.some(outcome =>
+    fits(
+      copies,
+      outcome.map(due => ({ ...due, isOptional: true })),
+    ),
+  );
+  return {
+    rule: isPart ? 'missing' : 'surplus',
+    text: `${client} received ${describeSent(message)} as ${list(copies.map(describeCopy))}; the model allows ${allowed}`,
+  };
+}

@@ -1,0 +1,207 @@
+/**
+ * Generates programs. Any combination of options can occur, but a uniform choice would rarely make two steps meet. Each
+ * program therefore draws its own small set of topics and its own odds for each option (swarm testing), and later steps
+ * prefer the filters that a client has used before.
+ */
+import type { QoS } from 'mqtt-packet';
+import type { SeededRandom } from '../sim/random.js';
+import {
+  type Action,
+  CLIENTS,
+  type ClientName,
+  type Connect,
+  FILTERS,
+  type Program,
+  type Publish,
+  type Round,
+  type Step,
+  type Subscribe,
+  TOPICS,
+} from './program.js';
+import { matches } from './server.js';
+
+const QOS: readonly QoS[] = [0, 1, 2];
+const NODES = 3;
+const ROUNDS_MAX = 5;
+const STREAM_MAX = 16;
+const DELAY_MS_MAX = 8;
+
+export function generateProgram(random: SeededRandom): Program {
+  return new Generator(random).program();
+}
+
+/** Leaves out the fields that have their default, so that a printed program shows only what matters. */
+function compact<T extends object>(fields: T): T {
+  const isSet = ([key, value]: [string, unknown]) => Boolean(value) || (key === 'node' && value === 0);
+  return Object.fromEntries(Object.entries(fields).filter(isSet)) as T;
+}
+
+class Generator {
+  private readonly random: SeededRandom;
+  private readonly clients: readonly ClientName[];
+  private readonly topics: readonly string[];
+  private readonly filters: readonly string[];
+  private readonly odds = new Map<string, number>();
+  private readonly connects = new Map<ClientName, Connect>();
+  private readonly online = new Set<ClientName>();
+  private readonly subscribes: Subscribe[] = [];
+
+  constructor(random: SeededRandom) {
+    this.random = random;
+    this.clients = random.sample(CLIENTS, 2 + random.below(CLIENTS.length - 1));
+    this.topics = random.sample(TOPICS, random.pick([1, 1, 2, 3]));
+    this.filters = FILTERS.filter(filter => this.topics.some(topic => matches(filter, topic)));
+  }
+
+  program(): Program {
+    const first = this.clients.flatMap(client => [
+      this.connect(client),
+      ...this.times(this.random.pick([0, 1, 1, 1, 2]), () => this.subscribe(client)),
+    ]);
+    const rest = this.times(2 + this.random.below(ROUNDS_MAX - 1), () =>
+      this.random.chance(0.7) ? this.race() : this.solo(),
+    );
+    return [first, ...rest];
+  }
+
+  /** Returns a round in which one client acts alone, so that few outcomes are allowed. */
+  private solo(): Round {
+    const client = this.random.pick(this.clients);
+    return this.random.chance(0.5) ? this.publishing(client) : this.changing(client);
+  }
+
+  /** Returns a round in which one client publishes while others publish too, or change their sessions. */
+  private race(): Round {
+    const [publisher, ...others] = this.random.sample(this.clients, this.clients.length);
+    const steps: Step[] = this.publishing(publisher!);
+    const isRoaming = steps.slice(1).some(step => step.do === 'connect');
+    if (isRoaming ? this.random.chance(0.7) : this.uses('pause'))
+      steps.unshift({ do: 'pause', node: this.connects.get(others[0]!)!.node! });
+    for (const client of others) {
+      if (this.random.chance(0.15)) steps.push(...this.publishing(client));
+      else if (this.random.chance(0.7)) steps.push(...this.changing(client));
+    }
+    return steps;
+  }
+
+  /** Returns the steps of a publisher, which may continue on another connection. */
+  private publishing(client: ClientName): Action[] {
+    const publish = this.publish(client);
+    const steps = [...this.ensureOnline(client), publish];
+    if (this.random.chance(0.3)) steps.push(this.publish(client));
+    if (!this.uses('roaming')) return steps;
+    if (this.random.chance(0.5)) steps.push(this.leave(client));
+    return [...steps, this.connect(client), publish];
+  }
+
+  private changing(client: ClientName): Action[] {
+    return this.times(this.random.pick([1, 1, 2, 3]), () => this.change(client))
+      .flat()
+      .map(step => compact({ ...step, afterMs: this.random.below(DELAY_MS_MAX) }));
+  }
+
+  private change(client: ClientName): Action[] {
+    const draw = this.random.fraction();
+    if (draw < 0.2 || !this.online.has(client)) return [this.connect(client)];
+    if (draw < 0.35) return [this.leave(client)];
+    if (draw < 0.85) return [this.subscribe(client)];
+    return [compact({ client, do: 'unsubscribe', ...this.filter(client, 0.9) })];
+  }
+
+  private ensureOnline(client: ClientName): Action[] {
+    return this.online.has(client) ? [] : [this.connect(client)];
+  }
+
+  private connect(client: ClientName): Connect {
+    const { random } = this;
+    const fresh = {
+      version: this.uses('old version') ? random.pick([3, 4, 4] as const) : undefined,
+      session: random.chance(0.6)
+        ? random.pick(['persistent', 'persistent', 'persistent', 'restarted', 'final'] as const)
+        : undefined,
+    };
+    // A client usually returns as what it was.
+    const { version, session } = random.chance(0.75) ? (this.connects.get(client) ?? fresh) : fresh;
+    const previous = this.connects.get(client)?.node;
+    const will = compact({
+      topic: random.pick(this.topics),
+      qos: random.pick(QOS),
+      retain: this.uses('retain'),
+    });
+    const step: Connect = compact({
+      client,
+      do: 'connect',
+      node: previous === undefined ? random.below(NODES) : (previous + random.pick([0, 1, 1, 2, 2])) % NODES,
+      version,
+      session,
+      will: this.uses('will') ? will : undefined,
+      receiveMaximum: this.uses('receive maximum') ? random.pick([1, 2, 5]) : undefined,
+    });
+    this.connects.set(client, step);
+    this.online.add(client);
+    return step;
+  }
+
+  private leave(client: ClientName): Action {
+    this.online.delete(client);
+    const how = this.random.pick([undefined, undefined, 'disconnect with will', 'hang up', 'drop'] as const);
+    return compact({ client, do: 'leave', how });
+  }
+
+  private subscribe(client: ClientName): Subscribe {
+    // Brokers deliver QoS 0 on another path than QoS 1 and 2, so a client's subscriptions often alternate between the two.
+    const previous = this.subscribes.findLast(step => step.client === client);
+    const step: Subscribe = compact({
+      client,
+      do: 'subscribe',
+      ...this.filter(client, 0.4),
+      qos: this.random.pick<QoS>(previous !== undefined && !previous.qos ? [0, 1, 1, 2, 2] : [0, 0, 0, 1, 2]),
+      noLocal: this.uses('no local'),
+      retainAsPublished: this.uses('retain as published'),
+      retainHandling: this.uses('retain handling') ? this.random.pick([1, 2] as const) : undefined,
+      id: this.uses('identifier') ? this.subscribes.length + 1 : undefined,
+    });
+    this.subscribes.push(step);
+    return step;
+  }
+
+  /** Returns one of the client's earlier filters with the probability `again`, and otherwise any filter. */
+  private filter(client: ClientName, again: number): Pick<Subscribe, 'filter' | 'group'> {
+    const { random } = this;
+    const own = this.subscribes.filter(step => step.client === client);
+    const shared = this.subscribes.filter(step => step.group !== undefined);
+    const pickFrom = (steps: Subscribe[]) => {
+      const { filter, group } = random.pick(steps);
+      return { filter, group };
+    };
+    if (own.length > 0 && random.chance(again)) return pickFrom(own);
+    if (!this.uses('shared')) return { filter: random.pick(this.filters) };
+    if (shared.length > 0 && random.chance(0.7)) return pickFrom(shared);
+    return { filter: random.pick(this.filters), group: random.pick(['g', 'h']) };
+  }
+
+  private publish(client: ClientName): Publish {
+    const { random } = this;
+    const retain = this.uses('retain') && (random.chance(0.15) ? 'delete' : true);
+    const isSingle = retain === 'delete' || random.chance(0.25);
+    return compact({
+      client,
+      do: 'publish',
+      topic: random.pick(this.topics),
+      qos: random.pick(QOS),
+      retain,
+      count: isSingle ? undefined : 2 + random.below(STREAM_MAX - 1),
+      pace: random.pick([undefined, 'burst', 'stream', 'stream'] as const),
+    });
+  }
+
+  /** Decides whether one step has an option. The odds are drawn once for each program, and are often zero. */
+  private uses(option: string): boolean {
+    if (!this.odds.has(option)) this.odds.set(option, this.random.pick([0, 0, 0.3, 0.5, 0.9]));
+    return this.random.chance(this.odds.get(option)!);
+  }
+
+  private times<T>(count: number, make: () => T): T[] {
+    return Array.from({ length: count }, make);
+  }
+}

@@ -1,0 +1,97 @@
+/** The record of one run of a program, as its clients saw it. All times are ticks of one counter, so they order any two events. */
+import type { ClientName } from './program.js';
+import type { Copy, Message, Request } from './server.js';
+
+/** A request that changes a session. It took effect between `sentAt` and `answeredAt`. */
+export interface Change {
+  readonly client: ClientName;
+  readonly round: number;
+  readonly request: Request;
+  readonly sentAt: number;
+  /** Infinity if the client did not wait. */
+  answeredAt: number;
+  /** The value that `answer` in server.ts predicts, if the protocol version has it. */
+  answer?: number | undefined;
+}
+
+/** A PUBLISH, or a will that is due. It took effect between `sentAt` and the end of its round. */
+export interface Sent extends Message {
+  /** Unique within the run, or empty for the deletion of a retained message. */
+  readonly payload: string;
+  readonly round: number;
+  readonly sentAt: number;
+  /** The time of PUBACK or PUBCOMP, or Infinity. */
+  acknowledgedAt: number;
+  /** False if the connection ended before it was clear that the server had the message. */
+  isCertain: boolean;
+  /** True if a QoS 2 exchange was finished on a later connection. */
+  isResumed: boolean;
+  readonly isWill: boolean;
+}
+
+/** A message that reached a client's application. A retransmission that the protocol allows is not listed again. */
+export interface Received extends Omit<Copy, 'ids'> {
+  readonly client: ClientName;
+  readonly topic: string;
+  readonly payload: string;
+  /** Undefined before MQTT 5. */
+  readonly ids: readonly number[] | undefined;
+  readonly at: number;
+}
+
+export class History {
+  readonly changes: Change[] = [];
+  readonly sent: Sent[] = [];
+  readonly received: Received[] = [];
+  /** The rounds that took so long that a node may have stopped waiting for another (docs/guarantees.md). */
+  readonly slowRounds = new Set<number>();
+  round = 0;
+  private now = 0;
+
+  tick(): number {
+    return ++this.now;
+  }
+
+  addChange(client: ClientName, request: Request): Change {
+    const change = { client, round: this.round, request, sentAt: this.tick(), answeredAt: Infinity };
+    this.changes.push(change);
+    return change;
+  }
+
+  addSent(message: Message, payload: string, isWill = false): Sent {
+    const times = { round: this.round, sentAt: this.tick(), acknowledgedAt: Infinity };
+    const sent = { ...message, payload, ...times, isCertain: false, isResumed: false, isWill };
+    this.sent.push(sent);
+    return sent;
+  }
+
+  /** Lists all events in order, one on each line. */
+  format(): string {
+    const events: [number, string][] = [];
+    for (const { client, round, request, sentAt, answeredAt, answer } of this.changes) {
+      const { kind, ...fields } = request;
+      events.push([sentAt, `${client} -> ${kind} ${JSON.stringify(fields)} in round ${round}`]);
+      events.push([answeredAt, `${client} <- ${kind} done ${answer ?? ''}`]);
+    }
+    for (const sent of this.sent) {
+      events.push([sent.sentAt, `${sent.client} -> ${describeSent(sent)}`]);
+      events.push([sent.acknowledgedAt, `${sent.client} <- "${sent.payload}" acknowledged`]);
+    }
+    for (const copy of this.received)
+      events.push([copy.at, `${copy.client} <- "${copy.payload}" ${describeCopy(copy)}`]);
+    return events
+      .filter(([at]) => at < Infinity)
+      .sort(([a], [b]) => a - b)
+      .map(([, line]) => line)
+      .join('\n');
+  }
+}
+
+export function describeSent({ payload, topic, qos, retain, isWill, isCertain, isResumed }: Sent): string {
+  const flags = [retain && 'retain', isWill && 'will', !isCertain && 'uncertain', isResumed && 'resumed'];
+  return `"${payload}" (${[topic, `QoS ${qos}`, ...flags].filter(Boolean).join(', ')})`;
+}
+
+export function describeCopy({ qos, retain, ids }: Copy | Received): string {
+  return `QoS ${qos}${retain ? ' retain' : ''}${ids?.length ? ` ids ${ids.join('+')}` : ''}`;
+}

@@ -1,0 +1,116 @@
+/**
+ * Model-based tests: generated programs of MQTT clients run against a real broker, and a sequential model judges the result.
+ *
+ *     it('behaves like the model', () => expectPrograms(clusterOf(hosts), 'three nodes', cases(10)));
+ *
+ * | file | purpose |
+ * | --- | --- |
+ * | program.ts, generator.ts | the steps of clients, and their seeded generation |
+ * | runner.ts, client.ts, history.ts | playing a program over sockets, and the record of what happened |
+ * | server.ts | the model |
+ * | checker.ts, timeline.ts | the outcomes that the model allows when steps race |
+ * | shrink.ts | making a failing program small |
+ * | cases.ts | programs that have found faults |
+ */
+import { timingsAt } from '../../src/base/timings.js';
+import type { Target } from '../e2e/client/wire.js';
+import type { ClusterHost } from '../e2e/cluster-host.js';
+import { randomFor } from '../seed.js';
+import { generateProgram } from './generator.js';
+import { formatProgram, type Program } from './program.js';
+import { type Deployment, type Result, runProgram } from './runner.js';
+import type { Profile } from './server.js';
+import { shrink } from './shrink.js';
+
+export const SHOALMQ: Profile = { mergesOverlaps: true };
+/** The departures from the standard are those of mosquitto 2.0.11. */
+export const MOSQUITTO: Profile = {
+  mergesOverlaps: false,
+  keepsOptions: true,
+  sendsRetainedToGroups: true,
+  dropsWillOnTakeover: true,
+};
+
+/** The time for which a node awaits another node's reply to a message (mqtt/peers/egress.ts). */
+const REPLY_TIMEOUT_MS = 750;
+const PROGRAMS_AT_ONCE = 4;
+/** A candidate for a smaller program is given up when it has passed this often. */
+const SHRINK_RUNS = 12;
+const SHRINK_MS = 60_000;
+
+export function brokerOf(broker: Target, profile = SHOALMQ): Deployment {
+  return { nodes: [broker], profile };
+}
+
+/** Returns the deployment whose clients connect to `hosts`. With `mayPause`, programs stop these nodes for moments. */
+export function clusterOf(hosts: readonly ClusterHost[], { mayPause = false } = {}): Deployment {
+  const scale = hosts[0]!.broker.options.env?.SHOALMQ_TIME_SCALE ?? process.env.SHOALMQ_TIME_SCALE ?? 1;
+  const timeoutMs = Math.min(REPLY_TIMEOUT_MS, timingsAt(Number(scale)).claimWaitMs);
+  let isPaused = false;
+  // Programs that run at once do not add up their pauses.
+  const pause = (node: number) => {
+    if (isPaused) return () => undefined;
+    isPaused = true;
+    hosts[node]!.signal('SIGSTOP');
+    return () => {
+      hosts[node]!.signal('SIGCONT');
+      isPaused = false;
+    };
+  };
+  return {
+    nodes: hosts.map(({ broker }) => broker),
+    profile: SHOALMQ,
+    timeoutMs,
+    ...(mayPause && { pause }),
+  };
+}
+
+/** Plays `count` generated programs, which depend on the seed and on `name`. Fails with the first violation, shrunk. */
+export function expectPrograms(deployment: Deployment, name: string, count: number): Promise<void> {
+  const programs = Array.from({ length: count }, (_, at) => generateProgram(randomFor(`${name} ${at}`)));
+  return expectAllowed(deployment, programs);
+}
+
+export async function expectAllowed(deployment: Deployment, programs: readonly Program[]): Promise<void> {
+  const first = await findFailure(deployment, programs, () => true);
+  if (first === undefined) return;
+  const { rule, text } = first.violations[0]!;
+  const isSame = ({ violations }: Result) => violations.some(violation => violation.rule === rule);
+  const endMs = performance.now() + SHRINK_MS;
+  let smallest = first;
+  const fails = async (candidate: Program) => {
+    const failure = await findFailure(deployment, Array(SHRINK_RUNS).fill(candidate), isSame);
+    smallest = failure ?? smallest;
+    return failure !== undefined;
+  };
+  // A broken protocol may mean a wait until the deadline in each run.
+  if (rule !== 'protocol') await shrink(first.program, fails, () => performance.now() > endMs);
+  throw new Error(
+    [
+      `Program ${programs.indexOf(first.program) + 1} of ${programs.length} failed: ${text}`,
+      `It was shrunk from ${first.program.flat().length} to ${smallest.program.flat().length} steps:`,
+      formatProgram(smallest.program),
+      ...smallest.violations.map(violation => `${violation.rule}: ${violation.text}`),
+      smallest.history.format(),
+    ].join('\n'),
+  );
+}
+
+/** Runs programs, several at once, until one has a violation that `counts`. */
+async function findFailure(
+  deployment: Deployment,
+  programs: readonly Program[],
+  counts: (result: Result) => boolean,
+): Promise<(Result & { readonly program: Program }) | undefined> {
+  const waiting = [...programs];
+  let failure: (Result & { readonly program: Program }) | undefined;
+  const work = async () => {
+    while (failure === undefined && waiting.length > 0) {
+      const program = waiting.shift()!;
+      const result = await runProgram(program, deployment);
+      if (result.violations.length > 0 && counts(result)) failure ??= { ...result, program };
+    }
+  };
+  await Promise.all(Array.from({ length: PROGRAMS_AT_ONCE }, work));
+  return failure;
+}

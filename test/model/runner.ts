@@ -1,0 +1,180 @@
+/** Runs a program against a deployment, and has the model judge what the clients saw. */
+import { sleep, unique } from '../e2e/client/client.js';
+import type { Target } from '../e2e/client/wire.js';
+import { check, type Violation } from './checker.js';
+import { ProgramClient, ProtocolError, type Run } from './client.js';
+import { History } from './history.js';
+import { CLIENTS, type Program, type Round } from './program.js';
+import type { Profile } from './server.js';
+
+export interface Deployment {
+  /** The places where clients connect. */
+  readonly nodes: readonly Target[];
+  readonly profile: Profile;
+  /** The shortest time after which a node stops waiting for another. The messages of a round that takes longer are not judged. */
+  readonly timeoutMs?: number;
+  /** Stops a node, and returns the function that continues it. Without this, `pause` steps do nothing. */
+  readonly pause?: (node: number) => () => void;
+}
+
+export interface Result {
+  readonly history: History;
+  readonly violations: readonly Violation[];
+}
+
+/** A pause is far shorter than any time-out, so it suspends no guarantee. */
+const PAUSE_MS = 200;
+
+export async function runProgram(program: Program, deployment: Deployment): Promise<Result> {
+  const runner = new Runner(deployment);
+  const { history } = runner;
+  try {
+    await runner.play(program);
+    return { history, violations: check(history, deployment.profile) };
+  } catch (error) {
+    if (!(error instanceof ProtocolError)) throw error;
+    return {
+      history,
+      violations: [{ rule: 'protocol', text: `${error.message} in round ${history.round}` }],
+    };
+  } finally {
+    runner.destroy();
+  }
+}
+
+class Runner {
+  readonly history = new History();
+  private readonly deployment: Deployment;
+  private readonly run: Run;
+  private readonly clients: readonly ProgramClient[];
+  private hasRetainedMarker = false;
+
+  constructor(deployment: Deployment) {
+    this.deployment = deployment;
+    this.run = { ...deployment, name: unique('r'), history: this.history };
+    this.clients = CLIENTS.map(name => new ProgramClient(this.run, name));
+  }
+
+  async play(program: Program): Promise<void> {
+    for (const round of program) await this.playRound(round);
+    // A last round empties the queues of the sessions that are offline.
+    const offline = this.clients.filter(
+      ({ connection, hasStoredSession }) => !connection && hasStoredSession,
+    );
+    if (offline.length > 0) await this.playRound(offline.map(resumption));
+    await this.cleanUp();
+  }
+
+  destroy(): void {
+    for (const client of this.clients) client.destroy();
+  }
+
+  private async playRound(round: Round): Promise<void> {
+    const { history, deployment } = this;
+    const startMs = performance.now();
+    const pause = round.find(step => step.do === 'pause');
+    const resume = pause && deployment.pause?.(pause.node % deployment.nodes.length);
+    const steps = this.each(this.clients, async client => {
+      for (const step of round)
+        if (step.do !== 'pause' && step.client === client.name) await client.play(step);
+    });
+    if (resume !== undefined) await Promise.race([steps, sleep(PAUSE_MS)]).finally(resume);
+    await steps;
+    await this.settle();
+    if (performance.now() - startMs >= (deployment.timeoutMs ?? Infinity))
+      history.slowRounds.add(history.round);
+    history.round++;
+  }
+
+  /**
+   * Waits until all that the round has caused has arrived, so that a message that is still missing is lost.
+   *
+   * 1. No marker can follow the last message of a connection that has ended, or its will. Such a client therefore connects
+   *    once more, because the server handles the end of a connection before it accepts the next one with the same client id.
+   * 2. Each client subscribes to a retained marker, which follows the retained messages of its earlier subscriptions.
+   * 3. Each client publishes a marker of QoS 1 and one of QoS 0. They follow its messages on their ways to all other clients.
+   */
+  private async settle(): Promise<void> {
+    const visitors = this.clients.filter(({ isUnsettled }) => isUnsettled);
+    await this.each(visitors, client => client.connect(resumption(client)));
+    const online = this.clients.filter(({ connection }) => connection !== undefined);
+    await this.each(online, client => client.untilAcknowledged());
+    if (online.length === 0) return;
+    if (!this.hasRetainedMarker) {
+      online[0]!.post(this.markerTopic('retained'), 'retained', 1, true);
+      await online[0]!.untilAcknowledged();
+      this.hasRetainedMarker = true;
+    }
+    const { round } = this.history;
+    const topic = this.markerTopic(`${round}`);
+    await this.each(online, async client => {
+      client.markers.clear();
+      await client.subscribeToMarkers([topic, this.markerTopic('retained')]);
+      await client.until('the retained marker', () => client.markers.has('retained'));
+    });
+    const markers = online.flatMap(({ name }) => [1, 0].map(qos => `${round} ${name} ${qos}`));
+    await this.each(online, async client => {
+      client.post(topic, `${round} ${client.name} 1`, 1, false);
+      await client.untilAcknowledged();
+      client.post(topic, `${round} ${client.name} 0`, 0, false);
+      await client.until('the markers', () => markers.every(marker => client.markers.has(marker)));
+      await client.confirm();
+    });
+    await this.each(visitors, client => client.leave());
+    for (const client of visitors) client.isUnsettled = false;
+  }
+
+  /** Removes the sessions and retained messages of the run from the broker, which other tests share. */
+  private async cleanUp(): Promise<void> {
+    await this.each(this.clients, client => client.leave());
+    const run = { ...this.run, history: new History() };
+    const names = this.clients
+      .filter((client, at) => client.hasStoredSession || at === 0)
+      .map(({ name }) => name);
+    const retained = new Set(this.history.sent.filter(({ retain }) => retain).map(({ topic }) => topic));
+    await this.each(
+      names.map(name => new ProgramClient(run, name)),
+      async client => {
+        await client.connect({ client: client.name, do: 'connect' });
+        if (client.name === CLIENTS[0]) {
+          for (const topic of retained) client.post(client.onWire(topic), '', 1, true);
+          client.post(this.markerTopic('retained'), '', 1, true);
+          await client.untilAcknowledged();
+        }
+        await client.leave();
+      },
+    );
+  }
+
+  /** Returns a topic that no filter of a program matches. */
+  private markerTopic(name: string): string {
+    return `marker/${this.run.name}-markers/${name}`;
+  }
+
+  /** Lets all clients act at once. The first failure ends the waits of the others. */
+  private async each(
+    clients: readonly ProgramClient[],
+    act: (client: ProgramClient) => Promise<void>,
+  ): Promise<void> {
+    const acts = clients.map(act);
+    try {
+      await Promise.all(acts);
+    } catch (error) {
+      for (const client of clients) client.fail('was interrupted');
+      await Promise.allSettled(acts);
+      throw error;
+    }
+  }
+}
+
+/** Returns the step by which a client that is offline returns to its session, if it has one, on its last node. */
+function resumption({ name, last, hasStoredSession }: ProgramClient) {
+  const { node, version } = last!;
+  return {
+    client: name,
+    do: 'connect',
+    node,
+    version,
+    session: hasStoredSession ? 'persistent' : undefined,
+  } as const;
+}

@@ -39,6 +39,7 @@ const RANKS: Readonly<Record<string, number>> = {
   config: 4,
   kv: 5,
   deliverer: 6,
+  clients: 6,
   routes: 7,
   inbox: 7,
   retain: 7,

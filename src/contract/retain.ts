@@ -64,6 +64,11 @@ export function readLookup(reader: ByteReader): LookupRequest {
   };
 }
 
+/** Returns, as text, the cursor with which a lookup continues at a topic (retain/scan.ts). */
+export function cursorAt(topic: string): string {
+  return `\x01${topic.replaceAll('/', '\0')}`;
+}
+
 /** Starts a page of results, and returns the offset of its message count, which {@link endPage} fills in. */
 export function beginPage(writer: ByteWriter, status: number): number {
   writer.u8(status).u32(0);

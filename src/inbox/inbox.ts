@@ -54,6 +54,7 @@ import { estimateHints } from './state/tenant-state.js';
  * | service/dispatcher.ts | pushing queued messages to this node's connections |
  * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
  * | service/stored-filters.ts | telling match threads which filters stored sessions subscribe to |
+ * | service/session-reader.ts | an operator's questions about sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
  *
  * Invariants

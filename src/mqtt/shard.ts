@@ -14,6 +14,8 @@ import { PausedConnections } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
 import type { Gatherer, Peer, PeerHandler } from './connection/transport.js';
 import type { Features, Limits, ShardOptions } from './mqtt.js';
+import { DisconnectLog } from './operator/disconnect-log.js';
+import { SessionIndex } from './operator/session-index.js';
 import { Caller, type Wire } from './peers/caller.js';
 import { Egress } from './peers/egress.js';
 import { FrameDispatcher } from './peers/frame-dispatcher.js';
@@ -28,6 +30,7 @@ import type { WillPolicy } from './session/disconnect.js';
 import { DropLog } from './session/drop-log.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
+import type { Session } from './session/session.js';
 import { WillNumbers } from './session/will.js';
 
 /**
@@ -69,6 +72,8 @@ export class Shard {
   private readonly keys: HashKeys;
   private readonly schedule: () => void;
   readonly connections = new ConnectionTable(this);
+  readonly sessions = new SessionIndex<Session>();
+  readonly disconnects = new DisconnectLog();
   readonly closingSessions = new ClosingSessions();
   readonly inboxConsumers = new InboxConsumers();
   private readonly frames: FrameDispatcher;

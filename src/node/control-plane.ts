@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync } from 'node:fs';
 import type { Env } from '../base/env.js';
 import { type Closable, Scope } from '../base/scope.js';
+import type { Clients } from '../clients/clients.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { SessionDict } from '../session-dict/session-dict.js';
@@ -11,6 +12,7 @@ import { Mesh } from '../shard/mesh.js';
 import type { LinkMemory, MeshPart } from '../shard/shard.js';
 import type { HostId } from '../underlay/message.js';
 import { BootstrapMarker } from './cluster/bootstrap-marker.js';
+import { ClientAccess } from './cluster/client-access.js';
 import { ClientIds } from './cluster/client-ids.js';
 import type { Cluster, NodeLoad } from './cluster/cluster.js';
 import { NodeMaintenance } from './cluster/maintenance.js';
@@ -22,6 +24,7 @@ import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
 import { type KvRelay, STANDALONE_STATUS } from './relay/relay.js';
 import type { LinksControl } from './threads/links.js';
+import { ThreadQuestions } from './threads/questions.js';
 import type { Thread } from './threads/threads.js';
 
 export interface ControlPlaneOptions {
@@ -38,6 +41,7 @@ export interface ControlPlaneOptions {
   /** The configuration of each group's store thread (modules.ts). */
   readonly stores: readonly Config[];
   readonly mqtt: () => readonly Thread[];
+  readonly threads: () => readonly Thread[];
   /** Sends a control message to every worker thread that has links to other nodes. */
   readonly sendToLinkedThreads: (control: LinksControl) => void;
   /** Called when an operator has evicted this node from its cluster. */
@@ -53,6 +57,8 @@ export class ControlPlane implements Closable {
   readonly groups: StoreGroups;
   readonly tenantMover: TenantMover;
   readonly remote: RemoteHosts;
+  readonly questions = new ThreadQuestions();
+  private readonly clientAccess: ClientAccess;
   /** Undefined on a standalone node. */
   cluster: Cluster | undefined;
   private readonly config: Config;
@@ -88,6 +94,12 @@ export class ControlPlane implements Closable {
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads);
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
+    this.clientAccess = new ClientAccess(config, env, this.questions, options.threads);
+  }
+
+  /** The clients and messages of the whole cluster, for operators. */
+  get clients(): Clients {
+    return this.clientAccess.clients;
   }
 
   private makeTenantMover(mqtt: () => readonly Thread[]): TenantMover {
@@ -135,7 +147,7 @@ export class ControlPlane implements Closable {
         stores: groups,
         links: () => ({ links: remote.broken(), laggards: remote.laggards }),
         modules: () => remote.modulesByHost(),
-        parts: [clientIds, remote, maintenance, tenantMover],
+        parts: [clientIds, remote, maintenance, tenantMover, this.clientAccess],
         evicted: this.evicted,
       }),
     );

@@ -197,6 +197,7 @@ class Node {
         stores,
         storePeer: 1 + mqtt + match,
         mqtt: () => this.threadsOf('mqtt'),
+        threads: () => this.threads,
         sendToLinkedThreads: control => this.inputs.broadcast(control),
         evicted: () => {
           for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
@@ -302,6 +303,7 @@ class Node {
         if (report.kind === 'linked') this.control.remote.setPort(linkedAs, report.port);
         else if (report.kind === 'link-states') this.control.remote.setLinkStates(linkedAs, report.states);
         else if (report.kind === 'laggards') this.control.remote.setLaggards(report.laggards);
+        else if (report.kind === 'answer') this.control.questions.onAnswer(report);
       };
     }
   }

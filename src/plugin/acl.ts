@@ -71,6 +71,16 @@ export class AclAuthorizer implements Authorizer {
     return allowed;
   }
 
+  explain(identity: Identity, filter: string): string {
+    const levels = filter.split('/');
+    const { rules } = this.rulesOf(identity);
+    const denying = rules.find(rule => (rule.access & DENY) !== 0 && intersects(rule.levels, levels));
+    if (denying !== undefined)
+      return `the rule ${JSON.stringify(`deny ${denying.filter}`)} of the ACL file applies`;
+    const who = identity.user === '' ? 'anonymous clients' : `user ${JSON.stringify(identity.user)}`;
+    return `no rule of the ACL file lets ${who} read ${JSON.stringify(filter)}`;
+  }
+
   private rulesOf(identity: Identity): RuleSet {
     let found = this.compiled.get(identity);
     if (!found) {

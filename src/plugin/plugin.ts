@@ -121,6 +121,8 @@ export interface Authorizer {
    * called with each topic as the filter.
    */
   maySubscribe(identity: Identity, filter: string, qos: number): boolean;
+  /** Names the rule by which `maySubscribe` refuses a filter, for operators. The text follows the word "because". */
+  explain?(identity: Identity, filter: string): string;
   /**
    * If true, a subscription that is wider than the permissions is granted and delivers the permitted topics. Otherwise
    * it is refused.

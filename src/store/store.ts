@@ -7,6 +7,7 @@ import type { StoredClients } from '../contract/stored-clients.js';
 import type { Marks } from '../contract/stores.js';
 import { InboxCoprocessor } from '../inbox/inbox.js';
 import { InboxService } from '../inbox/service/service.js';
+import { SessionReader } from '../inbox/service/session-reader.js';
 import type { InboxLimits } from '../inbox/state/queue.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
@@ -229,6 +230,14 @@ export class StoreRanges {
       this.attempts.changed();
     },
   };
+
+  /** Answers an operator's questions about sessions. */
+  get sessionReader(): SessionReader {
+    const { raft, readBarrier, inbox } = this;
+    const { engine, env, nowMs } = this.options;
+    const memory = () => inbox.sessions;
+    return new SessionReader({ engine, raft, readBarrier, clock: env.clock, nowMs, memory });
+  }
 
   serviceOf(service: number): InboxService | RetainService {
     return service === SERVICE.SESSIONS ? this.inbox : this.retain;

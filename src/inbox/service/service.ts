@@ -175,7 +175,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   /** Returns the up-to-date sessions, or undefined while a range has no local replica. */
-  private get sessions(): Sessions | undefined {
+  get sessions(): Sessions | undefined {
     return this.router.loadedSessions;
   }
 

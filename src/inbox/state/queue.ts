@@ -89,6 +89,7 @@ export class Queue {
     const bytes = value.length;
     let result: number = INSERT_RESULT.QUEUED;
     while (session.queueMessages >= queueMessagesMax || session.queueBytes + bytes > queueBytesMax) {
+      session.dropped++;
       if (queueDropPolicy === 'newest' || bytes > queueBytesMax || !this.dropOldest(session, writer))
         return INSERT_RESULT.DROPPED_NEWEST;
       result = INSERT_RESULT.DROPPED_OLDEST;

@@ -46,6 +46,8 @@ export class Session {
    * message.
    */
   lastSizes: number[] | undefined;
+  /** The messages that the full queue has dropped since the session was loaded. The count is not stored. */
+  dropped = 0;
   /** True if the session's record must be written at the end of the transaction. */
   isDirty = false;
   /** True once the session has ended, so that its record is not written again. */

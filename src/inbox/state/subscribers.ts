@@ -143,6 +143,19 @@ export class Subscribers {
     return this.trie.sizeValues - this.trie.sizeFilters >= count;
   }
 
+  /** Returns the client id of each subscription that matches a topic, or undefined if there are more than `countMax`. */
+  clientsOf(topic: string, countMax: number): string[] | undefined {
+    if (this.groups.size > countMax) return undefined;
+    const matched: string[] = [];
+    this.trie.match(topic, matched);
+    for (const { filter, members } of this.groups.values()) {
+      if (!matches(filter, topic)) continue;
+      if (matched.length + members.size > countMax) return undefined;
+      matched.push(...members.values());
+    }
+    return matched.length > countMax ? undefined : matched.map(clientOf);
+  }
+
   /** Returns client ids that cut a topic's subscribers into chunks of about `count`, or none below twice that many. */
   chunkBounds(topic: string, count: number): readonly string[] {
     const matched: string[] = [];

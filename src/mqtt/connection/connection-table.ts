@@ -30,10 +30,14 @@ export class ConnectionTable {
     return this.byId.get(id);
   }
 
+  /** Returns a connection id that is not in use. */
+  nextId(): number {
+    return (this.lastId = (this.lastId % 0xffff_ffff) + 1);
+  }
+
   /** Creates the connection for an accepted socket. */
   add(peer: Peer): Connection {
-    this.lastId = (this.lastId % 0xffff_ffff) + 1;
-    const connection = new Connection(this.shard, peer, this.lastId);
+    const connection = new Connection(this.shard, peer, this.nextId());
     connection.index = this.list.push(connection) - 1;
     this.byId.set(connection.id, connection);
     this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[peer.transport]]! += 1;

@@ -41,6 +41,7 @@ import type { Session } from '../session/session.js';
 import { Subscribing, Unsubscribing } from '../session/subscribe.js';
 import type { Shard } from '../shard.js';
 import type { ClientName } from './client-log.js';
+import { ConnectionStats } from './connection-stats.js';
 import type { Extent } from './outbox.js';
 import type { ReceiveMemory } from './receive-memory.js';
 import type { Receiver } from './sender.js';
@@ -57,7 +58,7 @@ const BUFFERS_MAX = 2;
  * One client's connection: input passes through the decoder, and output through the outbox. It enforces the order of
  * packets (CONNECT first) and records activity for the time-outs, but does not interpret messages.
  */
-export class Connection implements PeerHandler, PacketSink, Receiver {
+export class Connection extends ConnectionStats implements PeerHandler, PacketSink, Receiver {
   readonly shard: Shard;
   peer: Peer | null;
   readonly remote: Peer;
@@ -89,6 +90,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   sentDisconnect = false;
 
   constructor(shard: Shard, peer: Peer, id: number) {
+    super();
     this.shard = shard;
     this.peer = this.remote = peer;
     this.id = id;
@@ -114,6 +116,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     const nowMs = this.shard.beginTurn();
     // Before CONNACK the time-out counts from the acceptance, however much the client sends.
     if (this.session !== null) this.lastReceivedMs = nowMs;
+    this.receivedBytes += end - start;
     this.decoder.receive(bytes, this, start, end);
     if (this.decoder.holds) this.memory.keep();
     this.afterInput();
@@ -136,6 +139,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
 
   onPublish(view: PublishView): void {
     this.countReceived(PUBLISH);
+    this.countMessagesReceived(view.qos, 1);
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
     if (this.shard.hasAsyncAcl) decidePublish(this.session, view);
@@ -191,12 +195,15 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     const { values } = this.shard.counters;
     values[PACKETS_RECEIVED + type]! += 1;
     values[BYTES_RECEIVED + type]! += this.decoder.packetBytes;
+    this.receivedPackets++;
   }
 
   private countSent(type: number, bytes: number): void {
     const { values } = this.shard.counters;
     values[PACKETS_SENT + type]! += 1;
     values[BYTES_SENT + type]! += bytes;
+    this.sentControl++;
+    this.sentBytes += bytes;
   }
 
   // -- pausing and resuming input ----------------------------------------------------------------------------
@@ -310,6 +317,7 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   }
 
   onBlocked(): void {
+    if (!this.blocked) this.blockedAtMs = this.shard.wallMs();
     this.blocked = true;
   }
 
@@ -367,11 +375,18 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
   }
 
   /** Sends DISCONNECT to an MQTT 5 client that has a session, and closes the connection. */
-  disconnect(reasonCode: number, why: string, willPolicy: WillPolicy, by: number = ENDED_BY.SERVER): void {
+  disconnect(
+    reasonCode: number,
+    why: string,
+    willPolicy: WillPolicy,
+    by: number = ENDED_BY.SERVER,
+    otherServer = this.shard.serverReference,
+  ): void {
     if (this.peer === null) return;
+    this.shard.disconnects.ended(this, by === ENDED_BY.TAKEOVER ? 'takeover' : 'server', reasonCode, why);
     if (this.version === 5 && this.session !== null) {
       const reasonString = this.wantsProblems ? why : undefined;
-      const serverReference = pointsElsewhere(reasonCode) ? this.shard.serverReference : undefined;
+      const serverReference = pointsElsewhere(reasonCode) ? otherServer : undefined;
       const disconnect = { reasonCode, reasonString, serverReference };
       this.sendPacket(14, encodeDisconnect(5, disconnect, this.packetBytesMax));
     }
@@ -404,9 +419,10 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     this.disconnect(REASON.serverBusy, 'this node was cut off from the others', 'drop-will');
   }
 
-  /** Disconnects the client at an operator's request. */
-  kick(): void {
-    this.disconnect(REASON.administrativeAction, 'the connection is ended by the operator', 'keep-will');
+  /** Disconnects the client at an operator's request, and refers it to `otherServer` if that is given. */
+  kick(why = 'the connection is ended by the operator', otherServer?: string): void {
+    const reasonCode = otherServer === undefined ? REASON.administrativeAction : REASON.useAnotherServer;
+    this.disconnect(reasonCode, why, 'keep-will', ENDED_BY.SERVER, otherServer);
     this.shard.endTurn();
   }
 
@@ -423,8 +439,9 @@ export class Connection implements PeerHandler, PacketSink, Receiver {
     this.stopped = true;
   }
 
-  onClose(_cause: CloseCause | undefined): void {
+  onClose(cause: CloseCause | undefined): void {
     if (this.peer === null) return;
+    this.shard.disconnects.closed(this, cause);
     this.shard.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;
     this.onClosed('keep-will');
     this.shard.endTurn();

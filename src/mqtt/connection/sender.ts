@@ -11,6 +11,7 @@ import {
 import { type ProtocolVersion, PUBLISH } from '../codec/packet.js';
 import { OutgoingPublish, publishLength, writePublish } from '../codec/publish-encoder.js';
 import type { Publication } from '../publish/publication.js';
+import type { ConnectionStats } from './connection-stats.js';
 import type { Outbox, Writer } from './outbox.js';
 import { Slab } from './slab.js';
 
@@ -19,7 +20,7 @@ const SLAB_BYTES = 256 * 1024;
 const ACK_SLAB_BYTES = 16 * 1024;
 
 /** The settings that a connection negotiated at CONNECT, and its outgoing topic aliases. */
-export interface Receiver extends Writer {
+export interface Receiver extends Writer, ConnectionStats {
   readonly version: ProtocolVersion;
   /** The client's Maximum Packet Size in bytes. */
   readonly packetBytesMax: number;
@@ -74,6 +75,7 @@ export class Sender {
     // A redelivery is sent even if the message has expired [MQTT-4.3.3-7].
     if (dup === 0 && publication.expirySeconds >= 0 && publication.remainingSeconds(this.nowMs) === 0) {
       this.counters.values[DROPS + DROP.EXPIRED]! += 1;
+      receiver.sentDropped++;
       return false;
     }
     const passes = publication.passEnd > 0 && (qos === 0) === (publication.passIdAt === 0);
@@ -101,12 +103,13 @@ export class Sender {
     const { memoStart, memoEnd } = publication;
     if (memoEnd - memoStart > receiver.packetBytesMax) {
       this.counters.values[DROPS + DROP.TOO_LARGE]! += 1;
+      receiver.sentDropped++;
       return false;
     }
     // A new alias is valid from this packet on.
     if (alias < 0) receiver.aliases!.set(publicationTopic(publication), -alias);
     this.outbox.append(receiver, publication.memoBuffer, memoStart, memoEnd);
-    this.count(qos, memoEnd - memoStart, publication);
+    this.count(receiver, qos, memoEnd - memoStart, publication);
     this.counters.values[REDELIVERIES]! += dup;
     return true;
   }
@@ -124,11 +127,12 @@ export class Sender {
     const { passStart, passEnd } = publication;
     if (passEnd - passStart > receiver.packetBytesMax) return false;
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
-    this.count(publication.qos, passEnd - passStart, publication);
+    this.count(receiver, publication.qos, passEnd - passStart, publication);
     return true;
   }
 
-  private count(qos: number, bytes: number, { count, payloadBytes }: Publication): void {
+  private count(receiver: Receiver, qos: number, bytes: number, { count, payloadBytes }: Publication): void {
+    receiver.countMessagesSent(qos, count, bytes);
     const { values } = this.counters;
     values[DELIVERIES + qos]! += count;
     values[DELIVERY_BYTES]! += payloadBytes;

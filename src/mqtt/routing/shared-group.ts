@@ -26,7 +26,7 @@ export class LocalGroup {
   readonly filter: string;
   readonly group: string;
   readonly ordered: boolean;
-  private readonly members: Subscription[] = [];
+  readonly members: Subscription[] = [];
   private turn = 0;
   /** The number of messages that a member gets in a row. `streakLeft` is the remainder for the current member. */
   private streak = 1;

@@ -96,7 +96,10 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     this.isOver = true;
     connection.connect = null;
     connection.session = session;
+    connection.connectedAtMs = shard.wallMs();
+    connection.cleanStart = packet!.cleanStart;
     session.tenant.sessions.set(session.clientId, session);
+    shard.sessions.add(session);
     this.opener!.attachStored(session);
     const { version } = connection;
     if (version === 5 && packet!.topicAliasMax > 0 && shard.limits.topicAliasMax > 0) {
@@ -131,6 +134,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     const { connection } = this;
     const { shard } = connection;
     shard.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${reason}`);
+    shard.disconnects.refused(connection, this.accepted?.tenant, reasonCode, reason);
     shard.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;
     const reasonString = connection.wantsProblems ? reason : undefined;
     const serverReference = pointsElsewhere(reasonCode) ? shard.serverReference : undefined;

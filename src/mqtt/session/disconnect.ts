@@ -33,6 +33,7 @@ export function onDisconnect(session: Session, packet: DisconnectPacket): void {
   if (expiry >= 0) session.expirySeconds = clampExpiry(expiry, shard.limits.sessionExpirySecondsMax);
   shard.counters.values[DISCONNECTS]! += 1;
   connection.sentDisconnect = true;
+  shard.disconnects.ended(connection, 'client', packet.reasonCode, 'the client sent DISCONNECT');
   // Only a normal disconnection discards the will [MQTT-3.14.4-3].
   if (packet.reasonCode !== REASON.success) return connection.close('keep-will');
   // A client that sees the socket close may rely on the will being gone, so a stored will is deleted first.
@@ -71,6 +72,7 @@ function removeSession(session: Session, willPolicy: WillPolicy, done: () => voi
   const { shard, tenant, inboxConsumer, clientId } = session;
   session.ended = true;
   if (tenant.sessions.get(clientId) === session) tenant.sessions.delete(clientId);
+  shard.sessions.remove(session);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   for (const { publication, group } of takeRedeliveries(session))
     shard.broker.reroute(tenant, publication, group);

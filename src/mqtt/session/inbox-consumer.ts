@@ -86,6 +86,11 @@ export class InboxConsumer {
     this.creditMax = limit + CREDIT_AHEAD;
   }
 
+  /** The oldest message that waits for a free in-flight slot or for the socket. */
+  get nextToSend(): Publication | undefined {
+    return this.waiting[this.head]?.publication;
+  }
+
   get hasCapacity(): boolean {
     return this.inflight.count < this.limit && this.head === this.waiting.length;
   }

@@ -17,6 +17,10 @@ export class InflightIn {
   /** The unreleased ids whose PUBREC has not been sent yet. */
   private pending: Set<number> | null = null;
 
+  get unreleasedCount(): number {
+    return this.received?.size ?? 0;
+  }
+
   /** Restores the QoS 2 packet ids that an earlier connection left unreleased. */
   restore(packetIds: readonly number[]): void {
     if (packetIds.length === 0) return;

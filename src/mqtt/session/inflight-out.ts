@@ -63,6 +63,12 @@ export class InflightOut {
     return this.ids[slot] === id ? this.states[slot]! : AWAITING.NOTHING;
   }
 
+  /** Returns up to `countMax` of the ids in flight, ascending. */
+  someIds(countMax: number): number[] {
+    const ids = this.ids.filter((_, slot) => this.states[slot] !== AWAITING.NOTHING);
+    return Array.from(ids.sort().subarray(0, countMax));
+  }
+
   /** Moves an id in flight to its next state. */
   advance(id: number, state: number): void {
     assert(this.stateOf(id) !== AWAITING.NOTHING, 'only an id in flight advances');

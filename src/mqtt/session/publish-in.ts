@@ -62,6 +62,8 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
   );
   takeBurst(publication, view, capacity, counters);
   if (inbound !== null) inbound.open += publication.count - 1;
+  session.connection.countMessagesReceived(view.qos, publication.count - 1);
+  session.connection.receivedPackets += publication.count - 1;
 }
 
 /**
@@ -139,6 +141,7 @@ function deny(session: Session, view: PublishView, topic: Topic): void {
  * [MQTT-3.3.5-2].
  */
 function refusePublish(session: Session, view: PublishView, reasonCode: number): void {
+  session.connection.receivedDropped++;
   if (view.qos === 0) return;
   // An earlier attempt may have reached some sessions. Without the release they would miss the next message with this
   // id.

@@ -23,6 +23,7 @@ export function canDeliverNow(session: Session, qos: number): boolean {
 export function deliverQos0(session: Session, publication: Publication, subscription: Subscription): void {
   if (session.connection.isFull) {
     session.shard.counters.values[DROPS + DROP.SLOW_CONSUMER]! += 1;
+    session.connection.sentDropped++;
     return;
   }
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
@@ -130,6 +131,7 @@ function enqueue(session: Session, queued: QueuedMessage): boolean {
   const cost = queued.publication.costBytes;
   while (sendQueue.count >= limits.queueMessagesMax || sendQueue.bytes + cost > limits.queueBytesMax) {
     counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
+    session.connection.queueDropped++;
     session.router.dropLog?.queueFull(session.tenant.name, session.clientId);
     if (limits.queueDropPolicy === 'newest' || sendQueue.count === 0) return false;
     sendQueue.shift();

@@ -27,6 +27,11 @@ export class SendQueue {
     return this.queue.length - this.head;
   }
 
+  /** Returns the message behind `index` older ones. */
+  at(index: number): QueuedMessage | undefined {
+    return this.queue[this.head + index];
+  }
+
   push(queued: QueuedMessage): void {
     this.queue.push(queued);
     this.bytes += queued.publication.costBytes;

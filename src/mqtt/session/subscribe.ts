@@ -15,6 +15,7 @@ import {
   type UnsubscribePacket,
 } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
+import type { Features } from '../mqtt.js';
 import { type Call, callback } from '../peers/caller.js';
 import { Step } from '../publish/publisher.js';
 import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../routing/local-routes.js';
@@ -43,6 +44,8 @@ interface Granted {
 abstract class Control extends Step {
   protected readonly session: Session;
   protected readonly codes: number[] = [];
+  /** Receives the reason codes of a request that an operator has made for the client. No acknowledgement is sent then. */
+  onFinished: ((codes: readonly number[]) => void) | null = null;
   private isRunning = false;
   private shouldProceed = false;
 
@@ -73,6 +76,7 @@ abstract class Control extends Step {
   private finish(): void {
     const { session } = this;
     if (!session.ended) this.answer();
+    this.onFinished?.(this.codes);
     session.end(this);
     session.connection.controlEnded();
     session.shard.endTurn();
@@ -134,6 +138,8 @@ export class Subscribing extends Control {
         attach(session, request.filter, filter, options, subscriptionId);
       }
       codes.push(code);
+      if (code >= 0x80 && this.onFinished === null)
+        session.connection.refusedFilter = { filter: request.filter, reasonCode: code };
     }
     makeEffective(session, granted, subscriptionId, refused => this.onEffective(granted, refused));
     return true;
@@ -165,7 +171,8 @@ export class Subscribing extends Control {
     const codes =
       version > 3 ? this.codes : this.codes.map((code, i) => (code < 0x80 ? code : subscriptions[i]!.qos));
     const why = explanation(connection, codes);
-    answer(session, SUBACK, encodeSuback(version, packetId, codes, packetBytesMax, why));
+    if (this.onFinished === null)
+      answer(session, SUBACK, encodeSuback(version, packetId, codes, packetBytesMax, why));
     if (session.ended) return;
     const filters = this.granted.map(({ request }) => request.filter);
     if (filters.length > 0) session.shard.observer?.subscribed?.(session.identity, filters);
@@ -188,6 +195,14 @@ function flagsOf(
   );
 }
 
+/** Returns the reason code for a filter that no session may have, or 0. */
+export function unsupported(features: Features, filter: ParsedFilter): number {
+  if (filter.kind === 'invalid') return REASON.topicFilterInvalid;
+  if (filter.kind === 'shared' && !features.sharedSubscriptions)
+    return REASON.sharedSubscriptionsNotSupported;
+  return !features.wildcards && /[+#]/.test(filter.filter) ? REASON.wildcardSubscriptionsNotSupported : 0;
+}
+
 /** Returns the reason code that refuses a filter, or 0 if the filter is granted. */
 function refusal(
   session: Session,
@@ -197,10 +212,8 @@ function refusal(
   isDecided = true,
 ): number {
   const { features, limits, authorizer, counters } = session.shard;
-  if (filter.kind === 'invalid') return REASON.topicFilterInvalid;
-  if (filter.kind === 'shared' && !features.sharedSubscriptions)
-    return REASON.sharedSubscriptionsNotSupported;
-  if (!features.wildcards && /[+#]/.test(filter.filter)) return REASON.wildcardSubscriptionsNotSupported;
+  const code = unsupported(features, filter);
+  if (code !== 0 || filter.kind === 'invalid') return code;
   if (id !== 0 && !features.subscriptionIdentifiers) return REASON.subscriptionIdentifiersNotSupported;
   const isNew = session.subscriptions.get(request.filter) === undefined;
   if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
@@ -377,7 +390,8 @@ export class Unsubscribing extends Control {
     const { connection } = session;
     const { version, packetBytesMax } = connection;
     const why = explanation(connection, codes);
-    answer(session, UNSUBACK, encodeUnsuback(version, this.packet.packetId, codes, packetBytesMax, why));
+    if (this.onFinished === null)
+      answer(session, UNSUBACK, encodeUnsuback(version, this.packet.packetId, codes, packetBytesMax, why));
     const gone = this.packet.filters.filter((_, i) => codes[i] === REASON.success);
     if (gone.length > 0 && !session.ended) session.shard.observer?.unsubscribed?.(session.identity, gone);
   }

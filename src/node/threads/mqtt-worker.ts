@@ -13,6 +13,7 @@ import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
 import type { Listener } from '../../mqtt/connection/transport.js';
+import { shardResponder } from '../../mqtt/operator/responder.js';
 import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
@@ -36,6 +37,7 @@ import {
 import { ListenerWatch } from './listener-watch.js';
 import { openListeners, renewCertificates } from './listeners.js';
 import { OwnClients } from './own-clients.js';
+import { type AnswerReport, answerQuestion, type QuestionControl } from './questions.js';
 
 /** The start-up input of an mqtt thread. It survives structured cloning, with `port` in the transfer list. */
 export interface MqttWorkerInput {
@@ -75,6 +77,7 @@ export interface OpenListener {
 
 export type MqttControl =
   | LinksControl
+  | QuestionControl
   /** Open the listeners, and reuse the descriptors and ports in `opened`. */
   | { readonly kind: 'listen'; readonly opened: readonly OpenListener[] }
   | { readonly kind: 'peer-replaced'; readonly peer: number; readonly link: LinkMemory }
@@ -98,6 +101,7 @@ export type MqttControl =
 
 export type MqttReport =
   | LinksReport
+  | AnswerReport
   | { readonly kind: 'ready' }
   | { readonly kind: 'listening'; readonly opened: readonly OpenListener[] }
   | { readonly kind: 'listen-failed'; readonly code: ErrorCode; readonly message: string }
@@ -290,6 +294,12 @@ class MqttWorker {
         return;
       case 'move':
         this.move(control);
+        return;
+      case 'question':
+        answerQuestion(shardResponder(this.shard), control, this.env.log).then(
+          answer => this.post(answer),
+          this.fail,
+        );
         return;
       case 'drain':
         this.drain().catch(this.fail);

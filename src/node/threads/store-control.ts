@@ -6,6 +6,7 @@ import type { Config } from '../../config/config.js';
 import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
+import type { AnswerReport } from './questions.js';
 
 /** The start-up input of a match or store thread. It survives structured cloning, with `port` in the transfer list. */
 export interface StoreWorkerInput {
@@ -48,6 +49,7 @@ export type StoreControl =
 
 export type StoreReport =
   | LinksReport
+  | AnswerReport
   /** The match thread has learned the subscriptions of other nodes and answers requests. */
   | { readonly kind: 'open' }
   /** The database is open and requests are served. */

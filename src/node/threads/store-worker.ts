@@ -40,6 +40,7 @@ import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
+import { answerQuestion, type QuestionControl } from './questions.js';
 import { envOf, idle, pinToCpu, post, type StoreControl, type StoreWorkerInput } from './store-control.js';
 import { StoreMesh } from './store-mesh.js';
 
@@ -416,7 +417,17 @@ class StoreWorker {
     this.migratedSteps = done;
   }
 
-  private readonly onControl = (control: StoreControl): void => {
+  private async answer(control: QuestionControl): Promise<void> {
+    const reader = this.ranges.sessionReader;
+    if (control.question.isFirst) {
+      this.turnSoon();
+      await reader.catchUp();
+    }
+    post(this.port, await answerQuestion(reader, control, this.env.log));
+  }
+
+  private readonly onControl = (control: StoreControl | QuestionControl): void => {
+    if (control.kind === 'question') return void this.answer(control).catch(this.fail);
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.links?.onControl(control);
       if (control.kind === 'hosts') {

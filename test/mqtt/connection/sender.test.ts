@@ -1,6 +1,7 @@
 import { parser } from 'mqtt-packet';
 import { beforeEach, describe, expect, it } from 'vitest';
 import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../src/base/metrics.js';
+import { ConnectionStats } from '../../../src/mqtt/connection/connection-stats.js';
 import { type Extent, Outbox } from '../../../src/mqtt/connection/outbox.js';
 import { type Receiver, Sender } from '../../../src/mqtt/connection/sender.js';
 import type { Peer } from '../../../src/mqtt/connection/transport.js';
@@ -8,7 +9,7 @@ import { Publication } from '../../../src/mqtt/publish/publication.js';
 
 const NOW_MS = 1_700_000_000_000;
 
-class Client implements Receiver {
+class Client extends ConnectionStats implements Receiver {
   readonly version: 3 | 4 | 5;
   packetBytesMax = 0xffff_ffff;
   aliases: Map<string, number> | null = null;
@@ -25,6 +26,7 @@ class Client implements Receiver {
   } as unknown as Peer | null;
 
   constructor(version: 3 | 4 | 5) {
+    super();
     this.version = version;
   }
 

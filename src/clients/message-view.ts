@@ -1,0 +1,130 @@
+/** Converts between an operator's messages and the broker's (contract/message.ts). */
+import { Message, remainingSeconds } from '../contract/message.js';
+import type { MessageProperties, MessageView, NewMessage } from './clients.js';
+import { SLICE_BYTES_MAX } from './questions.js';
+
+/** The identifiers of the properties that are forwarded with a message (MQTT 5, table 2-4). */
+const PROPERTY = {
+  FORMAT: 0x01,
+  CONTENT_TYPE: 0x03,
+  RESPONSE_TOPIC: 0x08,
+  CORRELATION: 0x09,
+  USER: 0x26,
+} as const;
+
+/** Builds a message from input that checks.ts has accepted. */
+export function messageOf(input: NewMessage, nowMs: number): Message {
+  const { topic, payloadBase64, qos = 0, retain = false, properties = {} } = input;
+  const message = new Message();
+  message.topic = Buffer.from(topic);
+  message.payload = Buffer.from(payloadBase64, 'base64');
+  message.properties = encodeProperties(properties);
+  message.qos = qos;
+  message.retain = retain;
+  message.publishedAtMs = nowMs;
+  message.expirySeconds = properties.messageExpiryInterval ?? -1;
+  return message;
+}
+
+export function encodeProperties(properties: MessageProperties): Buffer {
+  const { payloadFormatIndicator, contentType, responseTopic, correlationDataBase64 } = properties;
+  const parts: Uint8Array[] = [];
+  const add = (identifier: number, ...fields: Buffer[]) => {
+    parts.push(Uint8Array.of(identifier));
+    for (const field of fields) parts.push(Uint8Array.of(field.length >> 8, field.length & 255), field);
+  };
+  if (payloadFormatIndicator !== undefined)
+    parts.push(Uint8Array.of(PROPERTY.FORMAT, payloadFormatIndicator));
+  if (contentType !== undefined) add(PROPERTY.CONTENT_TYPE, Buffer.from(contentType));
+  if (responseTopic !== undefined) add(PROPERTY.RESPONSE_TOPIC, Buffer.from(responseTopic));
+  if (correlationDataBase64 !== undefined)
+    add(PROPERTY.CORRELATION, Buffer.from(correlationDataBase64, 'base64'));
+  for (const [name, value] of properties.userProperties ?? [])
+    add(PROPERTY.USER, Buffer.from(name), Buffer.from(value));
+  return Buffer.concat(parts);
+}
+
+/** Decodes a property block, which the broker checked when the message arrived. */
+function decodeProperties(block: Buffer): MessageProperties {
+  const found: { -readonly [K in keyof MessageProperties]: MessageProperties[K] } = {};
+  const userProperties: [string, string][] = [];
+  let at = 0;
+  const field = (encoding: BufferEncoding = 'utf8') => {
+    const start = at + 2;
+    at = start + block.readUInt16BE(at);
+    return block.toString(encoding, start, at);
+  };
+  while (at < block.length) {
+    const identifier = block[at++];
+    if (identifier === PROPERTY.FORMAT) found.payloadFormatIndicator = block[at++];
+    else if (identifier === PROPERTY.CONTENT_TYPE) found.contentType = field();
+    else if (identifier === PROPERTY.RESPONSE_TOPIC) found.responseTopic = field();
+    else if (identifier === PROPERTY.CORRELATION) found.correlationDataBase64 = field('base64');
+    else if (identifier === PROPERTY.USER) userProperties.push([field(), field()]);
+    else break;
+  }
+  return userProperties.length === 0 ? found : { ...found, userProperties };
+}
+
+export function viewOf(message: Message, payloadBytesMax: number, nowMs: number): MessageView {
+  const { topic, payload, qos, retain, publishedAtMs } = message;
+  const properties = decodeProperties(bufferOf(message.properties));
+  const messageExpiryInterval = remainingSeconds(message, nowMs);
+  return {
+    topic: bufferOf(topic).toString(),
+    qos,
+    retain,
+    publishedAtMs,
+    payloadBytes: payload.length,
+    payloadBase64: bufferOf(payload.subarray(0, payloadBytesMax)).toString('base64'),
+    properties: messageExpiryInterval < 0 ? properties : { ...properties, messageExpiryInterval },
+  };
+}
+
+/** Collects the views of a queue's messages for one slice. */
+export class MessageViews {
+  readonly items: MessageView[] = [];
+  private readonly limit: number;
+  private readonly payloadBytesMax: number;
+  private readonly nowMs: number;
+  private bytes = 0;
+
+  constructor(
+    { limit, payloadBytesMax }: { readonly limit: number; readonly payloadBytesMax: number },
+    nowMs: number,
+  ) {
+    this.limit = limit;
+    this.payloadBytesMax = payloadBytesMax;
+    this.nowMs = nowMs;
+  }
+
+  get isFull(): boolean {
+    return this.items.length >= this.limit || this.bytes >= SLICE_BYTES_MAX;
+  }
+
+  add(message: Message): void {
+    this.items.push(viewOf(message, this.payloadBytesMax, this.nowMs));
+    this.bytes += message.topic.length + message.properties.length + message.payload.length;
+  }
+}
+
+/** Returns the size of a PUBLISH of MQTT 5 whose topic, properties and payload have the given sizes. */
+export function publishBytes(
+  topicBytes: number,
+  qos: number,
+  propertyBytes: number,
+  payloadBytes: number,
+): number {
+  const remaining =
+    2 + topicBytes + (qos > 0 ? 2 : 0) + lengthBytes(propertyBytes) + propertyBytes + payloadBytes;
+  return 1 + lengthBytes(remaining) + remaining;
+}
+
+/** Returns the size of a Variable Byte Integer. */
+export function lengthBytes(value: number): number {
+  return value < 0x80 ? 1 : 1 + lengthBytes(Math.floor(value / 0x80));
+}
+
+function bufferOf(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+}

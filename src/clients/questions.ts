@@ -1,0 +1,250 @@
+import { type Codec, defineService, unary } from '../rpc/service.js';
+import type {
+  ClientFilter,
+  Connection,
+  Disconnect,
+  FilterResult,
+  InflightMessage,
+  KickOptions,
+  MessageView,
+  NewMessage,
+  NewSubscription,
+  PublishResult,
+  Subscription,
+  SubscriptionFilter,
+  TopicLevel,
+} from './clients.js';
+import { type ClientKey, mergeSlices, type Scan, type Slice } from './scan.js';
+
+/** The questions that threads answer. A field may be added, but none may change its meaning between releases. */
+export interface Questions {
+  /** Every mqtt thread and every store answers these four. */
+  findClients(request: ClientScan): Slice<Found>;
+  findSubscriptions(request: SubscriptionScan): Slice<Subscription>;
+  describe(request: DescribeRequest): Slice<Described>;
+  /** The answer is null from a thread that does not have the client's queue. */
+  queue(request: ClientKey & MessageScan): Slice<MessageView> | null;
+
+  /** Every mqtt thread answers these. The last is null from a thread that does not have the connection. */
+  inspect(request: ClientKey & { readonly topic?: string | undefined }): Inspection;
+  kick(request: KickOptions & { readonly clients: readonly ClientKey[] }): number;
+  changeConnected(request: SessionChange): Outcome<FilterResult[]> | null;
+
+  /** Any one mqtt thread answers these, through the store of the tenant. */
+  changeStored(request: SessionChange & StoredTimes): Outcome<FilterResult[]>;
+  publish(request: {
+    readonly tenant: string;
+    readonly messages: readonly NewMessage[];
+  }): Outcome<PublishResult[]>;
+  retained(request: RetainedScan): Outcome<Slice<MessageView>>;
+  retainedChildren(request: ChildrenScan): Outcome<Slice<TopicLevel>>;
+  deleteRetained(request: RetainedScan): Outcome<Slice<string>>;
+}
+
+export type Kind = keyof Questions;
+export type RequestOf<K extends Kind> = Parameters<Questions[K]>[0];
+export type AnswerOf<K extends Kind> = ReturnType<Questions[K]>;
+export type StoreKind = 'findClients' | 'findSubscriptions' | 'describe' | 'queue';
+export type AnyThreadKind = 'changeStored' | 'publish' | 'retained' | 'retainedChildren' | 'deleteRetained';
+
+export interface Question<K extends Kind = Kind> {
+  readonly kind: K;
+  readonly request: RequestOf<K>;
+  /** True if stores must first catch up with their leaders. Later questions of the same request need not wait again. */
+  readonly isFirst: boolean;
+}
+
+/** A thread's handlers for questions. */
+export type Responder<Kinds extends Kind> = {
+  readonly [K in Kinds]: (request: RequestOf<K>) => AnswerOf<K> | Promise<AnswerOf<K>>;
+};
+
+export type Outcome<T> =
+  | { readonly kind: 'ok'; readonly value: T }
+  | { readonly kind: 'not-found' | 'conflict' | 'unavailable'; readonly message: string };
+
+// -- Clients -------------------------------------------------------------------------------------------------
+
+export interface ClientScan extends Scan {
+  readonly filter: ClientFilter;
+  /** Restricts the scan to the clients whose measure is at least `min`. */
+  readonly measure?: { readonly of: 'queuedMessages' | 'delayMs'; readonly min: number } | undefined;
+}
+
+export interface Found extends ClientKey {
+  readonly measure?: number | undefined;
+}
+
+export interface SubscriptionScan extends Scan {
+  readonly filter: SubscriptionFilter;
+}
+
+export interface DescribeRequest {
+  /** The clients, in order. */
+  readonly clients: readonly ClientKey[];
+  /** True to include refused connections whose tenant is unknown, because they failed before authentication. */
+  readonly seesAllTenants: boolean;
+}
+
+/** The knowledge of one thread about a client. */
+export interface Described extends ClientKey {
+  readonly live?: LiveSession | undefined;
+  readonly stored?: StoredSession | undefined;
+  readonly lastDisconnect?: Disconnect | undefined;
+}
+
+interface SessionFigures {
+  readonly expirySeconds: number;
+  readonly subscriptionCount: number;
+  readonly queuedMessages: number;
+  readonly queuedBytes: number;
+  readonly queueDropped: number;
+}
+
+export interface LiveSession extends SessionFigures {
+  readonly persistent: boolean;
+  readonly connection: Connection;
+}
+
+export interface StoredTimes {
+  readonly expirySeconds: number;
+  readonly detachedAtMs: number;
+}
+
+/** A stored session. Its queue includes the messages in flight. */
+export interface StoredSession extends SessionFigures, StoredTimes {
+  readonly isAttached: boolean;
+  readonly expiresAtMs?: number | undefined;
+  readonly hasPendingWill: boolean;
+}
+
+export interface Inspection {
+  readonly limits: {
+    readonly packetBytesMax: number;
+    readonly queueMessagesMax: number;
+    readonly queueBytesMax: number;
+    readonly queueDropPolicy: 'newest' | 'oldest';
+  };
+  /** The time at which this thread last had the client's connection. It is 0 if it knows of none. */
+  readonly seenAtMs: number;
+  readonly inflight: readonly InflightMessage[];
+  /** The reason why the client may not read the topic. It is absent if it may. */
+  readonly denial?: string | undefined;
+  /** The latest filter that was refused to the connection. */
+  readonly refused?: FilterResult | undefined;
+  /** True if the connection's output buffer is full. */
+  readonly isOutputFull: boolean;
+}
+
+export interface SessionChange extends ClientKey {
+  readonly change:
+    | { readonly kind: 'end' }
+    | { readonly kind: 'subscribe'; readonly subscriptions: readonly NewSubscription[] }
+    | { readonly kind: 'unsubscribe'; readonly filters: readonly string[] };
+}
+
+// -- Messages ------------------------------------------------------------------------------------------------
+
+/** A request for messages. `from` is empty, or the `next` of the previous slice. */
+export interface MessageScan extends Scan {
+  readonly payloadBytesMax: number;
+}
+
+export interface RetainedScan extends MessageScan {
+  readonly tenant: string;
+  readonly filter: string;
+}
+
+export interface ChildrenScan extends MessageScan {
+  readonly tenant: string;
+  readonly parent?: string | undefined;
+}
+
+/** A slice of messages ends once its topics, properties and payloads have this size. */
+export const SLICE_BYTES_MAX = 256 * 1024;
+
+// -- Nodes ---------------------------------------------------------------------------------------------------
+
+const STORE_KINDS: ReadonlySet<Kind> = new Set<StoreKind>([
+  'findClients',
+  'findSubscriptions',
+  'describe',
+  'queue',
+]);
+
+export function isForStores(question: Question): question is Question<StoreKind> {
+  return STORE_KINDS.has(question.kind);
+}
+
+/** The wait for a thread or node that only has to read its memory. A request so stays below two seconds. */
+const READ_MS = 1_700;
+/** The wait for a question that needs a majority. It exceeds the ten seconds after which the stores give up. */
+const WRITE_MS = 12_000;
+
+export function timeoutMsOf(question: Question): number {
+  return isForStores(question) || question.kind === 'inspect' || question.kind === 'kick'
+    ? READ_MS
+    : WRITE_MS;
+}
+
+export function mergeFound(slices: readonly Slice<Found>[], limit: number): Slice<Found> {
+  return mergeSlices(slices, limit, (one, other) =>
+    (other.measure ?? 0) > (one.measure ?? 0) ? other : one,
+  );
+}
+
+/** Merges slices of subscriptions. An mqtt thread knows more about a connected client than a store does. */
+export function mergeSubscriptions(
+  slices: readonly Slice<Subscription>[],
+  limit: number,
+): Slice<Subscription> {
+  return mergeSlices(slices, limit, (one, other) => (other.node === undefined ? one : other));
+}
+
+/** Merges the answers of one node's threads where that is possible, so that their number does not matter to RPC. */
+export function condense({ kind, request }: Question, answers: readonly unknown[]): readonly unknown[] {
+  const { limit } = request as Scan;
+  if (kind === 'findClients') return [mergeFound(answers as Slice<Found>[], limit)];
+  if (kind === 'findSubscriptions') return [mergeSubscriptions(answers as Slice<Subscription>[], limit)];
+  return answers;
+}
+
+function json<T>(isValid: (value: Partial<T> | null) => boolean): Codec<T> {
+  return {
+    encode: value => Buffer.from(JSON.stringify(value)),
+    decode(bytes) {
+      try {
+        const value = JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString());
+        return isValid(value) ? value : undefined;
+      } catch {
+        return undefined;
+      }
+    },
+  };
+}
+
+function isQuestion(value: Partial<Question> | null): boolean {
+  return typeof value?.kind === 'string' && typeof value.request === 'object' && value.request !== null;
+}
+
+/** Every node serves this, under its host id. The response holds the answers of its threads. */
+export const clientsService = defineService('clients', {
+  ask: unary({
+    request: json<Question & { readonly server: string }>(isQuestion),
+    response: json<readonly unknown[]>(Array.isArray),
+    balance: 'direct',
+    key: ({ server }) => server,
+  }),
+});
+
+/**
+ * The nodes with the mqtt module serve this to the nodes without it, for the questions that any mqtt thread answers.
+ * The tenant's traffic directive chooses among them.
+ */
+export const messagesService = defineService('messages', {
+  ask: unary({
+    request: json<Question>(isQuestion),
+    response: json<readonly unknown[]>(Array.isArray),
+    balance: 'weighted-round-robin',
+  }),
+});

@@ -1,0 +1,40 @@
+/**
+ * The figures of one connection that operators can see. `Connection` inherits them, so that counting a message touches
+ * no further object.
+ */
+export class ConnectionStats {
+  sentBytes = 0;
+  sentQos0 = 0;
+  sentQos1 = 0;
+  sentQos2 = 0;
+  /** The packets other than PUBLISH. */
+  sentControl = 0;
+  /** The messages that were dropped instead of sent, apart from `queueDropped`. */
+  sentDropped = 0;
+  queueDropped = 0;
+  receivedBytes = 0;
+  receivedPackets = 0;
+  receivedQos0 = 0;
+  receivedQos1 = 0;
+  receivedQos2 = 0;
+  receivedDropped = 0;
+  connectedAtMs = 0;
+  /** The time at which the kernel last stopped taking output. */
+  blockedAtMs = 0;
+  cleanStart = false;
+  /** The latest filter that was refused, with its reason code. */
+  refusedFilter: { readonly filter: string; readonly reasonCode: number } | null = null;
+
+  countMessagesSent(qos: number, count: number, bytes: number): void {
+    this.sentBytes += bytes;
+    if (qos === 0) this.sentQos0 += count;
+    else if (qos === 1) this.sentQos1 += count;
+    else this.sentQos2 += count;
+  }
+
+  countMessagesReceived(qos: number, count: number): void {
+    if (qos === 0) this.receivedQos0 += count;
+    else if (qos === 1) this.receivedQos1 += count;
+    else this.receivedQos2 += count;
+  }
+}

@@ -1,0 +1,32 @@
+import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { STATUS } from '../../contract/contract.js';
+import { callback } from '../peers/caller.js';
+import type { Shard } from '../shard.js';
+
+export const STORE_UNAVAILABLE = {
+  kind: 'unavailable',
+  message:
+    'the store did not answer, because it has no majority, has no disk space or is restarting; try again',
+} as const;
+
+/** Sends a request to another thread. Resolves with what `read` finds in the reply, or with undefined if it failed. */
+export function call<T>(
+  shard: Shard,
+  peer: number,
+  op: number,
+  write: (frame: ByteWriter) => void,
+  read: (body: ByteReader) => T,
+): Promise<T | undefined> {
+  return new Promise(resolve => {
+    const onReply = (status: number, body: ByteReader) =>
+      resolve(status === STATUS.OK ? read(body) : undefined);
+    write(
+      shard.caller.begin(
+        op,
+        callback(onReply, () => resolve(undefined)),
+      ),
+    );
+    shard.caller.send(peer);
+    shard.endTurn();
+  });
+}

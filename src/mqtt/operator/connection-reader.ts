@@ -1,0 +1,290 @@
+import type {
+  ClientFilter,
+  Connection as ConnectionView,
+  InflightMessage,
+  MessageView,
+  Subscription,
+} from '../../clients/clients.js';
+import {
+  boundsOfClients,
+  boundsOfSubscriptions,
+  CANDIDATES_MAX,
+  wantedSubscription,
+} from '../../clients/filters.js';
+import { MessageViews } from '../../clients/message-view.js';
+import type {
+  ClientScan,
+  Described,
+  DescribeRequest,
+  Found,
+  Inspection,
+  LiveSession,
+  RequestOf,
+  SubscriptionScan,
+} from '../../clients/questions.js';
+import { type ClientKey, compareText, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
+import { Message } from '../../contract/message.js';
+import type { Identity } from '../../plugin/plugin.js';
+import { matches, parseFilter } from '../../topic/topic.js';
+import { REASON } from '../codec/packet.js';
+import { AWAITING } from '../session/inflight-out.js';
+import type { Session } from '../session/session.js';
+import type { Shard } from '../shard.js';
+import type { Subscription as LiveSubscription } from '../tenant.js';
+import { filterResult } from './session-changes.js';
+
+const INFLIGHT_LISTED_MAX = 100;
+/** A client may have sent 65,535 bytes of user name, which would make a page too large for RPC. */
+const USER_LENGTH_MAX = 256;
+const NO_PACKET_LIMIT = 0xffff_ffff;
+
+interface Connected extends ClientKey {
+  readonly session: Session;
+}
+
+/** Answers an operator's questions about the connections of one shard. It changes nothing. */
+export class ConnectionReader {
+  private readonly shard: Shard;
+
+  constructor(shard: Shard) {
+    this.shard = shard;
+  }
+
+  private readonly source = (key: ClientKey): Iterable<Connected> => connectedFrom(this.shard, key);
+
+  /** Returns whether a filter's `node` admits this node. */
+  private isMeant(node: string | undefined): boolean {
+    return node === undefined || node === this.shard.links.node;
+  }
+
+  findClients(scan: ClientScan): Slice<Found> {
+    const { filter, measure: wanted } = scan;
+    if (filter.connected === false || !this.isMeant(filter.node)) return { items: [] };
+    return readSlice(
+      this.source,
+      boundsOfClients(filter),
+      scan,
+      this.shard,
+      ({ tenant, clientId, session }) => {
+        if (!meets(session, filter)) return [];
+        if (wanted === undefined) return [{ tenant, clientId }];
+        const measure = wanted.of === 'delayMs' ? delayMsOf(session) : session.queuedCount;
+        return measure < wanted.min ? [] : [{ tenant, clientId, measure }];
+      },
+    );
+  }
+
+  findSubscriptions(scan: SubscriptionScan): Slice<Subscription> {
+    const { filter: wanted } = scan;
+    if (!this.isMeant(wanted.node)) return { items: [] };
+    const bounds = boundsOfSubscriptions(wanted, (tenant, topic) => this.subscribersOf(tenant, topic));
+    return readSlice(
+      this.source,
+      bounds,
+      scan,
+      this.shard,
+      ({ tenant, clientId, session }, fromFilter, count) => {
+        const persistent = session.inboxConsumer !== null;
+        const client = { tenant, clientId, connected: true, persistent, node: this.shard.links.node };
+        const isDenied =
+          wanted.topic !== undefined && session.readAcl?.includes(Buffer.from(wanted.topic)) === false;
+        const filters = session.subscriptions
+          .filters()
+          .filter(filter => compareText(filter, fromFilter) >= 0);
+        const found: Subscription[] = [];
+        for (const filter of filters.sort(compareText)) {
+          const { options, ids } = session.subscriptions.get(filter)!;
+          const subscription = wantedSubscription(wanted, client, {
+            filter,
+            options,
+            subscriptionId: ids?.[0] ?? 0,
+          });
+          if (subscription !== undefined && found.push(subscription) === count) break;
+        }
+        return isDenied ? found.map(subscription => ({ ...subscription, denied: true })) : found;
+      },
+    );
+  }
+
+  private subscribersOf(name: string, topic: string): string[] | undefined {
+    // The router would create a tenant that it does not know, so the tenant is taken from its first session.
+    const [first] = this.shard.sessions.from({ tenant: name, clientId: '' });
+    if (first?.tenant.name !== name) return [];
+    const { tenant } = first;
+    if (tenant.groups.size > CANDIDATES_MAX) return undefined;
+    const found: LiveSubscription[] = [];
+    tenant.index.match(topic, found);
+    for (const group of tenant.groups.values()) {
+      if (!matches(group.filter, topic)) continue;
+      if (found.length + group.size > CANDIDATES_MAX) return undefined;
+      found.push(...group.members);
+    }
+    return found.length > CANDIDATES_MAX ? undefined : found.map(({ session }) => session.clientId);
+  }
+
+  describe({ clients, seesAllTenants }: DescribeRequest): Slice<Described> {
+    const { sessions, disconnects, links } = this.shard;
+    return lookUpSlice(clients, this.shard, key => {
+      const session = sessions.get(key);
+      const last = disconnects.last(key, seesAllTenants);
+      if (session === undefined && last === undefined) return undefined;
+      const { tenant, clientId } = key;
+      const live = session && liveSessionOf(session);
+      if (last === undefined) return { tenant, clientId, live };
+      const { atMs, by, reasonCode, reason, user, address } = last;
+      const lastDisconnect = {
+        atMs,
+        by,
+        reasonCode,
+        reason,
+        node: links.node,
+        user: shortened(user),
+        address,
+      };
+      return { tenant, clientId, live, lastDisconnect };
+    });
+  }
+
+  /** Reads the queue of a transient session. A position is the number of messages before it. */
+  queue(request: RequestOf<'queue'>): Slice<MessageView> | null {
+    const session = this.shard.sessions.get(request);
+    if (session === undefined || session.inboxConsumer !== null) return null;
+    const views = new MessageViews(request, this.shard.wallMs());
+    const message = new Message();
+    for (let at = Number(request.from) >>> 0; at < session.queuedCount; at++) {
+      if (views.isFull) return { items: views.items, next: String(at) };
+      const { publication, qos, retain } = session.sendQueue!.at(at)!;
+      views.add(Object.assign(publication.toMessage(message), { qos, retain: retain === 1 }));
+    }
+    return { items: views.items };
+  }
+
+  inspect(request: RequestOf<'inspect'>): Inspection {
+    const { shard } = this;
+    const { packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy } = shard.limits;
+    const session = shard.sessions.get(request);
+    const last = shard.disconnects.lastDisconnect(request);
+    const identity = session?.identity ?? last?.identity;
+    const refused = session?.connection.refusedFilter ?? undefined;
+    return {
+      limits: { packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy },
+      seenAtMs: session === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
+      inflight: session === undefined ? [] : inflightOf(session),
+      denial: identity && this.denialOf(identity, request.topic),
+      refused: refused && this.explainRefused(identity!, refused.filter, refused.reasonCode),
+      isOutputFull: session?.connection.isFull ?? false,
+    };
+  }
+
+  private denialOf(identity: Identity, filter: string | undefined): string | undefined {
+    const { authorizer } = this.shard;
+    if (filter === undefined || authorizer.maySubscribe(identity, filter, 0)) return undefined;
+    return authorizer.explain?.(identity, filter) ?? 'the authorizer denies it';
+  }
+
+  private explainRefused(identity: Identity, filter: string, reasonCode: number): Inspection['refused'] {
+    const result = filterResult('subscribe', filter, reasonCode);
+    const parsed = parseFilter(filter, this.shard.topicLimits);
+    if (reasonCode !== REASON.notAuthorized || parsed.kind === 'invalid') return result;
+    return { ...result, reason: this.denialOf(identity, parsed.filter) ?? result.reason };
+  }
+}
+
+function* connectedFrom({ sessions }: Shard, key: ClientKey): Iterable<Connected> {
+  for (const session of sessions.from(key))
+    yield { tenant: session.tenant.name, clientId: session.clientId, session };
+}
+
+function meets({ connection, identity, clientId, inboxConsumer }: Session, filter: ClientFilter): boolean {
+  const {
+    contains = '',
+    userContains = '',
+    connectedFromMs = 0,
+    connectedToMs = Number.POSITIVE_INFINITY,
+  } = filter;
+  const is = <T>(wanted: T | undefined, actual: T) => wanted === undefined || wanted === actual;
+  return (
+    clientId.includes(contains) &&
+    identity.user.includes(userContains) &&
+    filter.users?.includes(identity.user) !== false &&
+    is(filter.persistent, inboxConsumer !== null) &&
+    is(filter.address, connection.remote.remoteAddress) &&
+    is<number>(filter.protocolVersion, connection.version) &&
+    is(filter.cleanStart, connection.cleanStart) &&
+    connection.connectedAtMs >= connectedFromMs &&
+    connection.connectedAtMs <= connectedToMs
+  );
+}
+
+function delayMsOf({ shard, connection, sendQueue, inboxConsumer }: Session): number {
+  const nowMs = shard.wallMs();
+  const waiting = inboxConsumer === null ? sendQueue?.at(0)?.publication : inboxConsumer.nextToSend;
+  const sinceMs = Math.min(
+    waiting?.publishedAtMs ?? nowMs,
+    connection.blocked ? connection.blockedAtMs : nowMs,
+  );
+  return Math.max(0, Math.round(nowMs - sinceMs));
+}
+
+function liveSessionOf(session: Session): LiveSession {
+  return {
+    persistent: session.inboxConsumer !== null,
+    expirySeconds: session.expirySeconds,
+    subscriptionCount: session.subscriptions.size,
+    queuedMessages: session.queuedCount,
+    queuedBytes: session.sendQueue?.bytes ?? 0,
+    queueDropped: session.connection.queueDropped,
+    connection: connectionViewOf(session),
+  };
+}
+
+function connectionViewOf(session: Session): ConnectionView {
+  const { shard, connection } = session;
+  const { remote, sentQos0, sentQos1, sentQos2, receivedQos0, receivedQos1, receivedQos2 } = connection;
+  return {
+    node: shard.links.node,
+    user: shortened(session.identity.user),
+    address: remote.remoteAddress,
+    port: remote.remotePort,
+    transport: remote.transport,
+    protocolVersion: connection.version,
+    cleanStart: connection.cleanStart,
+    keepAliveSeconds: connection.silenceMsMax / 1500,
+    connectedAtMs: connection.connectedAtMs,
+    lastReceivedAtMs: Math.round(shard.wallMs() - (shard.monotonicMs() - connection.lastReceivedMs)),
+    packetBytesMax: connection.packetBytesMax === NO_PACKET_LIMIT ? undefined : connection.packetBytesMax,
+    willTopic: session.will?.topic,
+    inflight: (session.inboxConsumer?.inflight ?? session.inflightOut).count,
+    inflightMax: session.inflightOutMax,
+    awaitingRelease: session.inflightIn?.unreleasedCount ?? 0,
+    unsentBytes: remote.pendingBytes,
+    delayMs: delayMsOf(session),
+    received: {
+      bytes: connection.receivedBytes,
+      packets: connection.receivedPackets,
+      messages: [receivedQos0, receivedQos1, receivedQos2],
+      dropped: connection.receivedDropped,
+    },
+    sent: {
+      bytes: connection.sentBytes,
+      packets: connection.sentControl + sentQos0 + sentQos1 + sentQos2,
+      messages: [sentQos0, sentQos1, sentQos2],
+      dropped: connection.sentDropped + connection.queueDropped,
+    },
+  };
+}
+
+function inflightOf({ inboxConsumer, inflightOut }: Session): InflightMessage[] {
+  const inflight = inboxConsumer?.inflight ?? inflightOut;
+  return inflight.someIds(INFLIGHT_LISTED_MAX).map(packetId => {
+    const state = inflight.stateOf(packetId);
+    return {
+      packetId,
+      awaiting: state === AWAITING.PUBACK ? 'PUBACK' : state === AWAITING.PUBREC ? 'PUBREC' : 'PUBCOMP',
+    };
+  });
+}
+
+function shortened(user: string): string {
+  return user.length > USER_LENGTH_MAX ? `${user.slice(0, USER_LENGTH_MAX)}…` : user;
+}

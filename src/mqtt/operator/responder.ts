@@ -1,0 +1,33 @@
+import type { Kind, Responder } from '../../clients/questions.js';
+import type { Shard } from '../shard.js';
+import { ConnectionReader } from './connection-reader.js';
+import { publish } from './operator-publisher.js';
+import { deleteRetained, readChildren, readRetained } from './retained-reader.js';
+import { changeConnected, changeStored, kick } from './session-changes.js';
+
+/** Returns a shard's handlers for the questions of operators (clients/questions.ts). Each runs as a turn of its own. */
+export function shardResponder(shard: Shard): Responder<Kind> {
+  const reader = new ConnectionReader(shard);
+  const inTurn =
+    <Request, Answer>(handle: (request: Request) => Answer) =>
+    (request: Request): Answer => {
+      shard.beginTurn();
+      const answer = handle(request);
+      shard.endTurn();
+      return answer;
+    };
+  return {
+    findClients: inTurn(request => reader.findClients(request)),
+    findSubscriptions: inTurn(request => reader.findSubscriptions(request)),
+    describe: inTurn(request => reader.describe(request)),
+    queue: inTurn(request => reader.queue(request)),
+    inspect: inTurn(request => reader.inspect(request)),
+    kick: inTurn(request => kick(shard, request)),
+    changeConnected: inTurn(request => changeConnected(shard, request)),
+    changeStored: inTurn(request => changeStored(shard, request)),
+    publish: inTurn(request => publish(shard, request)),
+    retained: inTurn(request => readRetained(shard, request)),
+    retainedChildren: inTurn(request => readChildren(shard, request)),
+    deleteRetained: inTurn(request => deleteRetained(shard, request)),
+  };
+}

@@ -1,0 +1,188 @@
+/** Carries out an operator's changes to sessions: through the connection if there is one, and otherwise in the store. */
+import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { FilterResult, NewSubscription } from '../../clients/clients.js';
+import type { Outcome, RequestOf, SessionChange } from '../../clients/questions.js';
+import { OP } from '../../contract/contract.js';
+import {
+  type Attached,
+  readAttached,
+  WILL,
+  writeAttach,
+  writeAttachment,
+  writeDetach,
+} from '../../contract/inbox.js';
+import { writeOwnership } from '../../contract/session-dict.js';
+import { OPTION, type Subscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
+import { parseFilter } from '../../topic/topic.js';
+import { REASON, type SubscriptionRequest } from '../codec/packet.js';
+import { releaseClientId } from '../session/disconnect.js';
+import { explainRefusals } from '../session/reason-string.js';
+import { Subscribing, Unsubscribing, unsupported } from '../session/subscribe.js';
+import type { Shard } from '../shard.js';
+import { call, STORE_UNAVAILABLE } from './calls.js';
+
+type Change = SessionChange['change'];
+type Changed = Outcome<FilterResult[]>;
+
+export function kick({ sessions }: Shard, { clients, reason, serverReference }: RequestOf<'kick'>): number {
+  const connected = clients.flatMap(key => sessions.get(key) ?? []);
+  for (const { connection } of connected) connection.kick(reason, serverReference);
+  return connected.length;
+}
+
+export function filterResult(
+  kind: 'subscribe' | 'unsubscribe',
+  filter: string,
+  reasonCode: number,
+): FilterResult {
+  const absent =
+    reasonCode === REASON.noSubscriptionExisted ? 'there was no such subscription' : 'unsubscribed';
+  const success = kind === 'subscribe' ? `granted at QoS ${reasonCode}` : absent;
+  return { filter, reasonCode, reason: explainRefusals([reasonCode]) ?? success };
+}
+
+function changed(change: Change, codes: readonly number[]): Changed {
+  if (change.kind === 'end') return { kind: 'ok', value: [] };
+  const filters =
+    change.kind === 'subscribe' ? change.subscriptions.map(({ filter }) => filter) : change.filters;
+  return { kind: 'ok', value: filters.map((filter, at) => filterResult(change.kind, filter, codes[at]!)) };
+}
+
+function requestOf(subscription: NewSubscription): SubscriptionRequest {
+  const { filter, qos = 0, noLocal = false, retainAsPublished = false, retainHandling = 0 } = subscription;
+  return { filter, qos, noLocal, retainAsPublished, retainHandling } as SubscriptionRequest;
+}
+
+/** Changes a connected session as its client could. Returns null if the client is not connected to this shard. */
+export function changeConnected(shard: Shard, request: SessionChange): Promise<Changed> | null {
+  const session = shard.sessions.get(request);
+  if (session === undefined) return null;
+  const { change } = request;
+  const { connection } = session;
+  return new Promise(resolve => {
+    if (change.kind === 'end') {
+      session.expirySeconds = 0;
+      connection.kick('the session is ended by the operator');
+      return shard.closingSessions.whenGone(connection.id, () => resolve(changed(change, [])));
+    }
+    const common = { packetId: 0, userProperties: [] };
+    const step =
+      change.kind === 'subscribe'
+        ? new Subscribing(
+            session,
+            {
+              ...common,
+              kind: 'subscribe',
+              subscriptions: change.subscriptions.map(requestOf),
+              subscriptionId: 0,
+            },
+            0,
+          )
+        : new Unsubscribing(session, { ...common, kind: 'unsubscribe', filters: change.filters }, 0);
+    step.onFinished = codes =>
+      resolve(
+        session.ended
+          ? { kind: 'conflict', message: 'the client disconnected during the change; try again' }
+          : changed(change, codes),
+      );
+    session.onControl(step);
+  });
+}
+
+/**
+ * Changes a stored session by taking the steps of a connection: it claims the client id, attaches, and detaches again.
+ * A client that connects meanwhile waits for the release of its id, and one that has just connected is taken over.
+ */
+export async function changeStored(shard: Shard, request: RequestOf<'changeStored'>): Promise<Changed> {
+  const { tenant, clientId } = request;
+  const ownership = { tenant, clientId, connection: shard.connections.nextId() };
+  shard.closingSessions.begin(ownership.connection);
+  try {
+    const isClaimed = await call(
+      shard,
+      shard.links.main,
+      OP.DICT_CLAIM,
+      frame => writeOwnership(frame, ownership),
+      accept,
+    );
+    if (isClaimed) return await attachAndChange(shard, request);
+    return { kind: 'conflict', message: 'the client is just connecting; try again' };
+  } finally {
+    releaseClientId(shard, ownership);
+    shard.endTurn();
+  }
+}
+
+function accept(_body: ByteReader): true {
+  return true;
+}
+
+async function attachAndChange(shard: Shard, request: RequestOf<'changeStored'>): Promise<Changed> {
+  const { tenant, clientId, change } = request;
+  const { store } = shard.router.tenant(tenant);
+  const cleanStart = change.kind === 'end';
+  const expirySeconds = cleanStart ? 0 : request.expirySeconds;
+  const attach = { tenant, clientId, cleanStart, expirySeconds, nowMs: shard.wallMs(), hasWill: false };
+  const attached = await call(
+    shard,
+    store,
+    OP.INBOX_ATTACH,
+    frame => writeAttach(frame, attach),
+    readAttached,
+  );
+  if (attached === undefined) return STORE_UNAVAILABLE;
+  if (change.kind === 'end') return changed(change, []);
+  const { attachment, sessionPresent } = attached;
+  const send = (op: number, write: (frame: ByteWriter) => void) => call(shard, store, op, write, accept);
+  const { op, codes, write } =
+    change.kind === 'subscribe'
+      ? subscribing(shard, attached, change.subscriptions)
+      : unsubscribing(attached, change.filters);
+  const isStored = sessionPresent && (await send(op, frame => write(writeAttachment(frame, attachment))));
+  // The earlier time of detaching keeps the session's expiry. A session that this attach has created ends again.
+  const detach = {
+    attachment,
+    expirySeconds: sessionPresent ? expirySeconds : 0,
+    nowMs: request.detachedAtMs,
+    will: WILL.DISCARD,
+    sentSeq: 0,
+  };
+  await send(OP.INBOX_DETACH, frame => writeDetach(frame, detach));
+  if (!sessionPresent) return { kind: 'not-found', message: 'the session has just ended' };
+  return isStored ? changed(change, codes) : STORE_UNAVAILABLE;
+}
+
+interface StoreRequest {
+  readonly op: number;
+  readonly codes: readonly number[];
+  write(frame: ByteWriter): void;
+}
+
+/** The client's permissions are unknown here. They are applied when it resumes the session (auth/recheck.ts). */
+function subscribing(shard: Shard, attached: Attached, requests: readonly NewSubscription[]): StoreRequest {
+  const { features, limits, topicLimits } = shard;
+  const filters = new Set(attached.subscriptions.map(({ filter }) => filter));
+  const granted: Subscription[] = [];
+  const codes = requests.map(({ filter, qos = 0, noLocal, retainAsPublished }) => {
+    const refusal = unsupported(features, parseFilter(filter, topicLimits));
+    if (refusal !== 0) return refusal;
+    if (!filters.has(filter) && filters.size >= limits.subscriptionsPerSessionMax)
+      return REASON.quotaExceeded;
+    const code = Math.min(qos, limits.qosMax);
+    const options =
+      code | (noLocal ? OPTION.NO_LOCAL : 0) | (retainAsPublished ? OPTION.RETAIN_AS_PUBLISHED : 0);
+    filters.add(filter);
+    granted.push({ filter, options, subscriptionId: 0 });
+    return code;
+  });
+  return { op: OP.INBOX_SUBSCRIBE, codes, write: frame => writeSubscriptions(frame, granted) };
+}
+
+function unsubscribing({ subscriptions }: Attached, filters: readonly string[]): StoreRequest {
+  const present = new Set(subscriptions.map(({ filter }) => filter));
+  const removed = filters.filter(filter => present.has(filter));
+  const codes = filters.map(filter =>
+    present.delete(filter) ? REASON.success : REASON.noSubscriptionExisted,
+  );
+  return { op: OP.INBOX_UNSUBSCRIBE, codes, write: frame => writeFilters(frame, removed) };
+}

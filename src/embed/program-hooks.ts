@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import type { EventEmitter } from 'node:events';
 import type { Shard } from '../mqtt/shard.js';
 import type { Embedder } from '../node/threads/mqtt-worker.js';
+import { checkedVerdict } from '../plugin/guard.js';
 import type { Auth } from '../plugin/io/auth.js';
 import {
   type AuthDecision,
@@ -91,9 +92,9 @@ export class ProgramHooks implements Embedder {
     const { userName: user = '', password } = request;
     let isIn = false;
     try {
-      isIn = await authenticate(infoFrom(request), password && Buffer.from(password));
+      isIn = await checkedVerdict(authenticate(infoFrom(request), password && Buffer.from(password)));
     } catch {
-      // A throw is a refusal.
+      // A throw is a refusal, and so is an answer other than true or false.
     }
     if (!isIn) return refuse(REFUSE.NOT_AUTHORIZED, 'the authenticate function refused this client');
     return { kind: 'accept', tenant: DEFAULT_TENANT, user };
@@ -133,7 +134,7 @@ export class ProgramHooks implements Embedder {
       decide: (identity, action, topic, qos) => {
         if (isProgram(identity)) return true;
         if (authorize === undefined) return configured.decide?.(identity, action, topic, qos) ?? true;
-        return authorize(this.infoOf(identity)!, action, topic);
+        return checkedVerdict(authorize(this.infoOf(identity)!, action, topic));
       },
     };
   }

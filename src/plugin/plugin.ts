@@ -7,8 +7,11 @@
  * | `Authorizer` | may this client publish or subscribe there? | {@link permitAll} | ACL file |
  * | `Observer` | none: it is notified of what clients do | none | |
  *
- * Hooks run inside the mqtt worker threads, one instance in each, opened by `io/auth.ts`.
+ * Hooks run inside the mqtt worker threads, one instance in each, opened by `io/auth.ts`. Plugins import this file
+ * as `shoalmq/plugin`, so its exports are a public interface.
  *
+ * - **A wrong answer is a refusal.** `guard.ts` checks everything that a plugin's hook returns or throws. Only a
+ *   well-formed `accept` admits a client, and only `true` grants a right.
  * - **Authentication may be asynchronous** (it can return a promise), since it happens once per connection and the
  *   connection waits for it under `limits.connectTimeoutMs`. A rejected promise refuses the client with 0x83
  *   (implementation specific error); it never stops the shard.

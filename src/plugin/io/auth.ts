@@ -1,11 +1,12 @@
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type { Env, Log } from '../../base/env.js';
+import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { type Closable, Scope } from '../../base/scope.js';
 import { AclAuthorizer } from '../acl.js';
 import { parseAcl } from '../acl-file.js';
 import { parsePasswords } from '../credentials.js';
+import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../guard.js';
 import {
   type Authenticator,
   type Authorizer,
@@ -66,9 +67,10 @@ async function assemble({ auth, limits }: AuthSettings, env: Env, scope: Scope):
     files.push(scope.own(await WatchedFile.open(path, apply, env.log)));
   };
 
-  const hooks = auth.plugin === undefined ? {} : await loadHooks(auth.plugin);
-  if (hooks.close) scope.own({ close: () => hooks.close!() });
-  checkHooks(hooks, auth);
+  const loaded = auth.plugin === undefined ? {} : await loadHooks(auth.plugin);
+  scope.own({ close: () => closeHooks(loaded, env.log) });
+  checkHooks(loaded, auth);
+  const hooks = guardHooks(loaded, env);
 
   let authenticator = hooks.authenticator ?? (auth.anonymous === false ? acceptCertificates : acceptAll);
   const { passwordFile, aclFile } = auth;
@@ -103,31 +105,12 @@ async function assemble({ auth, limits }: AuthSettings, env: Env, scope: Scope):
   return {
     authenticator,
     authorizer,
-    observer: hooks.observer === undefined ? null : guarded(hooks.observer, env.log),
+    observer: hooks.observer ?? null,
     reload: async () => {
       await Promise.all(files.map(file => file.poll()));
     },
     close: () => scope.close(),
   };
-}
-
-const EVENTS = ['connected', 'disconnected', 'subscribed', 'unsubscribed', 'published'] as const;
-
-/** Wraps an observer so that its errors are logged and do not interrupt the broker. */
-function guarded(observer: Observer, log: Log): Observer {
-  const safe: { [event: string]: (...args: unknown[]) => void } = {};
-  for (const event of EVENTS) {
-    const handler = observer[event] as ((...args: unknown[]) => void) | undefined;
-    if (handler === undefined) continue;
-    safe[event] = (...args) => {
-      try {
-        handler.apply(observer, args);
-      } catch (error) {
-        log.error({ err: error, event }, 'the observer failed');
-      }
-    };
-  }
-  return safe;
 }
 
 async function loadHooks(plugin: string): Promise<Hooks> {
@@ -153,7 +136,16 @@ function checkHooks(hooks: Hooks, { plugin, passwordFile, aclFile, anonymous }: 
   if (plugin === undefined) return;
   const fault = (message: string, remedy?: string) =>
     new ShoalError('SHOAL_AUTH_PLUGIN', `${plugin} ${message}`, remedy === undefined ? {} : { remedy });
-  const { authenticator, authorizer } = hooks;
+  const { authenticator, authorizer, observer } = hooks;
+  const optional = {
+    'authenticator.isKnown': authenticator?.isKnown,
+    'authorizer.changedFor': authorizer?.changedFor,
+    'authorizer.decide': authorizer?.decide,
+    ...Object.fromEntries(OBSERVER_EVENTS.map(event => [`observer.${event}`, observer?.[event]])),
+  };
+  for (const [name, hook] of Object.entries(optional))
+    if (hook !== undefined && hook !== null && typeof hook !== 'function')
+      throw fault(`has ${name}, which is not a function`);
   if (authenticator) {
     if (typeof authenticator.authenticate !== 'function' || typeof authenticator.continue !== 'function') {
       throw fault('has an authenticator without authenticate() and continue()');

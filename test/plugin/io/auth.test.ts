@@ -143,6 +143,11 @@ describe('openAuth', () => {
     ['syntax error', {}, 'cannot load'],
     ['export const hooks = {};', {}, 'has no authenticator'],
     ['export const hooks = { authenticator: {} };', {}, 'without authenticate()'],
+    [
+      'export const hooks = { observer: { published: 1 } };',
+      {},
+      'observer.published, which is not a function',
+    ],
     ['export const hooks = { authorizer: {} };', { anonymous: true }, 'without mayPublish()'],
     [
       'export const hooks = { authorizer: { mayPublish() {}, maySubscribe() {} } };',

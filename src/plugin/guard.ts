@@ -1,0 +1,280 @@
+/**
+ * Wraps the hooks of a plugin, so that the broker can rely on their types. A plugin is JavaScript that no compiler has
+ * checked: it may return anything, throw anything, or return a promise where none is awaited. Each such fault refuses
+ * the one client or action concerned. The built-in hooks are not wrapped.
+ */
+import type { Env, Log } from '../base/env.js';
+import {
+  type AuthDecision,
+  type Authenticator,
+  type Authorizer,
+  type Hooks,
+  type Observer,
+  refuse,
+} from './plugin.js';
+
+/** The longest string or binary data in an MQTT packet. */
+const FIELD_BYTES_MAX = 65_535;
+const REASON_LENGTH_MAX = 1024;
+/** U+0000 and unpaired surrogates, which neither MQTT strings nor stored keys may contain. */
+const FORBIDDEN_CHARACTERS = /[\0\p{Cs}]/gu;
+/** The reason codes with which a CONNACK may refuse a client (MQTT 5, 3.2.2.2). */
+const REFUSAL_CODES: ReadonlySet<unknown> = new Set([
+  0x80, 0x81, 0x82, 0x83, 0x84, 0x85, 0x86, 0x87, 0x88, 0x89, 0x8a, 0x8c, 0x90, 0x95, 0x97, 0x99, 0x9a, 0x9b,
+  0x9c, 0x9d, 0x9f,
+]);
+/** A hook may fail for every message, so its faults are logged at most this often. */
+const LOG_INTERVAL_MS = 1000;
+const FAILED = 'a hook of auth.plugin failed';
+
+export const OBSERVER_EVENTS = [
+  'connected',
+  'disconnected',
+  'subscribed',
+  'unsubscribed',
+  'published',
+] as const;
+
+type Report = (hook: string, thrown: unknown) => void;
+
+/** Returns hooks that keep to their types. Only `authenticate` and `continue` can still throw, and only an Error. */
+export function guardHooks(hooks: Hooks, env: Pick<Env, 'clock' | 'log'>): Omit<Hooks, 'close'> {
+  const { authenticator, authorizer, observer } = hooks;
+  const report = reporter(env);
+  return {
+    ...(authenticator && { authenticator: guardAuthenticator(authenticator, report) }),
+    ...(authorizer && { authorizer: guardAuthorizer(authorizer, report) }),
+    ...(observer && { observer: guardObserver(observer, report) }),
+  };
+}
+
+/** Calls the plugin's `close`. A failure is logged, so that the broker still stops in order. */
+export async function closeHooks(hooks: Hooks, log: Log): Promise<void> {
+  try {
+    await hooks.close?.();
+  } catch (thrown) {
+    log.error({ hook: 'close', err: errorOf(thrown) }, FAILED);
+  }
+}
+
+/** Returns the answer of a hook that may be asynchronous. Throws or rejects unless it is true or false. */
+export function checkedVerdict(answer: unknown): boolean | Promise<boolean> {
+  return isThenable(answer) ? Promise.resolve(answer).then(booleanOf) : booleanOf(answer);
+}
+
+function reporter({ clock, log }: Pick<Env, 'clock' | 'log'>): Report {
+  const loggedAtMs = new Map<string, number>();
+  return (hook, thrown) => {
+    const nowMs = clock.monotonicMs();
+    if (nowMs - (loggedAtMs.get(hook) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) return;
+    loggedAtMs.set(hook, nowMs);
+    log.error({ hook, err: errorOf(thrown) }, FAILED);
+  };
+}
+
+/** Wraps a synchronous hook. If it throws, or returns anything but true or false, the result is `fallback`. */
+function predicate<Args extends unknown[]>(
+  hook: string,
+  call: (...args: Args) => unknown,
+  fallback: boolean,
+  report: Report,
+): (...args: Args) => boolean {
+  return (...args) => {
+    try {
+      return booleanOf(call(...args));
+    } catch (thrown) {
+      report(hook, thrown);
+      return fallback;
+    }
+  };
+}
+
+/** Returns a reader of `version`, which may be a getter. While that fails, the last version stands. */
+function versionReader(hook: string, owner: { readonly version?: number }, report: Report): () => number {
+  let version = 0;
+  return () => {
+    try {
+      const current: unknown = owner.version ?? 0;
+      // Versions are only compared for equality, so a string serves as well as a number.
+      if (typeof current !== 'string' && !Number.isFinite(current)) throw wrongType(current, 'a number');
+      version = current as number;
+    } catch (thrown) {
+      report(hook, thrown);
+    }
+    return version;
+  };
+}
+
+// -- authenticator -----------------------------------------------------------------------------------------------
+
+function guardAuthenticator(inner: Authenticator, report: Report): Authenticator {
+  const version = versionReader('authenticator.version', inner, report);
+  return {
+    authenticate: request =>
+      checkedDecision(() => inner.authenticate(request), request.authMethod !== undefined),
+    continue: (exchange, data) => checkedDecision(() => inner.continue(exchange, data), true),
+    get version() {
+      return version();
+    },
+    ...(inner.isKnown && { isKnown: predicate('isKnown', inner.isKnown.bind(inner), false, report) }),
+  };
+}
+
+/** `isEnhanced` is true if the client named an authentication method, without which it may be sent no data. */
+function checkedDecision(call: () => unknown, isEnhanced: boolean): AuthDecision | Promise<AuthDecision> {
+  const rethrow = (thrown: unknown): never => {
+    throw errorOf(thrown);
+  };
+  try {
+    const answer = call();
+    if (!isThenable(answer)) return decisionOf(answer, isEnhanced);
+    return Promise.resolve(answer)
+      .then(settled => decisionOf(settled, isEnhanced))
+      .catch(rethrow);
+  } catch (thrown) {
+    return rethrow(thrown);
+  }
+}
+
+/** Copies a well-formed decision, so that the plugin cannot change it afterwards. Throws for any other answer. */
+function decisionOf(answer: unknown, isEnhanced: boolean): AuthDecision {
+  if (!isObject(answer)) throw wrongType(answer, "a decision such as { kind: 'accept', tenant, user }");
+  const { kind, reasonCode, reason, exchange, data } = answer;
+  if (kind === 'accept') return acceptanceOf(answer, isEnhanced);
+  if (kind === 'refuse') {
+    if (!REFUSAL_CODES.has(reasonCode)) throw wrongField('reasonCode', 'a code of REFUSE');
+    const text = typeof reason === 'string' ? reason : 'the authenticator gave no reason';
+    return refuse(
+      reasonCode as number,
+      text.slice(0, REASON_LENGTH_MAX).replace(FORBIDDEN_CHARACTERS, '\ufffd'),
+    );
+  }
+  if (kind !== 'continue') throw wrongField('kind', "'accept', 'refuse' or 'continue'");
+  if (!isEnhanced) throw wrongField('kind', "'accept' or 'refuse' for a client without authMethod");
+  if (!isObject(exchange)) throw wrongField('exchange', 'an object');
+  return { kind, exchange, data: dataOf(data) };
+}
+
+function acceptanceOf(answer: Readonly<Record<string, unknown>>, isEnhanced: boolean): AuthDecision {
+  const { tenant, user, attributes, responseInformation, data } = answer;
+  if (tenant === '') throw wrongField('tenant', 'a name, such as DEFAULT_TENANT');
+  if (isGiven(attributes) && !isObject(attributes)) throw wrongField('attributes', 'an object');
+  return {
+    kind: 'accept',
+    tenant: textOf('tenant', tenant),
+    user: textOf('user', user),
+    ...(isGiven(attributes) && { attributes: attributes as Record<string, string> }),
+    ...(isGiven(responseInformation) && {
+      responseInformation: textOf('responseInformation', responseInformation),
+    }),
+    ...(isEnhanced && isGiven(data) && { data: dataOf(data) }),
+  };
+}
+
+function textOf(field: string, value: unknown): string {
+  if (
+    typeof value === 'string' &&
+    value.search(FORBIDDEN_CHARACTERS) < 0 &&
+    Buffer.byteLength(value) <= FIELD_BYTES_MAX
+  )
+    return value;
+  throw wrongField(field, `a well-formed string of at most ${FIELD_BYTES_MAX} bytes without U+0000`);
+}
+
+function dataOf(value: unknown): Uint8Array {
+  if (value instanceof Uint8Array && value.length <= FIELD_BYTES_MAX) return value;
+  throw wrongField('data', `a Uint8Array of at most ${FIELD_BYTES_MAX} bytes`);
+}
+
+// -- authorizer and observer -------------------------------------------------------------------------------------
+
+function guardAuthorizer(inner: Authorizer, report: Report): Authorizer {
+  const version = versionReader('authorizer.version', inner, report);
+  const takesWider = predicate('takesWider', () => inner.takesWider ?? false, false, report);
+  const refused = (thrown: unknown) => {
+    report('decide', thrown);
+    return false;
+  };
+  const decide: NonNullable<Authorizer['decide']> = (...args) => {
+    try {
+      const verdict = checkedVerdict(inner.decide!(...args));
+      return typeof verdict === 'boolean' ? verdict : verdict.catch(refused);
+    } catch (thrown) {
+      return refused(thrown);
+    }
+  };
+  return {
+    get version() {
+      return version();
+    },
+    get takesWider() {
+      return takesWider();
+    },
+    mayPublish: predicate('mayPublish', inner.mayPublish.bind(inner), false, report),
+    maySubscribe: predicate('maySubscribe', inner.maySubscribe.bind(inner), false, report),
+    ...(inner.changedFor && {
+      changedFor: predicate('changedFor', inner.changedFor.bind(inner), true, report),
+    }),
+    ...(inner.decide && { decide }),
+  };
+}
+
+function guardObserver(inner: Observer, report: Report): Observer {
+  const guarded: { [event: string]: (...args: unknown[]) => void } = {};
+  for (const event of OBSERVER_EVENTS) {
+    const handler = inner[event] as ((...args: unknown[]) => unknown) | undefined;
+    if (!handler) continue;
+    const failed = (thrown: unknown) => report(event, thrown);
+    guarded[event] = (...args) => {
+      try {
+        const result = handler.apply(inner, args);
+        if (isThenable(result)) Promise.resolve(result).catch(failed);
+      } catch (thrown) {
+        failed(thrown);
+      }
+    };
+  }
+  return guarded;
+}
+
+// -- values ------------------------------------------------------------------------------------------------------
+
+function booleanOf(answer: unknown): boolean {
+  if (typeof answer === 'boolean') return answer;
+  throw wrongType(answer, 'true or false');
+}
+
+/** Names only the type of a wrong answer, because its value may be a secret. */
+function wrongType(answer: unknown, expected: string): TypeError {
+  const isPromise = isThenable(answer);
+  // Nobody awaits this promise, and an unhandled rejection would end the thread.
+  if (isPromise) Promise.resolve(answer).catch(() => undefined);
+  const type = isPromise ? 'promise' : answer === null ? 'null' : typeof answer;
+  return new TypeError(`the answer has type ${type}, but must be ${expected}`);
+}
+
+function wrongField(field: string, expected: string): TypeError {
+  return new TypeError(`the decision's ${field} must be ${expected}`);
+}
+
+/** Keeps only the message and the stack. Other members of an error may hold credentials, or be impossible to log. */
+function errorOf(thrown: unknown): Error {
+  try {
+    if (!(thrown instanceof Error)) return new Error(String(thrown));
+    return Object.assign(new Error(String(thrown.message)), { stack: String(thrown.stack) });
+  } catch {
+    return new Error('the hook threw a value that has no text');
+  }
+}
+
+function isGiven(value: unknown): boolean {
+  return value !== undefined && value !== null;
+}
+
+function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === 'object' && value !== null;
+}
+
+function isThenable(value: unknown): value is PromiseLike<unknown> {
+  return isObject(value) && typeof value.then === 'function';
+}

@@ -265,7 +265,7 @@ class Node {
     const isKept = config.storage.kind === 'disk';
     if (!isKept && config.admin.enabled !== true) return undefined;
     const { DataDir } = await import('../kv/io/data-dir.js');
-    scope.own(new DataDir(dataDir));
+    scope.own(await DataDir.open(dataDir, log));
     if (!isKept) return undefined;
     const blocks = () => this.threadsOf('apply').map(({ block }) => block);
     this.disk = scope.own(new DiskWatch(dataDir, log, () => total(blocks(), STORE_FULL) > 0));
@@ -437,10 +437,11 @@ class Node {
     const healthy = ![...this.deaths.values()].some(times => times.length > RESTARTS_MAX);
     if (this.stopping !== undefined) reasons.push('the node is stopping');
     else if (!this.ready) reasons.push('the node is starting');
-    for (const fault of [this.disk?.fault(), this.control.maintenance.reason])
-      if (fault !== undefined) reasons.push(fault);
+    if (this.control.maintenance.reason !== undefined) reasons.push(this.control.maintenance.reason);
     const ready = reasons.length === 0;
-    if (this.noQuorumReason !== undefined) reasons.push(this.noQuorumReason);
+    // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
+    for (const fault of [this.disk?.fault(), this.noQuorumReason])
+      if (fault !== undefined) reasons.push(fault);
     return { healthy, ready, reasons };
   }
 

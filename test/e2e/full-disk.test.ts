@@ -35,11 +35,11 @@ describe.skipIf(lacks(isMounted ? undefined : 'only root can mount a small disk'
       rmSync(disk, { recursive: true });
     });
 
-    /** Waits until /readyz answers with `status`, and returns its body. */
-    function readiness(status: number): Promise<string> {
+    /** Waits until /readyz reports the full disk, and returns its body. The node must stay ready for its subscribers. */
+    function readiness(): Promise<string> {
       return eventually(async () => {
         const answer = await get(broker.metricsPort, '/readyz');
-        expect(answer.status).toBe(status);
+        expect(answer).toMatchObject({ status: 200, body: expect.stringContaining('is full') });
         return answer.body;
       });
     }
@@ -59,7 +59,7 @@ describe.skipIf(lacks(isMounted ? undefined : 'only root can mount a small disk'
       while (await isStored(`fill/${stored}`, PAYLOAD)) stored++;
       expect(stored).toBeGreaterThan(50);
       const reason = `the disk tmpfs at ${disk} is full: nothing more is stored in ${join(disk, 'data')}`;
-      expect(JSON.parse(await readiness(503)).reasons).toEqual([reason]);
+      expect(JSON.parse(await readiness()).reasons).toEqual([reason]);
       await eventually(() => expect(broker.log()).toContain(reason));
       const lines = broker.log().split('\n');
       const entries = lines.flatMap(line => (line.startsWith('  | {') ? [JSON.parse(line.slice(4))] : []));
@@ -74,18 +74,17 @@ describe.skipIf(lacks(isMounted ? undefined : 'only root can mount a small disk'
       cutAllClients();
       await broker.stop();
       fillDisk('of-others-too');
-      const launched = broker.launch();
-      const client = await eventually(() => connect(broker, { version: 5 }));
+      await broker.launch();
+      const client = await connect(broker, { version: 5 });
       await client.subscribe('fill/#');
       for (let i = 0; i < stored; i++) expect((await client.receive()).payload).toHaveLength(PAYLOAD.length);
       await client.unsubscribe('fill/#');
-      await readiness(503);
+      await readiness();
       for (let i = 0; i < 20; i++)
         expect(await client.publish(`fill/${i}`, '', { qos: 1, retain: true })).toBeLessThan(0x80);
       rmSync(join(disk, 'of-others'), { force: true });
       rmSync(join(disk, 'of-others-too'));
-      await launched;
-      expect(await isStored('fill/0', PAYLOAD)).toBe(true);
+      await eventually(async () => expect(await isStored('fill/0', PAYLOAD)).toBe(true));
     });
   },
 );

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, describe, expect, it } from 'vitest';
+import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { ShoalError } from '../../src/base/errors.js';
 import { DataDir, STORAGE_VERSION } from '../../src/kv/io/data-dir.js';
 
@@ -69,6 +69,30 @@ describe('DataDir', () => {
       utimesSync(lock, past, past);
       expect(codeOf(path)).toBe('none');
     }
+  });
+
+  describe('with the lock of another container', () => {
+    /** Opens a directory whose lock was touched `ageMs` ago. `onWait` is called when the wait begins. */
+    function open(ageMs: number, onWait: (lock: string) => void): Promise<DataDir> {
+      const path = fresh();
+      new DataDir(path).close();
+      const lock = join(path, 'lock');
+      writeFileSync(lock, JSON.stringify({ pid: 1, startedAt: '1', bootId: '', pidNamespace: 'other' }));
+      vi.useFakeTimers({ toFake: ['Date'] });
+      onTestFinished(() => void vi.useRealTimers());
+      utimesSync(lock, new Date(Date.now() - ageMs), new Date(Date.now() - ageMs));
+      const info = () => queueMicrotask(() => onWait(lock));
+      return DataDir.open(path, { debug() {}, info, warn() {}, error() {} });
+    }
+
+    it('is opened once the heartbeat has stayed away', async () => {
+      (await open(1000, () => vi.setSystemTime(Date.now() + 9500))).close();
+    });
+
+    it('is refused at the next heartbeat', async () => {
+      const opening = open(1000, lock => utimesSync(lock, new Date(), new Date()));
+      await expect(opening).rejects.toMatchObject({ code: 'SHOAL_DATA_DIR_LOCKED' });
+    });
   });
 
   it('refuses a newer version and lets the lock go', () => {

@@ -1,7 +1,8 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
-import { readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
+import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 
 /**
@@ -12,7 +13,6 @@ import type { Closable } from '../../base/scope.js';
 const TOKEN_BYTES = 32;
 const TOKEN_PATTERN = /^[\w.~+/=-]{32,256}$/;
 const FILE_BYTES_MAX = 1_024;
-const PRIVATE = 0o600;
 
 export function tokenFile(dataDir: string): string {
   return join(dataDir, 'admin.token');
@@ -33,8 +33,7 @@ export function renewToken(dataDir: string): string {
   const token = randomBytes(TOKEN_BYTES).toString('base64url');
   const own = `${file}.new`;
   try {
-    rmSync(own, { force: true });
-    writeFileSync(own, `${token}\n`, { mode: PRIVATE, flag: 'wx' });
+    writePrivate(own, `${token}\n`);
     renameSync(own, file);
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause);
@@ -64,7 +63,7 @@ export function isToken(token: string, given: string): boolean {
 /** Writes the administration port's URL to the data directory. Closing the result removes the file. */
 export function announceUrl(dataDir: string, url: string): Closable {
   const file = urlFile(dataDir);
-  writeFileSync(file, `${url}\n`, { mode: PRIVATE });
+  writePrivate(file, `${url}\n`);
   return { close: () => rmSync(file, { force: true }) };
 }
 

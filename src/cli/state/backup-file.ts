@@ -3,6 +3,7 @@ import { createReadStream, existsSync } from 'node:fs';
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
+import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { RecordReader, type StateRecord, writeRecord } from '../../contract/state.js';
 
 /**
@@ -56,8 +57,11 @@ export class BackupWriter {
   static async create(file: string): Promise<BackupWriter> {
     refuseExisting(file);
     const part = `${file}.part`;
-    // Only the owner may read the file, because it contains all stored messages.
-    const opened = open(part, 'w', 0o600).catch(error => Promise.reject(writeError(file, error)));
+    // Only the owner may read the file, because it contains all stored messages. The file must be new, because
+    // an existing one would keep its mode, and a symbolic link would be followed.
+    const opened = rm(part, { force: true })
+      .then(() => open(part, 'wx', PRIVATE_FILE))
+      .catch(error => Promise.reject(writeError(file, error)));
     const writer = new BackupWriter(file, part, await opened);
     try {
       await writer.write(Buffer.from(FIRST_LINE));

@@ -11,12 +11,15 @@ import {
   statSync,
   unlinkSync,
   utimesSync,
-  writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
+import { PRIVATE_FOLDER, writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 import { diskOf, isOnNetwork, keepReserve, nameOfDisk, releaseReserve } from './disk.js';
+import { closeToOthers } from './permissions.js';
 
 /**
  * The version of the data directory's layout. An older directory is migrated at the next start, and older releases
@@ -45,13 +48,35 @@ export class DataDir implements Closable {
   private readonly heartbeat: NodeJS.Timeout;
   private closed = false;
 
+  /**
+   * Opens the directory like the constructor, but first waits for a lock that only its heartbeat can prove stale, such
+   * as that of a killed container. The wait ends at the owner's next heartbeat, or after `SILENCE_MS` without one.
+   */
+  static async open(path: string, log: Log): Promise<DataDir> {
+    const lockPath = join(path, 'lock');
+    const owner = readOrNothing(lockPath);
+    if (owner !== undefined && checkableMark(owner) === undefined && hasHeartbeat(lockPath)) {
+      log.info(
+        { dataDir: path },
+        'waiting up to ten seconds to see whether the owner of the data directory still runs',
+      );
+      const beatMs = heartbeatMs(lockPath);
+      for (let waitedMs = 0; waitedMs <= SILENCE_MS; waitedMs += POLL_MS) {
+        if (heartbeatMs(lockPath) !== beatMs || !hasHeartbeat(lockPath)) break;
+        await sleep(POLL_MS);
+      }
+    }
+    return new DataDir(path);
+  }
+
   constructor(path: string) {
     this.path = path;
     this.lockPath = join(path, 'lock');
     this.mark = JSON.stringify(selfMark());
     try {
-      makeDirectory(path);
+      makeDirectory(path, PRIVATE_FOLDER);
       refuseNetwork(path);
+      closeToOthers(path);
       releaseReserve(path);
       this.lock();
     } catch (cause) {
@@ -86,7 +111,7 @@ export class DataDir implements Closable {
   /** Creates the lock file atomically with its content, and returns false if it already exists. */
   private tryLink(): boolean {
     const own = `${this.lockPath}.${process.pid}`;
-    writeFileSync(own, this.mark);
+    writePrivate(own, this.mark);
     try {
       linkSync(own, this.lockPath);
       return true;
@@ -168,20 +193,21 @@ function unusable(path: string, cause: NodeJS.ErrnoException): ShoalError {
  * Creates a directory and its parents. Node's `recursive` option loops forever where mkdir fails with ENOENT, as in
  * /proc.
  */
-function makeDirectory(path: string): void {
+function makeDirectory(path: string, mode: number): void {
   try {
-    mkdirSync(path);
+    mkdirSync(path, { mode });
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     if (code === 'EEXIST') return;
     if (code !== 'ENOENT' || existsSync(dirname(path))) throw error;
-    makeDirectory(dirname(path));
-    makeDirectory(path);
+    makeDirectory(dirname(path), 0o777);
+    makeDirectory(path, mode);
   }
 }
 
 const HEARTBEAT_MS = 2000;
 const SILENCE_MS = 10_000;
+const POLL_MS = 100;
 const ATTEMPTS_MAX = 10;
 
 interface Mark {
@@ -234,24 +260,29 @@ function parseMark(text: string): Mark | undefined {
   }
 }
 
-function isAlive(owner: string, lockPath: string): boolean {
+/** Returns the owner's mark if its process would be visible from this one. */
+function checkableMark(owner: string): Mark | undefined {
   const mark = parseMark(owner);
-  const self = selfMark();
-  if (
-    mark === undefined ||
-    mark.startedAt === '' ||
-    mark.bootId !== self.bootId ||
-    mark.pidNamespace !== self.pidNamespace
-  )
-    return hasHeartbeat(lockPath);
-  return startOf(mark.pid) === mark.startedAt;
+  const { bootId, pidNamespace } = selfMark();
+  const isVisible = mark?.startedAt !== '' && mark?.bootId === bootId && mark.pidNamespace === pidNamespace;
+  return isVisible ? mark : undefined;
+}
+
+function isAlive(owner: string, lockPath: string): boolean {
+  const mark = checkableMark(owner);
+  return mark === undefined ? hasHeartbeat(lockPath) : startOf(mark.pid) === mark.startedAt;
 }
 
 function hasHeartbeat(lockPath: string): boolean {
+  return Date.now() - heartbeatMs(lockPath) < SILENCE_MS;
+}
+
+/** Returns the time of the last heartbeat, or 0 if there is no lock. */
+function heartbeatMs(lockPath: string): number {
   try {
-    return Date.now() - statSync(lockPath).mtimeMs < SILENCE_MS;
+    return statSync(lockPath).mtimeMs;
   } catch {
-    return false;
+    return 0;
   }
 }
 
@@ -278,7 +309,7 @@ export function versionOf(path: string): number | undefined {
 
 /** Writes the current version durably. It must be on disk before any data that an older release cannot read. */
 function mark(file: string): void {
-  writeFileSync(`${file}.new`, `${STORAGE_VERSION}\n`, { flush: true });
+  writePrivate(`${file}.new`, `${STORAGE_VERSION}\n`, { flush: true });
   renameSync(`${file}.new`, file);
   const directory = openSync(dirname(file), 'r');
   try {

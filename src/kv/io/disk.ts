@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { existsSync, readFileSync, realpathSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, realpathSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
+import { writePrivate } from '../../base/io/private-file.js';
 
 /** The file system that holds a directory. */
 export interface Disk {
@@ -92,7 +93,7 @@ export function keepReserve(path: string): void {
     const bytes = reserveBytesOf(path);
     if (existsSync(file) || freeBytesOf(path) < 4 * bytes) return;
     // The bytes are random, so that no file system can compress them.
-    writeFileSync(file, randomBytes(bytes));
+    writePrivate(file, randomBytes(bytes));
   } catch {
     rmSync(file, { force: true });
   }

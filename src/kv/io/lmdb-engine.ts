@@ -4,6 +4,7 @@ import { open, type RootDatabase, type Transaction } from 'lmdb';
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
+import { PRIVATE_FILE, PRIVATE_FOLDER } from '../../base/io/private-file.js';
 import { crc32c } from '../engine/crc32c.js';
 import {
   type EngineSnapshot,
@@ -80,7 +81,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     this.path = path;
     this.flags = durability === 'flush' ? TXN_SYNCHRONOUS : TXN_SYNCHRONOUS | TXN_NO_FLUSH;
     try {
-      mkdirSync(path, { recursive: true });
+      mkdirSync(path, { recursive: true, mode: PRIVATE_FOLDER });
     } catch (cause) {
       throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `cannot make ${path}: ${String(cause)}`, { cause });
     }
@@ -433,6 +434,9 @@ const DISK_FULL_BYTES = 16 * 1024 * 1024;
 /** The initial size of the memory map, which grows automatically. */
 const MAP_BYTES = 256 * 1024 * 1024;
 
+/** The package reads this option, but its types do not declare it. */
+const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
+
 function openDatabase(path: string): RootDatabase<Uint8Array, Uint8Array> {
   try {
     return open<Uint8Array, Uint8Array>({
@@ -443,6 +447,7 @@ function openDatabase(path: string): RootDatabase<Uint8Array, Uint8Array> {
       overlappingSync: false,
       mapSize: MAP_BYTES,
       maxDbs: 1,
+      ...UNDECLARED_OPTIONS,
     });
   } catch (cause) {
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${String(cause)}`, { cause });

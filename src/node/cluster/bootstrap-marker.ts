@@ -1,6 +1,7 @@
-import { readdirSync, writeFileSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
+import { writePrivate } from '../../base/io/private-file.js';
 
 /**
  * Records the services for which this node has ever seen a replicated range that holds data. Each has an empty file in
@@ -38,7 +39,7 @@ export class BootstrapMarker {
     this.services.add(service);
     const file = join(this.dataDir, `begun-${service.toString(16).padStart(2, '0')}`);
     try {
-      writeFileSync(file, '', { flush: true });
+      writePrivate(file, '', { flush: true });
     } catch (error) {
       this.log.warn(
         { file, err: error },

@@ -1,6 +1,7 @@
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
+import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 import { decodeOverrides, encodeOverrides, NO_OVERRIDES, RULES_KEY } from '../../kv/balance/rules-entry.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
@@ -61,7 +62,7 @@ export class RulesFile implements Closable {
     const { overrides } = this.kv.statuses;
     this.saved = overrides;
     try {
-      writeFileSync(`${this.file}.new`, encodeOverrides(overrides));
+      writePrivate(`${this.file}.new`, encodeOverrides(overrides));
       renameSync(`${this.file}.new`, this.file);
     } catch (error) {
       this.log.error(

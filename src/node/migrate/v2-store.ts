@@ -1,17 +1,9 @@
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  openSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { closeSync, existsSync, fsyncSync, openSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
+import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
@@ -113,7 +105,7 @@ function copyMap(from: KvReader, to: KvWriter): void {
 
 function writeDurably(directory: string, name: string, text: string): void {
   const path = join(directory, name);
-  writeFileSync(`${path}.new`, text, { flush: true });
+  writePrivate(`${path}.new`, text, { flush: true });
   renameSync(`${path}.new`, path);
   syncDirectory(directory);
 }

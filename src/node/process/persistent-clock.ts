@@ -1,7 +1,8 @@
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { CommonTime, type TimeSample } from '../../base/common-time.js';
 import type { Log } from '../../base/env.js';
+import { writePrivate } from '../../base/io/private-file.js';
 import {
   type ClockSource,
   MACHINE,
@@ -92,7 +93,7 @@ export class PersistentClock implements Closable {
   private write(): void {
     if (this.file === undefined) return;
     try {
-      writeFileSync(`${this.file}.new`, `${JSON.stringify(this.saved)}\n`);
+      writePrivate(`${this.file}.new`, `${JSON.stringify(this.saved)}\n`);
       renameSync(`${this.file}.new`, this.file);
     } catch {
       // The stores report a full or missing disk, and the previous file is nearly as accurate.

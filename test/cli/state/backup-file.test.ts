@@ -4,13 +4,13 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
-  symlinkSync,
   truncateSync,
   writeFileSync,
 } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../../src/cli/state/backup-file.js';
 import { RECORD, RecordReader, writeRecord } from '../../../src/contract/state.js';
@@ -69,7 +69,13 @@ describe('a backup file', () => {
   });
 
   it('says that the disk is full', async () => {
-    symlinkSync('/dev/full', `${file}.part`);
+    // Every write of a file handle goes to a device that is always full.
+    const full = await open('/dev/full', 'w');
+    const spy = vi.spyOn(Object.getPrototypeOf(full), 'writeFile').mockImplementation(() => full.write('x'));
+    onTestFinished(() => {
+      spy.mockRestore();
+      return full.close();
+    });
     await expect(write('one')).rejects.toEqual(refusal('SHOAL_STORAGE_FULL', 'not enough disk space'));
   });
 

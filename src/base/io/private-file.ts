@@ -1,0 +1,14 @@
+import { rmSync, writeFileSync } from 'node:fs';
+
+/** The modes of files and folders that only their owner may use. */
+export const PRIVATE_FILE = 0o600;
+export const PRIVATE_FOLDER = 0o700;
+
+/**
+ * Writes a new file that only its owner may read. An existing entry is removed first, because writing to it would keep
+ * its mode and follow a symbolic link.
+ */
+export function writePrivate(file: string, data: string | Uint8Array, { flush = false } = {}): void {
+  rmSync(file, { force: true });
+  writeFileSync(file, data, { mode: PRIVATE_FILE, flag: 'wx', flush });
+}

@@ -105,6 +105,14 @@ describe('a SUBACK', () => {
 });
 
 describe('a persistent session', () => {
+  it('is counted by one node while it is offline', async () => {
+    await (await client(1, persistent())).disconnect();
+    await eventually(async () => {
+      const counts = hosts.map(({ broker }) => broker.metric('shoalmq_sessions', /persistent_stored/));
+      expect((await Promise.all(counts)).filter(count => count > 0)).toHaveLength(1);
+    });
+  });
+
   it('queues messages from every node, and resumes on any node', async () => {
     const [topic, session] = [unique('queue/'), persistent()];
     const first = await client(1, session);

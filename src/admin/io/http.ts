@@ -1,5 +1,5 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
-import type { AddressInfo } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
 import { listenError } from '../../base/listen-error.js';
 import type { Closable } from '../../base/scope.js';
 
@@ -11,6 +11,7 @@ import type { Closable } from '../../base/scope.js';
 const CONNECTIONS_MAX = 64;
 const HEADER_BYTES_MAX = 8192;
 const REQUEST_TIMEOUT_MS = 5000;
+const TIMEOUT_CHECK_MS = 1000;
 
 export interface HttpListener extends Closable {
   readonly host: string;
@@ -35,17 +36,51 @@ export async function openHttp(
     maxHeaderSize: HEADER_BYTES_MAX,
     requestTimeout: REQUEST_TIMEOUT_MS,
     headersTimeout: REQUEST_TIMEOUT_MS,
+    connectionsCheckingInterval: TIMEOUT_CHECK_MS,
   };
+  const connections = new Connections();
   const server = createServer(limits, (request, response) => {
-    answer(request, response).catch(error => {
+    connections.busyWith(request.socket, answer(request, response)).catch(error => {
       if (response.headersSent) response.destroy();
       else
         sendBody(request, response, 500, 'text/plain', `${error instanceof Error ? error.message : error}\n`);
     });
   });
-  server.maxConnections = CONNECTIONS_MAX;
+  server.on('connection', socket => connections.admit(socket));
   await listen(server, what, host, port);
   return { host, port: (server.address() as AddressInfo).port, close: () => close(server) };
+}
+
+/**
+ * Limits the number of connections. At the limit a new connection replaces the one that has been idle for the longest
+ * time, so that clients which send nothing, or read nothing, cannot lock out a health probe.
+ */
+class Connections {
+  /** The number of requests in progress on each connection, in the order of their last activity. */
+  private readonly requests = new Map<Socket, number>();
+
+  admit(socket: Socket): void {
+    this.requests.set(socket, 0);
+    socket.once('close', () => this.requests.delete(socket));
+    if (this.requests.size <= CONNECTIONS_MAX) return;
+    // If all others are busy, this finds the new connection itself.
+    const [idle] = [...this.requests].find(([, count]) => count === 0)!;
+    this.requests.delete(idle);
+    idle.destroy();
+  }
+
+  /** Protects a connection from being replaced until `answering` has settled. */
+  busyWith(socket: Socket, answering: Promise<void>): Promise<void> {
+    this.count(socket, 1);
+    return answering.finally(() => this.count(socket, -1));
+  }
+
+  private count(socket: Socket, change: 1 | -1): void {
+    const count = this.requests.get(socket);
+    if (count === undefined) return;
+    this.requests.delete(socket);
+    this.requests.set(socket, count + change);
+  }
 }
 
 export function sendBody(

@@ -210,11 +210,14 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     return stepsInAll(this.proposer.coprocessors, store, this.options.engine);
   }
 
-  /** Updates the gauges of offline sessions and queued messages. */
+  /**
+   * Updates the gauges of offline sessions and queued messages. An offline session belongs to no node, so only the
+   * leader of the first range counts it, and a sum over all nodes counts it once.
+   */
   measure({ values }: CounterBlock): void {
     const { sessions } = this;
     if (sessions === undefined) return;
-    values[SESSIONS + 2] = sessions.count - sessions.attached.size;
+    values[SESSIONS + 2] = this.proposer.leadsFirst ? sessions.count - sessions.attached.size : 0;
     values[QUEUED] = sessions.messages;
     values[QUEUED_BYTES] = sessions.bytes;
   }

@@ -57,7 +57,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     if (packet.kind === 'unsupported-version') {
       connection.sendPacket(CONNACK, encodeUnsupportedVersion(packet.protocolLevel));
       shard.counters.values[CONNECT_REFUSALS + CONNECT_REFUSAL.PROTOCOL]! += 1;
-      const fields = { reasonCode: REASON.unsupportedProtocolVersion, level: packet.protocolLevel };
+      const fields = { reasonCode: REASON.unsupportedProtocolVersion, protocolLevel: packet.protocolLevel };
       shard.clientLog.rejected(connection, fields, 'a client is refused: its protocol is not supported');
       return connection.close();
     }

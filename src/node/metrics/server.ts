@@ -43,6 +43,7 @@ const PROCESS_LOOP_PRECISION_MS = 100;
 export async function openMetricsServer(options: MetricsServerOptions): Promise<HttpListener> {
   const registry = new Registry();
   collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: PROCESS_LOOP_PRECISION_MS });
+  untypeMisnamedGauges(registry);
   const families = [releaseMetric(), ...collectFamilies(options.threads), ...(options.more ?? [])];
   for (const family of families) {
     // prom-client's histogram cannot take ready bucket counts, and a registry needs only the CollectedMetric interface.
@@ -60,6 +61,16 @@ export async function openMetricsServer(options: MetricsServerOptions): Promise<
   return openHttp('metrics', host, port, (request, response) =>
     answer(request, response, options, render, registry.contentType),
   );
+}
+
+/**
+ * prom-client names three gauges of Node.js `*_total`, which Prometheus reserves for counters. Dashboards use these
+ * names, so they stay, and are declared without a type.
+ */
+function untypeMisnamedGauges(registry: Registry): void {
+  for (const metric of registry.getMetricsAsArray())
+    if (String(metric.type) === 'gauge' && metric.name.endsWith('_total'))
+      Object.assign(metric, { type: 'untyped' });
 }
 
 async function answer(

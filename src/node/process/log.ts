@@ -5,6 +5,16 @@ import type { Log } from '../../base/env.js';
 import type { Config } from '../../config/config.js';
 
 const STDERR = 2;
+/** The keys that pino writes itself. */
+const RESERVED_KEYS: readonly string[] = ['level', 'time', 'msg'];
+
+/** Renames a field such as `level` to `_level`, because a JSON reader would take it for the entry's own. */
+function withoutReservedKeys(fields: Record<string, unknown>): Record<string, unknown> {
+  if (!RESERVED_KEYS.some(key => key in fields)) return fields;
+  return Object.fromEntries(
+    Object.entries(fields).map(([key, value]) => [RESERVED_KEYS.includes(key) ? `_${key}` : key, value]),
+  );
+}
 
 /** Loads pino-pretty only when it is needed, because loading it in every thread would slow down the start. */
 function prettyStream(options: PrettyOptions): NodeJS.WritableStream {
@@ -20,7 +30,8 @@ export function isPretty({ format }: Config['log']): boolean {
  * Creates the log of one thread. It writes to standard error, because standard output belongs to a command's result.
  *
  * Writes are synchronous, so the last lines before a crash are not lost and lines of different threads do not mix. The
- * data path never logs per message. `thread` names the writer in every entry.
+ * data path never logs per message. `thread` names the writer in every entry, unless the entry has such a field to name
+ * the thread that it is about. No key appears twice.
  *
  * @param stream replaces standard error in tests.
  */
@@ -35,6 +46,14 @@ export function createLog(settings: Config['log'], thread: string, stream?: Node
         translateTime: 'SYS:HH:MM:ss.l',
       })
     : sink;
-  const logger: Logger = pino({ level: settings.level, base: { thread } }, target);
+  const logger: Logger = pino(
+    {
+      level: settings.level,
+      base: null,
+      mixin: () => ({ thread }),
+      formatters: { log: withoutReservedKeys },
+    },
+    target,
+  );
   return logger;
 }

@@ -70,6 +70,15 @@ describe('/metrics', () => {
     for (const line of series) expect(line).toMatch(/^[a-z_\d]+(\{([a-z_]+="[^"]*",?)+\})? [-+.\dA-Za-z]+$/);
   });
 
+  it('declares exactly the counters as *_total, as promtool demands, and keeps the released names', async () => {
+    const { body } = await get('/metrics');
+    const typed = [...body.matchAll(/^# TYPE (\S+) (?!untyped)(\S+)$/gm)];
+    const wrong = typed.filter(([, name, type]) => name!.endsWith('_total') !== (type === 'counter'));
+    expect(wrong.map(([line]) => line)).toEqual([]);
+    for (const name of ['handles', 'requests', 'resources'])
+      expect(body).toMatch(new RegExp(`^nodejs_active_${name}_total \\d+$`, 'm'));
+  });
+
   it('serves scrapes that come together', async () => {
     const answers = await Promise.all(Array.from({ length: 8 }, () => get('/metrics')));
     expect(answers.map(({ code }) => code)).toEqual(Array(8).fill(200));

@@ -28,3 +28,19 @@ it('is silent when told so', () => {
   createLog({ level: 'silent', format: 'json' }, 'main', stream).error({}, 'x');
   expect(written(stream)).toBe('');
 });
+
+it('writes no key twice, whatever the fields are called', () => {
+  const stream = new PassThrough();
+  const log = createLog({ level: 'info', format: 'json' }, 'main', stream);
+  log.error({ thread: 'mqtt-0', level: 4, time: 5, msg: 'field', err: new Error('cause') }, 'text');
+  const line = written(stream).trim();
+  const entry = JSON.parse(line);
+  expect(JSON.stringify(entry)).toBe(line);
+  expect(entry).toMatchObject({
+    thread: 'mqtt-0',
+    level: 50,
+    _level: 4,
+    msg: 'text',
+    err: { message: 'cause' },
+  });
+});

@@ -10,14 +10,13 @@ export const ERRORS = {
   SHOAL_INSECURE_LISTENER:
     'Configure auth.passwordFile, bind to 127.0.0.1, or let everybody in with auth.anonymous: true.',
   SHOAL_AUTH_FILE: 'Correct the named line.',
-  SHOAL_AUTH_PLUGIN:
-    'Check auth.plugin: a JavaScript module that exports "hooks" (see src/plugin/plugin.ts).',
+  SHOAL_AUTH_PLUGIN: 'Check auth.plugin: a JavaScript module that exports "hooks" (see docs/security.md).',
   SHOAL_TLS_CERTIFICATE:
     'Check that the certificate and key files exist, are PEM, and belong together, and that passphraseFile opens the key.',
   SHOAL_INSECURE_CLUSTER:
     'Give all hosts the same cluster.keyFile (openssl rand -base64 32 > FILE), bind cluster.host to 127.0.0.1, or accept the risk with cluster.insecure: true.',
   SHOAL_INSECURE_RPC:
-    'Give all hosts certificates of one authority (rpc.tls.certFile, keyFile and caFile), bind rpc.host to 127.0.0.1, or accept the risk with cluster.insecure: true.',
+    'Give all hosts certificates of one authority (rpc.tls.certFile, keyFile and caFile), bind cluster.host and rpc.host to 127.0.0.1, or accept the risk with cluster.insecure: true.',
   SHOAL_CLUSTER_KEY:
     'Create cluster.keyFile with "openssl rand -base64 32 > FILE", the same on all hosts; a pass phrase of 16 characters or more works, too.',
   SHOAL_CLUSTER_ADDRESS:

@@ -2,7 +2,7 @@ import { performance } from 'node:perf_hooks';
 import { Command, Option } from 'commander';
 import { ShoalError } from '../base/errors.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../config/cluster.js';
-import { type Config, loadConfig, withoutSecrets } from '../config/config.js';
+import { type Config, loadConfig, overriddenDataDir, withoutSecrets } from '../config/config.js';
 import { contradictions } from '../config/contradictions.js';
 import { configTable } from '../config/keys.js';
 import { assertSecure } from '../config/security.js';
@@ -71,6 +71,10 @@ function configOf({ config, set }: ConfigOptions): Config {
   return loadConfig({ file: config, set, env: process.env });
 }
 
+function warningsOf({ config: file }: ConfigOptions, config: Config): string[] {
+  return [...overriddenDataDir({ file, env: process.env }, config), ...contradictions(config)];
+}
+
 // -- start -------------------------------------------------------------------------------------------------
 
 async function start(options: ConfigOptions): Promise<void> {
@@ -79,7 +83,7 @@ async function start(options: ConfigOptions): Promise<void> {
   assertSecureCluster(config);
   assertSecureRpc(config);
   const log = createLog(config.log, 'main');
-  for (const text of contradictions(config)) log.warn({}, text);
+  for (const text of warningsOf(options, config)) log.warn({}, text);
   const { startNode } = await import('../node/node.js');
   const manager = new SystemdNotifier(process.env, log);
   const starting = startNode(config, log);
@@ -98,7 +102,7 @@ async function start(options: ConfigOptions): Promise<void> {
 async function checkConfig(options: ConfigOptions): Promise<void> {
   const config = configOf(options);
   process.stdout.write(yaml().stringify(withoutSecrets(config)));
-  for (const text of contradictions(config)) process.stderr.write(`warning: ${text}\n`);
+  for (const text of warningsOf(options, config)) process.stderr.write(`warning: ${text}\n`);
   assertSecure(config);
   assertSecureCluster(config);
   assertSecureRpc(config);

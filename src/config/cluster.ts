@@ -112,17 +112,24 @@ export function assertSecureCluster(config: Config): void {
 }
 
 /**
- * Refuses to open RPC to strangers by accident. `cluster.key` does not protect RPC; only a certificate authority does.
+ * Refuses to open RPC, or the links that carry messages between nodes, without TLS by accident. Both use `rpc.tls`, but
+ * the links bind to `cluster.host`. `cluster.key` encrypts neither of them.
  *
  * @throws ShoalError SHOAL_INSECURE_RPC.
  */
 export function assertSecureRpc(config: Config): void {
-  const { host, port, tls } = config.rpc;
-  if (!isClustered(config) || isLoopback(host) || tls.caFile !== undefined || config.cluster.insecure) return;
-  throw new ShoalError(
-    'SHOAL_INSECURE_RPC',
-    `rpc.host would let anybody who reaches ${formatAddress(host, port)} call this node: rpc.tls has no caFile`,
-  );
+  const { rpc, cluster } = config;
+  if (!isClustered(config) || rpc.tls.caFile !== undefined || cluster.insecure) return;
+  if (!isLoopback(rpc.host))
+    throw new ShoalError(
+      'SHOAL_INSECURE_RPC',
+      `rpc.host would let anybody who reaches ${formatAddress(rpc.host, rpc.port)} call this node: rpc.tls has no caFile`,
+    );
+  if (!isLoopback(cluster.host))
+    throw new ShoalError(
+      'SHOAL_INSECURE_RPC',
+      `cluster.host would open the ports for messages between nodes on ${cluster.host} without mutual TLS: rpc.tls has no caFile`,
+    );
 }
 
 /**

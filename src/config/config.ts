@@ -1,4 +1,5 @@
 import { hostname } from 'node:os';
+import { resolve } from 'node:path';
 import type { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
@@ -103,6 +104,22 @@ export function loadConfig(input: ConfigInput): Config {
   crossCheck(config, key => effective.get(key)?.source ?? 'the default', faults);
   failOn(faults);
   return config;
+}
+
+/**
+ * Returns a warning if a variable overrides the file's `node.dataDir` with another directory. Images and service files
+ * set that variable unnoticed, and the node then seems to have lost its data.
+ */
+export function overriddenDataDir({ file, env }: Omit<ConfigInput, 'set'>, { node }: Config): string[] {
+  if (file === undefined) return [];
+  const isDataDir = ({ key }: Given) => key === 'node.dataDir';
+  const variable = readEnvironment(env, []).findLast(isDataDir);
+  if (variable?.value !== node.dataDir) return [];
+  const written = readYaml(file, readConfigFile(file), []).findLast(isDataDir);
+  if (written === undefined || resolve(String(written.value)) === resolve(node.dataDir)) return [];
+  return [
+    `${variable.source} overrides node.dataDir of ${written.source}: the node uses ${node.dataDir}, and ignores the data in ${written.value}`,
+  ];
 }
 
 function failOn(faults: readonly string[]): void {

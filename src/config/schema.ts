@@ -60,6 +60,11 @@ const clientIdentity = {
 };
 
 const web = {
+  library: choice(
+    ['auto', 'ws'],
+    'auto',
+    'auto uses uWebSockets.js where it can; ws never loads it, and takes more CPU',
+  ),
   path: z
     .string()
     .regex(/^\/\S*$/, 'begins with /')
@@ -320,6 +325,9 @@ export const configSchema = z.strictObject({
     .prefault({}),
   threads: z
     .strictObject({
+      cpus: threadCount(
+        'CPUs to plan for; auto is all that this process may use, within its limits of CPU and memory',
+      ),
       mqtt: threadCount('threads that own connections'),
       match: threadCount('threads that own the subscription index; only the first is used'),
       apply: threadCount(

@@ -198,7 +198,9 @@ describe('rpc', () => {
     check(...open, ...identity('rpc'));
     check(...open, ...identity('cluster'));
     check(...open, 'cluster.insecure=true');
-    check(...open, 'rpc.host=127.0.0.1');
+    expect(() => check(...open, 'rpc.host=127.0.0.1')).toThrow('ports for messages between nodes on 0.0.0.0');
+    check(...open, 'rpc.host=127.0.0.1', ...identity('cluster'));
+    check(`cluster.key=${SECRET}`);
     check(...open, 'cluster.enabled=false');
   });
 });

@@ -3,7 +3,7 @@ import { hostname, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ShoalError } from '../../src/base/errors.js';
-import { type Config, defaultConfig, loadConfig } from '../../src/config/config.js';
+import { type Config, defaultConfig, loadConfig, overriddenDataDir } from '../../src/config/config.js';
 import { contradictions } from '../../src/config/contradictions.js';
 import { configLeaves, configTable } from '../../src/config/keys.js';
 import { variableOf } from '../../src/config/sources.js';
@@ -46,6 +46,20 @@ describe('loadConfig', () => {
     expect(config.listeners.wss).toMatchObject({ enabled: false, port: 8443 });
     expect(config.auth.anonymous).toBeUndefined();
     expect(config.metrics).toEqual({ enabled: true, host: '127.0.0.1', port: 9464 });
+  });
+
+  it('warns when a variable hides the data directory of the file', () => {
+    const warnings = (
+      yaml: string,
+      set: string[] = [],
+      env = { SHOALMQ_NODE__DATADIR: '/var/lib/shoalmq' },
+    ) => overriddenDataDir({ file: join(directory, 'shoalmq.yaml'), env }, load(yaml, env, set));
+    expect(warnings('node: { dataDir: /srv/mqtt }')).toEqual([
+      expect.stringMatching(/^SHOALMQ_NODE__DATADIR overrides .* line 1: .* ignores the data in .srv.mqtt$/),
+    ]);
+    expect(warnings('node: { dataDir: /var/lib/shoalmq/ }')).toEqual([]);
+    expect(warnings('node: { name: a }')).toEqual([]);
+    expect(warnings('node: { dataDir: /srv/mqtt }', ['node.dataDir=/srv/mqtt'])).toEqual([]);
   });
 
   it('lets the file override the default, the environment the file, and --set the environment', () => {

@@ -11,11 +11,14 @@ export interface CpuShare {
    * number.
    */
   readonly quota: number;
+  /** The memory limit of the process's control group, if it has one. */
+  readonly memoryBytesMax?: number;
 }
 
 export function cpuShare(): CpuShare {
   const numbers = allowedCpus();
-  return { numbers, quota: Math.min(numbers.length, cgroupQuota('/', readText)) };
+  const quota = Math.min(numbers.length, cgroupQuota('/', readText));
+  return { numbers, quota, memoryBytesMax: process.constrainedMemory() || Number.POSITIVE_INFINITY };
 }
 
 /** Returns the CPUs of the affinity mask, but no more than `availableParallelism()`. */

@@ -95,6 +95,7 @@ async function open(
         requestClientCertificate: clientCertificate(config, kind),
       },
       accept,
+      webSocketsOf(config, kind)!.library,
     );
   }
   if (kind === 'tcp') return listenTcp(common, accept);
@@ -109,7 +110,8 @@ function clientCertificate(config: Config, kind: ListenerKind): 'off' | 'optiona
 /** Returns the WebSocket library that serves a listener, or undefined for TCP and TLS listeners. */
 export function webSocketsOf(config: Config, kind: ListenerKind): WebSocketChoice | undefined {
   if (kind !== 'ws' && kind !== 'wss') return undefined;
-  const { proxyProtocol } = config.listeners[kind];
+  const { proxyProtocol, library } = config.listeners[kind];
+  if (library === 'ws') return { library, reason: `listeners.${kind}.library is ws` };
   const { certFile, keyFile } = config.listeners.wss;
   const pemFiles = kind === 'ws' ? [] : [certFile, keyFile].filter(path => path !== undefined);
   const requestClientCertificate = clientCertificate(config, kind);

@@ -15,10 +15,13 @@ export interface ThreadPlan {
 const CPUS_RESERVED = 2;
 /** Threads are not pinned on fewer CPUs, because the kernel must then move them out of the way of other work. */
 const PINNING_CPUS_MIN = 4;
+/** An idle thread takes about 42 MB. Twice that leaves half of a memory limit to the clients and their messages. */
+const BYTES_PER_CPU = 84 * 1024 * 1024;
 
 /**
  * Plans the threads for the available CPUs. A CPU quota counts as the machine's size: with more threads than the quota
- * allows, all are throttled together for the rest of each 100 ms period.
+ * allows, all are throttled together for the rest of each 100 ms period. A memory limit may lower that number. A mere
+ * CPU request of Kubernetes sets no quota, so the chart passes it as `threads.cpus`.
  *
  * Up to three CPUs get one mqtt thread, because the clients, the kernel's loopback work and the stores need the other
  * CPU. On two CPUs, two mqtt threads moved 1.9 million messages/s over 200 pairs where one moved 3.1. At QoS 1 they
@@ -34,11 +37,12 @@ const PINNING_CPUS_MIN = 4;
  */
 export function planThreads(
   threads: Config['threads'],
-  { numbers, quota }: CpuShare,
+  { numbers, quota, memoryBytesMax = Number.POSITIVE_INFINITY }: CpuShare,
   modules: number = MODULE.MQTT,
   stores = 1,
 ): ThreadPlan {
-  const whole = Math.max(1, Math.floor(quota));
+  const cpus = Math.min(quota, threads.cpus === 'auto' ? memoryBytesMax / BYTES_PER_CPU : threads.cpus);
+  const whole = Math.max(1, Math.floor(cpus));
   const serves = (modules & MODULE.MQTT) !== 0;
   const isBusy = (modules & (MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN)) !== 0;
   const count = (setting: number | 'auto', automatic: number) => (setting === 'auto' ? automatic : setting);
@@ -46,7 +50,7 @@ export function planThreads(
   const match = serves ? count(threads.match, 1) : 0;
   const apply = isBusy ? Math.max(count(threads.apply, 1), stores) : 0;
   const { pin } = threads;
-  const enough = quota >= numbers.length && whole >= Math.max(PINNING_CPUS_MIN, mqtt + match + apply);
+  const enough = cpus >= numbers.length && whole >= Math.max(PINNING_CPUS_MIN, mqtt + match + apply);
   const used = pin === 'off' || (pin === 'auto' && !enough) ? [] : pin === 'auto' ? numbers : pin;
   if (used.length === 0) return { mqtt, match, apply, cpuOf: () => -1 };
   return { mqtt, match, apply, cpuOf: peer => (peer === 0 ? -1 : used[(peer - 1) % used.length]!) };

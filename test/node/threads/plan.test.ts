@@ -36,6 +36,17 @@ describe('the number of threads', () => {
     expect(new Set(cpus(found))).toEqual(new Set([-1]));
   });
 
+  it.each([
+    ['a request of one CPU', { cpus: 1 }, undefined, 1],
+    ['a request of eight CPUs', { cpus: 8 }, undefined, 6],
+    ['a memory limit of 512 MiB', {}, 2 ** 29, 4],
+  ])('goes by %s on a machine that has 64, and binds none then', (_, threads, memoryBytesMax, mqtt) => {
+    const share = { numbers: [...Array(64).keys()], quota: 64, ...(memoryBytesMax && { memoryBytesMax }) };
+    const found = planThreads({ ...defaultConfig().threads, ...threads }, share);
+    expect(found.mqtt).toBe(mqtt);
+    expect(new Set(cpus(found))).toEqual(new Set([-1]));
+  });
+
   it('is what the settings say, whatever the machine', () => {
     expect(plan(2, { mqtt: 5, match: 2, apply: 3 })).toMatchObject({ mqtt: 5, match: 2, apply: 3 });
   });

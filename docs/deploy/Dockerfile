@@ -1,15 +1,18 @@
 # Build it in the root of the repository: docker build -f docs/deploy/Dockerfile -t shoalmq .
 FROM node:24-trixie-slim AS build
 WORKDIR /build
-COPY . .
+COPY package.json package-lock.json tsconfig.json ./
+COPY src src
+COPY workers workers
 RUN npm ci && npm prune --omit=dev
 
 FROM node:24-trixie-slim
 COPY --from=build /build/package.json /opt/shoalmq/
 COPY --from=build /build/node_modules /opt/shoalmq/node_modules
 COPY --from=build /build/dist /opt/shoalmq/dist
+COPY LICENSE docs/notices.txt /opt/shoalmq/
 RUN ln -s /opt/shoalmq/dist/cli.js /usr/local/bin/shoalmq \
- && install --directory --owner=1000 --group=1000 /var/lib/shoalmq
+ && install --directory --mode=0700 --owner=1000 --group=1000 /var/lib/shoalmq
 USER 1000:1000
 WORKDIR /var/lib/shoalmq
 VOLUME /var/lib/shoalmq

@@ -14,6 +14,13 @@ config:
 #   shoalmq passwd passwords alice && kubectl create secret generic shoalmq-files --from-file=passwords
 files: shoalmq-files
 
+# An existing secret with cluster.key, ca.pem, node.pem and node.key, by which nodes trust each other (docs/install.md).
+# If it is empty, Helm makes one. "helm template", and so Argo CD, would make a new one each time: set it there.
+existingSecret: ""
+
+# Pods that "shoalmq node drain --for-good" has emptied. An upgrade removes no other pod that has storage.
+drained: []
+
 # Groups of nodes, which are one cluster. `config` is added to the common one; see values-modules.yaml.
 groups:
   node:
@@ -23,6 +30,7 @@ groups:
     storage:
       size: 10Gi
       className: "" # the cluster's default
+    # Threads are planned for the CPU limit, or else for the request.
     resources:
       requests: { cpu: "1", memory: 1Gi }
     nodeSelector: {}

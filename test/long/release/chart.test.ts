@@ -1,9 +1,11 @@
 /** The Helm chart of docs/deploy: Kubernetes accepts it, and its pods, started here without containers, are one broker. */
+import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { parseAllDocuments } from 'yaml';
+import { blocks } from '../../markdown.js';
 import { lacks } from '../../requirements.js';
 import { imageOf, quoted } from './image.js';
 import { findKubernetes, KubernetesApi } from './kubernetes.js';
@@ -38,7 +40,7 @@ interface PodSpec {
 
 interface Container {
   readonly args: readonly string[];
-  readonly env: readonly { readonly name: string; readonly value: string }[];
+  readonly env: readonly { readonly name: string; readonly value?: string; readonly valueFrom?: object }[];
   readonly lifecycle: { readonly preStop: { readonly exec: { readonly command: readonly string[] } } };
   readonly readinessProbe: { readonly httpGet: { readonly path: string; readonly port: string } };
   readonly ports: readonly { readonly name: string; readonly containerPort: number }[];
@@ -55,6 +57,12 @@ interface Volume {
   readonly secret?: { readonly secretName: string };
 }
 
+function parsed(manifest: string): Objects {
+  return parseAllDocuments(manifest)
+    .map(text => text.toJS())
+    .filter(one => one !== null);
+}
+
 /** The files of a volume, by their names. */
 function filesOf(volume: Volume | undefined, all: Objects): Readonly<Record<string, string>> {
   const [kind, wanted] = volume?.configMap
@@ -67,20 +75,15 @@ function filesOf(volume: Volume | undefined, all: Objects): Readonly<Record<stri
 describe.skipIf(lacks(missing))('the Helm chart', () => {
   const api = new KubernetesApi(found as ReadonlyMap<string, string>);
   let folder = '';
-  beforeAll(async () => {
+  beforeAll(() => api.start());
+  afterAll(() => api.stop());
+  beforeEach(() => {
     folder = mkdtempSync(join(tmpdir(), 'shoalmq-chart-'));
-    await api.start();
   });
-  afterAll(async () => {
-    rmSync(folder, { recursive: true });
-    await api.stop();
-  });
+  afterEach(() => rmSync(folder, { recursive: true }));
 
   /** Returns the objects of the release as Helm last applied them. */
-  function objects(): Objects {
-    const texts = parseAllDocuments(api.helm('get', 'manifest', RELEASE));
-    return texts.map(text => text.toJS()).filter(one => one !== null);
-  }
+  const objects = () => parsed(api.helm('get', 'manifest', RELEASE));
   const named = (kind: string) => objects().filter(one => one.kind === kind);
 
   it('is accepted by Kubernetes, with its values and with those for modules', () => {
@@ -89,7 +92,9 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
     expect(named('StatefulSet').map(({ metadata }) => metadata.name)).toEqual(['mq-node']);
     const [{ stringData: made }] = named('Secret') as [KubernetesObject];
     expect(Object.keys(made!).sort()).toEqual(['ca.pem', 'cluster.key', 'node.key', 'node.pem']);
-    api.helm('upgrade', RELEASE, CHART, '--values', join(CHART, 'values-modules.yaml'));
+    const modules = ['upgrade', RELEASE, CHART, '--values', join(CHART, 'values-modules.yaml')];
+    expect(() => api.helm(...modules)).toThrow('removes mq-node-0, mq-node-1, mq-node-2,');
+    api.helm(...modules, '--set', 'drained={mq-node-0,mq-node-1,mq-node-2}');
     expect(named('StatefulSet').map(({ metadata }) => metadata.name)).toEqual(['mq-front', 'mq-store']);
     // An upgrade must keep the secret, or old and new pods would form two clusters.
     const [{ data: kept }] = named('Secret') as [KubernetesObject];
@@ -99,6 +104,53 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
     ]);
     expect(Object.fromEntries(entries)).toEqual(made);
     api.helm('uninstall', RELEASE);
+  });
+
+  it('removes a pod with storage only after it was drained for good', () => {
+    api.helm('install', 'shrinking', CHART, '--values', join(CHART, 'values-modules.yaml'));
+    const upgrade = (set: string) => api.helm('upgrade', 'shrinking', CHART, '--reuse-values', '--set', set);
+    upgrade('groups.front.replicas=1');
+    expect(() => upgrade('groups.store.replicas=1,drained={shrinking-store-2}')).toThrow(
+      /removes shrinking-store-1, which .*--for-good.*'drained={shrinking-store-2,shrinking-store-1}'/,
+    );
+    upgrade('groups.store.replicas=1,drained={shrinking-store-2,shrinking-store-1}');
+    api.helm('uninstall', 'shrinking');
+  });
+
+  const render = (...set: string[]) =>
+    api.helm('template', RELEASE, CHART, ...set.flatMap(entry => ['--set', entry]));
+  const podOf = (...set: string[]) =>
+    parsed(render(...set)).find(({ kind }) => kind === 'StatefulSet')!.spec.template.spec;
+
+  it('renders the same each time with an existing secret', () => {
+    expect(render('existingSecret=keys')).toBe(render('existingSecret=keys'));
+    expect(podOf('existingSecret=keys').volumes).toContainEqual({
+      name: 'cluster',
+      secret: { secretName: 'keys' },
+    });
+  });
+
+  it('plans threads for the CPU request, unless there is a limit or a setting', () => {
+    const cpus = (...set: string[]) =>
+      podOf(...set).containers[0].env.find(({ name }) => name === 'SHOALMQ_THREADS__CPUS');
+    expect(cpus()).toMatchObject({ valueFrom: { resourceFieldRef: { resource: 'requests.cpu' } } });
+    expect(cpus('groups.node.resources=null')).toMatchObject({ value: '1' });
+    expect([cpus('groups.node.resources.limits.cpu=4'), cpus('config.threads.cpus=4')]).toEqual([
+      undefined,
+      undefined,
+    ]);
+  });
+
+  it('has pods that meet the restricted security standard', async () => {
+    const labels = { 'pod-security.kubernetes.io/enforce': 'restricted' };
+    await api.ask('/api/v1/namespaces', { metadata: { name: 'strict', labels } });
+    await api.ask('/api/v1/namespaces/strict/serviceaccounts', { metadata: { name: 'default' } });
+    const pod = podOf();
+    const spec = { ...pod, volumes: [...pod.volumes, { name: 'data', emptyDir: {} }] };
+    const create = (name: string, change: object) =>
+      api.ask('/api/v1/namespaces/strict/pods', { metadata: { name }, spec: { ...spec, ...change } });
+    expect((await create('lax', { securityContext: {} })).body).toContain('violates PodSecurity');
+    expect(await create('ours', {})).toMatchObject({ status: 201 });
   });
 
   /** Writes a pod's volumes and environment into its own folder. Paths are rewritten, because all pods share one file system. */
@@ -117,17 +169,24 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
         if (subPath === undefined) writeFileSync(join(place, file), inPod(text));
         else if (subPath === file) writeFileSync(place, inPod(text));
     }
-    const own = container.env.map(({ name, value }) => [name, value]);
+    // The only variable without a value is the CPU request.
+    const own = container.env.map(({ name, value = '1' }) => [name, value]);
     const variables = Object.entries({ ...IMAGE.environment, ...Object.fromEntries(own) });
     const lines = variables.map(([name, value]) => `export ${name}=${quoted(inPod(value))}\n`);
     writeFileSync(join(folder, pod, 'env'), lines.join(''));
   }
 
-  it.skipIf(noShell)(
-    'has pods that are one broker for clients with a password, and are drained before they stop',
-    async () => {
-      api.helm('install', RELEASE, CHART);
-      const all = objects();
+  it.skipIf(noShell).each([[[]], [['existingSecret=keys']]])(
+    'has pods that are one broker for clients with a password, and are drained before they stop, with %j',
+    async set => {
+      // The secret is made as the manual describes.
+      const [recipe, kubectl] = blocks('docs/install.md')[0]!.split('kubectl') as [string, string];
+      execFileSync('sh', ['-ec', recipe], { cwd: folder, stdio: 'pipe' });
+      const files = kubectl
+        .match(/(?<=--from-file=)\S+/g)!
+        .map(name => [name, readFileSync(join(folder, name), 'utf8')]);
+      const keys = { kind: 'Secret', metadata: { name: 'keys' }, stringData: Object.fromEntries(files) };
+      const all = parsed(render(...set)).concat(keys as KubernetesObject);
       const { metadata, spec } = all.find(({ kind }) => kind === 'StatefulSet')!;
       const pods = Array.from({ length: spec.replicas }, (_, at) => `${metadata.name}-${at}`);
       for (const pod of pods) mountVolumes(pod, spec.template.spec, all);

@@ -4,7 +4,7 @@
  */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -52,6 +52,14 @@ describe.skipIf(lacksProgram('systemd-notify', 'systemd-analyze', 'perl'))('the 
     expect(execFileSync('systemd-analyze', ['verify', file], { encoding: 'utf8', stdio: 'pipe' })).toBe('');
   });
 
+  it('leaves node.dataDir to the file, and cannot write to a relative one', () => {
+    expect(unit).not.toMatch(/^Environment|^ReadWritePaths/m);
+    const directives = ['ProtectSystem', 'WorkingDirectory', 'StateDirectory'].map(name =>
+      directive(unit, name),
+    );
+    expect(directives).toEqual(['strict', '/etc/shoalmq', 'shoalmq']);
+  });
+
   it('is notified that the broker is ready, healthy and stopping', async () => {
     const socket = join(directory, 'notify.sock');
     const systemd = spawn('perl', ['-e', LISTENER, socket], { stdio: ['ignore', 'pipe', 'inherit'] });
@@ -60,15 +68,15 @@ describe.skipIf(lacksProgram('systemd-notify', 'systemd-analyze', 'perl'))('the 
     await eventually(async () => expect(notifications.shift()).toBe('listening'));
 
     const config = join(directory, 'shoalmq.yaml');
-    writeFileSync(config, 'listeners: { tcp: { port: 0 }, ws: { enabled: false } }\nmetrics: { port: 0 }\n');
-    const [variable] = directive(unit, 'Environment').split('=') as [string];
+    const dataDir = join(directory, 'imported');
+    const listeners = { tcp: { port: 0 }, ws: { enabled: false } };
+    writeFileSync(config, JSON.stringify({ node: { dataDir }, listeners, metrics: { port: 0 } }));
     const [program, ...args] = directive(unit, 'ExecStart').split(' ') as [string, ...string[]];
-    expect([program, variable]).toEqual(['/usr/bin/shoalmq', 'SHOALMQ_NODE__DATADIR']);
+    expect(program).toBe('/usr/bin/shoalmq');
     const given = args.map(arg => arg.replace('/etc/shoalmq/shoalmq.yaml', config));
     const broker = spawn(process.execPath, [resolve('dist/cli.js'), ...given], {
       env: {
         ...process.env,
-        [variable]: join(directory, 'data'),
         NOTIFY_SOCKET: socket,
         WATCHDOG_USEC: String(1_000 * WATCHDOG_MS),
       },
@@ -81,6 +89,8 @@ describe.skipIf(lacksProgram('systemd-notify', 'systemd-analyze', 'perl'))('the 
     await eventually(async () =>
       expect(notifications.slice(0, 3)).toEqual(['READY=1', HEARTBEAT, HEARTBEAT]),
     );
+
+    expect(readdirSync(dataDir)).toContain('ranges');
 
     // A frozen broker must fall silent, so that systemd restarts it. A notification may still be on its way.
     broker.kill('SIGSTOP');
@@ -103,18 +113,28 @@ interface Container {
   readonly environment: Readonly<Record<string, string>>;
 }
 
-it('the image is built by its commands from a checkout', () => {
+it('the image is built by its commands, with the licences and without the secrets of a checkout', () => {
   const run = (cwd: string, script: string) =>
     execFileSync('sh', ['-c', script], { cwd, encoding: 'utf8', stdio: 'pipe' });
-  run(directory, `git clone --quiet --depth 1 "file://${resolve('.')}" build`);
+  run(directory, `git clone --quiet --depth 1 "file://${resolve('.')}" checkout && mkdir build image`);
+  writeFileSync(join(directory, 'checkout/cluster.key'), 'secret');
   const [building, image] = deployed('Dockerfile')
     .split(/^FROM .*$/m)
     .slice(1) as [string, string];
+  const fromCheckout = (stage: string) => [...stage.matchAll(/^COPY (?!--from)(.*) (\S+)$/gm)];
+  for (const [, from, to] of fromCheckout(building))
+    run(directory, `cd checkout && cp -r ${from} ../build/${to}`);
+  for (const [, from] of fromCheckout(image)) run(directory, `cd checkout && cp ${from} ../image`);
+  expect(readdirSync(join(directory, 'build'))).not.toContain('cluster.key');
+  expect(readdirSync(join(directory, 'image')).sort()).toEqual(['LICENSE', 'notices.txt']);
+  const needed = fromCheckout(building + image).flatMap(([, from]) => from!.split(' '));
+  const patterns = deployed('Dockerfile.dockerignore').match(/^[^#\n].*/gm);
+  expect(patterns).toEqual(['*', ...needed.map(name => `!${name}`)]);
   const [, command] = /^RUN (.*)$/m.exec(building)!;
   run(join(directory, 'build'), command!);
   const copied = [...image.matchAll(/^COPY --from=build \/build\/(\S+) \/opt\/shoalmq\/(\S*)$/gm)];
   expect(copied.map(([, from, to]) => to || from)).toEqual(['package.json', 'node_modules', 'dist']);
-  run(directory, `mkdir image && mv ${copied.map(([, from]) => `build/${from}`).join(' ')} image`);
+  run(directory, `mv ${copied.map(([, from]) => `build/${from}`).join(' ')} image`);
   expect(run(directory, 'node image/dist/cli.js version')).toMatch(/^\d+\.\d+\.\d+\n$/);
 });
 

@@ -9,6 +9,7 @@ import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync }
 import { request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { expect } from 'vitest';
 import { freePort } from '../../e2e/broker.js';
 import { eventually } from '../../e2e/deadline.js';
@@ -91,7 +92,7 @@ export class KubernetesApi {
       'service-account-signing-key-file': key,
       'service-cluster-ip-range': '10.0.0.0/24',
     });
-    await eventually(async () => expect(await this.readiness()).toBe(200));
+    await eventually(async () => expect((await this.ask('/readyz')).status).toBe(200));
   }
 
   private run(program: string, flags: Readonly<Record<string, string | number>>): void {
@@ -99,12 +100,16 @@ export class KubernetesApi {
     this.children.push(spawn(this.programs.get(program)!, args, { stdio: 'ignore' }));
   }
 
-  private readiness(): Promise<number | undefined> {
+  /** Gets a path of the API, or posts `object` to it. */
+  ask(path: string, object?: object): Promise<{ status: number | undefined; body: string }> {
     return new Promise((done, fail) => {
-      const headers = { authorization: `Bearer ${TOKEN}` };
-      const options = { port: this.port, path: '/readyz', headers, rejectUnauthorized: false, agent: false };
-      const asked = request(options, answer => answer.resume().once('end', () => done(answer.statusCode)));
-      asked.once('error', fail).end();
+      const headers = { authorization: `Bearer ${TOKEN}`, 'content-type': 'application/json' };
+      const method = object === undefined ? 'GET' : 'POST';
+      const options = { port: this.port, method, path, headers, rejectUnauthorized: false, agent: false };
+      const asked = request(options, answer =>
+        text(answer).then(body => done({ status: answer.statusCode, body }), fail),
+      );
+      asked.once('error', fail).end(JSON.stringify(object));
     });
   }
 

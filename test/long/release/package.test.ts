@@ -14,7 +14,10 @@ const FREE_PORTS = ['listeners.tcp.port=0', 'listeners.ws.port=0', 'metrics.port
 
 const PROGRAM = `
 import { type Broker, type BrokerOptions, startBroker } from 'shoalmq';
+import { acceptAll } from 'shoalmq/dist/src/plugin/plugin.js';
+import { type Hooks, permitAll } from 'shoalmq/plugin';
 
+export const hooks: Hooks = { authenticator: acceptAll, authorizer: permitAll };
 const options: BrokerOptions = { authorize: async (client, action, topic) => action === 'publish' || topic !== client.id };
 const broker: Broker = await startBroker(options);
 await broker.subscribe('t', ({ payload, qos }) => console.log(payload.toString(), qos satisfies 0 | 1 | 2));

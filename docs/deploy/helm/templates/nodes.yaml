@@ -9,6 +9,7 @@
 {{- if $of }}
 {{- $name := printf "%s-%s" $root.Release.Name $group }}
 {{- $config := mustMergeOverwrite (dict "cluster" (deepCopy $cluster)) (deepCopy $root.Values.config) (deepCopy ($of.config | default dict)) }}
+{{- $resources := $of.resources | default dict }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -56,7 +57,12 @@ spec:
     spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add $root.Values.drain.secondsMax 30 }}
-      securityContext: { runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000 }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        seccompProfile: { type: RuntimeDefault }
       nodeSelector: {{- toYaml ($of.nodeSelector | default dict) | nindent 8 }}
       topologySpreadConstraints:
         - maxSkew: 1
@@ -73,13 +79,22 @@ spec:
           args: [start]
           env:
             - { name: SHOALMQ_CONFIG, value: /etc/shoalmq/shoalmq.yaml }
+            {{- /* A node sees a CPU limit by itself. Without one it would plan threads for all CPUs of the host. */}}
+            {{- if not (or ($resources.limits).cpu ($config.threads).cpus) }}
+            - name: SHOALMQ_THREADS__CPUS
+              {{- if ($resources.requests).cpu }}
+              valueFrom: { resourceFieldRef: { resource: requests.cpu } }
+              {{- else }}
+              value: "1"
+              {{- end }}
+            {{- end }}
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           ports:
             - { name: http, containerPort: 9464 }
-          # The first start of a new release may convert stored data.
-          startupProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 2, failureThreshold: 450 }
-          livenessProbe: { httpGet: { path: /healthz, port: http }, periodSeconds: 10, failureThreshold: 3 }
-          readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 2, failureThreshold: 1 }
+          # A restart does not help a pod that converts stored data or waits for other nodes, so this does not ask /readyz.
+          startupProbe: { httpGet: { path: /healthz, port: http }, periodSeconds: 2, failureThreshold: 450 }
+          livenessProbe: { httpGet: { path: /healthz, port: http }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 3 }
+          readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 1 }
           lifecycle:
             preStop:
               exec:
@@ -90,7 +105,7 @@ spec:
                   - node
                   - drain
                   - --rate={{ $root.Values.drain.clientsPerSecond }}
-          resources: {{- toYaml ($of.resources | default dict) | nindent 12 }}
+          resources: {{- toYaml $resources | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/shoalmq }
             - { name: config, mountPath: /etc/shoalmq/shoalmq.yaml, subPath: shoalmq.yaml }
@@ -98,7 +113,7 @@ spec:
             - { name: files, mountPath: /etc/shoalmq/files }
       volumes:
         - { name: config, configMap: { name: {{ $name }} } }
-        - { name: cluster, secret: { secretName: {{ $root.Release.Name }}-cluster } }
+        - { name: cluster, secret: { secretName: {{ $root.Values.existingSecret | default (printf "%s-cluster" $root.Release.Name) }} } }
         - { name: files, secret: { secretName: {{ $root.Values.files }}, optional: true } }
         {{- if not $of.storage }}
         - { name: data, emptyDir: {} }

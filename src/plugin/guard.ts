@@ -4,6 +4,7 @@
  * the one client or action concerned. The built-in hooks are not wrapped.
  */
 import type { Env, Log } from '../base/env.js';
+import { LimitedLog } from '../base/limited-log.js';
 import {
   type AuthDecision,
   type Authenticator,
@@ -23,8 +24,8 @@ const REFUSAL_CODES: ReadonlySet<unknown> = new Set([
   0x80, 0x81, 0x82, 0x83, 0x84, 0x85, 0x86, 0x87, 0x88, 0x89, 0x8a, 0x8c, 0x90, 0x95, 0x97, 0x99, 0x9a, 0x9b,
   0x9c, 0x9d, 0x9f,
 ]);
-/** A hook may fail for every message, so its faults are logged at most this often. */
-const LOG_INTERVAL_MS = 1000;
+/** A hook may fail for every message, so the log is limited. */
+const LINES_PER_SECOND_MAX = 10;
 const FAILED = 'a hook of auth.plugin failed';
 
 export const OBSERVER_EVENTS = [
@@ -63,13 +64,8 @@ export function checkedVerdict(answer: unknown): boolean | Promise<boolean> {
 }
 
 function reporter({ clock, log }: Pick<Env, 'clock' | 'log'>): Report {
-  const loggedAtMs = new Map<string, number>();
-  return (hook, thrown) => {
-    const nowMs = clock.monotonicMs();
-    if (nowMs - (loggedAtMs.get(hook) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) return;
-    loggedAtMs.set(hook, nowMs);
-    log.error({ hook, err: errorOf(thrown) }, FAILED);
-  };
+  const lines = new LimitedLog(log.error.bind(log), LINES_PER_SECOND_MAX, () => clock.monotonicMs());
+  return (hook, thrown) => lines.write(() => ({ hook, err: errorOf(thrown) }), FAILED);
 }
 
 /** Wraps a synchronous hook. If it throws, or returns anything but true or false, the result is `fallback`. */

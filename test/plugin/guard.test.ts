@@ -119,12 +119,12 @@ describe('guarded permissions', () => {
     }
   });
 
-  it('grant nothing for an async mayPublish, and log that once a second', () => {
+  it('grant nothing for an async mayPublish, and log that ten times a second at most', () => {
     const { authorizer, logged, time } = hooksOf(async () => true);
-    for (time.nowMs = 0; time.nowMs < 2000; time.nowMs += 100)
+    for (time.nowMs = 0; time.nowMs < 2000; time.nowMs += 20)
       expect(authorizer!.mayPublish(identity, 'a', 0, false)).toBe(false);
     expect(logged.map(({ err }) => err!.message)).toEqual(
-      Array(2).fill('the answer has type promise, but must be true or false'),
+      Array(20).fill('the answer has type promise, but must be true or false'),
     );
   });
 

@@ -40,7 +40,8 @@ export async function openHttp(
   };
   const connections = new Connections();
   const server = createServer(limits, (request, response) => {
-    connections.busyWith(request.socket, answer(request, response)).catch(error => {
+    connections.onRequest(request.socket, response);
+    answer(request, response).catch(error => {
       if (response.headersSent) response.destroy();
       else
         sendBody(request, response, 500, 'text/plain', `${error instanceof Error ? error.message : error}\n`);
@@ -56,30 +57,22 @@ export async function openHttp(
  * time, so that clients which send nothing, or read nothing, cannot lock out a health probe.
  */
 class Connections {
-  /** The number of requests in progress on each connection, in the order of their last activity. */
-  private readonly requests = new Map<Socket, number>();
+  /** The latest response of each connection, if it has had a request, in the order of their last activity. */
+  private readonly responses = new Map<Socket, ServerResponse | undefined>();
 
   admit(socket: Socket): void {
-    this.requests.set(socket, 0);
-    socket.once('close', () => this.requests.delete(socket));
-    if (this.requests.size <= CONNECTIONS_MAX) return;
-    // If all others are busy, this finds the new connection itself.
-    const [idle] = [...this.requests].find(([, count]) => count === 0)!;
-    this.requests.delete(idle);
+    this.responses.set(socket, undefined);
+    socket.once('close', () => this.responses.delete(socket));
+    if (this.responses.size <= CONNECTIONS_MAX) return;
+    // If all others await an answer, this finds the new connection itself.
+    const [idle] = [...this.responses].find(([, response]) => response?.writableEnded !== false)!;
+    this.responses.delete(idle);
     idle.destroy();
   }
 
-  /** Protects a connection from being replaced until `answering` has settled. */
-  busyWith(socket: Socket, answering: Promise<void>): Promise<void> {
-    this.count(socket, 1);
-    return answering.finally(() => this.count(socket, -1));
-  }
-
-  private count(socket: Socket, change: 1 | -1): void {
-    const count = this.requests.get(socket);
-    if (count === undefined) return;
-    this.requests.delete(socket);
-    this.requests.set(socket, count + change);
+  /** Protects a connection from being replaced until the response has been written. */
+  onRequest(socket: Socket, response: ServerResponse): void {
+    if (this.responses.delete(socket)) this.responses.set(socket, response);
   }
 }
 

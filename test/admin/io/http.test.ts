@@ -11,8 +11,9 @@ it.each([
   let arrived: (finish: () => void) => void;
   const inProgress = new Promise<() => void>(resolve => (arrived = resolve));
   const server = await openHttp('test', '127.0.0.1', 0, async (request, response) => {
-    if (request.url === '/slow') await new Promise<void>(finish => arrived(finish));
-    sendBody(request, response, 200, 'text/plain', 'ok');
+    const finish = () => sendBody(request, response, 200, 'text/plain', 'ok');
+    if (request.url === '/slow') arrived(finish);
+    else finish();
   });
   onTestFinished(() => server.close());
   const get = async (path: string) => (await fetch(`http://127.0.0.1:${server.port}${path}`)).text();

@@ -3,11 +3,14 @@ import type { MaintenanceSource } from '../admin/maintenance-commands.js';
 import type { Places } from '../admin/places.js';
 import type { KvSource, Timers } from '../admin/ranges-commands.js';
 import type { Env } from '../base/env.js';
+import type { Clients } from '../clients/clients.js';
 import type { Route } from './api.js';
 import { withOpenApi } from './openapi.js';
+import { clientRoutes } from './routes/clients.js';
 import { kvRoutes } from './routes/kv.js';
 import { maintenanceRoutes } from './routes/maintenance.js';
 import { clusterRoutes, type Membership } from './routes/members.js';
+import { messageRoutes } from './routes/messages.js';
 import { placeRoutes } from './routes/places.js';
 import { type ServiceControl, serviceRoutes } from './routes/services.js';
 
@@ -20,6 +23,7 @@ export interface ApiSources {
   readonly cluster: (Membership & ServiceControl) | undefined;
   /** Returns the doctor's findings about everything but the membership. */
   readonly examine: () => Promise<readonly Finding[]>;
+  readonly clients: Clients;
   readonly maintenance: MaintenanceSource;
   readonly places: Places;
   /** The stores of each group by group name, including the default group ''. */
@@ -34,6 +38,8 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...maintenanceRoutes(sources.maintenance),
     ...kvRoutes(sources),
     ...placeRoutes(sources.places),
+    ...clientRoutes(sources.clients),
+    ...messageRoutes(sources.clients),
   ];
   return withOpenApi(routes, sources.version);
 }

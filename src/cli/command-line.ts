@@ -14,10 +14,12 @@ import { openAuth } from '../plugin/io/auth.js';
 import { announce } from './announcement.js';
 import { print } from './asking.js';
 import { addBackupCommands } from './commands/backup.js';
+import { addClientCommands } from './commands/clients.js';
 import { addClusterCommands } from './commands/cluster.js';
 import { addCompletionCommands } from './commands/completion.js';
 import { addImportCommand } from './commands/import.js';
 import { addKvCommands } from './commands/kv.js';
+import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
 import { addServiceCommands } from './commands/services.js';
 import { promptHidden, readLine } from './prompt.js';
@@ -200,6 +202,8 @@ export function commandLine(): Command {
     .description('list every configuration key with its default and meaning')
     .option('--markdown', 'as the table of docs/configuration.md')
     .action(configKeys);
+  addClientCommands(program, { withConfig, configOf });
+  addMessageCommands(program, { withConfig, configOf });
   addClusterCommands(program, { withConfig, configOf });
   addServiceCommands(program, { withConfig, configOf });
   addKvCommands(program, { withConfig, configOf });

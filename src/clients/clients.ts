@@ -12,6 +12,7 @@
  * | steering.ts | kicking clients, ending sessions and changing subscriptions |
  * | messages.ts, message-view.ts | publishing, and retained and queued messages |
  * | explain.ts | whether a client would get a message, in plain words |
+ * | words.ts | shared phrases |
  * | checks.ts | the checks of an operator's input |
  * | cluster-clients.ts | the implementation of `Clients`, which joins these files |
  *
@@ -308,6 +309,9 @@ export interface MessageProperties {
   readonly correlationDataBase64?: string | undefined;
   readonly userProperties?: readonly (readonly [name: string, value: string])[] | undefined;
 }
+
+/** The largest HTTP request that publishes. RPC carries no more than this to a node with the mqtt module. */
+export const PUBLISH_BODY_BYTES_MAX = 4_000_000;
 
 export interface NewMessage {
   readonly topic: string;

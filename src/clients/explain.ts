@@ -1,18 +1,17 @@
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import type { Client, ExplainRequest, Explanation, Subscription } from './clients.js';
-import { type Inquiry, silenceOf } from './inquiry.js';
+import type { Inquiry } from './inquiry.js';
 import {
   clientOf,
   describeDisconnect,
   describeOne,
-  duration,
   inspect,
   listClients,
   listSubscriptions,
-  quote,
 } from './listing.js';
 import { lengthBytes, publishBytes } from './message-view.js';
 import type { Described, Inspection } from './questions.js';
+import { counted, duration, quote, silenceOf } from './words.js';
 
 type Finding = Omit<Explanation, 'facts' | 'missing'>;
 
@@ -235,7 +234,7 @@ function dropped({ client, inspection, payloadBytes, qos }: Delivery): Finding |
   const isQueued = qos > 0 && (persistent || mustWait(client, inspection));
   if (!isQueued || (held < queueMessagesMax && queuedBytes + payloadBytes <= queueBytesMax)) return undefined;
   const key = held < queueMessagesMax ? 'limits.queueBytesMax' : 'limits.queueMessagesMax';
-  const full = `its queue is full with ${held} messages of ${queuedBytes} bytes`;
+  const full = `its queue is full with ${counted(held, 'message')} of ${queuedBytes} bytes`;
   const remedy = `${connection === undefined ? 'Let the client connect' : 'Make the client acknowledge faster'}, or raise ${key}.`;
   return queueDropPolicy === 'newest' || payloadBytes > queueBytesMax
     ? { verdict: 'no', reason: 'queue-full', summary: `No: ${full}.`, remedy }
@@ -268,13 +267,13 @@ function delivered({ client, matching, inspection, qos }: Delivery): Finding {
     return {
       verdict: 'later',
       reason: 'not-connected',
-      summary: `Later: the client is not connected, so the message would wait in its queue behind ${queuedMessages} others.`,
+      summary: `Later: the client is not connected, so the message would wait in its queue, which holds ${counted(queuedMessages, 'message')}.`,
     };
   if (qos > 0 && mustWait(client, inspection))
     return {
       verdict: 'later',
       reason: 'slow-subscriber',
-      summary: `Later: the client has not acknowledged ${connection.inflight} messages, and ${queuedMessages} more are waiting.`,
+      summary: `Later: the client is slow, with ${counted(connection.inflight, 'message')} unacknowledged and ${queuedMessages} queued.`,
       remedy: READ_FASTER,
     };
   return {

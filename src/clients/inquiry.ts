@@ -4,6 +4,7 @@ import type { ClientLimits } from './checks.js';
 import { ClientsError, PAGE_ITEMS_DEFAULT, type Page, type Paging, type Scope } from './clients.js';
 import type { AnswerOf, AnyThreadKind, Kind, Outcome, Question, RequestOf } from './questions.js';
 import { type Scan, SLICE_ITEMS_MAX, type Slice } from './scan.js';
+import { silenceOf } from './words.js';
 
 export interface AskedNode {
   readonly name: string;
@@ -79,12 +80,6 @@ export class Inquiry {
     if (this.missing.length === 0) return new ClientsError('not-found', message);
     return new ClientsError('unavailable', `${message}; but ${silenceOf(this.missing)}`);
   }
-}
-
-/** Says which nodes did not answer. */
-export function silenceOf(missing: readonly string[]): string {
-  const isOne = missing.length === 1;
-  return `${isOne ? 'node' : 'nodes'} ${missing.join(', ')} did not answer or ${isOne ? 'runs' : 'run'} an older release`;
 }
 
 export function tenantIn({ tenant }: Scope): string {

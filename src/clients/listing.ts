@@ -29,6 +29,7 @@ import {
   SLICE_ITEMS_MAX,
   type Slice,
 } from './scan.js';
+import { duration, quote } from './words.js';
 
 const RANKED_DEFAULT = 10;
 
@@ -112,17 +113,6 @@ export function describeDisconnect(inquiry: Inquiry, { by, atMs, reason, node }:
   const ago = `${duration(inquiry.surroundings.clock.wallMs() - atMs)} ago`;
   if (by === 'refusal') return `node ${node} refused its CONNECT ${ago}: ${reason}`;
   return `its last connection, to node ${node}, ended ${ago}: ${reason}`;
-}
-
-export function quote(text: string): string {
-  return JSON.stringify(text);
-}
-
-export function duration(ms: number): string {
-  const seconds = Math.max(0, Math.round(ms / 1000));
-  if (seconds < 120) return `${seconds} s`;
-  if (seconds < 7_200) return `${Math.round(seconds / 60)} min`;
-  return seconds < 172_800 ? `${Math.round(seconds / 3_600)} h` : `${Math.round(seconds / 86_400)} days`;
 }
 
 /** Joins the knowledge of all threads about one client. The result may be empty. */

@@ -12,9 +12,10 @@ import {
   type TopicName,
 } from './clients.js';
 import { type Inquiry, tenantIn, unwrap } from './inquiry.js';
-import { describeOne, noSuchClient, quote } from './listing.js';
+import { describeOne, noSuchClient } from './listing.js';
 import { SLICE_BYTES_MAX } from './questions.js';
 import { SLICE_ITEMS_MAX, type Slice } from './scan.js';
+import { quote } from './words.js';
 
 type Query<Method extends keyof Clients> = Parameters<Clients[Method]>[0];
 

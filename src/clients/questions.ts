@@ -176,15 +176,14 @@ export function isForStores(question: Question): question is Question<StoreKind>
   return STORE_KINDS.has(question.kind);
 }
 
-/** The wait for a thread or node that only has to read its memory. A request so stays below two seconds. */
+/** The wait for another node that only has to read. A request so stays below two seconds. */
 const READ_MS = 1_700;
-/** The wait for a question that needs a majority. It exceeds the ten seconds after which the stores give up. */
-const WRITE_MS = 12_000;
+/** The longest wait for an answer. It exceeds the ten seconds after which stores without a majority give up. */
+export const ANSWER_MS_MAX = 12_000;
 
+/** Returns how long another node may take to answer. */
 export function timeoutMsOf(question: Question): number {
-  return isForStores(question) || question.kind === 'inspect' || question.kind === 'kick'
-    ? READ_MS
-    : WRITE_MS;
+  return isForStores(question) || question.kind === 'inspect' ? READ_MS : ANSWER_MS_MAX;
 }
 
 export function mergeFound(slices: readonly Slice<Found>[], limit: number): Slice<Found> {

@@ -6,10 +6,11 @@ import {
   type Kicked,
   type KickOptions,
 } from './clients.js';
-import { type Inquiry, silenceOf, unwrap } from './inquiry.js';
+import { type Inquiry, unwrap } from './inquiry.js';
 import { describeOne, findClients, noSuchClient } from './listing.js';
 import type { Found, SessionChange } from './questions.js';
 import type { Slice } from './scan.js';
+import { silenceOf } from './words.js';
 
 /** Closing a connection costs a system call and perhaps a will, so one question closes only this many. */
 const KICKED_AT_ONCE = 50;

@@ -26,6 +26,7 @@ export function serveApi(
     timers: TIMERS,
     cluster: control.cluster,
     examine: () => examine(env, control),
+    clients: control.clients,
     maintenance: control.maintenance,
     places: control.tenantMover.places,
     groups: control.groups.byName,

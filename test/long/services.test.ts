@@ -60,9 +60,16 @@ describe('three nodes', () => {
     expect(code).toBe(0);
     expect(stdout).toMatch(/^SERVICE +NODE +ADDRESS +GROUPS +STATE/);
     expect(stdout).toMatch(/^node +c +127\.0\.0\.1:\d+ +canary +serving/m);
-    expect(stdout).toContain('4 services, 12 servers; the calls are those of b, which was asked.');
+    expect(stdout).toContain('6 services, 18 servers; the calls are those of b, which was asked.');
     const json = JSON.parse((await b.services('--json')).stdout) as ServicesReport;
-    expect(json.services.map(({ name }) => name)).toEqual(['kv', 'maintenance', 'node', 'session-dict']);
+    expect(json.services.map(({ name }) => name)).toEqual([
+      'clients',
+      'kv',
+      'maintenance',
+      'messages',
+      'node',
+      'session-dict',
+    ]);
   });
 
   it('show each other as members with health and load', async () => {
@@ -88,7 +95,7 @@ describe('traffic directives', () => {
       const prefix = `tenant-${at}`;
       expect(await host.traffic('set', prefix, 'canary=7', '=3')).toMatchObject({
         code: 0,
-        stdout: 'done for kv, maintenance, node, session-dict\n',
+        stdout: 'done for clients, kv, maintenance, messages, node, session-dict\n',
       });
       await eventually(async () => {
         for (const other of [a, b, c])
@@ -96,7 +103,7 @@ describe('traffic directives', () => {
       });
     }
     expect((await c.traffic('get', 'tenant-0')).stdout).toMatch(
-      /^SERVICE.*\nkv +tenant-0\* +canary=7 =3\nmaintenance +tenant-0\* +canary=7 =3\nnode +tenant-0\* +canary=7 =3\nsession-dict +tenant-0\* +canary=7 =3\n$/,
+      /^SERVICE.*\n([a-z-]+ +tenant-0\* +canary=7 =3\n){6}$/,
     );
     expect((await b.traffic('unset', 'tenant-0')).code).toBe(0);
     await eventually(async () => {
@@ -113,7 +120,7 @@ describe('traffic directives', () => {
     expect(await a.traffic('set', 'x', 'canary=1', '--service', 'nobody')).toMatchObject({
       code: 1,
       stderr: expect.stringContaining(
-        'neither serves nor calls nobody; it knows kv, maintenance, node, session-dict',
+        'neither serves nor calls nobody; it knows clients, kv, maintenance, messages, node, session-dict',
       ),
     });
   });

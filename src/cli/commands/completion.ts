@@ -68,7 +68,9 @@ export function candidates(program: Command, words: readonly string[]): string[]
   const typed = words.at(-1) ?? '';
   const fitting = (all: readonly string[]) => all.filter(one => one.startsWith(typed));
   if (option?.required)
-    return option.long === '--set' ? fitting([...configLeaves().keys()].map(key => `${key}=`)) : [];
+    return option.long === '--set'
+      ? fitting([...configLeaves().keys()].map(key => `${key}=`))
+      : fitting(option.argChoices ?? []);
   const help = command.createHelp();
   if (typed.startsWith('-')) return fitting(help.visibleOptions(command).map(({ long }) => long!));
   const choices = command.registeredArguments[places]?.argChoices ?? [];

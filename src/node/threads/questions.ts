@@ -1,7 +1,7 @@
 /** Carries an operator's questions (clients/questions.ts) to worker threads, over their control ports. */
 import { AssertionError } from '../../base/assert.js';
 import type { Log } from '../../base/env.js';
-import { type Kind, type Question, type Responder, timeoutMsOf } from '../../clients/questions.js';
+import { ANSWER_MS_MAX, type Kind, type Question, type Responder } from '../../clients/questions.js';
 
 export interface QuestionControl {
   readonly kind: 'question';
@@ -29,7 +29,7 @@ export class ThreadQuestions {
     if (this.waiting.size >= WAITING_MAX) return Promise.resolve(undefined);
     const id = ++this.lastId;
     return new Promise(resolve => {
-      const timer = setTimeout(() => this.onAnswer({ id, answer: undefined }), timeoutMsOf(question)).unref();
+      const timer = setTimeout(() => this.onAnswer({ id, answer: undefined }), ANSWER_MS_MAX).unref();
       this.waiting.set(id, answer => {
         clearTimeout(timer);
         resolve(answer);

@@ -1,0 +1,151 @@
+import { type Command, Option } from 'commander';
+import { clean } from '../../admin/finding.js';
+import type {
+  Client,
+  ClientDetails,
+  Explanation,
+  Kicked,
+  Page,
+  Subscription,
+} from '../../clients/clients.js';
+import { wholeNumber } from '../arguments.js';
+import { type ConfigReader, print } from '../asking.js';
+import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
+import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
+
+/** Defines the commands `shoalmq clients list`, `show`, `kick` and `receivers`, and `shoalmq explain`. */
+
+const HELP = `
+Any node answers for the whole cluster. Without --tenant, a list covers all tenants and a client id means the default tenant.
+
+  $ shoalmq clients list                        # connected clients and stored sessions
+  $ shoalmq clients list sensor- --connected    # the connected clients whose ids begin with sensor-
+  $ shoalmq clients list --largest-queues
+  $ shoalmq clients show sensor-17
+  $ shoalmq clients kick sensor-17
+  $ shoalmq clients receivers home/kitchen/temperature
+  $ shoalmq explain sensor-17 home/kitchen/temperature    # would it get a message there, and if not, why?`;
+
+const REMEDY =
+  '"shoalmq clients list" shows the clients and their tenants, and --help how the command is used.';
+
+interface ListOptions extends PageOptions {
+  readonly contains?: string;
+  readonly connected?: true;
+  readonly disconnected?: true;
+  readonly user?: string;
+  readonly address?: string;
+  readonly node?: string;
+  readonly largestQueues?: true;
+  readonly slowest?: true;
+}
+
+interface KickOptions extends TenantOptions {
+  readonly endSession?: true;
+  readonly serverReference?: string;
+  readonly reason?: string;
+}
+
+export function addClientCommands(program: Command, reader: ConfigReader): void {
+  const requests = new TenantRequests(reader, HELP, REMEDY);
+  const clients = program.command('clients').description('list, inspect and kick clients and their sessions');
+  clients.addHelpText('after', HELP);
+  addList(clients, requests);
+  requests
+    .command(clients, 'show <id>', 'show a client with its counters, subscriptions and queue')
+    .action(async (id: string, options: TenantOptions) =>
+      printResult(options, await requests.ask<ClientDetails>(options, `GET ${pathOf(id)}`), detailsText),
+    );
+  requests
+    .command(clients, 'kick <id>', 'disconnect a client')
+    .addOption(
+      new Option('--end-session', 'delete its session too, connected or not').conflicts([
+        'serverReference',
+        'reason',
+      ]),
+    )
+    .option('--server-reference <address>', 'tell an MQTT 5 client to use this server instead')
+    .option('--reason <text>', 'tell an MQTT 5 client why')
+    .action((id: string, options: KickOptions) => kick(requests, id, options));
+  requests
+    .listCommand(clients, 'receivers <topic>', 'list the subscriptions that would receive a topic')
+    .action(async (topic: string, options: PageOptions) =>
+      printResult(
+        options,
+        await requests.list<Subscription>(options, '/receivers', { topic }),
+        receiversText,
+      ),
+    );
+  requests
+    .command(program, 'explain <id> <topic>', 'say whether a client would get a message and, if not, why')
+    .addOption(
+      new Option('--qos <qos>', 'the QoS at which it is published').choices(['0', '1', '2']).default('1'),
+    )
+    .option('--bytes <number>', 'the size of its payload', wholeNumber)
+    .action(async (id: string, topic: string, options: TenantOptions & { qos: string; bytes?: number }) => {
+      const query = { topic, qos: options.qos, payloadBytes: options.bytes };
+      const explanation = await requests.ask<Explanation>(options, `GET ${pathOf(id)}/explain`, query);
+      print(options.json ? JSON.stringify(explanation) : explanationText(explanation));
+    });
+}
+
+function addList(clients: Command, requests: TenantRequests): void {
+  const filters = ['contains', 'connected', 'disconnected', 'user', 'address', 'node', 'cursor'];
+  const list = requests
+    .listCommand(
+      clients,
+      'list [prefix]',
+      'list clients and stored sessions, or those whose ids begin with a prefix',
+    )
+    .option('--contains <text>', 'only ids that contain this text')
+    .option('--connected', 'only connected clients')
+    .addOption(
+      new Option('--disconnected', 'only stored sessions without a connection').conflicts('connected'),
+    )
+    .option('--user <name>', 'only the connected clients of this user')
+    .option('--address <ip>', 'only the clients connected from this address')
+    .option('--node <name>', 'only the clients connected to this node')
+    .addOption(
+      new Option('--largest-queues', 'the clients with the most queued messages').conflicts([
+        ...filters,
+        'slowest',
+      ]),
+    )
+    .addOption(
+      new Option('--slowest', 'the subscribers whose messages have been waiting longest').conflicts(filters),
+    );
+  list.action(async (prefix: string | undefined, options: ListOptions) => {
+    const { contains, user, address, node, limit, largestQueues, slowest } = options;
+    if (!largestQueues && !slowest) {
+      const connected = options.connected ?? (options.disconnected && false);
+      const query = { prefix, contains, connected, user, address, node };
+      const page = await requests.list<Client>(options, '/clients', query);
+      const isSearch = Object.values({ ...query, tenant: options.tenant }).some(value => value !== undefined);
+      const none = isSearch ? 'No client matches.' : 'No client is connected, and no session is stored.';
+      return printResult(options, page, ({ items }) => clientsText(items, none));
+    }
+    if (prefix !== undefined) list.error('error: --largest-queues and --slowest take no prefix');
+    const path = slowest ? '/slowest-subscribers' : '/largest-queues';
+    const page = await requests.ask<Page<Client>>(options, `GET ${path}`, { limit });
+    printResult(options, page, ({ items }) => clientsText(items, 'No message is waiting.'));
+  });
+}
+
+function pathOf(id: string): `/${string}` {
+  return `/clients/${encodeURIComponent(id)}`;
+}
+
+async function kick(requests: TenantRequests, id: string, options: KickOptions): Promise<void> {
+  if (options.endSession) {
+    await requests.ask(options, `DELETE ${pathOf(id)}/session`);
+    return printResult(options, { ended: true }, () => `the session of ${clean(id)} is ended`);
+  }
+  const { serverReference, reason } = options;
+  const kicked = await requests.ask<Kicked>(
+    options,
+    `POST ${pathOf(id)}/kick`,
+    {},
+    { serverReference, reason },
+  );
+  print(options.json ? JSON.stringify(kicked) : `${clean(id)} is disconnected; it may connect again`);
+}

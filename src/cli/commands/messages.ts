@@ -1,0 +1,143 @@
+import { type Command, InvalidArgumentError, Option } from 'commander';
+import { clean } from '../../admin/finding.js';
+import { ShoalError } from '../../base/errors.js';
+import { type MessageView, PUBLISH_BODY_BYTES_MAX, type PublishResult } from '../../clients/clients.js';
+import { counted } from '../../clients/words.js';
+import { readAll, wholeNumber } from '../arguments.js';
+import { agrees, type ConfigReader, print } from '../asking.js';
+import { payloadText, retainedText } from '../tables/clients.js';
+import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
+
+/** Defines the commands `shoalmq publish`, and `shoalmq retained list`, `get` and `delete`. */
+
+const PUBLISH_HELP = `
+The message is published in the broker's name, so no ACL applies. The command ends when a client would have got its acknowledgement.
+
+  $ shoalmq publish home/kitchen/light on
+  $ shoalmq publish config/mode eco --qos 1 --retain
+  $ shoalmq publish firmware/latest - <image.bin          # the payload from standard input, byte for byte
+  $ shoalmq publish jobs '{"id":7}' --content-type application/json --property origin=cron --expiry 60`;
+
+const RETAINED_HELP = `
+Quote a filter, because # begins a comment in a shell. No wildcard matches a first level that begins with $.
+
+  $ shoalmq retained list
+  $ shoalmq retained list 'home/+/temperature'
+  $ shoalmq retained get config/mode                      # the payload, byte for byte
+  $ shoalmq retained delete config/mode                   # subscribers are not told
+  $ shoalmq retained delete 'test/#' --yes`;
+
+/** Base64 needs four bytes for three, and the rest of the request needs some too. */
+const PAYLOAD_BYTES_MAX = (PUBLISH_BODY_BYTES_MAX * 3) / 4 - 65_536;
+
+interface PublishOptions extends TenantOptions {
+  readonly qos: string;
+  readonly retain?: true;
+  readonly expiry?: number;
+  readonly contentType?: string;
+  readonly responseTopic?: string;
+  readonly correlationData?: string;
+  readonly property?: readonly (readonly [string, string])[];
+}
+
+export function addMessageCommands(program: Command, reader: ConfigReader): void {
+  const requests = new TenantRequests(reader, PUBLISH_HELP, '"shoalmq publish --help" has examples.');
+  requests
+    .command(
+      program,
+      'publish <topic> <payload>',
+      'publish a message; - reads the payload from standard input',
+    )
+    .addOption(new Option('--qos <qos>', 'quality of service').choices(['0', '1', '2']).default('0'))
+    .option('--retain', 'keep it for later subscribers')
+    .option('--expiry <seconds>', 'Message Expiry Interval', wholeNumber)
+    .option('--content-type <type>', 'Content Type')
+    .option('--response-topic <topic>', 'Response Topic')
+    .option('--correlation-data <text>', 'Correlation Data')
+    .option('--property <name=value>', 'a User Property; can be repeated', addProperty)
+    .action((topic: string, payload: string, options: PublishOptions) =>
+      publish(requests, topic, payload, options),
+    );
+  addRetained(
+    program,
+    new TenantRequests(reader, RETAINED_HELP, '"shoalmq retained list" shows the retained topics.'),
+  );
+}
+
+function addProperty(entry: string, all: readonly string[][] = []): string[][] {
+  const at = entry.indexOf('=');
+  if (at < 0) throw new InvalidArgumentError('It takes NAME=VALUE.');
+  return [...all, [entry.slice(0, at), entry.slice(at + 1)]];
+}
+
+async function publish(
+  requests: TenantRequests,
+  topic: string,
+  payload: string,
+  options: PublishOptions,
+): Promise<void> {
+  const { qos, retain, contentType, responseTopic, correlationData } = options;
+  const bytes = payload === '-' ? await readAll(process.stdin, PAYLOAD_BYTES_MAX) : Buffer.from(payload);
+  const properties = {
+    contentType,
+    responseTopic,
+    messageExpiryInterval: options.expiry,
+    correlationDataBase64: correlationData && Buffer.from(correlationData).toString('base64'),
+    userProperties: options.property,
+  };
+  const message = { topic, payloadBase64: bytes.toString('base64'), qos: Number(qos), retain, properties };
+  const answer = await requests.ask<{ readonly result: PublishResult }>(
+    options,
+    'POST /publish',
+    {},
+    message,
+  );
+  const retained =
+    bytes.length === 0 ? 'published, and the retained message is deleted' : 'published and retained';
+  const unheard = answer.result === 'no-subscribers' ? '; no client receives it now' : '';
+  printResult(options, answer, () => (retain ? retained : 'published') + unheard);
+}
+
+function addRetained(program: Command, requests: TenantRequests): void {
+  const retained = program.command('retained').description('list, read and delete retained messages');
+  retained.addHelpText('after', RETAINED_HELP);
+  requests
+    .listCommand(retained, 'list [filter]', 'list the retained messages, or those that match a filter')
+    .action(async (filter: string | undefined, options: PageOptions) =>
+      printResult(options, await requests.list<MessageView>(options, '/retained', { filter }), retainedText),
+    );
+  requests
+    .command(retained, 'get <topic>', 'print the payload of a retained message')
+    .action(async (topic: string, options: TenantOptions) => {
+      const message = await requests.ask<MessageView>(options, 'GET /retained/message', { topic });
+      if (options.json) print(JSON.stringify(message));
+      // Any client may have chosen the payload, so a terminal gets no control characters from it.
+      else if (process.stdout.isTTY) print(payloadText(message));
+      else process.stdout.write(Buffer.from(message.payloadBase64, 'base64'));
+    });
+  requests
+    .command(
+      retained,
+      'delete <filter>',
+      'delete the retained message of a topic, or all that match a filter',
+    )
+    .option('-y, --yes', 'do not ask before deleting by a wildcard')
+    .action(async (filter: string, options: TenantOptions & { readonly yes?: true }) => {
+      if (/[+#]/.test(filter) && !options.yes) await confirmDeletion(filter);
+      const answer = await requests.ask<{ readonly deleted: number }>(options, 'DELETE /retained', {
+        filter,
+      });
+      printResult(options, answer, ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`);
+    });
+}
+
+async function confirmDeletion(filter: string): Promise<void> {
+  if (
+    process.stdin.isTTY &&
+    (await agrees(`Delete all retained messages that match ${clean(filter)}? [y/N] `))
+  )
+    return;
+  throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
+    remedy: 'To delete by a wildcard, add --yes.',
+  });
+}

@@ -1,0 +1,203 @@
+import { isUtf8 } from 'node:buffer';
+import { clean } from '../../admin/finding.js';
+import type {
+  Client,
+  ClientDetails,
+  Connection,
+  Explanation,
+  MessageView,
+  Page,
+  Subscription,
+  Traffic,
+} from '../../clients/clients.js';
+import { counted, duration } from '../../clients/words.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { alignedTable } from './cluster.js';
+
+/** Formats clients, subscriptions, messages and explanations. All text from clients passes through `clean`. */
+
+/** Ids and topics are arguments of further commands, so they are cut only if they are absurdly long. */
+const NAME_MAX = 128;
+const PREVIEW_MAX = 48;
+const NEVER_EXPIRES = 0xffff_ffff;
+const PROTOCOLS: Readonly<Record<number, string>> = { 3: '3.1', 4: '3.1.1', 5: '5' };
+
+function ago(atMs: number): string {
+  return duration(Date.now() - atMs);
+}
+
+function stateOf({ connected, connection, disconnectedAtMs }: Client): string {
+  const sinceMs = connection?.connectedAtMs ?? disconnectedAtMs;
+  return `${connected ? 'connected' : 'disconnected'}${sinceMs === undefined ? '' : ` for ${ago(sinceMs)}`}`;
+}
+
+/** Lists clients. The columns of tenants and of delays appear only if they have something to show. */
+export function clientsText(clients: readonly Client[], none: string): string {
+  if (clients.length === 0) return none;
+  const hasTenants = clients.some(({ tenant }) => tenant !== DEFAULT_TENANT);
+  const hasDelays = clients.some(({ connection }) => (connection?.delayMs ?? 0) > 0);
+  const header = [
+    'TENANT',
+    'CLIENT',
+    'STATE',
+    'NODE',
+    'USER',
+    'ADDRESS',
+    'SESSION',
+    'SUBSCRIPTIONS',
+    'QUEUED',
+    'DELAY',
+  ];
+  const rows = clients.map(client => {
+    const { node = '-', user = '', address = '-', delayMs = 0 } = client.connection ?? {};
+    const counts = [client.subscriptionCount, client.queuedMessages].map(String);
+    const session = client.persistent ? 'persistent' : 'clean';
+    return [
+      client.tenant,
+      client.clientId,
+      stateOf(client),
+      node,
+      user || '-',
+      address,
+      session,
+      ...counts,
+      delayText(delayMs),
+    ];
+  });
+  const first = hasTenants ? 0 : 1;
+  const shown = [header, ...rows].map(row => row.slice(first, hasDelays ? undefined : -1));
+  return alignedTable(shown, new Set([7, 8, 9].map(column => column - first)), NAME_MAX);
+}
+
+function delayText(ms: number): string {
+  return ms < 2_000 ? `${ms} ms` : duration(ms);
+}
+
+export function detailsText(client: ClientDetails): string {
+  const { connection, lastDisconnect: last, queuedMessages, queuedBytes, queueDropped } = client;
+  const dropped = queueDropped > 0 ? `; ${queueDropped} dropped because it was full` : '';
+  const rows = [
+    ['client', client.clientId],
+    ['tenant', client.tenant],
+    ['state', stateOf(client) + (connection === undefined ? '' : `, to node ${connection.node}`)],
+    ...(connection === undefined ? [] : connectionRows(connection)),
+    ['session', sessionText(client)],
+    ['queue', `${counted(queuedMessages, 'message')}, ${queuedBytes} bytes${dropped}`],
+  ];
+  if (last !== undefined) {
+    const code = last.reasonCode ? ` (0x${last.reasonCode.toString(16)})` : '';
+    const label = last.by === 'refusal' ? 'last refusal' : 'last disconnect';
+    rows.push([
+      label,
+      `${ago(last.atMs)} ago, at node ${last.node}, from ${last.address}: ${last.reason}${code}`,
+    ]);
+  }
+  return `${alignedTable(rows, new Set(), Number.POSITIVE_INFINITY)}\n\n${subscriptionsText(client)}`;
+}
+
+function connectionRows(connection: Connection): string[][] {
+  const { address, port, transport, keepAliveSeconds, packetBytesMax, willTopic, delayMs, unsentBytes } =
+    connection;
+  const protocol = [
+    `MQTT ${PROTOCOLS[connection.protocolVersion]} over ${transport}`,
+    keepAliveSeconds === 0 ? 'no keep-alive' : `keep-alive ${keepAliveSeconds} s`,
+    ...(packetBytesMax === undefined ? [] : [`packets up to ${packetBytesMax} bytes`]),
+  ];
+  return [
+    ['user', connection.user || '(anonymous)'],
+    ['address', port === 0 ? address : `${address} port ${port}`],
+    ['protocol', protocol.join(', ')],
+    ...(willTopic === undefined ? [] : [['will', willTopic]]),
+    ['from client', `${trafficText(connection.received)}; the last ${ago(connection.lastReceivedAtMs)} ago`],
+    ['to client', trafficText(connection.sent)],
+    ['in flight', `${counted(connection.inflight, 'message')} of at most ${connection.inflightMax}`],
+    ...(delayMs === 0 ? [] : [['delay', `${delayText(delayMs)}, with ${unsentBytes} bytes unread`]]),
+  ];
+}
+
+function trafficText({ bytes, packets, messages, dropped }: Traffic): string {
+  const count = messages[0] + messages[1] + messages[2];
+  const byQos =
+    count === 0
+      ? ''
+      : ` (${messages.flatMap((some, qos) => (some > 0 ? `${some} at QoS ${qos}` : [])).join(', ')})`;
+  return `${counted(count, 'message')}${byQos}, ${dropped} dropped; ${counted(packets, 'packet')}, ${bytes} bytes`;
+}
+
+function sessionText({ persistent, expirySeconds, expiresAtMs }: Client): string {
+  if (!persistent) return 'clean: it ends with the connection';
+  if (expirySeconds === NEVER_EXPIRES) return 'persistent: it never expires';
+  if (expiresAtMs !== undefined) return `persistent: it expires in ${duration(expiresAtMs - Date.now())}`;
+  return `persistent: it expires ${duration(expirySeconds * 1_000)} after the connection`;
+}
+
+function optionsOf({ noLocal, retainAsPublished, subscriptionId }: Subscription): string {
+  const options = [
+    noLocal && 'no local',
+    retainAsPublished && 'retain as published',
+    subscriptionId && `id ${subscriptionId}`,
+  ];
+  return options.filter(Boolean).join(', ') || '-';
+}
+
+function subscriptionsText({ subscriptions, subscriptionCount }: ClientDetails): string {
+  if (subscriptions.length === 0) return 'It has no subscription.';
+  const rows = subscriptions.map(one => [one.filter, String(one.qos), optionsOf(one)]);
+  const more = subscriptionCount - subscriptions.length;
+  return (
+    alignedTable([['SUBSCRIPTION', 'QOS', 'OPTIONS'], ...rows], new Set(), NAME_MAX) +
+    (more > 0 ? `\nand ${more} more` : '')
+  );
+}
+
+export function receiversText({ items }: Page<Subscription>): string {
+  if (items.length === 0) return 'No client would receive the topic.';
+  const rows = items.map(one => [
+    one.clientId,
+    one.connected ? 'connected' : 'disconnected',
+    one.node ?? '-',
+    one.filter,
+    String(one.qos),
+    optionsOf(one),
+  ]);
+  return alignedTable(
+    [['CLIENT', 'STATE', 'NODE', 'SUBSCRIPTION', 'QOS', 'OPTIONS'], ...rows],
+    new Set(),
+    NAME_MAX,
+  );
+}
+
+export function explanationText({ summary, facts, remedy }: Explanation): string {
+  const lines = [summary, ...facts.map(fact => `  - ${fact}`), ...(remedy === undefined ? [] : [remedy])];
+  return lines.map(clean).join('\n');
+}
+
+/** Returns a payload as text, or undefined if it is binary. A payload that was cut may end within a character. */
+function textOf({ payloadBase64, payloadBytes }: MessageView): string | undefined {
+  const bytes = Buffer.from(payloadBase64, 'base64');
+  const cuts = bytes.length < payloadBytes ? [0, 1, 2, 3] : [0];
+  const whole = cuts.map(cut => bytes.subarray(0, bytes.length - cut)).find(isUtf8);
+  return whole === undefined || whole.includes(0) ? undefined : whole.toString();
+}
+
+export function payloadText(message: MessageView): string {
+  const lines = textOf(message)?.trimEnd().split(/\r?\n/);
+  if (lines === undefined) return `(${message.payloadBytes} binary bytes; redirect the output to get them)`;
+  return lines.map(line => clean(line.replaceAll('\t', '  '))).join('\n');
+}
+
+export function retainedText({ items }: Page<MessageView>): string {
+  if (items.length === 0) return 'No retained message matches.';
+  const rows = items.map(message => {
+    const text = [...(textOf(message)?.replace(/\s+/g, ' ') ?? '(binary)')];
+    const preview = text.length > PREVIEW_MAX ? `${text.slice(0, PREVIEW_MAX - 1).join('')}…` : text.join('');
+    return [
+      message.topic,
+      String(message.qos),
+      ago(message.publishedAtMs),
+      String(message.payloadBytes),
+      preview,
+    ];
+  });
+  return alignedTable([['TOPIC', 'QOS', 'AGE', 'BYTES', 'PAYLOAD'], ...rows], new Set([2, 3]), NAME_MAX);
+}

@@ -8,14 +8,7 @@ import type { RpcResult } from '../src/rpc/failure.js';
 import { GrpcServer } from '../src/rpc/io/grpc-server.js';
 import { GrpcTransport } from '../src/rpc/io/grpc-transport.js';
 import type { RpcTransport } from '../src/rpc/transport.js';
-import {
-  CHUNK_BYTES,
-  IN_PROCESS_TURN,
-  PAYLOAD_BYTES,
-  PIPELINE_DEPTH,
-  type RpcLoad,
-  UNARY_WINDOW,
-} from './rpc-scenarios.js';
+import { CHUNK_BYTES, IN_PROCESS_TURN, PAYLOAD_BYTES, type RpcLoad, UNARY_WINDOW } from './rpc-scenarios.js';
 import { bench, handlers, makeRpc, SERVER_ID } from './rpc-service.js';
 
 const PLAIN_PATH = '/bench.Bench/Echo';
@@ -123,15 +116,6 @@ function loadOurs(load: RpcLoad, port: number, counter: Counter): void {
         if (--open === 0) setImmediate(turn);
       };
       return turn();
-    }
-    case 'pipelined': {
-      const line = client.batched.open({ key: 'k', depthMax: PIPELINE_DEPTH + 1 });
-      const done = (result: RpcResult<Uint8Array>): void => {
-        check(result);
-        line.send(body, done);
-      };
-      for (let at = 0; at < PIPELINE_DEPTH; at++) line.send(body, done);
-      return;
     }
     case 'chunks-up': {
       const more = (): void => {

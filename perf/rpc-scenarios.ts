@@ -5,7 +5,7 @@
 export type RpcTarget = 'ours' | 'plain';
 
 /** The kind of load that the client process puts on the server process. */
-export type RpcLoad = 'unary' | 'pipelined' | 'in-process' | 'chunks-up' | 'chunks-down';
+export type RpcLoad = 'unary' | 'in-process' | 'chunks-up' | 'chunks-down';
 
 export interface RpcRow {
   readonly name: RpcLoad;
@@ -27,8 +27,6 @@ export const CHUNK_BYTES = 65_536;
 export const UNARY_WINDOW = 64;
 /** Calls of one turn of the event loop within a process. */
 export const IN_PROCESS_TURN = 256;
-/** Requests of one pipeline that are sent or wait. */
-export const PIPELINE_DEPTH = 4_096;
 
 const PLAIN_UNARY = { row: 'unary', target: 'plain' } as const;
 
@@ -39,13 +37,6 @@ export const RPC_ROWS: readonly RpcRow[] = [
     unit: 'calls/s',
     targets: ['ours', 'plain'],
     goal: { factor: 0.8, of: PLAIN_UNARY },
-  },
-  {
-    name: 'pipelined',
-    title: `one pipeline, ${PAYLOAD_BYTES} bytes, adaptive batches`,
-    unit: 'calls/s',
-    targets: ['ours'],
-    goal: { factor: 8, of: PLAIN_UNARY },
   },
   {
     name: 'in-process',

@@ -3,7 +3,7 @@ import type { AgentMember, AgentOutput } from '../src/overlay/agent.js';
 import { encodeAnnouncement } from '../src/rpc/announcement.js';
 import type { Handlers } from '../src/rpc/handler.js';
 import { type AgentHost, Rpc } from '../src/rpc/rpc.js';
-import { bidiStream, defineService, opaque, pipeline, unary } from '../src/rpc/service.js';
+import { bidiStream, defineService, opaque, unary } from '../src/rpc/service.js';
 import type { RpcTransport } from '../src/rpc/transport.js';
 import { MuteAgent } from '../test/rpc/mute-agent.js';
 import { CHUNK_BYTES } from './rpc-scenarios.js';
@@ -11,9 +11,8 @@ import { CHUNK_BYTES } from './rpc-scenarios.js';
 /** The measured service echoes bytes, and has streams whose chunks the receiver discards. */
 export const bench = defineService('bench', {
   echo: unary({ request: opaque, response: opaque, balance: 'weighted-round-robin' }),
-  batched: pipeline({ request: opaque, response: opaque, balance: 'consistent-hash' }),
-  up: bidiStream({ request: opaque, response: opaque, balance: 'weighted-random' }),
-  down: bidiStream({ request: opaque, response: opaque, balance: 'weighted-random' }),
+  up: bidiStream({ request: opaque, response: opaque, balance: 'weighted-round-robin' }),
+  down: bidiStream({ request: opaque, response: opaque, balance: 'weighted-round-robin' }),
 });
 
 type Bench = typeof bench.methods;
@@ -22,7 +21,6 @@ export const SERVER_ID = 'bench-1';
 
 export const handlers: Handlers<Bench> = {
   echo: (request, reply) => reply.done(request),
-  batched: () => ({ request: (request, reply) => reply.done(request) }),
   up: () => ({ message: () => undefined }),
   down: writer => {
     const chunk = Buffer.alloc(CHUNK_BYTES, 7);

@@ -1,15 +1,12 @@
 import { type BidiSink, BidiStream } from './bidi-stream.js';
 import type { Context } from './context.js';
 import { type RpcResult, rpcFailure } from './failure.js';
-import { Pipeline, type PipelineOptions } from './pipeline.js';
 import {
   type AnyMethod,
   type Balance,
   type BidiStreamMethod,
-  type KeyedBalance,
   type Methods,
   methodPath,
-  type PipelineMethod,
   type Service,
   type UnaryMethod,
 } from './service.js';
@@ -28,8 +25,8 @@ export interface CallOptions {
   readonly deadlineMs?: number;
 }
 
-/** Where a stream goes: keyed modes need the key, the others take none. */
-export type OpenOptions<B extends Balance> = { readonly tenant?: string } & (B extends KeyedBalance
+/** Where a stream goes: `direct` needs the key, and round robin takes none. */
+export type OpenOptions<B extends Balance> = { readonly tenant?: string } & (B extends 'direct'
   ? { readonly key: string }
   : { readonly key?: never });
 
@@ -37,11 +34,9 @@ export type OpenOptions<B extends Balance> = { readonly tenant?: string } & (B e
 export type Caller<M> =
   M extends UnaryMethod<infer Request, infer Response>
     ? UnaryCaller<Request, Response>
-    : M extends PipelineMethod<infer Request, infer Response, infer B>
-      ? PipelineCaller<Request, Response, B>
-      : M extends BidiStreamMethod<infer Request, infer Response, infer B>
-        ? BidiStreamCaller<Request, Response, B>
-        : never;
+    : M extends BidiStreamMethod<infer Request, infer Response, infer B>
+      ? BidiStreamCaller<Request, Response, B>
+      : never;
 
 export type Client<M extends Methods> = { readonly [K in keyof M]: Caller<M[K]> };
 
@@ -57,8 +52,6 @@ function makeCaller(path: string, method: AnyMethod, context: Context): unknown 
   switch (method.kind) {
     case 'unary':
       return new UnaryCaller(path, method, context);
-    case 'pipeline':
-      return new PipelineCaller(path, method, context);
     case 'bidi-stream':
       return new BidiStreamCaller(path, method, context);
   }
@@ -85,24 +78,6 @@ export class UnaryCaller<Request, Response> {
   /** Like `call`, but returns a promise, which never rejects. */
   ask(request: Request, options: CallOptions = {}): Promise<RpcResult<Response>> {
     return new Promise(resolve => this.call(request, options, resolve));
-  }
-}
-
-export class PipelineCaller<Request, Response, B extends Balance> {
-  private readonly path: string;
-  private readonly method: PipelineMethod<Request, Response, B>;
-  private readonly context: Context;
-
-  constructor(path: string, method: PipelineMethod<Request, Response, B>, context: Context) {
-    this.path = path;
-    this.method = method;
-    this.context = context;
-  }
-
-  /** Opens a new pipeline, which the caller must close. */
-  open(options: OpenOptions<B> & PipelineOptions): Pipeline<Request, Response> {
-    const placement = { tenant: options.tenant ?? '', key: options.key ?? '' };
-    return new Pipeline(this.path, this.method, this.context, placement, options);
   }
 }
 

@@ -7,7 +7,7 @@
  * | unavailable | no: the server could not be reached, or refused before it began (draining, connection refused) |
  * | throttled | no: a bound was met (queue, rate); try later |
  * | deadline | not known: no answer in time |
- * | aborted | no: cancelled before it was sent, or can never be sent (too large, not readable by the server), or something before it in its pipeline has an unknown outcome |
+ * | aborted | no: cancelled before it was sent, or can never be sent (too large, not readable by the server) |
  * | unknown-outcome | not known: the connection broke after it was sent, it was cancelled after that, or the answer could not be read |
  */
 export const RPC_FAILURE_CODES = [

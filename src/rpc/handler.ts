@@ -1,5 +1,5 @@
 import type { RpcFailure } from './failure.js';
-import type { BidiStreamMethod, Methods, PipelineMethod, UnaryMethod } from './service.js';
+import type { BidiStreamMethod, Methods, UnaryMethod } from './service.js';
 
 /** The tenant and the deadline of a call. */
 export interface Caller {
@@ -15,13 +15,6 @@ export interface Reply<Response> {
   readonly isOver: boolean;
   done(value: Response): void;
   failed(failure: RpcFailure): void;
-}
-
-/** Serves one caller's pipeline. Requests arrive in order, and their answers leave in the same order. */
-export interface PipelineHandler<Request, Response> {
-  request(request: Request, reply: Reply<Response>): void;
-  /** The caller is gone or has moved to another server. Outstanding answers are discarded. */
-  closed?(): void;
 }
 
 /** The server's end of a stream both ways. */
@@ -50,10 +43,8 @@ export interface BidiHandler<Request> {
 export type Handler<M> =
   M extends UnaryMethod<infer Request, infer Response>
     ? (request: Request, reply: Reply<Response>) => void
-    : M extends PipelineMethod<infer Request, infer Response, infer _Balance>
-      ? (caller: Caller) => PipelineHandler<Request, Response>
-      : M extends BidiStreamMethod<infer Request, infer Response, infer _Balance>
-        ? (writer: BidiWriter<Response>) => BidiHandler<Request>
-        : never;
+    : M extends BidiStreamMethod<infer Request, infer Response, infer _Balance>
+      ? (writer: BidiWriter<Response>) => BidiHandler<Request>
+      : never;
 
 export type Handlers<M extends Methods> = { readonly [K in keyof M]: Handler<M[K]> };

@@ -1,11 +1,9 @@
 import type { Random } from '../base/env.js';
-import { ConsistentHash } from './balance/consistent-hash.js';
-import { WeightedRandom } from './balance/weighted-random.js';
-import { WeightedRoundRobin } from './balance/weighted-round-robin.js';
 import type { Directory, Server } from './directory.js';
 import { type RpcFailure, rpcFailure } from './failure.js';
 import type { Balance } from './service.js';
 import { type Directive, type Directives, UNTAGGED } from './traffic.js';
+import { WeightedRoundRobin } from './weighted-round-robin.js';
 
 /** Tenants whose pool is remembered; beyond, all are looked up anew. */
 const TENANTS_CACHED_MAX = 16_384;
@@ -19,11 +17,7 @@ class Pool {
   private readonly absent: readonly Server[];
   private readonly weights: readonly number[];
   private readonly random: Random;
-  /** Place of the server in the own process, or -1. */
-  private readonly local: number;
-  private weightedRandom: WeightedRandom | undefined;
   private roundRobin: WeightedRoundRobin | undefined;
-  private consistentHash: ConsistentHash | undefined;
 
   constructor(
     servers: readonly Server[],
@@ -37,27 +31,16 @@ class Pool {
     this.absent = absent;
     this.failure = failure;
     this.random = random;
-    this.local = servers.findIndex(server => server.isLocal);
   }
 
-  pick(balance: Balance, key: string, exclude: Server | undefined): Server | undefined {
+  pick(exclude: Server | undefined): Server | undefined {
     const { servers } = this;
     const excluded = exclude === undefined ? -1 : servers.indexOf(exclude);
     if (servers.length === 1) return excluded === 0 ? undefined : servers[0];
     if (servers.length === 0) return undefined;
-    switch (balance) {
-      case 'weighted-random':
-        return this.pickRandom(excluded);
-      case 'weighted-round-robin':
-        return this.pickInTurn(excluded);
-      default: {
-        this.consistentHash ??= new ConsistentHash(
-          servers.map(server => server.id),
-          this.weights,
-        );
-        return servers[this.consistentHash.pick(key, excluded)];
-      }
-    }
+    this.roundRobin ??= new WeightedRoundRobin(this.weights, this.random.u32());
+    const at = this.roundRobin.pick();
+    return servers[at === excluded ? (at + 1) % servers.length : at];
   }
 
   /** Returns the failure for an empty pool, and asks the unusable servers' links to reconnect. */
@@ -65,26 +48,9 @@ class Pool {
     for (const { link } of this.absent) link?.wanted();
     return this.failure!;
   }
-
-  private pickRandom(excluded: number): Server | undefined {
-    this.weightedRandom ??= new WeightedRandom(this.weights);
-    const at = this.weightedRandom.pick(this.random);
-    return this.servers[at === excluded ? this.neighbour(at) : at];
-  }
-
-  private pickInTurn(excluded: number): Server | undefined {
-    if (this.local >= 0 && this.local !== excluded) return this.servers[this.local];
-    this.roundRobin ??= new WeightedRoundRobin(this.weights, this.random.u32());
-    const at = this.roundRobin.pick();
-    return this.servers[at === excluded ? this.neighbour(at) : at];
-  }
-
-  private neighbour(at: number): number {
-    return (at + 1) % this.servers.length;
-  }
 }
 
-/** Which server gets a call: the tenant's directive makes a pool, the method's mode picks from it. */
+/** Which server gets a call: the tenant's directive makes a pool, and round robin picks from it. */
 export class Routing {
   private readonly service: string;
   private readonly directory: Directory;
@@ -110,20 +76,7 @@ export class Routing {
   pick(balance: Balance, tenant: string, key: string, exclude: Server | undefined): Server | RpcFailure {
     if (balance === 'direct') return this.pickDirect(key);
     const pool = this.poolOf(tenant);
-    return (
-      pool.pick(balance, key, exclude) ??
-      (exclude === undefined ? undefined : pool.pick(balance, key, undefined)) ??
-      pool.refuse()
-    );
-  }
-
-  /**
-   * Returns whether the tenant's work for this key still belongs on `server`. The unkeyed modes accept any pool member.
-   */
-  isPlaced(server: Server, balance: Balance, tenant: string, key: string): boolean {
-    if (balance === 'direct') return this.pickDirect(key) === server;
-    if (balance === 'consistent-hash') return this.pick(balance, tenant, key, undefined) === server;
-    return this.poolOf(tenant).servers.includes(server);
+    return pool.pick(exclude) ?? (exclude === undefined ? undefined : pool.pick(undefined)) ?? pool.refuse();
   }
 
   private pickDirect(id: string): Server | RpcFailure {

@@ -23,14 +23,14 @@ import { BYTES, VALUES } from './wire.js';
  * | --- | --- |
  * | service.ts, table.ts | `defineService`: one descriptor from which all types derive; FlatBuffers codecs for it |
  * | client.ts | `Client`: a caller for each method |
- * | unary-call.ts, pipeline.ts, bidi-stream.ts | the client side of the three kinds of methods |
+ * | unary-call.ts, bidi-stream.ts | the client side of the two kinds of methods |
  * | handler.ts | `Handlers`: the interface that a server implements |
- * | server.ts, registry.ts, served.ts, served-*.ts | the server side of the three kinds |
+ * | server.ts, registry.ts, served.ts, served-*.ts | the server side of the two kinds |
  * | drain.ts | the graceful shutdown of a server |
  * | transport.ts | `RpcTransport`, `RpcEndpoint`: the transport interface, implemented by in-process.ts and io/ |
  * | wire.ts | encoding of values: bytes for other processes, the values themselves within this one |
  * | announcement.ts, directory.ts, link.ts | the known servers, and whether they are reachable |
- * | traffic.ts, routing.ts, balance/ | the choice of a server for a call |
+ * | traffic.ts, routing.ts, weighted-round-robin.ts | the choice of a server for a call |
  * | service-view.ts | all of the above for one service |
  * | agenda.ts | deferred tasks and timers |
  *
@@ -39,8 +39,8 @@ import { BYTES, VALUES } from './wire.js';
  * The servers of service S are the members of the agent `rpc.S`, and their metadata holds id, address and groups. The
  * directive with the longest matching tenant prefix (in the agent's map `traffic`) weights the groups. Without a
  * directive, calls go to the untagged servers. The matching servers form a pool, which is built once per directive and
- * change, and the method's balance mode picks from it. A server in this process is called by reference without a codec,
- * and behaves the same otherwise.
+ * change, and weighted round robin picks from it. A `direct` call names its server instead. A server in this process
+ * is called by reference without a codec, and behaves the same otherwise.
  *
  * A server is out of rotation while its connection is down. Reconnecting backs off, but is tried once a second while
  * calls have no other server. A server also leaves the rotation when it announces a drain, and for good when the
@@ -48,27 +48,21 @@ import { BYTES, VALUES } from './wire.js';
  *
  * ## Invariants
  *
- * - Every call is answered once, by its deadline, and never synchronously, except for requests that a pipeline refuses.
- *   Failures are values.
+ * - Every call is answered once, by its deadline, and never synchronously. Failures are values.
  * - A request is sent again only if its method is idempotent or it has certainly not been started.
- * - A pipeline never sends a request that waited behind one with an unknown outcome, unless that one is sent again
- *   first. A request with an unknown outcome may still be in transit when its caller is told.
  * - Caller and callee never run on the same stack, even within one process.
  *
  * ## Limits
  *
- * `CALLS_MAX` limits the calls of one method, and `ServerLimits` those of one server. A pipeline is limited by
- * `DEPTH_MAX`, by what its server handles in half a deadline (`base/batch.ts`), and at the server by
- * `SERVED_DEPTH_MAX`. `messageBytesMax` limits a message, `ATTEMPTS_MAX` and the deadline limit retries, and
+ * `CALLS_MAX` limits the calls of one method, and `ServerLimits` those of one server.
+ * `messageBytesMax` limits a message, `ATTEMPTS_MAX` and the deadline limit retries, and
  * `DIRECTIVES_MAX` limits directives. Past a limit the answer is `throttled`, or `write` returns false.
  * `GrpcServerOptions` and `GrpcTransportOptions` limit connections (in total and per address), buffered bytes and
  * connection attempts.
  *
  * ## Differences from BifroMQ
  *
- * - A broken pipeline reports for each request whether it was done, not done or unknown, and resends idempotent ones.
- *   In BifroMQ they all fail alike.
- * - Consistent hashing is weighted rendezvous hashing: fewer keys move, and nothing is built per tenant.
+ * - There are no pipelines and no consistent hashing, because no service needs them.
  * - A tenant whose groups are empty gets `server-not-found` with the directive in the message. BifroMQ only documents
  *   the case.
  * - A local server is recognized by its endpoint, not by a process id in the announcement.

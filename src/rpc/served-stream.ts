@@ -29,11 +29,6 @@ export class ServedBidiStream implements StreamCall<unknown>, ServedStream {
     });
   }
 
-  /** Always 1: a stream cannot move to another server, so a drain waits for it. */
-  get pending(): number {
-    return 1;
-  }
-
   draining(): void {
     if (!this.isClosed) this.handler.draining?.();
   }

@@ -8,16 +8,14 @@ import type { Wire } from './wire.js';
 export interface ServerLimits {
   /** Unary calls under way; beyond, `throttled` at once (default 10,000). */
   readonly callsMax: number;
-  /** Open pipelines and streams (10,000). */
+  /** Open streams (10,000). */
   readonly streamsMax: number;
 }
 
 export const SERVER_LIMITS: ServerLimits = { callsMax: 10_000, streamsMax: 10_000 };
 
-/** A stream of any kind, as its server sees it. */
+/** A stream as its server sees it. It cannot move to another server, so a drain waits for it. */
 export interface ServedStream {
-  /** The amount of work that a drain must wait for. */
-  readonly pending: number;
   /** Called when the server starts to drain. */
   draining(): void;
   /** Fails all unanswered requests with `failure`, because the server stops. */
@@ -67,9 +65,7 @@ export class ServedService {
   }
 
   get isIdle(): boolean {
-    if (this.calls.size > 0) return false;
-    for (const stream of this.streams) if (stream.pending > 0) return false;
-    return true;
+    return this.calls.size + this.streams.size === 0;
   }
 
   /** Fails all remaining calls and streams with `unknown-outcome`. */

@@ -2,10 +2,9 @@ import { type RpcFailure, rpcFailure } from './failure.js';
 import type { Handler } from './handler.js';
 import { NO_STREAM } from './in-process.js';
 import type { Registry, Route } from './registry.js';
-import { ServedPipeline } from './served-pipeline.js';
 import { ServedBidiStream } from './served-stream.js';
 import { ServedUnary } from './served-unary.js';
-import type { BidiStreamMethod, PipelineMethod, UnaryMethod } from './service.js';
+import type { BidiStreamMethod, UnaryMethod } from './service.js';
 import type { Call, CallContext, RpcEndpoint, StreamCall, StreamSink, UnarySink } from './transport.js';
 import { MALFORMED, type Wire } from './wire.js';
 
@@ -56,11 +55,6 @@ export class Endpoint implements RpcEndpoint<unknown> {
     const { method } = route;
     const handler = served.handlers[route.name];
     const parts = { served, method, wire: this.wire, context, sink };
-    if (method.kind === 'pipeline')
-      return new ServedPipeline(
-        parts,
-        (handler as Handler<PipelineMethod<unknown, unknown, 'direct'>>)(context),
-      );
     return new ServedBidiStream(parts, handler as Handler<BidiStreamMethod<unknown, unknown, 'direct'>>);
   }
 

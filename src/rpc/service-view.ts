@@ -1,10 +1,9 @@
 import type { Env } from '../base/env.js';
 import type { Agent, AgentMember, AgentOutput, SharedMap } from '../overlay/agent.js';
-import type { Agenda, Task } from './agenda.js';
+import type { Agenda } from './agenda.js';
 import { type Announcement, encodeAnnouncement } from './announcement.js';
-import type { Context, Reroutable } from './context.js';
+import type { Context } from './context.js';
 import { Directory, type Server } from './directory.js';
-import { rpcFailure } from './failure.js';
 import type { Links } from './link.js';
 import { Routing } from './routing.js';
 import {
@@ -41,7 +40,7 @@ export interface ServerRow {
 }
 
 /** One service as this node knows it: its agent, servers and directives, and how its own servers are announced. */
-export class ServiceView implements Task {
+export class ServiceView {
   readonly service: string;
   readonly context: Context;
   private readonly agent: Agent;
@@ -50,8 +49,6 @@ export class ServiceView implements Task {
   private readonly directory: Directory;
   private readonly directives = new Directives();
   private readonly routing: Routing;
-  private readonly reroutables = new Set<Reroutable>();
-  private isChanged = false;
   /** The map holds more than DIRECTIVES_MAX directives, because several nodes added some concurrently. */
   private isOverfull = false;
 
@@ -69,7 +66,7 @@ export class ServiceView implements Task {
       );
     this.directory = new Directory(links, agenda, {
       localEndpoint: member => parts.localEndpoint(member),
-      changed: () => this.changed(),
+      changed: () => this.routing.invalidate(),
       malformed: onMalformed,
     });
     this.routing = new Routing(service, this.directory, this.directives, env.random);
@@ -77,7 +74,6 @@ export class ServiceView implements Task {
       agenda,
       random: env.random,
       routing: this.routing,
-      reroutables: this.reroutables,
       isClosed: false,
     };
     this.directory.addAll(agent.members());
@@ -111,7 +107,7 @@ export class ServiceView implements Task {
     if (this.directives.isFull && this.directives.get(prefix) === undefined) return false;
     if (!this.map.set(directiveKey(prefix), encodeWeights(weights), false)) return false;
     this.readDirectives([directiveKey(prefix)]);
-    this.changed();
+    this.routing.invalidate();
     this.parts.used();
     return true;
   }
@@ -119,7 +115,7 @@ export class ServiceView implements Task {
   unsetTraffic(prefix: string): void {
     this.map.delete(directiveKey(prefix));
     this.readDirectives([directiveKey(prefix)]);
-    this.changed();
+    this.routing.invalidate();
     this.parts.used();
   }
 
@@ -144,30 +140,15 @@ export class ServiceView implements Task {
       case 'map-changed':
         if (output.map !== TRAFFIC_MAP) return;
         this.readDirectives(output.keys);
-        this.changed();
+        this.routing.invalidate();
         return;
       default:
     }
   }
 
-  /** Lets the open pipelines reconsider their servers, once per turn. */
-  run(): void {
-    this.isChanged = false;
-    for (const pipeline of [...this.reroutables]) pipeline.reconsider();
-  }
-
   close(): void {
     this.context.isClosed = true;
-    const failure = rpcFailure('unavailable', `${this.service}: this node is shutting down`);
-    for (const pipeline of [...this.reroutables]) pipeline.stop(failure);
     this.directory.close();
-  }
-
-  private changed(): void {
-    this.routing.invalidate();
-    if (this.isChanged) return;
-    this.isChanged = true;
-    this.parts.agenda.soon(this);
   }
 
   private readDirectives(keys: Iterable<string>): void {

@@ -6,7 +6,6 @@ import { NO_BYTES } from '../base/bytes.js';
  *
  *     const inventory = defineService('inventory', {
  *       get: unary({ request: itemKey, response: item, idempotent: true, balance: 'weighted-round-robin' }),
- *       put: pipeline({ request: item, response: nothing, balance: 'consistent-hash' }),
  *       watch: bidiStream({ request: itemKey, response: item, balance: 'direct' }),
  *     });
  */
@@ -39,12 +38,9 @@ export const nothing: Codec<null> = {
  * Which of the servers that the tenant's traffic may use gets a call:
  *
  * - `direct`: the one whose id is the key, whatever the directives say.
- * - `weighted-random`, `weighted-round-robin`: by the weights of their groups; round robin keeps to the own process
- *   while there is such a server.
- * - `consistent-hash`: the same one for the same key, as long as it lives.
+ * - `weighted-round-robin`: each in turn, by the weights of their groups.
  */
-export type Balance = KeyedBalance | 'weighted-random' | 'weighted-round-robin';
-export type KeyedBalance = 'direct' | 'consistent-hash';
+export type Balance = 'direct' | 'weighted-round-robin';
 
 export const DEADLINE_MS = 10_000;
 /** The 4 MiB that every transport carries, minus the overhead of a frame. */
@@ -61,10 +57,10 @@ interface CommonSpec<Request, Response> {
   readonly deadlineMs?: number;
 }
 
-/** Where the key comes from the request: keyed modes need it, the others have no use for it. */
+/** Where the key comes from the request: `direct` needs it, and round robin has no use for it. */
 type RequestPlacement<Request> =
-  | { readonly balance: KeyedBalance; key(request: Request): string }
-  | { readonly balance: Exclude<Balance, KeyedBalance>; readonly key?: never };
+  | { readonly balance: 'direct'; key(request: Request): string }
+  | { readonly balance: 'weighted-round-robin'; readonly key?: never };
 
 /** Where the caller names the key when it opens a stream. */
 interface OpenPlacement<B extends Balance> {
@@ -74,14 +70,14 @@ interface OpenPlacement<B extends Balance> {
 export type UnarySpec<Request, Response> = CommonSpec<Request, Response> & RequestPlacement<Request>;
 export type OpenSpec<Request, Response, B extends Balance> = CommonSpec<Request, Response> & OpenPlacement<B>;
 
-/** A method in full; what the three kinds have in common. */
+/** A method in full; what the two kinds have in common. */
 export interface Method<Request, Response> {
-  readonly kind: 'unary' | 'pipeline' | 'bidi-stream';
+  readonly kind: 'unary' | 'bidi-stream';
   readonly request: Codec<Request>;
   readonly response: Codec<Response>;
   readonly idempotent: boolean;
   readonly balance: Balance;
-  /** Returns a request's routing key. It is always '' for pipelines and streams, whose caller gives the key. */
+  /** Returns a request's routing key. It is always '' for streams, whose caller gives the key. */
   keyOf(request: Request): string;
   readonly messageBytesMax: number;
   readonly deadlineMs: number;
@@ -91,11 +87,6 @@ export interface Method<Request, Response> {
 export interface UnaryMethod<Request, Response> extends Method<Request, Response> {
   readonly kind: 'unary';
 }
-/** Requests in order, many in flight, answered in order. */
-export interface PipelineMethod<Request, Response, B extends Balance> extends Method<Request, Response> {
-  readonly kind: 'pipeline';
-  readonly balance: B;
-}
 /** Messages both ways, tied to one server. */
 export interface BidiStreamMethod<Request, Response, B extends Balance> extends Method<Request, Response> {
   readonly kind: 'bidi-stream';
@@ -103,10 +94,7 @@ export interface BidiStreamMethod<Request, Response, B extends Balance> extends 
 }
 
 /** A method of any kind, for code that does not depend on its request and response types. */
-export type AnyMethod =
-  | UnaryMethod<unknown, unknown>
-  | PipelineMethod<unknown, unknown, Balance>
-  | BidiStreamMethod<unknown, unknown, Balance>;
+export type AnyMethod = UnaryMethod<unknown, unknown> | BidiStreamMethod<unknown, unknown, Balance>;
 
 export type Methods = Readonly<Record<string, AnyMethod>>;
 
@@ -132,12 +120,6 @@ export function methodPath(service: string, method: string): string {
 
 export function unary<Request, Response>(spec: UnarySpec<Request, Response>): UnaryMethod<Request, Response> {
   return { ...common(spec), kind: 'unary', balance: spec.balance, keyOf: keyOf(spec) };
-}
-
-export function pipeline<Request, Response, const B extends Balance>(
-  spec: OpenSpec<Request, Response, B>,
-): PipelineMethod<Request, Response, B> {
-  return { ...common(spec), kind: 'pipeline', balance: spec.balance, keyOf: noKey };
 }
 
 export function bidiStream<Request, Response, const B extends Balance>(

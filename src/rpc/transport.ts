@@ -46,7 +46,7 @@ export interface RpcChannel<Body = Uint8Array> extends RpcEndpoint<Body> {
 }
 
 export interface CallContext {
-  /** Milliseconds from now. Infinity for a stream that lives until it is closed; for a pipeline, of each request. */
+  /** Milliseconds from now. Infinity for a stream that lives until it is closed. */
   readonly deadlineMs: number;
   readonly tenant: string;
   /** Id of the server that is meant: an address may have several, or another one since a restart. */

@@ -1,23 +1,54 @@
+import { ByteWriter, NO_BYTES } from '../base/bytes.js';
 import { bidiStream, type Codec, defineService } from '../rpc/service.js';
-import { type Answer, BYTES, MALFORMED } from '../rpc/wire.js';
 
 /** This release sends one batch per frame. Release 0.2.0 may put several copies of a resent batch into one frame. */
 const BATCHES_PER_FRAME_MAX = 4_096;
 
+/** The status of a response. Release 0.2.0 reads this refusal as the RPC failure `unavailable`, and sends others too. */
+const ANSWERED = 0;
+const REFUSED = 2;
+
+/** The response to a batch, or undefined if the batch was refused. */
+export type Response = Uint8Array | undefined;
+
+/** Splits a frame into parts that consist of `headBytes` bytes, a u32 length and a body. */
+function partsOf<Part>(
+  frame: Uint8Array,
+  headBytes: number,
+  partOf: (body: Uint8Array, firstByte: number) => Part,
+): Part[] | undefined {
+  const view = new DataView(frame.buffer, frame.byteOffset, frame.length);
+  const parts: Part[] = [];
+  for (let at = 0; at < frame.length; ) {
+    const start = at + headBytes + 4;
+    if (start > frame.length || parts.length === BATCHES_PER_FRAME_MAX) return undefined;
+    const end = start + view.getUint32(start - 4, true);
+    if (end > frame.length) return undefined;
+    parts.push(partOf(frame.subarray(start, end), frame[at]!));
+    at = end;
+  }
+  return parts;
+}
+
+function writerFor(bodies: readonly Response[]): ByteWriter {
+  return new ByteWriter(bodies.reduce((bytes, body) => bytes + 5 + (body?.length ?? 0), 1));
+}
+
+/** The layout is n × (u32 length, batch). */
 const batches: Codec<readonly Uint8Array[]> = {
-  encode: value => BYTES.packRequests(value) as Uint8Array,
-  decode(bytes) {
-    const value = BYTES.unpackRequests(bytes, BATCHES_PER_FRAME_MAX);
-    return value === MALFORMED ? undefined : (value as readonly Uint8Array[]);
-  },
+  encode: all => all.reduce((writer, batch) => writer.blob(batch), writerFor(all)).view(),
+  decode: frame => partsOf(frame, 0, body => body),
 };
 
-const responses: Codec<readonly Answer[]> = {
-  encode: value => BYTES.packAnswers(value) as Uint8Array,
-  decode(bytes) {
-    const value = BYTES.unpackAnswers(bytes, BATCHES_PER_FRAME_MAX);
-    return value === MALFORMED ? undefined : value;
+/** The layout is n × (u8 status, u32 length, response). */
+const responses: Codec<readonly Response[]> = {
+  encode(all) {
+    const writer = writerFor(all);
+    for (const response of all)
+      writer.u8(response === undefined ? REFUSED : ANSWERED).blob(response ?? NO_BYTES);
+    return writer.view();
   },
+  decode: frame => partsOf(frame, 1, (body, status) => (status === ANSWERED ? body : undefined)),
 };
 
 /**
@@ -25,7 +56,7 @@ const responses: Codec<readonly Answer[]> = {
  * its host id, and announces the newest batch version that it reads in the attribute `level`.
  *
  * The method is a plain stream, so links.ts is the only layer that batches, numbers and resends. Release 0.2.0 calls and
- * serves the same method as an RPC pipeline. The frames therefore keep a pipeline's layout (rpc/wire.ts), and neither
+ * serves the same method as an RPC pipeline. The frames therefore keep that pipeline's layout, and neither
  * side needs to know the other's release.
  */
 export const dictService = defineService('session-dict', {

@@ -2,10 +2,8 @@ import type { Clock } from '../base/env.js';
 import { TIMINGS } from '../base/timings.js';
 import type { BidiStream } from '../rpc/bidi-stream.js';
 import type { Client } from '../rpc/client.js';
-import { rpcFailure } from '../rpc/failure.js';
 import type { Handlers } from '../rpc/handler.js';
-import { ANSWERED, type Answer, statusOf } from '../rpc/wire.js';
-import type { dictService } from './service.js';
+import type { dictService, Response } from './service.js';
 
 type Methods = typeof dictService.methods;
 
@@ -15,7 +13,7 @@ interface SentBatch {
 }
 
 interface HostStream {
-  readonly stream: BidiStream<readonly Uint8Array[], readonly Answer[]>;
+  readonly stream: BidiStream<readonly Uint8Array[], readonly Response[]>;
   /** The unanswered batches, oldest first. There is more than one only after a link has started a new epoch. */
   readonly unanswered: SentBatch[];
 }
@@ -61,9 +59,8 @@ export class BatchStreams {
 
   private open(host: number): HostStream {
     const unanswered: SentBatch[] = [];
-    const message = (responses: readonly Answer[]): void => {
-      for (const { status, body } of responses)
-        unanswered.shift()?.done(status === ANSWERED ? (body as Uint8Array) : undefined);
+    const message = (responses: readonly Response[]): void => {
+      for (const response of responses) unanswered.shift()?.done(response);
     };
     const drop = (): void => this.drop(host, hostStream);
     const stream = this.client.notes.open({ key: String(host) }, { message, ended: drop, failed: drop });
@@ -79,19 +76,12 @@ export class BatchStreams {
   }
 }
 
-const UNKNOWN_SENDER = rpcFailure('unavailable', 'the sender is not known here yet');
-
 /** Serves the streams of other hosts. `receive` returns the response to a batch, or undefined if the sender must retry. */
 export function batchHandlers(receive: (batch: Uint8Array) => Uint8Array | undefined): Handlers<Methods> {
-  const respond = (batch: Uint8Array): Answer => {
-    const body = receive(batch);
-    if (body === undefined) return { status: statusOf(UNKNOWN_SENDER), body: UNKNOWN_SENDER.detail };
-    return { status: ANSWERED, body };
-  };
   return {
     notes: writer => ({
       message(batches) {
-        if (!writer.send(batches.map(respond))) writer.pause();
+        if (!writer.send(batches.map(batch => receive(batch)))) writer.pause();
       },
       room: () => writer.resume(),
       ended: () => writer.end(),

@@ -47,39 +47,24 @@ afterAll(async () => {
 });
 
 /** Makes `CALLS` calls from `one`, and returns how many of them each server has answered. */
-async function spread(one: EchoProcess, method: 'any' | 'turn'): Promise<Record<string, number>> {
+async function spread(one: EchoProcess): Promise<Record<string, number>> {
   const requests = Array.from({ length: CALLS }, (_, at) => String(at));
-  const answers = await one.call('ask', { method, requests, deadlineMs: DEADLINE_MS });
+  const answers = await one.call('ask', { method: 'any', requests, deadlineMs: DEADLINE_MS });
   const counts: Record<string, number> = {};
   for (const answer of answers) counts[answer] = (counts[answer] ?? 0) + 1;
   return counts;
 }
 
 describe('a service on two of three processes', () => {
-  it('is found from all three, and each balancing mode spreads the calls as it should', async () => {
+  it('is found from all three, and gets their calls in turn', async () => {
     await fleet.settle([a, b]);
-    for (const one of fleet.all) {
-      const { [a.serverId]: atA = 0, [b.serverId]: atB = 0, ...others } = await spread(one, 'any');
-      expect(others).toEqual({});
-      expect(Math.abs(atA - atB), 'half of them, within five standard deviations').toBeLessThan(
-        5 * Math.sqrt(CALLS),
-      );
-    }
-    expect(await spread(a, 'turn')).toEqual({ [a.serverId]: CALLS });
-    expect(await spread(b, 'turn')).toEqual({ [b.serverId]: CALLS });
-    expect(await spread(c, 'turn')).toEqual({ [a.serverId]: CALLS / 2, [b.serverId]: CALLS / 2 });
+    for (const one of fleet.all)
+      expect(await spread(one)).toEqual({ [a.serverId]: CALLS / 2, [b.serverId]: CALLS / 2 });
   });
 
-  it('routes a key to the same server from every caller, and a direct call to the named server', async () => {
+  it('routes a direct call to the named server', async () => {
     await fleet.settle([a, b]);
     const ids = [a.serverId, b.serverId];
-    const requests = Array.from({ length: 50 }, (_, at) => `key ${at}`);
-    const keyed = fleet.all.map(one =>
-      one.call('ask', { method: 'keyed', requests, deadlineMs: DEADLINE_MS }),
-    );
-    const [first, ...others] = await Promise.all(keyed);
-    expect(new Set(first)).toEqual(new Set(ids));
-    for (const other of others) expect(other).toEqual(first);
     for (const one of fleet.all) {
       const asked = { method: 'direct', requests: [...ids, 'nobody'], deadlineMs: DEADLINE_MS } as const;
       const answers = await one.call('ask', asked);

@@ -15,15 +15,14 @@ describe('the judgement of calls', () => {
     const all = [
       ...[70, 80, 2_000].map(value => measured('unary', 'ours', value)),
       ...[1, 100, 100].map(value => measured('unary', 'plain', value)),
-      measured('pipelined', 'ours', 799),
+      measured('chunks-down', 'ours', 299),
       measured('in-process', 'ours', 1_000_000),
     ];
     expect(verdicts(all)).toEqual({
       unary: 'met',
-      pipelined: 'missed',
       'in-process': 'met',
       'chunks-up': 'open',
-      'chunks-down': 'open',
+      'chunks-down': 'missed',
     });
   });
 

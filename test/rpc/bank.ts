@@ -1,14 +1,6 @@
 import type { RpcResult } from '../../src/rpc/failure.js';
 import type { Handlers } from '../../src/rpc/handler.js';
-import {
-  bidiStream,
-  type Codec,
-  defineService,
-  nothing,
-  opaque,
-  pipeline,
-  unary,
-} from '../../src/rpc/service.js';
+import { bidiStream, type Codec, defineService, nothing, opaque, unary } from '../../src/rpc/service.js';
 
 /** JSON, for values of tests; what is no object of the kind is refused. */
 export function json<T>(isValue: (value: unknown) => boolean): Codec<T> {
@@ -33,20 +25,11 @@ export const entry = json<{ key: string; value: number }>(
 
 /** A service with a method of every kind and mode. */
 export const bank = defineService('bank', {
-  get: unary({ request: textual, response: number, idempotent: true, balance: 'weighted-random' }),
+  get: unary({ request: textual, response: number, idempotent: true, balance: 'weighted-round-robin' }),
   turn: unary({ request: textual, response: textual, idempotent: true, balance: 'weighted-round-robin' }),
-  of: unary({
-    request: textual,
-    response: textual,
-    idempotent: true,
-    balance: 'consistent-hash',
-    key: request => request,
-  }),
   at: unary({ request: textual, response: textual, balance: 'direct', key: request => request }),
-  pay: unary({ request: entry, response: nothing, balance: 'weighted-random', messageBytesMax: 64 }),
-  put: pipeline({ request: entry, response: number, balance: 'consistent-hash' }),
-  log: pipeline({ request: entry, response: number, idempotent: true, balance: 'consistent-hash' }),
-  talk: bidiStream({ request: number, response: number, balance: 'weighted-random' }),
+  pay: unary({ request: entry, response: nothing, balance: 'weighted-round-robin', messageBytesMax: 64 }),
+  talk: bidiStream({ request: number, response: number, balance: 'weighted-round-robin' }),
   blob: bidiStream({ request: opaque, response: opaque, balance: 'direct' }),
 });
 
@@ -61,11 +44,8 @@ export function handlers(some: Partial<Handlers<Bank>>): Handlers<Bank> {
   const none: Handlers<Bank> = {
     get: unused,
     turn: unused,
-    of: unused,
     at: unused,
     pay: unused,
-    put: unused,
-    log: unused,
     talk: unused,
     blob: unused,
   };

@@ -1,13 +1,10 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { RpcResult } from '../../src/rpc/failure.js';
-import type { Caller, PipelineHandler } from '../../src/rpc/handler.js';
 import type { RunningServer } from '../../src/rpc/rpc.js';
 import { cases } from '../seed.js';
 import { bank, handlers } from './bank.js';
 import { type Node, World } from './world.js';
-
-type Entry = { key: string; value: number };
 
 const DEADLINE_MS = 1_500;
 
@@ -23,8 +20,6 @@ interface Asked {
 class Chaos {
   readonly world: World;
   readonly asked: Asked[] = [];
-  /** By pipeline key: values as they were begun, whoever did it. */
-  readonly begun = new Map<string, number[]>();
   private readonly servers = new Map<string, { node: Node; server: RunningServer }>();
   private readonly clients: Node[] = [];
   private nextServer = 1;
@@ -47,22 +42,9 @@ class Chaos {
       if (slowness < 5) answer();
       else if (slowness < 9 || !world.random.chance(0.2)) world.after(world.random.below(60), answer);
     };
-    const open = (_caller: Caller): PipelineHandler<Entry, number> => ({
-      request: ({ key, value }, reply) => {
-        const values = this.begun.get(key) ?? [];
-        this.begun.set(key, values);
-        values.push(value);
-        this.asked[value]?.carriedOut.push(id);
-        if (world.random.chance(0.7)) reply.done(value);
-        else world.after(world.random.below(40), () => reply.done(value));
-      },
-    });
     const all = handlers({
-      of: (request, reply) => carryOut(Number(request), () => reply.done(request)),
       turn: (request, reply) => carryOut(Number(request), () => reply.done(request)),
       pay: ({ value }, reply) => carryOut(value, () => reply.done(null)),
-      put: open,
-      log: open,
     });
     this.servers.set(id, { node, server: node.rpc.serve(bank, all, { id }) });
   }
@@ -120,21 +102,6 @@ class Chaos {
     }
   }
 
-  /** Checks that no request succeeded that was queued behind one with an unknown outcome before that was reported. */
-  checkDoubt(values: readonly number[]): void {
-    let doubtToldMs = Number.NEGATIVE_INFINITY;
-    for (const value of values) {
-      const { atMs, answers } = this.asked[value]!;
-      const { kind } = answers[0]!.result;
-      if (atMs < doubtToldMs) expect(kind).not.toBe('ok');
-      if (kind === 'unknown-outcome') doubtToldMs = answers[0]!.atMs;
-    }
-  }
-
-  kindOf(value: number): string {
-    return this.asked[value]!.answers[0]!.result.kind;
-  }
-
   count(kind: string): number {
     return this.asked.filter(({ answers }) => answers[0]!.result.kind === kind).length;
   }
@@ -157,7 +124,6 @@ describe('under breaks, crashes, drains and refusals', () => {
             const { value, done } = track();
             const options = { deadlineMs: DEADLINE_MS };
             if (!isIdempotent) client.pay.call({ key: '', value }, options, done);
-            else if (value % 2 === 0) client.of.call(String(value), options, done);
             else client.turn.call(String(value), options, done);
           },
           60,
@@ -168,53 +134,6 @@ describe('under breaks, crashes, drains and refusals', () => {
       runs([FIXED_SEED, false], [FIXED_SEED, true]),
     );
   });
-
-  it.each([false, true])(
-    'a pipeline (idempotent: %s) answers all, in order, and never begins one behind a doubtful one',
-    isIdempotent => {
-      fc.assert(
-        fc.property(seeds, seed => {
-          const chaos = new Chaos(seed);
-          const given = new Map<string, number[]>();
-          const pipelines = new Map<
-            string,
-            { send(request: Entry, done: (result: RpcResult<number>) => void): void }
-          >();
-          chaos.run(
-            800,
-            ({ rpc, id }, track) => {
-              const key = `${id}-${chaos.world.random.below(3)}`;
-              const client = rpc.client(bank);
-              const pipeline =
-                pipelines.get(key) ??
-                (isIdempotent ? client.log : client.put).open({ key, deadlineMs: DEADLINE_MS });
-              pipelines.set(key, pipeline);
-              const { value, done } = track();
-              given.set(key, [...(given.get(key) ?? []), value]);
-              pipeline.send({ key, value }, done);
-            },
-            60,
-          );
-          chaos.check(isIdempotent);
-          for (const key of pipelines.keys()) {
-            const begun = chaos.begun.get(key) ?? [];
-            if (isIdempotent) {
-              // First times come in the order of the requests; again comes only what was not answered.
-              const first = begun.filter((value, at) => begun.indexOf(value) === at);
-              expect(first).toEqual([...first].sort((a, b) => a - b));
-            } else {
-              // One in doubt may still have been on its way when its caller was told so.
-              const certain = begun.filter(value => chaos.kindOf(value) === 'ok');
-              expect(certain).toEqual([...certain].sort((a, b) => a - b));
-              chaos.checkDoubt(given.get(key)!);
-            }
-          }
-          if (seed === FIXED_SEED) expect(chaos.count('ok')).toBeGreaterThan(chaos.asked.length / 4);
-        }),
-        runs([FIXED_SEED]),
-      );
-    },
-  );
 });
 
 it('in peace nothing fails', () => {

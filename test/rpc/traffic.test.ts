@@ -124,24 +124,4 @@ describe('traffic', () => {
     world.run(10);
     expect(results.map(({ kind }) => kind)).toEqual(['server-not-found']);
   });
-
-  it('keeps to the own process in round robin, and returns to others when that is gone', () => {
-    const world = new World(3);
-    const [own, other] = [world.addNode(), world.addNode()];
-    const all = (id: string) => handlers({ turn: (_request, reply) => reply.done(id) });
-    const local = own.rpc.serve(bank, all('own'), { id: 'own' });
-    other.rpc.serve(bank, all('other'), { id: 'other' });
-    world.run(100);
-    const seen: unknown[] = [];
-    const ask = () => {
-      for (let i = 0; i < 5; i++)
-        own.rpc.client(bank).turn.call('x', {}, result => seen.push('value' in result && result.value));
-      world.run(100);
-      return new Set(seen.splice(0));
-    };
-    expect(ask()).toEqual(new Set(['own']));
-    local.close();
-    world.run(100);
-    expect(ask()).toEqual(new Set(['other']));
-  });
 });

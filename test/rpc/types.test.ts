@@ -2,7 +2,7 @@ import { expectTypeOf, it } from 'vitest';
 import type { Client } from '../../src/rpc/client.js';
 import type { RpcResult } from '../../src/rpc/failure.js';
 import type { Handlers } from '../../src/rpc/handler.js';
-import { defineService, opaque, pipeline, unary } from '../../src/rpc/service.js';
+import { bidiStream, defineService, opaque, unary } from '../../src/rpc/service.js';
 import { type Bank, number, textual } from './bank.js';
 
 /** Never run: the compiler is the test. A wrong use that compiles leaves a directive without an error, which is one. */
@@ -13,20 +13,18 @@ function wrongUses(client: Client<Bank>): void {
   void client.gat;
   // @ts-expect-error a unary method is not opened
   client.get.open({});
-  // @ts-expect-error consistent hashing needs a key
-  client.put.open({ tenant: 'acme' });
-  // @ts-expect-error weighted random has no use for a key
+  // @ts-expect-error a direct stream needs a key
+  client.blob.open({ tenant: 'acme' }, { message: () => {}, ended: () => {}, failed: () => {} });
+  // @ts-expect-error round robin has no use for a key
   client.talk.open({ key: 'k' }, { message: () => {}, ended: () => {}, failed: () => {} });
-  // @ts-expect-error a pipeline of entries takes no text
-  void client.put.open({ key: 'k' }).ask('text');
   // @ts-expect-error answers may be failures
   client.get.call('x', {}, result => result.value);
   // @ts-expect-error a keyed mode needs a key
-  unary({ request: textual, response: number, balance: 'consistent-hash' });
+  unary({ request: textual, response: number, balance: 'direct' });
   // @ts-expect-error the key is made of a request of this method
   unary({ request: textual, response: number, balance: 'direct', key: (request: number) => `${request}` });
   // @ts-expect-error no such mode
-  pipeline({ request: opaque, response: opaque, balance: 'random' });
+  bidiStream({ request: opaque, response: opaque, balance: 'random' });
   const half: Pick<Handlers<Bank>, 'get'> = { get: (_request, reply) => reply.done(1) };
   // @ts-expect-error every method needs a handler
   const _whole: Handlers<Bank> = half;
@@ -43,10 +41,10 @@ it('infers everything from the one descriptor', () => {
     size: unary({
       request: textual,
       response: number,
-      balance: 'consistent-hash',
+      balance: 'direct',
       key: request => request.toLowerCase(),
     }),
-    pipe: pipeline({ request: opaque, response: number, balance: 'direct' }),
+    pipe: bidiStream({ request: opaque, response: number, balance: 'direct' }),
   });
   type Methods = typeof service.methods;
   type Size = Client<Methods>['size'];

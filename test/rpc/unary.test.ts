@@ -23,7 +23,6 @@ function serveTurn(node: Node, id: string, calls: string[] = []) {
         reply.done(null);
       },
       at: (_request, reply) => reply.done(id),
-      of: (_request, reply) => reply.done(id),
     }),
     { id },
   );

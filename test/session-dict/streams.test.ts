@@ -1,22 +1,15 @@
 import { describe, expect, it } from 'vitest';
 import { TIMINGS } from '../../src/base/timings.js';
-import { rpcFailure } from '../../src/rpc/failure.js';
-import { defineService, opaque, pipeline } from '../../src/rpc/service.js';
 import { dictService } from '../../src/session-dict/service.js';
 import { BatchStreams, batchHandlers } from '../../src/session-dict/streams.js';
 import { World } from '../rpc/world.js';
 import { SEED } from '../seed.js';
 
-/** The service as release 0.2.0 declares it. */
-const pipelineService = defineService('session-dict', {
-  notes: pipeline({ request: opaque, response: opaque, balance: 'direct', deadlineMs: 1_000 }),
-});
-
 const HOST = 2;
 /** The server refuses a batch that consists of this byte, and answers any other byte with its double. */
 const REFUSED = 0;
 
-function setUp(serverKind: 'stream' | 'pipeline' = 'stream') {
+function setUp() {
   const world = new World(SEED);
   const caller = world.addNode();
   const callee = world.addNode();
@@ -25,16 +18,8 @@ function setUp(serverKind: 'stream' | 'pipeline' = 'stream') {
     received.push(byte);
     return byte === REFUSED ? undefined : Uint8Array.of(2 * byte);
   };
-  const request = (batch, reply) => {
-    const response = receive(batch);
-    if (response === undefined) reply.failed(rpcFailure('unavailable', 'refused'));
-    else reply.done(response);
-  };
   const id = String(HOST);
-  const server =
-    serverKind === 'stream'
-      ? callee.rpc.serve(dictService, batchHandlers(receive), { id })
-      : callee.rpc.serve(pipelineService, { notes: () => ({ request }) }, { id });
+  const server = callee.rpc.serve(dictService, batchHandlers(receive), { id });
   const clock = { monotonicMs: () => world.nowMs, wallMs: () => world.nowMs };
   const streams = new BatchStreams(caller.rpc.client(dictService), clock);
   const responses: (number | undefined)[] = [];
@@ -44,9 +29,9 @@ function setUp(serverKind: 'stream' | 'pipeline' = 'stream') {
   return { world, caller, callee, server, streams, received, responses, send };
 }
 
-describe.each(['stream', 'pipeline'] as const)('batches sent to a host that serves a %s', serverKind => {
+describe('batches sent to a host', () => {
   it('are answered in order, and a refusal affects only its own batch', () => {
-    const { world, received, responses, send } = setUp(serverKind);
+    const { world, received, responses, send } = setUp();
     for (const byte of [1, REFUSED, 3]) send(byte);
     world.run(100);
     expect(received).toEqual([1, REFUSED, 3]);
@@ -54,7 +39,7 @@ describe.each(['stream', 'pipeline'] as const)('batches sent to a host that serv
   });
 
   it('fail when the connection breaks, and are not resent', () => {
-    const { world, callee, received, responses, send } = setUp(serverKind);
+    const { world, callee, received, responses, send } = setUp();
     send(1);
     world.run(100);
     send(2);
@@ -67,7 +52,7 @@ describe.each(['stream', 'pipeline'] as const)('batches sent to a host that serv
   });
 
   it('fail at their deadline, and a late response is not taken for that of the next batch', () => {
-    const { world, streams, responses, send } = setUp(serverKind);
+    const { world, streams, responses, send } = setUp();
     send(1);
     streams.tick();
     expect(responses).toEqual([]);
@@ -80,7 +65,7 @@ describe.each(['stream', 'pipeline'] as const)('batches sent to a host that serv
   });
 
   it('are still delivered when the host is dropped from the view', () => {
-    const { world, streams, responses, send } = setUp(serverKind);
+    const { world, streams, responses, send } = setUp();
     send(1);
     streams.keepOnly([]);
     world.run(100);
@@ -89,16 +74,22 @@ describe.each(['stream', 'pipeline'] as const)('batches sent to a host that serv
 });
 
 describe('the streams of session-dict', () => {
-  it('answer the pipeline of release 0.2.0, also with several batches in one frame', () => {
-    const { world, caller } = setUp();
-    const old = caller.rpc.client(pipelineService).notes.open({ key: String(HOST) });
-    const results: unknown[] = [];
-    for (const byte of [1, REFUSED, 3])
-      old.send(Uint8Array.of(byte), result =>
-        results.push(result.kind === 'ok' ? result.value[0] : result.kind),
-      );
-    world.run(100);
-    expect(results).toEqual([2, 'unavailable', 6]);
+  it('keep the frames of the pipeline of release 0.2.0, and refuse others', () => {
+    const { request, response } = dictService.methods.notes;
+    const bytes = (hex: string) => Buffer.from(hex.replaceAll(' ', ''), 'hex');
+    const batches = bytes('01000000 07 02000000 0809');
+    expect(request.decode(batches)).toEqual([bytes('07'), bytes('0809')]);
+    expect(Buffer.from(request.encode([bytes('07'), bytes('0809')]))).toEqual(batches);
+    expect(Buffer.from(response.encode([bytes('0e'), undefined]))).toEqual(
+      bytes('00 01000000 0e 02 00000000'),
+    );
+    expect(response.decode(bytes('00 01000000 0e 02 02000000 6e6f ff 00000000'))).toEqual([
+      bytes('0e'),
+      undefined,
+      undefined,
+    ]);
+    for (const cut of [1, 4, 6, 10]) expect(request.decode(batches.subarray(0, cut))).toBeUndefined();
+    expect(request.decode(Buffer.alloc(4 * 4_097))).toBeUndefined();
   });
 
   it('fail a batch for an unknown host, but not within the call', () => {

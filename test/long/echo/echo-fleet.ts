@@ -4,8 +4,7 @@ import { eventually } from '../../e2e/deadline.js';
 import type { EchoProcess } from './echo-process.js';
 import type { MethodName, Outcomes, Sample } from './echo-service.js';
 
-const IDEMPOTENT = ['any', 'turn', 'keyed', 'line'] as const;
-const METHODS = [...IDEMPOTENT, 'once'] as const;
+const METHODS = ['any', 'once'] as const;
 const WORKERS = 2;
 const ANSWERS_MIN = 10;
 /** A call that waits for a dead server is retried elsewhere long before this deadline of the call. */
@@ -167,7 +166,7 @@ export class EchoFleet {
  */
 export function expectNoFailures(samples: readonly Samples[]): Summary {
   let longestMs = 0;
-  const answered = { any: 0, turn: 0, keyed: 0, line: 0, once: 0 };
+  const answered = { any: 0, once: 0 };
   let unknownOutcomes = 0;
   for (const sample of samples) {
     for (const method of METHODS) {

@@ -87,22 +87,18 @@ export class Load {
     options: LoadOptions,
   ): Promise<void> {
     const { pauseMs, deadlineMs } = options;
-    const line =
-      method === 'line' ? this.client.line.open({ key: `${this.prefix}${at}`, deadlineMs }) : undefined;
     // The workers start at different times.
     await sleep((pauseMs * at) / options.workers);
     for (let turn = 0; !this.isOver; turn++) {
       const request = method === 'once' ? `${this.prefix}${this.issued++}` : `${at}.${turn}`;
       const open = { sinceMs: performance.now() };
       counter.open.add(open);
-      const result = await (line?.ask(request) ??
-        this.client[method as Exclude<MethodName, 'line'>].ask(request, { deadlineMs }));
+      const result = await this.client[method].ask(request, { deadlineMs });
       counter.open.delete(open);
       counter.record(result, performance.now() - open.sinceMs);
       if (method === 'once') this.recordOutcome(request, result);
       await sleep(pauseMs);
     }
-    line?.close();
   }
 
   private recordOutcome(request: string, { kind }: RpcResult<string>): void {

@@ -158,8 +158,7 @@ class EchoNode {
       writeSync(this.journal, `${request}\n`);
       answer(request, reply);
     };
-    const line = () => ({ request: answer });
-    const handlers = { any: answer, turn: answer, keyed: answer, direct: answer, line, once };
+    const handlers = { any: answer, direct: answer, once };
     this.services.own(this.services.rpc.serve(echo, handlers, { id }));
   }
 

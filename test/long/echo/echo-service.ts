@@ -1,5 +1,5 @@
 /** Defines the example service, and the JSON commands with which a test drives a process that runs it. */
-import { type Codec, defineService, pipeline, unary } from '../../../src/rpc/service.js';
+import { type Codec, defineService, unary } from '../../../src/rpc/service.js';
 
 const text: Codec<string> = {
   encode: value => Buffer.from(value),
@@ -10,17 +10,13 @@ const idempotent = { request: text, response: text, idempotent: true } as const;
 
 /** Every method answers with the id of its server. */
 export const echo = defineService('echo', {
-  any: unary({ ...idempotent, balance: 'weighted-random' }),
-  turn: unary({ ...idempotent, balance: 'weighted-round-robin' }),
-  keyed: unary({ ...idempotent, balance: 'consistent-hash', key: request => request }),
+  any: unary({ ...idempotent, balance: 'weighted-round-robin' }),
   direct: unary({ ...idempotent, balance: 'direct', key: request => request }),
-  line: pipeline({ ...idempotent, balance: 'consistent-hash' }),
   /** This method is not idempotent. Its server appends each request to a journal. */
-  once: unary({ request: text, response: text, balance: 'weighted-random' }),
+  once: unary({ request: text, response: text, balance: 'weighted-round-robin' }),
 });
 
-export type UnaryName = 'any' | 'turn' | 'keyed' | 'direct' | 'once';
-export type MethodName = UnaryName | 'line';
+export type MethodName = 'any' | 'direct' | 'once';
 
 export interface EchoSettings {
   readonly name: string;
@@ -78,7 +74,7 @@ export interface Commands {
   /** Lists the names of the hosts in the view, with the state of each host that is not alive. */
   hosts: { with: object; gives: readonly string[] };
   /** Sends all requests at once, and returns for each its answer or `kind: detail`. */
-  ask: { with: { method: UnaryName; requests: readonly string[]; deadlineMs: number }; gives: string[] };
+  ask: { with: { method: MethodName; requests: readonly string[]; deadlineMs: number }; gives: string[] };
   load: { with: LoadOptions; gives: null };
   sample: { with: object; gives: Partial<Record<MethodName, Sample>> };
   /** Stops the load, waits for all open calls, and returns the last sample. */

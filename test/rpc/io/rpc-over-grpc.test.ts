@@ -3,7 +3,7 @@ import type { AgentMember, AgentOutput } from '../../../src/overlay/agent.js';
 import { GrpcServer } from '../../../src/rpc/io/grpc-server.js';
 import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
 import { Rpc, type RunningServer } from '../../../src/rpc/rpc.js';
-import { bidiStream, defineService, opaque, pipeline, unary } from '../../../src/rpc/service.js';
+import { bidiStream, defineService, opaque, unary } from '../../../src/rpc/service.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { randomFor } from '../../seed.js';
 import { MuteAgent } from '../mute-agent.js';
@@ -12,8 +12,7 @@ import { until } from '../transport-ends.js';
 /** The whole way, from a typed client to a handler, over real connections that break. */
 
 const shop = defineService('shop', {
-  echo: unary({ request: opaque, response: opaque, idempotent: true, balance: 'weighted-random' }),
-  put: pipeline({ request: opaque, response: opaque, idempotent: true, balance: 'consistent-hash' }),
+  echo: unary({ request: opaque, response: opaque, idempotent: true, balance: 'weighted-round-robin' }),
   talk: bidiStream({ request: opaque, response: opaque, balance: 'direct' }),
 });
 
@@ -108,7 +107,6 @@ class Node {
       shop,
       {
         echo: (request, reply) => reply.done(request),
-        put: () => ({ request: (request, reply) => reply.done(request) }),
         talk: writer => ({
           message: message => void writer.send(message),
           ended: () => writer.end(),
@@ -165,16 +163,6 @@ class Load {
     return this;
   }
 
-  pipelined(node: Node, key: string, window = 64): this {
-    const line = node.rpc.client(shop).put.open({ key });
-    const send = (): void => {
-      this.open++;
-      line.send(Buffer.alloc(64, 1), result => this.heard(result, send));
-    };
-    for (let at = 0; at < window; at++) send();
-    return this;
-  }
-
   async stop(): Promise<void> {
     this.isOver = true;
     await until(() => this.open === 0, 'all were answered');
@@ -217,7 +205,7 @@ describe('calls over gRPC', () => {
     const [a, b, c] = (await cluster(3)) as [Node, Node, Node];
     b.serve('b');
     c.serve('c');
-    const loads = [new Load().unary(a), ...['k', 'l', 'm', 'n'].map(key => new Load().pipelined(a, key))];
+    const loads = [new Load().unary(a), new Load().unary(a, 1)];
     await until(() => loads.every(load => load.answered > 200), 'all run');
     square.frozenMs = performance.now();
     await b.die();
@@ -231,7 +219,7 @@ describe('calls over gRPC', () => {
     const [a, b, c] = (await cluster(3)) as [Node, Node, Node];
     b.serve('b');
     c.serve('c');
-    const loads = [new Load().unary(a), new Load().pipelined(a, 'k'), new Load().pipelined(a, 'l')];
+    const loads = [new Load().unary(a), new Load().unary(a, 1)];
     for (const node of [b, c]) {
       expect(await node.drain()).toBe(true);
       node.serve(node === b ? 'b2' : 'c2');

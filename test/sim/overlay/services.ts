@@ -8,7 +8,7 @@ import type { SeededRandom } from '../random.js';
 
 /** The service is never called, because the simulation covers only service discovery. */
 const service = defineService('sim', {
-  ping: unary({ request: nothing, response: nothing, balance: 'weighted-random' }),
+  ping: unary({ request: nothing, response: nothing, balance: 'weighted-round-robin' }),
 });
 
 const GROUPS = ['red', 'blue', 'green'] as const;

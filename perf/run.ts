@@ -17,6 +17,7 @@
  *   deployments.ts  `npm run perf -- deployments`: nodes that do everything beside nodes with a part each
  *   cluster.ts      `npm run perf -- cluster`: one node beside several, and what a node needs to know of another
  *   stored.ts       `npm run perf -- stored`: memory and disk of stored things
+ *   clients.ts      `npm run perf -- clients`: an operator's lists of very many clients
  *
  * Invariants:
  * - A figure without its accounts does not count: a row in which ShoalMQ lost, repeated or disordered one message is
@@ -32,6 +33,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { SingleBar } from 'cli-progress';
 import { Command, InvalidArgumentError, Option } from 'commander';
+import { measureClients } from './clients.js';
 import { measureCluster } from './cluster.js';
 import { measureDeployments } from './deployments.js';
 import { measureKv } from './kv.js';
@@ -163,6 +165,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   kv: measureKv,
   cluster: measureCluster,
   stored: measureStored,
+  clients: measureClients,
   deployments: measureDeployments,
 };
 await (topics[topic ?? '']?.(rest) ?? main());

@@ -24,7 +24,7 @@ const IN_FLIGHT_MAX = 500;
 const SETTLE_MS = 5_000;
 
 /** Sends packets one after the other; resolves when the last has had its answer. */
-class Client {
+export class Client {
   readonly socket: Socket;
   private answered: () => void = () => undefined;
   private failed: (error: Error) => void = () => undefined;
@@ -61,10 +61,10 @@ class Client {
   }
 }
 
-const topicOf = (device: number) => `site/${device % 100}/device/${device}/command`;
+export const topicOf = (device: number) => `site/${device % 100}/device/${device}/command`;
 
-async function makeSessions(port: number, count: number, topic = topicOf): Promise<void> {
-  let next = 0;
+export async function makeSessions(port: number, count: number, topic = topicOf, first = 0): Promise<void> {
+  let next = first;
   const work = async () => {
     for (let device = next++; device < count; device = next++) {
       const client = new Client(port, `device-${device}`, false);
@@ -76,7 +76,7 @@ async function makeSessions(port: number, count: number, topic = topicOf): Promi
   await Promise.all(Array.from({ length: CLIENTS_AT_ONCE }, work));
 }
 
-async function publish(
+export async function publish(
   port: number,
   count: number,
   topic: (at: number) => string,

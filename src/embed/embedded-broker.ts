@@ -27,10 +27,10 @@ export class EmbeddedBroker extends EventEmitter<BrokerEvents> implements Broker
     return this.sessions.map(({ identity }) => this.hooks.infoOf(identity)!);
   }
 
-  /** Returns the connected sessions, except the program's own. */
+  /** Returns the connected sessions, oldest first, except the program's own. */
   private get sessions(): Session[] {
-    const tenants = [...(this.hooks.shard?.router.allTenants ?? [])];
-    const sessions = tenants.flatMap(tenant => [...tenant.sessions.values()]);
+    const sessions = [...(this.hooks.shard?.sessions.from({ tenant: '', clientId: '' }) ?? [])];
+    sessions.sort((one, other) => one.connection.id - other.connection.id);
     return sessions.filter(({ identity }) => this.hooks.infoOf(identity) !== undefined);
   }
 

@@ -145,8 +145,6 @@ export class Tenant {
   readonly routes = new Map<string, LocalRoute>();
   /** Shared groups with members on this shard. */
   readonly groups = new Map<string, LocalGroup>();
-  /** Connected sessions by client id. */
-  readonly sessions = new Map<string, Session>();
 
   /** `totalCost` sums the memory of the cached topics of all tenants. */
   constructor(name: string, keys: HashKeys, topicCacheEntriesMax: number, totalCost: { bytes: number }) {

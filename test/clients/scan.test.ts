@@ -11,8 +11,8 @@ const tenant = text(1).map(rest => `t${rest}`);
 const client = fc.record({ tenant, clientId: text(2), filters: fc.uniqueArray(text(2), { maxLength: 3 }) });
 const byBytes = (one: string, other: string) => Buffer.compare(Buffer.from(one), Buffer.from(other));
 
-function indexOf(clients: readonly any[]) {
-  const index = new SessionIndex<any>();
+function indexOf(clients) {
+  const index = new SessionIndex();
   for (const identity of clients) index.add({ ...identity, identity });
   return index;
 }
@@ -95,8 +95,8 @@ describe('pages that are merged from the slices of several threads', () => {
 
 it('SessionIndex keeps its order while chunks split and empty', () => {
   const random = randomFor('session index');
-  const index = new SessionIndex<any>();
-  const model = new Map<string, any>();
+  const index = new SessionIndex();
+  const model = new Map();
   for (const addsOfTen of [9, 0]) {
     for (let step = 0; step < 2_500; step++) {
       const identity = { tenant: 't', clientId: `${random.u32() % 900}` };

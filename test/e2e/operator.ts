@@ -13,7 +13,7 @@ export class Operator {
   }
 
   /** Sends one request, such as `GET /clients`, whatever comes of it. */
-  async once(request: string, query: Query = {}, body?: object): Promise<{ status: number; body: any }> {
+  async once(request: string, query: Query = {}, body?: object) {
     const [method, path] = request.split(' ');
     const { url, token } = this.host.port;
     const headers = { Authorization: `Bearer ${token}`, Connection: 'close' };
@@ -42,7 +42,7 @@ export class Operator {
   }
 
   /** Returns all items of a list, by following its cursors. */
-  async all(path: string, query: Query = {}): Promise<any[]> {
+  async all(path: string, query: Query = {}) {
     const items = [];
     for (let cursor: string | undefined, isFirst = true; isFirst || cursor !== undefined; isFirst = false) {
       const page = await this.ask(`GET ${path}`, { ...query, cursor });

@@ -119,7 +119,7 @@ function accept(_body: ByteReader): true {
 
 async function attachAndChange(shard: Shard, request: RequestOf<'changeStored'>): Promise<Changed> {
   const { tenant, clientId, change } = request;
-  const { store } = shard.router.tenant(tenant);
+  const store = shard.router.storeOf(tenant);
   const cleanStart = change.kind === 'end';
   const expirySeconds = cleanStart ? 0 : request.expirySeconds;
   const attach = { tenant, clientId, cleanStart, expirySeconds, nowMs: shard.wallMs(), hasWill: false };

@@ -111,7 +111,7 @@ export class Router {
     return tenant;
   }
 
-  private storeOf(name: string): number {
+  storeOf(name: string): number {
     return this.places.get(name) ?? this.links.store;
   }
 

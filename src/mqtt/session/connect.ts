@@ -98,7 +98,6 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     connection.session = session;
     connection.connectedAtMs = shard.wallMs();
     connection.cleanStart = packet!.cleanStart;
-    session.tenant.sessions.set(session.clientId, session);
     shard.sessions.add(session);
     this.opener!.attachStored(session);
     const { version } = connection;

@@ -69,9 +69,8 @@ export function releaseClientId(shard: Shard, ownership: Ownership): void {
  * that the messages of the client's next connection come after the will.
  */
 function removeSession(session: Session, willPolicy: WillPolicy, done: () => void): void {
-  const { shard, tenant, inboxConsumer, clientId } = session;
+  const { shard, tenant, inboxConsumer } = session;
   session.ended = true;
-  if (tenant.sessions.get(clientId) === session) tenant.sessions.delete(clientId);
   shard.sessions.remove(session);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   for (const { publication, group } of takeRedeliveries(session))

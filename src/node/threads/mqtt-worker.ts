@@ -37,7 +37,7 @@ import {
 import { ListenerWatch } from './listener-watch.js';
 import { openListeners, renewCertificates } from './listeners.js';
 import { OwnClients } from './own-clients.js';
-import { type AnswerReport, answerQuestion, type QuestionControl } from './questions.js';
+import { type AnswerReport, type QuestionControl, QuestionServer } from './questions.js';
 
 /** The start-up input of an mqtt thread. It survives structured cloning, with `port` in the transfer list. */
 export interface MqttWorkerInput {
@@ -165,6 +165,7 @@ class MqttWorker {
   private readonly vitals: Closable;
   private readonly admission: Admission;
   private readonly watch: ListenerWatch;
+  private readonly questions: QuestionServer;
   private listeners: Listener[] = [];
   private renewals: Closable[] = [];
   private stop: () => void = () => undefined;
@@ -183,6 +184,7 @@ class MqttWorker {
     this.env = env;
     this.config = config;
     this.auth = auth;
+    this.questions = new QuestionServer(input.port, env.log);
     this.counters = new CounterBlock(input.metrics);
     this.stopped = new Promise((resolve, reject) => {
       this.stop = resolve;
@@ -296,10 +298,7 @@ class MqttWorker {
         this.move(control);
         return;
       case 'question':
-        answerQuestion(shardResponder(this.shard), control, this.env.log).then(
-          answer => this.post(answer),
-          this.fail,
-        );
+        this.questions.answer(shardResponder(this.shard), control).catch(this.fail);
         return;
       case 'drain':
         this.drain().catch(this.fail);
@@ -365,6 +364,7 @@ class MqttWorker {
 
   async close(): Promise<void> {
     clearInterval(this.timer);
+    this.questions.close();
     await this.vitals.close();
     for (const renewal of this.renewals) renewal.close();
     await Promise.all(this.listeners.map(listener => listener.destroy()));

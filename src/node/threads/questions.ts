@@ -1,6 +1,8 @@
 /** Carries an operator's questions (clients/questions.ts) to worker threads, over their control ports. */
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { AssertionError } from '../../base/assert.js';
 import type { Log } from '../../base/env.js';
+import type { Closable } from '../../base/scope.js';
 import { ANSWER_MS_MAX, type Kind, type Question, type Responder } from '../../clients/questions.js';
 
 export interface QuestionControl {
@@ -44,20 +46,39 @@ export class ThreadQuestions {
   }
 }
 
-/**
- * Answers a question in a worker thread. A question may come from another release, so one that is unknown or fails is
- * logged and gets no answer, instead of ending the thread. Only a violated invariant rejects.
- */
-export async function answerQuestion(
-  responder: Partial<Responder<Kind>>,
-  { id, question: { kind, request } }: QuestionControl,
-  log: Log,
-): Promise<AnswerReport> {
-  try {
-    return { kind: 'answer', id, answer: await responder[kind]!(request as never) };
-  } catch (error) {
-    if (error instanceof AssertionError) throw error;
-    log.error({ question: kind, err: String(error) }, "an operator's question could not be answered");
-    return { kind: 'answer', id, answer: undefined };
+/** A worker thread's side. It begins one question per turn, so that clients are served between any two of them. */
+export class QuestionServer implements Closable {
+  private readonly port: { postMessage(report: AnswerReport): void };
+  private readonly log: Log;
+  private lastTurn = Promise.resolve();
+  private isClosed = false;
+
+  constructor(port: QuestionServer['port'], log: Log) {
+    this.port = port;
+    this.log = log;
+  }
+
+  /**
+   * A question may come from another release, so one that is unknown or fails is logged and gets no answer, instead of
+   * ending the thread. Only a violated invariant rejects.
+   */
+  async answer(responder: Partial<Responder<Kind>>, { id, question }: QuestionControl): Promise<void> {
+    await (this.lastTurn = this.lastTurn.then(() => nextTurn()));
+    if (this.isClosed) return;
+    let answer: unknown;
+    try {
+      answer = await responder[question.kind]!(question.request as never);
+    } catch (error) {
+      if (error instanceof AssertionError) throw error;
+      this.log.error(
+        { question: question.kind, err: String(error) },
+        "an operator's question could not be answered",
+      );
+    }
+    this.port.postMessage({ kind: 'answer', id, answer });
+  }
+
+  close(): void {
+    this.isClosed = true;
   }
 }

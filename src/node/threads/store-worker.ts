@@ -40,7 +40,7 @@ import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
-import { answerQuestion, type QuestionControl } from './questions.js';
+import { type QuestionControl, QuestionServer } from './questions.js';
 import { envOf, idle, pinToCpu, post, type StoreControl, type StoreWorkerInput } from './store-control.js';
 import { StoreMesh } from './store-mesh.js';
 
@@ -93,6 +93,7 @@ class StoreWorker {
   private readonly modules: number;
   private readonly matchPeer: number;
   private readonly loop: TurnLoop;
+  private readonly questions: QuestionServer;
   private readonly kvReader = new ByteReader();
   private readonly scope: Scope;
   private readonly dataDir: string;
@@ -130,6 +131,7 @@ class StoreWorker {
       };
     });
     scope.own(this.port);
+    this.questions = scope.own(new QuestionServer(this.port, this.env.log));
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.storeProxy?.isBehind === true;
     this.mesh = scope.own(new StoreMesh(part, POLL_FRAMES_MAX, this.onFrame, isBehind, isHeld));
@@ -423,7 +425,7 @@ class StoreWorker {
       this.turnSoon();
       await reader.catchUp();
     }
-    post(this.port, await answerQuestion(reader, control, this.env.log));
+    await this.questions.answer(reader, control);
   }
 
   private readonly onControl = (control: StoreControl | QuestionControl): void => {

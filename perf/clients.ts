@@ -1,0 +1,201 @@
+/**
+ * `npm run perf -- clients` measures an operator's requests on three nodes with many connections and stored sessions:
+ * first at a tenth of the size, then at the full size, and at last with one node frozen.
+ */
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Command } from 'commander';
+import { type AdminPort, askAdmin, findAdmin, withQuery } from '../src/admin/io/client.js';
+import type { Client as ClientRow, Page } from '../src/clients/clients.js';
+import { loadConfig } from '../src/config/config.js';
+import { ClusterNode } from './cluster-node.js';
+import { describeMachine, machineLine } from './machine.js';
+import { alignedTable, formatNumber } from './report.js';
+import { median } from './statistics.js';
+import { Client, makeSessions, publish, topicOf } from './stored.js';
+
+const NODES = 3;
+const REPEATS = 21;
+const CONNECTS_AT_ONCE = 100;
+const QUEUED = 1_000;
+/** The nodes get this long to meet, and to finish the work that loading them has left. */
+const SETTLE_MS = 3_000;
+const PROBE_RESOLUTION_MS = 5;
+const PROBE_REPORT_MS = 250;
+
+/** Every thread of the nodes loads this script, which appends the longest delay of its event loop to a file. */
+const probeScript = (file: string) => `
+const delays = require('node:perf_hooks').monitorEventLoopDelay({ resolution: ${PROBE_RESOLUTION_MS} });
+delays.enable();
+setInterval(() => {
+  require('node:fs').appendFileSync(${JSON.stringify(file)}, delays.max / 1e6 - ${PROBE_RESOLUTION_MS} + '\\n');
+  delays.reset();
+}, ${PROBE_REPORT_MS}).unref();
+`;
+
+interface Size {
+  readonly connections: number;
+  readonly sessions: number;
+}
+
+/** A row of the table: its title, its goal, and its figure in milliseconds. */
+type Figure = readonly [title: string, goalMs: number | undefined, ms: number];
+
+class Bench {
+  private readonly nodes: readonly ClusterNode[];
+  private readonly port: AdminPort;
+  private readonly delaysFile: string;
+  private readonly connected: Client[] = [];
+  private sessions = 0;
+
+  constructor(nodes: readonly ClusterNode[], port: AdminPort, delaysFile: string) {
+    this.nodes = nodes;
+    this.port = port;
+    this.delaysFile = delaysFile;
+  }
+
+  async growTo({ connections, sessions }: Size): Promise<void> {
+    const { nodes, connected } = this;
+    process.stderr.write(`${formatNumber(sessions)} sessions, ${formatNumber(connections)} connections\n`);
+    await makeSessions(nodes[0]!.port, sessions, topicOf, this.sessions);
+    this.sessions = sessions;
+    await publish(nodes[0]!.port, QUEUED, at => topicOf((at * at) % sessions), false);
+    while (connected.length < connections) {
+      const fresh = Array.from(
+        { length: Math.min(CONNECTS_AT_ONCE, connections - connected.length) },
+        (_, at) => {
+          const number = connected.length + at;
+          // The ids lie among those of the stored sessions, so that each page has both.
+          return new Client(nodes[number % NODES]!.port, `device-${number}-live`, true);
+        },
+      );
+      await Promise.all(fresh.map(client => client.atMost(0)));
+      connected.push(...fresh);
+    }
+    await sleep(SETTLE_MS);
+  }
+
+  private ask(target: string): Promise<Page<ClientRow>> {
+    return askAdmin(this.port, 'GET', `/api/v1${target}`);
+  }
+
+  private async medianMs(target: string): Promise<number> {
+    const times: number[] = [];
+    while (times.length < REPEATS) times.push(await timed(() => this.ask(target)));
+    return median(times);
+  }
+
+  /** Returns the longest delay of any thread's event loop during the work. It includes waiting for a CPU. */
+  private async longestTurnMs(work: () => Promise<unknown>): Promise<number> {
+    await sleep(2 * PROBE_REPORT_MS);
+    writeFileSync(this.delaysFile, '');
+    await work();
+    await sleep(2 * PROBE_REPORT_MS);
+    return readFileSync(this.delaysFile, 'utf8')
+      .split('\n')
+      .reduce((most, line) => Math.max(most, Number(line)), 0);
+  }
+
+  /** Reads the whole list, checks that it is complete, and returns the time of each page. */
+  private async pageThrough(): Promise<number[]> {
+    const times: number[] = [];
+    let count = 0;
+    let cursor: string | undefined;
+    do {
+      const startMs = performance.now();
+      const page = await this.ask(withQuery('/clients', { cursor }));
+      times.push(performance.now() - startMs);
+      count += page.items.length;
+      cursor = page.cursor;
+    } while (cursor !== undefined);
+    const expected = this.sessions + this.connected.length;
+    if (count !== expected) throw new Error(`the list has ${count} clients instead of ${expected}`);
+    return times;
+  }
+
+  async measure(): Promise<Figure[]> {
+    let pages: number[] = [];
+    return [
+      ['first page of 100', 200, await this.medianMs('/clients')],
+      ['one client', 200, await this.medianMs('/clients/device-1-live')],
+      ['search by prefix', 200, await this.medianMs('/clients?prefix=device-2')],
+      [
+        'receivers of a topic',
+        undefined,
+        await this.medianMs(withQuery('/receivers', { topic: topicOf(7) })),
+      ],
+      ['longest turn without requests', undefined, await this.longestTurnMs(() => sleep(SETTLE_MS))],
+      [
+        'longest turn while all pages are read',
+        20,
+        await this.longestTurnMs(async () => (pages = await this.pageThrough())),
+      ],
+      ['a page of the whole list', undefined, median(pages)],
+      ['largest queues', undefined, await timed(() => this.ask('/largest-queues'))],
+    ];
+  }
+
+  async measureFrozen(): Promise<Figure> {
+    const { pid } = this.nodes.at(-1)!;
+    process.kill(pid, 'SIGSTOP');
+    try {
+      const startMs = performance.now();
+      const { missing } = await this.ask('/clients');
+      if (missing.join() !== `n${NODES - 1}`) throw new Error(`the list names [${missing}] as missing`);
+      return ['first page with one node frozen, which it names', 2_000, performance.now() - startMs];
+    } finally {
+      process.kill(pid, 'SIGCONT');
+    }
+  }
+
+  close(): void {
+    for (const client of this.connected) client.end();
+  }
+}
+
+async function timed(work: () => Promise<unknown>): Promise<number> {
+  const startMs = performance.now();
+  await work();
+  return performance.now() - startMs;
+}
+
+export async function measureClients(args: readonly string[]): Promise<void> {
+  const size = new Command('perf clients')
+    .description("Measures an operator's requests on three nodes. It needs an open file for each connection.")
+    .option('--connections <n>', 'connected clients', Number, 15_000)
+    .option('--sessions <n>', 'stored sessions without a connection', Number, 500_000)
+    .parse(args, { from: 'user' })
+    .opts<Size>();
+  const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-clients-'));
+  const [probe, delaysFile] = [path.join(directory, 'probe.cjs'), path.join(directory, 'delays')];
+  writeFileSync(probe, probeScript(delaysFile));
+  process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --require ${JSON.stringify(probe)}`;
+  const machine = machineLine(describeMachine());
+  const nodes = await ClusterNode.make(directory, NODES);
+  let bench: Bench | undefined;
+  try {
+    await Promise.all(nodes.map(node => node.start()));
+    await sleep(SETTLE_MS);
+    const config = loadConfig({ set: [`node.dataDir=${path.join(directory, '0')}`], env: {} });
+    bench = new Bench(nodes, findAdmin(config, {}), delaysFile);
+    await bench.growTo({
+      connections: Math.ceil(size.connections / 10),
+      sessions: Math.ceil(size.sessions / 10),
+    });
+    const tenth = await bench.measure();
+    await bench.growTo(size);
+    const rows = [...(await bench.measure()), await bench.measureFrozen()].map(([title, goalMs, ms], at) => [
+      title,
+      ...[tenth[at]?.[2], ms, goalMs].map(figure => (figure === undefined ? '' : formatNumber(figure))),
+      goalMs === undefined ? '' : ms < goalMs ? 'met' : 'MISSED',
+    ]);
+    const head = ['milliseconds', 'at a tenth', 'at full size', 'goal', ''];
+    process.stdout.write(`${machine}\n\n${alignedTable(head, [0, 4], rows)}\n`);
+  } finally {
+    bench?.close();
+    await Promise.all(nodes.map(node => node.stop()));
+    rmSync(directory, { recursive: true, force: true });
+  }
+}

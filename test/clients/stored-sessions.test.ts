@@ -1,0 +1,57 @@
+import { describe, expect, it } from 'vitest';
+import { SessionReader } from '../../src/inbox/service/session-reader.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { raiseCommand } from '../../src/kv/replicated/commands.js';
+import { SPLIT_VERSION } from '../../src/kv/replicated/records.js';
+import { attach, detach, subscribe, to } from '../inbox/inbox-calls.js';
+import { StoreCluster } from '../kv/store-cluster.js';
+import { StoreHarness, TENANT } from '../kv/store-harness.js';
+
+function add(store, ...clientIds: string[]) {
+  for (const clientId of clientIds) {
+    const { attachment } = attach(store, { clientId });
+    subscribe(store, attachment, to('a/b', 1));
+    detach(store, attachment, { expirySeconds: 30 });
+  }
+}
+
+const idsOf = ({ items }) => items.map(({ clientId }) => clientId);
+const all = { from: '', limit: 100, filter: {} };
+
+describe("a store's answers about sessions", () => {
+  it('cover only the ranges of which it has replicas', () => {
+    const store = new StoreHarness();
+    add(store, 'ann', 'max', 'zoe');
+    for (const key of ['acme/m', 'acme/z']) {
+      store.split(SERVICE.SESSIONS, key);
+      store.pass(200);
+    }
+    const [first, , last] = store.ranges.inbox.proposer.ranges;
+    const options = { engine: store.engine, clock: { monotonicMs: () => 0 }, nowMs: () => store.nowMs };
+    const reader = new SessionReader({
+      ...options,
+      raft: { replicas: [last, first] },
+      memory: () => undefined,
+    } as never);
+    expect(idsOf(reader.findClients(all))).toEqual(['ann', 'zoe']);
+    expect(idsOf(reader.findSubscriptions({ ...all, filter: { topic: 'a/b' } }))).toEqual(['ann', 'zoe']);
+    const clients = ['max', 'zoe'].map(clientId => ({ tenant: TENANT, clientId }));
+    expect(idsOf(reader.describe({ clients, seesAllTenants: false }))).toEqual(['zoe']);
+  });
+
+  it('join the key layouts of two releases in one order, and leave out expired sessions', () => {
+    const [store] = new StoreCluster(1, SPLIT_VERSION - 1).stores;
+    add(store, 'ann', 'max');
+    const [range] = store.ranges.inbox.proposer.ranges;
+    range.proposeCommand(9, 1, raiseCommand(1, SPLIT_VERSION));
+    store.ranges.raft.touch(range);
+    store.settle();
+    add(store, 'bob', 'zoe');
+    expect(store.ranges.inbox.memory.tenantStates.get(TENANT).byInstance).toBe(2);
+    const reader = store.ranges.sessionReader;
+    expect(idsOf(reader.findClients(all))).toEqual(['ann', 'bob', 'max', 'zoe']);
+    expect(idsOf(reader.findSubscriptions(all))).toEqual(['ann', 'bob', 'max', 'zoe']);
+    store.nowMs += 60_000;
+    expect(idsOf(reader.findClients(all))).toEqual([]);
+  });
+});

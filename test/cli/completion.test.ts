@@ -26,7 +26,8 @@ async function offered(line: string): Promise<string> {
 }
 
 const CASES = [
-  ['shoalmq cl', 'cluster'],
+  ['shoalmq cl', 'clients cluster'],
+  ["shoalmq publish a b --qos ''", '0 1 2'],
   ["shoalmq cluster ''", 'members doctor evict leave help'],
   ['shoalmq start --set log.level=warn --set node.', 'node.name= node.dataDir='],
   ['shoalmq cluster evict b --y', '--yes'],

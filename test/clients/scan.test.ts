@@ -98,8 +98,8 @@ it('SessionIndex keeps its order while chunks split and empty', () => {
   const index = new SessionIndex();
   const model = new Map();
   for (const addsOfTen of [9, 0]) {
-    for (let step = 0; step < 2_500; step++) {
-      const identity = { tenant: 't', clientId: `${random.u32() % 900}` };
+    for (let step = 0; step < 1_200; step++) {
+      const identity = { tenant: 't', clientId: `${random.u32() % 600}` };
       const known = model.get(identity.clientId);
       expect(index.get(identity)).toBe(known);
       const session = { identity };

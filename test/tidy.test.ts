@@ -40,6 +40,7 @@ const RANKS: Readonly<Record<string, number>> = {
   kv: 5,
   deliverer: 6,
   clients: 6,
+  records: 6,
   routes: 7,
   inbox: 7,
   retain: 7,

@@ -11,7 +11,9 @@ import {
 import type { StoreStatuses } from '../kv/balance/store-statuses.js';
 import { ASK } from '../kv/client/client.js';
 import { SERVICE } from '../kv/keys.js';
+import { LIST_BYTES_MAX } from '../kv/map/map-codec.js';
 import { MapListing } from '../kv/map/map-listing.js';
+import type { Records } from '../records/records.js';
 import type { RpcResult } from '../rpc/failure.js';
 import { type Answer, ok, type Refusal, refusal } from './admin.js';
 import { call, type MapAccess } from './map-commands.js';
@@ -79,9 +81,11 @@ interface ImportRequest {
 
 export async function readState(
   kv: StateSource,
+  records: Records['stored'],
   { service, store, reader, after }: ReadRequest,
 ): Promise<Answer<StateRead>> {
-  if (service === 'map') return readMap(kv, after);
+  if (service === 'map')
+    return kv.access === undefined ? readRecords(records, after) : readMap(kv.access, after);
   const asked = await askStores(
     kv,
     store,
@@ -104,10 +108,24 @@ export async function readState(
   });
 }
 
-/** Reads one page of the map. A node without a cluster has no map, and returns an empty last page. */
-async function readMap({ access }: StateSource, after: string): Promise<Answer<StateRead>> {
+/** Reads one page of a standalone node's records, as the entries that a cluster has for them in its map. */
+function readRecords(records: Records['stored'], after: string): Answer<StateRead> {
+  const keys = [...records.keys()].filter(key => key > after).sort();
+  const piece = new ByteWriter();
+  let count = 0;
+  for (; count < keys.length && piece.length < LIST_BYTES_MAX; count++)
+    writeEntry(piece, keys[count]!, Buffer.from(records.get(keys[count]!)!.text));
+  const position = { store: 0, reader: 0, after: keys[count - 1] ?? '', last: count === keys.length };
+  return ok<StateRead>({ state: 'page', ...position, piece: piece.view().toString('base64') });
+}
+
+function writeEntry(piece: ByteWriter, key: string, value: Uint8Array): void {
+  writeRecord(piece, { kind: RECORD.ENTRY, body: new ByteWriter().text(key).blob(value).view() });
+}
+
+/** Reads one page of the map. */
+async function readMap(access: MapAccess, after: string): Promise<Answer<StateRead>> {
   const end = { state: 'page' as const, store: 0, reader: 0, after: '', piece: '', last: true };
-  if (access === undefined) return ok<StateRead>(end);
   const listing = new MapListing({ withValues: true, ...(after === '' ? {} : { after }) });
   const piece = new ByteWriter();
   // An empty range does not end the listing, because the next range may have entries.
@@ -117,8 +135,7 @@ async function readMap({ access }: StateSource, after: string): Promise<Answer<S
     const step = answer.output === undefined ? undefined : listing.take(answer.output);
     if (step?.kind !== 'page')
       return refusal(504, 'the map cannot be read: the store sent an invalid answer');
-    for (const { key, value } of step.entries)
-      writeRecord(piece, { kind: RECORD.ENTRY, body: new ByteWriter().text(key).blob(value!).view() });
+    for (const { key, value } of step.entries) writeEntry(piece, key, value!);
     end.after = step.last ?? after;
   }
   return ok<StateRead>({ ...end, piece: piece.view().toString('base64'), last: listing.isDone });

@@ -9,7 +9,9 @@
  * | routes/ | one file of routes for each feature |
  * | invoke.ts | checks a caller's rights and a request's schemas, and then runs the handler |
  * | openapi.ts | generates the OpenAPI document |
- * | io/ | the fastify application |
+ * | audit.ts | the log line for each change |
+ * | ban-commands.ts | the operations on bans |
+ * | io/ | the fastify application; API keys, login links and sessions (io/gate.ts) |
  *
  * A feature exports a function that takes the interfaces it needs and returns its routes. New routes go under /api/v1.
  * The routes without that prefix are older, and the commands of earlier releases call them.
@@ -78,6 +80,8 @@ export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {
   readonly tenant: string | undefined;
   /** The request's headers, with names in lower case. */
   readonly headers: Readonly<Record<string, string | string[] | undefined>>;
+  /** The IP address from which the request came. */
+  readonly address: string;
   /** The signal is aborted when the response has ended, the caller has disconnected or the port closes. */
   readonly signal: AbortSignal;
 }

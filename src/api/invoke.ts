@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { type Refusal, refusal } from '../admin/admin.js';
 import { clean } from '../admin/finding.js';
+import { RecordsError } from '../records/records.js';
 import { TENANT_PREFIX_LENGTH_MAX } from '../rpc/traffic.js';
 import type { ApiRequest, Caller, Reply, Route } from './api.js';
 
@@ -18,6 +19,7 @@ export const TENANT_QUERY = z.object({
   tenant: tenantId.optional().describe('The tenant to act on. A key that is bound to a tenant needs none.'),
 });
 
+const RECORDS_STATUS = { invalid: 400, full: 409, unavailable: 503 } as const;
 const ISSUES_SHOWN_MAX = 3;
 const ISSUE_LENGTH_MAX = 200;
 
@@ -49,7 +51,12 @@ export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   if (query?.success === false) return invalid('query', query.error);
   const body = route.body?.safeParse(raw.body ?? {});
   if (body?.success === false) return invalid('body', body.error);
-  return route.handle({ ...raw, tenant, params: params?.data, query: query?.data, body: body?.data });
+  try {
+    return await route.handle({ ...raw, tenant, params: params?.data, query: query?.data, body: body?.data });
+  } catch (error) {
+    if (!(error instanceof RecordsError)) throw error;
+    return refusal(RECORDS_STATUS[error.kind], error.message);
+  }
 }
 
 function invalid(part: string, { issues }: z.ZodError): Refusal {

@@ -4,21 +4,31 @@ import type { Places } from '../admin/places.js';
 import type { KvSource, Timers } from '../admin/ranges-commands.js';
 import type { Env } from '../base/env.js';
 import type { Clients } from '../clients/clients.js';
+import type { Records } from '../records/records.js';
 import type { Route } from './api.js';
+import type { Gate } from './io/gate.js';
+import type { ApiKeys } from './io/keys.js';
 import { withOpenApi } from './openapi.js';
+import { banRoutes } from './routes/bans.js';
 import { clientRoutes } from './routes/clients.js';
+import { keyRoutes } from './routes/keys.js';
 import { kvRoutes } from './routes/kv.js';
 import { maintenanceRoutes } from './routes/maintenance.js';
 import { clusterRoutes, type Membership } from './routes/members.js';
 import { messageRoutes } from './routes/messages.js';
 import { placeRoutes } from './routes/places.js';
+import { recordRoutes } from './routes/records.js';
 import { type ServiceControl, serviceRoutes } from './routes/services.js';
+import { sessionRoutes } from './routes/session.js';
 
 /** The interfaces through which the routes reach the node. node/api-sources.ts provides them. */
 export interface ApiSources {
   readonly version: string;
   readonly env: Env;
   readonly timers: Timers;
+  readonly gate: Gate;
+  readonly keys: ApiKeys;
+  readonly records: Records;
   /** Undefined on a standalone node. */
   readonly cluster: (Membership & ServiceControl) | undefined;
   /** Returns the doctor's findings about everything but the membership. */
@@ -40,6 +50,10 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...placeRoutes(sources.places),
     ...clientRoutes(sources.clients),
     ...messageRoutes(sources.clients),
+    ...sessionRoutes(sources.gate, sources.env),
+    ...keyRoutes(sources.keys, sources.env),
+    ...banRoutes(sources),
+    ...recordRoutes(sources.records),
   ];
   return withOpenApi(routes, sources.version);
 }

@@ -11,9 +11,12 @@ export function announce(config: Config, node: RunningNode, log: Log): void {
   printStart(config, node);
 }
 
-function logStart(config: Config, { listeners, clusterAddress }: RunningNode, log: Log): void {
+function logStart(config: Config, { listeners, admin, clusterAddress }: RunningNode, log: Log): void {
   for (const { kind, host, port } of listeners) log.info({ listener: kind, host, port }, 'listening');
-  log.info({ version: packageVersion(), node: config.node.name, clusterAddress }, 'started');
+  log.info(
+    { version: packageVersion(), node: config.node.name, clusterAddress, adminUrl: admin?.url },
+    'started',
+  );
 }
 
 /** Returns the modules that this node runs, and the modules that it leaves to other nodes. */
@@ -25,13 +28,17 @@ function modulesOf({ services }: Config): [own: string[], others: string[]] {
   ];
 }
 
-function printStart(config: Config, { listeners, clusterAddress }: RunningNode): void {
+function printStart(config: Config, { listeners, admin, clusterAddress }: RunningNode): void {
   const { name, dataDir } = config.node;
   const place = config.storage.kind === 'memory' ? 'memory alone' : dataDir;
   print(`ShoalMQ ${packageVersion()}, node ${name}, data in ${place}`);
-  for (const { kind, host, port, hint } of listeners) {
-    const address = `${host.includes(':') ? `[${host}]` : host}:${port}`;
-    print(`${kind.padEnd(4)} ${address.padEnd(21)} ${hint}`);
+  for (const { kind, host, port, hint } of listeners) printPort(kind, host, port, hint);
+  if (admin !== undefined) {
+    // A login link goes only to a terminal, because others can read a file or a journal.
+    const hint = process.stdout.isTTY
+      ? admin.loginLink()
+      : `${admin.url}/ ("shoalmq dashboard" prints a login link)`;
+    printPort('api', admin.host, admin.port, `dashboard: ${hint}`);
   }
   const [own, others] = modulesOf(config);
   if (others.length > 0)
@@ -39,4 +46,9 @@ function printStart(config: Config, { listeners, clusterAddress }: RunningNode):
   if (clusterAddress === undefined) return;
   const command = `shoalmq cluster members --set node.dataDir=${dataDir}`;
   print(`host ${clusterAddress.padEnd(21)} of the cluster ${config.cluster.env}; ${command}`);
+}
+
+function printPort(kind: string, host: string, port: number, hint: string): void {
+  const address = `${host.includes(':') ? `[${host}]` : host}:${port}`;
+  print(`${kind.padEnd(4)} ${address.padEnd(21)} ${hint}`);
 }

@@ -13,6 +13,19 @@ export function wholeNumber(words: string): number {
   return Number(words);
 }
 
+const UNIT_SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 };
+
+/**
+ * Parses a duration such as `15m` into seconds.
+ *
+ * @throws InvalidArgumentError.
+ */
+export function durationSeconds(words: string): number {
+  const [, amount, unit] = /^([1-9]\d{0,8})([smhd])$/.exec(words) ?? [];
+  if (unit === undefined) throw new InvalidArgumentError('It takes a number with s, m, h or d, such as 15m.');
+  return Number(amount) * UNIT_SECONDS[unit]!;
+}
+
 /**
  * Adds one argument such as `voters=5` to the rules parsed so far.
  *

@@ -26,7 +26,10 @@ export interface ConfigReader {
 export function asking(command: Command, { withConfig }: ConfigReader): Command {
   return withConfig(command)
     .option('--url <url>', 'administration port of the node; default: found in its data directory')
-    .option('--token-file <file>', 'its token; default: admin.token in the data directory');
+    .option(
+      '--token-file <file>',
+      'its token, or an API key as KEY:SECRET; default: admin.token in the data directory',
+    );
 }
 
 /** Returns the administration port that the options select. */

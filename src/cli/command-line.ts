@@ -13,7 +13,9 @@ import { packageVersion } from '../node/process/version.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { announce } from './announcement.js';
 import { print } from './asking.js';
+import { addAccessCommands } from './commands/access.js';
 import { addBackupCommands } from './commands/backup.js';
+import { addBanCommands } from './commands/ban.js';
 import { addClientCommands } from './commands/clients.js';
 import { addClusterCommands } from './commands/cluster.js';
 import { addCompletionCommands } from './commands/completion.js';
@@ -115,6 +117,7 @@ async function checkConfig(options: ConfigOptions): Promise<void> {
   await checkListenerFiles(config);
   const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
   const log = createLog(config.log, 'main');
+  await (await import('../node/admin-port.js')).checkAdminFiles(config, log);
   const auth = await openAuth(config, { clock, log, random: { u32: () => 0 } });
   await auth.close();
 }
@@ -210,6 +213,8 @@ export function commandLine(): Command {
   addNodeCommands(program, { withConfig, configOf });
   addBackupCommands(program, { withConfig, configOf });
   addImportCommand(program, { withConfig, configOf });
+  addBanCommands(program, { withConfig, configOf });
+  addAccessCommands(program, { withConfig, configOf });
   addCompletionCommands(program);
   program
     .command('passwd <file> <user>')

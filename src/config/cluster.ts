@@ -28,10 +28,10 @@ export function resolveCluster(
   sourceOf: (key: string) => string | undefined,
   faults: string[],
 ): void {
-  const { cluster, admin } = config;
+  const { cluster } = config;
   if (cluster.enabled === 'auto')
     cluster.enabled = SIGNS.some(name => sourceOf(`cluster.${name}`) !== undefined);
-  if (admin.enabled === 'auto') admin.enabled = cluster.enabled;
+  resolveAdmin(config, sourceOf, faults);
   const from = (key: string) => `(from ${sourceOf(key) ?? 'the default'})`;
   for (const seed of cluster.seeds) {
     if (isSeed(seed)) continue;
@@ -69,6 +69,25 @@ export function resolveCluster(
       `cluster.probeTimeoutMs is ${cluster.probeTimeoutMs} ${from('cluster.probeTimeoutMs')}, allowed is less than cluster.probeIntervalMs (${cluster.probeIntervalMs})`,
     );
   }
+}
+
+/** The admin port needs the data directory for its token, so a node that keeps everything in memory opens it only if asked. */
+function resolveAdmin(
+  { admin, storage }: Config,
+  sourceOf: (key: string) => string | undefined,
+  faults: string[],
+): void {
+  const isAsked = ['host', 'port', 'keysFile', 'tls.certFile'].some(
+    name => sourceOf(`admin.${name}`) !== undefined,
+  );
+  if (admin.enabled === 'auto') admin.enabled = storage.kind !== 'memory' || isAsked;
+  if ((admin.tls.certFile === undefined) !== (admin.tls.keyFile === undefined))
+    faults.push('admin.tls needs certFile and keyFile together');
+}
+
+/** Returns whether other machines reach the admin port without TLS. */
+export function isAdminExposed({ admin }: Config): boolean {
+  return !isLoopback(admin.host) && admin.tls.certFile === undefined;
 }
 
 /** RPC uses the address and the certificates of gossip unless it is configured separately. */
@@ -191,8 +210,8 @@ function readSecret(name: ClusterKeyName, file: string): string {
 }
 
 /** @throws ShoalError SHOAL_TLS_CERTIFICATE when a file cannot be read. */
-export function readTls(config: Config, section: 'cluster' | 'rpc'): StreamTls | undefined {
-  const { certFile, keyFile, caFile } = config[section].tls;
+export function readTls(config: Config, section: 'cluster' | 'rpc' | 'admin'): StreamTls | undefined {
+  const { certFile, keyFile, caFile }: Config['cluster']['tls'] = config[section].tls;
   if (certFile === undefined || keyFile === undefined) return undefined;
   const cert = readPem(`${section}.tls.certFile`, certFile);
   const key = readPem(`${section}.tls.keyFile`, keyFile);

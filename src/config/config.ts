@@ -31,8 +31,8 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * certificate, a broker that nobody could connect to) are checked last.
  *
  * Invariants
- * - A `Config` is plain data that structured clone can carry to threads. Except under `threads`, no value is still
- *   `auto`.
+ * - A `Config` is plain data that structured clone can carry to threads. Except under `threads` and in
+ *   `admin.port`, no value is still `auto`.
  * - Neither errors nor `withoutSecrets` ever show a secret.
  * - A configuration for an older version keeps working: a key is never renamed or given another meaning.
  * - Every key is read somewhere, which test/tidy.test.ts checks.

@@ -391,9 +391,23 @@ export const configSchema = z.strictObject({
       enabled: z
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
-        .describe('serve the commands "shoalmq cluster ..."; auto is true in a cluster'),
-      host: text.default('127.0.0.1').describe('address to bind; the token travels in the clear'),
-      port: port(9465),
+        .describe(
+          'serve the HTTP API, the dashboard and the commands; auto is true, but with storage.kind memory only if another admin key is set',
+        ),
+      host: text.default('127.0.0.1').describe('address to bind; beyond loopback, set admin.tls too'),
+      port: z
+        .union([z.literal('auto'), z.number().int().min(0).max(65_535)])
+        .default('auto')
+        .describe('port; 0 takes any free one; auto is 9465, or a free one if that is in use'),
+      keysFile: text
+        .optional()
+        .describe('API keys, one KEY:SECRET:ROLE[:TENANT] per line; reread when it changes'),
+      tls: z
+        .strictObject({
+          certFile: text.optional().describe('certificate chain, PEM; makes the port speak HTTPS'),
+          keyFile: text.optional().describe('private key, PEM'),
+        })
+        .prefault({}),
     })
     .prefault({}),
   sys: z

@@ -21,7 +21,7 @@
  * - The program may do everything on its broker, and appears in no list of clients and no event.
  * - A broken invariant of the broker is an uncaught error of the program. The server would restart the thread instead.
  */
-import { assertSecureCluster, assertSecureRpc } from '../config/cluster.js';
+import { assertSecureCluster, assertSecureRpc, isClustered } from '../config/cluster.js';
 import { loadConfig } from '../config/config.js';
 import { assertSecure } from '../config/security.js';
 import { startNode } from '../node/node.js';
@@ -60,6 +60,8 @@ export type {
  */
 export async function startBroker(options: BrokerOptions = {}): Promise<Broker> {
   const config = loadConfig({ set: [], env: {}, values: settingsOf(options) });
+  const wantsAdmin = Object.keys(options.settings ?? {}).some(key => key.startsWith('admin.'));
+  if (!wantsAdmin && !isClustered(config)) config.admin.enabled = false;
   if (options.authenticate === undefined) assertSecure(config);
   assertSecureCluster(config);
   assertSecureRpc(config);

@@ -23,7 +23,8 @@ type Answered = (packet: Packet | undefined) => void;
 /** The program as a client of its own broker: MQTT 5, without a socket. */
 export class ProgramClient implements Peer {
   readonly transport = 'tcp';
-  readonly remoteAddress = '127.0.0.1';
+  /** The address is empty, so that no ban of an address range matches the program. */
+  readonly remoteAddress = '';
   readonly remotePort = 0;
   readonly certificate = undefined;
   readonly admitted = true;

@@ -4,6 +4,7 @@ import type { StoredClients } from '../contract/stored-clients.js';
 import { type Authenticator, type Authorizer, type Observer, permitAll } from '../plugin/plugin.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import type { TopicLimits } from '../topic/topic.js';
+import { BanCheck } from './auth/ban-check.js';
 import { type AuthVersions, currentAuthVersions } from './auth/recheck.js';
 import { REASON } from './codec/packet.js';
 import { ClientLog } from './connection/client-log.js';
@@ -74,6 +75,7 @@ export class Shard {
   readonly connections = new ConnectionTable(this);
   readonly sessions = new SessionIndex<Session>();
   readonly disconnects = new DisconnectLog();
+  readonly bans = new BanCheck(TICKS_PER_ROUND);
   readonly closingSessions = new ClosingSessions();
   readonly inboxConsumers = new InboxConsumers();
   private readonly frames: FrameDispatcher;

@@ -1,35 +1,134 @@
-import { openHttp } from '../admin/io/http.js';
-import { announceUrl, renewToken } from '../admin/io/token.js';
+import { createSecureContext } from 'node:tls';
+import { type HttpListener, openHttp, type Respond } from '../admin/io/http.js';
+import { announceCertificate, announceUrl, renewToken } from '../admin/io/token.js';
+import { Gate } from '../api/io/gate.js';
+import { ApiKeys, parseKeysFile } from '../api/io/keys.js';
+import { newSecret } from '../api/io/secrets.js';
 import type { RequestListener } from '../api/io/server.js';
-import type { Env } from '../base/env.js';
+import type { Env, Log } from '../base/env.js';
+import { ShoalError } from '../base/errors.js';
 import type { Scope } from '../base/scope.js';
+import { isAdminExposed, readTls } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
-import { isLoopback } from '../config/security.js';
+import { WatchedFile } from '../plugin/io/watched-file.js';
 import { formatAddress } from '../underlay/io/address.js';
-import type { ControlPlane } from './control-plane.js';
-import { reachable } from './process/hint.js';
+import type { StreamTls } from '../underlay/io/stream-tls.js';
+import type { ApiNode } from './api-sources.js';
+import { certifiedName, reachable } from './process/hint.js';
+
+/** The open administration port. */
+export interface AdminListener {
+  readonly host: string;
+  readonly port: number;
+  /** The address of the dashboard, and the origin of the API. */
+  readonly url: string;
+  /** Returns a URL that logs in to the dashboard once, as an administrator. */
+  loginLink(): string;
+}
+
+const DEFAULT_PORT = 9465;
+/** A browser opens six connections for each dashboard. */
+const CONNECTIONS_MAX = 512;
+/** A browser sends the cookies of all programs on the same host, and a path may hold a long topic. */
+const HEADER_BYTES_MAX = 32 * 1024;
 
 /**
  * Opens the admin port and writes its URL to the data directory. `scope` owns everything that is opened. The API is
  * loaded at the first request, so it adds nothing to the start-up time and the memory of a node that nobody asks.
  */
-export async function openAdmin(
-  config: Config,
-  env: Env,
-  scope: Scope,
-  control: ControlPlane,
-): Promise<void> {
-  const { host, port } = config.admin;
+export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListener> {
+  const { config, env, control } = node;
+  const { host, keysFile, tls: files } = config.admin;
   const { dataDir } = config.node;
-  const token = renewToken(dataDir);
+  const tls = readAdminTls(config);
+  const keys = new ApiKeys(control.records);
+  if (keysFile !== undefined) {
+    const read = (text: string) => {
+      keys.ofFile = parseKeysFile(text, keysFile);
+    };
+    scope.own(await WatchedFile.open(keysFile, read, env.log));
+  }
+  const token = unlessFull(env.log, () => renewToken(dataDir)) ?? newSecret();
+  const gate = new Gate({ env, token, keys, isTls: tls !== undefined });
   let api: Promise<RequestListener> | undefined;
   const server = scope.own(
-    await openHttp('admin', host, port, async (request, response) => {
-      api ??= import('./api-sources.js').then(({ serveApi }) => serveApi(config, env, control, token));
+    await listen(config, env, tls, async (request, response) => {
+      api ??= import('./api-sources.js').then(({ serveApi }) => serveApi(node, gate, keys));
       (await api)(request, response);
     }),
   );
-  if (!isLoopback(host))
-    env.log.warn({ host }, 'the admin port is not on loopback, so its token crosses the network unencrypted');
-  scope.own(announceUrl(dataDir, `http://${formatAddress(reachable(host), server.port)}`));
+  if (isAdminExposed(config))
+    env.log.warn(
+      { host },
+      'the admin port is not on loopback, so its token and API keys cross the network unencrypted; set admin.tls',
+    );
+  const urlOf = (name: string) =>
+    `${tls === undefined ? 'http' : 'https'}://${formatAddress(name, server.port)}`;
+  unlessFull(env.log, () => {
+    announceCertificate(dataDir, tls?.cert);
+    scope.own(announceUrl(dataDir, urlOf(reachable(host))));
+  });
+  const renew = () => {
+    const renewed = readAdminTls(config)!;
+    server.renewTls(renewed);
+    announceCertificate(dataDir, renewed.cert);
+  };
+  for (const file of Object.values(files))
+    if (file !== undefined) scope.own(await WatchedFile.open(file, renew, env.log));
+  const url = urlOf(certifiedName(files.certFile, reachable(host)));
+  return { host, port: server.port, url, loginLink: () => url + gate.newLink() };
+}
+
+/** Binds `admin.port`. If that is `auto` and the default port is taken, it binds a free one. */
+async function listen(
+  { admin }: Config,
+  { log }: Env,
+  tls: StreamTls | undefined,
+  respond: Respond,
+): Promise<HttpListener> {
+  const limits = { tls, connectionsMax: CONNECTIONS_MAX, headerBytesMax: HEADER_BYTES_MAX };
+  const open = (port: number) => openHttp('admin', admin.host, port, respond, limits);
+  if (admin.port !== 'auto') return open(admin.port);
+  try {
+    return await open(DEFAULT_PORT);
+  } catch (error) {
+    if (!(error instanceof ShoalError) || error.code !== 'SHOAL_LISTEN_IN_USE') throw error;
+    const server = await open(0);
+    log.info({ port: server.port }, `port ${DEFAULT_PORT} is in use, so the admin port is a free one`);
+    return server;
+  }
+}
+
+/** Reads the port's files as a start would. @throws ShoalError SHOAL_TLS_CERTIFICATE or SHOAL_AUTH_FILE. */
+export async function checkAdminFiles(config: Config, log: Log): Promise<void> {
+  const { enabled, keysFile } = config.admin;
+  if (enabled !== true) return;
+  readAdminTls(config);
+  if (keysFile !== undefined)
+    await (await WatchedFile.open(keysFile, text => parseKeysFile(text, keysFile), log)).close();
+}
+
+/** @throws ShoalError SHOAL_TLS_CERTIFICATE. */
+function readAdminTls(config: Config): StreamTls | undefined {
+  const tls = readTls(config, 'admin');
+  try {
+    if (tls !== undefined) createSecureContext(tls);
+    return tls;
+  } catch (cause) {
+    throw new ShoalError('SHOAL_TLS_CERTIFICATE', `admin.tls cannot be used: ${(cause as Error).message}`, {
+      cause,
+    });
+  }
+}
+
+/** Writes a file for the commands. A full disk does not prevent the start, because only a running node can free space. */
+function unlessFull<T>(log: Log, write: () => T): T | undefined {
+  try {
+    return write();
+  } catch (error) {
+    const { code } = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
+    if (code !== 'ENOSPC' && code !== 'EDQUOT') throw error;
+    log.warn({ code }, 'the disk is full, so commands cannot find this node until its next start');
+    return undefined;
+  }
 }

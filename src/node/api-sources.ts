@@ -1,10 +1,13 @@
-import type { Finding } from '../admin/finding.js';
+import { type Finding, note } from '../admin/finding.js';
 import { TIMERS } from '../admin/io/timers.js';
 import { findingOfGroup, placeFindings } from '../admin/places-doctor.js';
 import { examineKv } from '../admin/ranges-probe.js';
+import type { Gate } from '../api/io/gate.js';
+import type { ApiKeys } from '../api/io/keys.js';
 import { createApiServer, type RequestListener } from '../api/io/server.js';
 import { type ApiSources, routeTable } from '../api/table.js';
 import type { Env } from '../base/env.js';
+import { isAdminExposed } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import type { ControlPlane } from './control-plane.js';
 import { packageVersion } from './process/version.js';
@@ -14,24 +17,38 @@ import { packageVersion } from './process/version.js';
 /** How long `cluster doctor` waits for the placement of tenants. Stores that do not answer are a separate finding. */
 const PLACES_MS = 4_000;
 
+/** The parts of a node that the API uses. */
+export interface ApiNode {
+  readonly config: Config;
+  readonly env: Env;
+  readonly control: ControlPlane;
+}
+
+const UNENCRYPTED = note(
+  'The administration port of this node is open beyond loopback without TLS, so its token, API keys and sessions cross the network unencrypted.',
+  'Set admin.tls.certFile and admin.tls.keyFile, or bind admin.host to 127.0.0.1.',
+);
+
 export function serveApi(
-  config: Config,
-  env: Env,
-  control: ControlPlane,
-  token: string,
+  { config, env, control }: ApiNode,
+  gate: Gate,
+  keys: ApiKeys,
 ): Promise<RequestListener> {
   const sources: ApiSources = {
     version: packageVersion(),
     env,
     timers: TIMERS,
+    gate,
+    keys,
+    records: control.records,
     cluster: control.cluster,
-    examine: () => examine(env, control),
+    examine: async () => [...(await examine(env, control)), ...(isAdminExposed(config) ? [UNENCRYPTED] : [])],
     clients: control.clients,
     maintenance: control.maintenance,
     places: control.tenantMover.places,
     groups: control.groups.byName,
   };
-  return createApiServer({ host: config.admin.host, token, routes: routeTable(sources), log: env.log });
+  return createApiServer({ host: config.admin.host, gate, routes: routeTable(sources), log: env.log });
 }
 
 async function examine({ clock }: Env, { groups, tenantMover }: ControlPlane): Promise<Finding[]> {

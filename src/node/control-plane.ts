@@ -6,6 +6,8 @@ import { type Closable, Scope } from '../base/scope.js';
 import type { Clients } from '../clients/clients.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
+import { FileJournal } from '../records/io/journal.js';
+import { Records } from '../records/records.js';
 import { SessionDict } from '../session-dict/session-dict.js';
 import { AsyncBell } from '../shard/io/async-bell.js';
 import { TurnLoop } from '../shard/io/loop.js';
@@ -62,6 +64,9 @@ export class ControlPlane implements Closable {
   private readonly clientAccess: ClientAccess;
   /** Undefined on a standalone node. */
   cluster: Cluster | undefined;
+  /** The stored records, such as API keys and bans. They exist after `open`. */
+  records!: Records;
+  private readonly mqtt: () => readonly Thread[];
   private readonly config: Config;
   private readonly stores: readonly Config[];
   private readonly env: Env;
@@ -79,6 +84,7 @@ export class ControlPlane implements Closable {
     this.stores = stores;
     this.env = env;
     this.evicted = evicted;
+    this.mqtt = mqtt;
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);
       else this.groups.relayOfPeer(peer)?.onFrame(peer, bytes, start, end);
@@ -137,7 +143,10 @@ export class ControlPlane implements Closable {
   async open(time: PersistentClock, load: () => NodeLoad): Promise<void> {
     const { config, env, scope, groups, remote, clientIds, maintenance, tenantMover } = this;
     for (const [at, relay] of groups.all.entries()) this.attachFiles(relay, this.stores[at]!);
+    await this.openRecords();
     if (!isClustered(config)) return;
+    const { RecordReplicator } = await import('./cluster/record-replicator.js');
+    const replicator = scope.own(new RecordReplicator(this.records, groups.all[0]!, env));
     const { makeCluster } = await import('./cluster/cluster.js');
     const { id } = remote.list.self;
     this.cluster = scope.own(
@@ -148,10 +157,26 @@ export class ControlPlane implements Closable {
         stores: groups,
         links: () => ({ links: remote.broken(), laggards: remote.laggards }),
         modules: () => remote.modulesByHost(),
-        parts: [clientIds, remote, maintenance, tenantMover, this.clientAccess],
+        parts: [clientIds, remote, maintenance, tenantMover, this.clientAccess, replicator],
         evicted: this.evicted,
       }),
     );
+  }
+
+  private async openRecords(): Promise<void> {
+    const { node, storage, admin } = this.config;
+    // A cluster node that stores nothing has a data directory only for its admin port.
+    const isKept = storage.kind === 'disk' || (isClustered(this.config) && admin.enabled === true);
+    const journal = isKept ? this.scope.own(await FileJournal.open(node.dataDir)) : undefined;
+    this.records = new Records(journal, this.env.log);
+    this.records.onChange = change => {
+      for (const thread of this.mqtt()) thread.send({ kind: 'records', changes: [change] });
+    };
+  }
+
+  /** Sends all records to an mqtt thread that has just started. */
+  sendRecords(thread: Thread): void {
+    thread.send({ kind: 'records', changes: [...this.records.stored].map(([key, { text }]) => [key, text]) });
   }
 
   /** Connects a group's relay to the bootstrap marker and the rules file in the group's folder. */

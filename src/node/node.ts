@@ -59,6 +59,7 @@ import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admissio
 import { openSharedPort, type SharedPort } from '../mqtt/io/shared-port.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
+import type { AdminListener } from './admin-port.js';
 import type { NodeLoad } from './cluster/cluster.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
@@ -98,6 +99,8 @@ export interface RunningNode {
   }[];
   /** Port of the metrics server; 0 when it is off. */
   readonly metricsPort: number;
+  /** Undefined when the administration port is off. */
+  readonly admin: AdminListener | undefined;
   /** The address at which other hosts reach this one, or undefined on a standalone node. */
   readonly clusterAddress: string | undefined;
   /** Returns false when the node must be restarted, as `/healthz` does. */
@@ -226,10 +229,7 @@ class Node {
     const stored = Promise.all(working.map((store, at) => this.quorumWatches[at]!.untilStored(store)));
     await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread)));
     await cluster?.start();
-    if (config.admin.enabled === true) {
-      const { openAdmin } = await import('./admin-port.js');
-      await openAdmin(config, env, scope, control);
-    }
+    const admin = config.admin.enabled === true ? await this.openAdmin() : undefined;
     this.limitConnections();
     // Listeners open only after the match thread has learned the subscriptions of other nodes.
     const known = cluster && this.threadsOf('match')[0]?.next('open');
@@ -249,6 +249,7 @@ class Node {
         hint: listenerHint(config, kind, host, port),
       })),
       metricsPort: metrics?.port ?? 0,
+      admin,
       clusterAddress: cluster?.address,
       isHealthy: () => this.status().healthy,
       stop: () => (this.stopping ??= this.stop()),
@@ -359,6 +360,7 @@ class Node {
   private async listen(thread: Thread): Promise<readonly OpenListener[]> {
     const answer = thread.next('listening', 'listen-failed');
     const others = this.opened.filter(({ kind }) => !this.shared.has(kind));
+    this.control.sendRecords(thread);
     thread.send({ kind: 'listen', opened: [...(await this.descriptors()), ...others] });
     const died = thread.ended.then(() => {
       throw new Error(`thread ${thread.name} ended before it listened`);
@@ -409,6 +411,12 @@ class Node {
   }
 
   // -- watching ----------------------------------------------------------------------------------------------
+
+  private async openAdmin(): Promise<AdminListener> {
+    const { openAdmin } = await import('./admin-port.js');
+    const { config, env, control } = this;
+    return openAdmin({ config, env, control }, this.scope);
+  }
 
   private async openMetrics(): Promise<HttpListener> {
     const { openMetricsServer } = await import('./metrics/server.js');

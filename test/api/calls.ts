@@ -3,11 +3,15 @@ import type { Answer } from '../../src/admin/admin.js';
 import { type HttpListener, openHttp } from '../../src/admin/io/http.js';
 import type { ApiRequest, Caller, Method, Reply, Route } from '../../src/api/api.js';
 import { invoke, type RawRequest } from '../../src/api/invoke.js';
+import { Gate } from '../../src/api/io/gate.js';
+import { ApiKeys } from '../../src/api/io/keys.js';
 import { createApiServer } from '../../src/api/io/server.js';
+import { Records } from '../../src/records/records.js';
 
 const ADMINISTRATOR: Caller = { name: 'test', role: 'administrator', tenant: undefined };
 const nothing = () => undefined;
-const SILENT = { debug: nothing, info: nothing, warn: nothing, error: nothing };
+export const SILENT = { debug: nothing, info: nothing, warn: nothing, error: nothing };
+const ENV = { clock: { wallMs: () => 0, monotonicMs: () => 0 }, log: SILENT };
 
 /** Calls a route such as `GET /api/v1/clients/:id` without HTTP, and checks its answer against the response schema. */
 export async function call(
@@ -17,7 +21,15 @@ export async function call(
 ): Promise<Answer> {
   const route = routes.find(({ method, path }) => `${method} ${path}` === name)!;
   const { signal } = new AbortController();
-  const defaults = { params: {}, query: {}, body: undefined, headers: {}, caller: ADMINISTRATOR, signal };
+  const defaults = {
+    params: {},
+    query: {},
+    body: undefined,
+    headers: {},
+    address: '127.0.0.1',
+    caller: ADMINISTRATOR,
+    signal,
+  };
   const answer = (await invoke(route, { ...defaults, ...request })) as Answer;
   if (answer.status === 200 && !route.isStream) route.response?.parse(answer.body);
   return answer;
@@ -43,6 +55,7 @@ export async function serveHandlers(
       handle: request => handler(request.body, request),
     };
   });
-  const serve = await createApiServer({ host: '127.0.0.1', token, routes, log: SILENT });
+  const gate = new Gate({ env: ENV, token, keys: new ApiKeys(new Records(undefined, SILENT)), isTls: false });
+  const serve = await createApiServer({ host: '127.0.0.1', gate, routes, log: SILENT });
   return openHttp('admin', '127.0.0.1', port, async (request, response) => serve(request, response));
 }

@@ -76,7 +76,12 @@ beforeEach(() => {
   nowMs = 0;
   // A route that polls for an effect reads the clock each time.
   const clock = { monotonicMs: () => (nowMs += 1_000), wallMs: () => 5 };
-  routes = kvRoutes({ groups: new Map([['', kv]]), env: { clock }, timers: TIMERS });
+  routes = kvRoutes({
+    groups: new Map([['', kv]]),
+    env: { clock },
+    timers: TIMERS,
+    records: { stored: new Map() },
+  });
 });
 
 async function ask(route: string, body?: object): Promise<Answer> {

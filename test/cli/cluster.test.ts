@@ -75,7 +75,7 @@ describe('shoalmq cluster', () => {
       const { code, stdout, stderr } = await run('cluster', ...args, '--set', 'node.dataDir=nowhere');
       expect([code, stdout]).toEqual([1, '']);
       expect(stderr).toMatch(
-        /^shoalmq: SHOAL_ADMIN_UNREACHABLE: no node of a cluster runs on the data directory nowhere\. Remedy: .*--url.*\n$/,
+        /^shoalmq: SHOAL_ADMIN_UNREACHABLE: no node runs on the data directory nowhere\. Remedy: .*--url.*\n$/,
       );
     },
   );

@@ -27,9 +27,9 @@ function file(name: string, content: string): string {
 }
 
 describe('cluster.enabled', () => {
-  it('is false on a plain start, and then no port for administration is opened', () => {
+  it('is false on a plain start, but the administration port is opened', () => {
     const { cluster, admin } = load();
-    expect([cluster.enabled, admin.enabled]).toEqual([false, false]);
+    expect([cluster.enabled, admin.enabled]).toEqual([false, true]);
   });
 
   it.each([
@@ -48,6 +48,11 @@ describe('cluster.enabled', () => {
   it('does not override admin.enabled', () => {
     expect(load('cluster.enabled=true', 'admin.enabled=false').admin.enabled).toBe(false);
     expect(load('admin.enabled=true').admin.enabled).toBe(true);
+  });
+
+  it('leaves the administration port of a node in memory closed, unless it is configured', () => {
+    expect(load('storage.kind=memory').admin.enabled).toBe(false);
+    expect(load('storage.kind=memory', 'admin.port=0').admin.enabled).toBe(true);
   });
 });
 

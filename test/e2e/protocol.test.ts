@@ -1,6 +1,7 @@
 /** Runs the protocol suites on one broker with a single mqtt thread. Select one suite with `-t`, for example `-t retained`. */
 import { describeSuites, useBroker } from './broker.js';
 import { TRANSPORTS } from './client/wire.js';
+import { apiSuite } from './protocol/api-suite.js';
 import { connectSuite } from './protocol/connect-suite.js';
 import { malformedSuite } from './protocol/malformed-suite.js';
 import { publishSuite } from './protocol/publish-suite.js';
@@ -19,6 +20,7 @@ describeSuites(useBroker({ transports: TRANSPORTS, set: { 'threads.mqtt': 1 } })
   malformed: malformedSuite,
   TLS: tlsSuite,
   WebSocket: webSocketSuite,
+  API: apiSuite,
   'real clients': realClientsSuite,
   ...threadDependentSuites(1),
 });

@@ -242,3 +242,11 @@ describe('a shared group with members on all nodes', () => {
     for (const payloads of received) expect(payloads.length).toBeGreaterThan(50);
   });
 });
+
+it('a ban that is made on one node is enforced on the others', async () => {
+  const clientId = unique('banned');
+  const banned = await client(1, { clientId });
+  await hosts[0].ask('POST', '/api/v1/bans', { kind: 'clientId', who: clientId });
+  await banned.expect('disconnect', { reasonCode: 0x98 });
+  await eventually(() => expect(client(2, { clientId })).rejects.toThrow());
+});

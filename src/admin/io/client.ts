@@ -2,12 +2,15 @@ import type { IncomingMessage } from 'node:http';
 import { text as textOf } from 'node:stream/consumers';
 import { ShoalError } from '../../base/errors.js';
 import type { Config } from '../../config/config.js';
-import { announcedUrl, readToken, tokenFile } from './token.js';
+import { announcedCertificate, announcedUrl, readToken, tokenFile } from './token.js';
 
 /** The address and token with which a command reaches a node's administration port. */
 export interface AdminPort {
   readonly url: string;
+  /** The node's token, or an API key as KEY:SECRET. */
   readonly token: string;
+  /** The certificate from the node's data directory. It is trusted whatever its issuer and names. */
+  readonly certificate?: string | undefined;
   /** A prefix for all request paths, which selects a store group. */
   readonly scope?: string;
 }
@@ -29,10 +32,11 @@ const ANSWER_TIMEOUT_MS = 15_000;
 export function findAdmin({ node }: Config, options: AdminOptions): AdminPort {
   const url = options.url ?? announcedUrl(node.dataDir);
   if (url === undefined) {
-    const message = `no node of a cluster runs on the data directory ${node.dataDir}`;
+    const message = `no node runs on the data directory ${node.dataDir}`;
     throw new ShoalError('SHOAL_ADMIN_UNREACHABLE', message);
   }
-  return { url, token: readToken(options.tokenFile ?? tokenFile(node.dataDir)) };
+  const certificate = options.url === undefined ? announcedCertificate(node.dataDir) : undefined;
+  return { url, token: readToken(options.tokenFile ?? tokenFile(node.dataDir)), certificate };
 }
 
 type Method = 'GET' | 'POST' | 'PUT' | 'DELETE';
@@ -68,7 +72,7 @@ export async function askAdmin<T>(port: AdminPort, method: Method, path: string,
   if (status === 204) return undefined as T;
   const answer = parsed(text);
   if (status < 300 && answer !== undefined) return answer as T;
-  throw refused(port, status, text);
+  throw refused(port, path, status, text);
 }
 
 /**
@@ -86,7 +90,7 @@ export async function* streamAdmin<T>(
   const timer = setTimeout(() => ended.abort(), ANSWER_TIMEOUT_MS);
   try {
     const response = await send(port, method, path, body, ended.signal);
-    if (response.statusCode !== 200) throw refused(port, response.statusCode!, await textOf(response));
+    if (response.statusCode !== 200) throw refused(port, path, response.statusCode!, await textOf(response));
     clearTimeout(timer);
     let rest = '';
     for await (const chunk of response.setEncoding('utf8')) {
@@ -103,7 +107,7 @@ export async function* streamAdmin<T>(
 }
 
 async function send(
-  { url, token, scope = '' }: AdminPort,
+  { url, token, certificate, scope = '' }: AdminPort,
   method: Method,
   path: string,
   body: object | undefined,
@@ -113,10 +117,23 @@ async function send(
   // `fetch` is avoided because it refuses ports that browsers block, and loading it takes a third of a command's time.
   const { request } = await (origin.protocol === 'https:' ? import('node:https') : import('node:http'));
   const text = JSON.stringify(body) ?? '';
-  const headers = { Authorization: `Bearer ${token}`, 'Content-Length': Buffer.byteLength(text) };
+  const authorization = token.includes(':')
+    ? `Basic ${Buffer.from(token).toString('base64')}`
+    : `Bearer ${token}`;
+  const headers = { Authorization: authorization, 'Content-Length': Buffer.byteLength(text) };
   // The path bypasses the URL parser, which would resolve a name such as "..".
-  const options = { method, path: scope + path, headers, signal };
+  const options = {
+    method,
+    path: scope + path,
+    headers,
+    signal,
+    ...(certificate !== undefined && trustOnly(certificate)),
+  };
   return new Promise((resolve, reject) => request(origin, options, resolve).on('error', reject).end(text));
+}
+
+function trustOnly(ca: string): object {
+  return { ca, allowPartialTrustChain: true, checkServerIdentity: () => undefined };
 }
 
 function unreachable({ url }: AdminPort, cause: unknown, isLate: boolean): ShoalError {
@@ -125,10 +142,18 @@ function unreachable({ url }: AdminPort, cause: unknown, isLate: boolean): Shoal
   return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${url} (${reason})`, { cause });
 }
 
-function refused({ url }: AdminPort, status: number, text: string): ShoalError {
+function refused({ url }: AdminPort, path: string, status: number, text: string): ShoalError {
   const words =
     parsed(text)?.error ?? `${url} is not the administration port of a node (HTTP status ${status})`;
-  return new ShoalError('SHOAL_ADMIN_REFUSED', String(words));
+  const remedy = remedyFor(path, status);
+  return new ShoalError('SHOAL_ADMIN_REFUSED', String(words), remedy === undefined ? {} : { remedy });
+}
+
+/** Returns undefined if the error's default remedy fits, which refers to the state of the cluster. */
+function remedyFor(path: string, status: number): string | undefined {
+  if (status === 401 || status === 403)
+    return 'Name a file with the right token or API key with --token-file.';
+  return path.startsWith('/api/') && status < 500 ? 'Add --help to the command for examples.' : undefined;
 }
 
 function parsed(text: string): { readonly error?: unknown } | undefined {

@@ -1,5 +1,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import type { Server as HttpsServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';
+import type { SecureContextOptions } from 'node:tls';
 import { listenError } from '../../base/listen-error.js';
 import type { Closable } from '../../base/scope.js';
 
@@ -16,7 +18,17 @@ const TIMEOUT_CHECK_MS = 1000;
 export interface HttpListener extends Closable {
   readonly host: string;
   readonly port: number;
+  /** Gives new connections another certificate. Only a server that was opened with TLS supports it. */
+  renewTls(tls: SecureContextOptions): void;
   close(): Promise<void>;
+}
+
+export type Respond = (request: IncomingMessage, response: ServerResponse) => Promise<void>;
+
+export interface HttpOptions {
+  readonly tls?: SecureContextOptions | undefined;
+  readonly connectionsMax?: number;
+  readonly headerBytesMax?: number;
 }
 
 /**
@@ -30,16 +42,25 @@ export async function openHttp(
   what: string,
   host: string,
   port: number,
-  answer: (request: IncomingMessage, response: ServerResponse) => Promise<void>,
+  answer: Respond,
+  { tls, connectionsMax = CONNECTIONS_MAX, headerBytesMax = HEADER_BYTES_MAX }: HttpOptions = {},
 ): Promise<HttpListener> {
   const limits = {
-    maxHeaderSize: HEADER_BYTES_MAX,
+    maxHeaderSize: headerBytesMax,
     requestTimeout: REQUEST_TIMEOUT_MS,
     headersTimeout: REQUEST_TIMEOUT_MS,
     connectionsCheckingInterval: TIMEOUT_CHECK_MS,
   };
-  const connections = new Connections();
-  const server = createServer(limits, (request, response) => {
+  const connections = new Connections(connectionsMax);
+  const server =
+    tls === undefined
+      ? createServer(limits)
+      : (await import('node:https')).createServer({
+          ...limits,
+          ...tls,
+          handshakeTimeout: REQUEST_TIMEOUT_MS,
+        });
+  server.on('request', (request, response) => {
     connections.onRequest(request.socket, response);
     answer(request, response).catch(error => {
       if (response.headersSent) response.destroy();
@@ -47,9 +68,14 @@ export async function openHttp(
         sendBody(request, response, 500, 'text/plain', `${error instanceof Error ? error.message : error}\n`);
     });
   });
-  server.on('connection', socket => connections.admit(socket));
+  server.on('connection', (socket: Socket) => connections.admit(socket));
   await listen(server, what, host, port);
-  return { host, port: (server.address() as AddressInfo).port, close: () => close(server) };
+  return {
+    host,
+    port: (server.address() as AddressInfo).port,
+    renewTls: renewed => (server as HttpsServer).setSecureContext(renewed),
+    close: () => close(server),
+  };
 }
 
 /**
@@ -57,23 +83,39 @@ export async function openHttp(
  * time, so that clients which send nothing, or read nothing, cannot lock out a health probe.
  */
 class Connections {
-  /** The latest response of each connection, if it has had a request, in the order of their last activity. */
-  private readonly responses = new Map<Socket, ServerResponse | undefined>();
+  /**
+   * The connections in the order of their last activity, each with its latest response. They are found by the peer's
+   * address, because under TLS a request has another socket object than its connection.
+   */
+  private readonly byPeer = new Map<string, { readonly socket: Socket; response?: ServerResponse }>();
+  private readonly countMax: number;
+
+  constructor(countMax: number) {
+    this.countMax = countMax;
+  }
 
   admit(socket: Socket): void {
-    this.responses.set(socket, undefined);
-    socket.once('close', () => this.responses.delete(socket));
-    if (this.responses.size <= CONNECTIONS_MAX) return;
+    const { byPeer } = this;
+    const peer = peerOf(socket);
+    byPeer.set(peer, { socket });
+    socket.once('close', () => byPeer.get(peer)?.socket === socket && byPeer.delete(peer));
+    if (byPeer.size <= this.countMax) return;
     // If all others await an answer, this finds the new connection itself.
-    const [idle] = [...this.responses].find(([, response]) => response?.writableEnded !== false)!;
-    this.responses.delete(idle);
-    idle.destroy();
+    const [idlePeer, idle] = [...byPeer].find(([, { response }]) => response?.writableEnded !== false)!;
+    byPeer.delete(idlePeer);
+    idle.socket.destroy();
   }
 
   /** Protects a connection from being replaced until the response has been written. */
   onRequest(socket: Socket, response: ServerResponse): void {
-    if (this.responses.delete(socket)) this.responses.set(socket, response);
+    const peer = peerOf(socket);
+    const connection = this.byPeer.get(peer);
+    if (this.byPeer.delete(peer)) this.byPeer.set(peer, { ...connection!, response });
   }
+}
+
+function peerOf({ remoteAddress, remotePort, localAddress }: Socket): string {
+  return `${remoteAddress} ${remotePort} ${localAddress}`;
 }
 
 export function sendBody(

@@ -1,17 +1,20 @@
-import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
-import { readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { randomBytes, X509Certificate } from 'node:crypto';
+import { existsSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
 import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 
 /**
- * Manages the two files in the data directory through which commands reach the administration port. `admin.token`
+ * Manages the files in the data directory through which commands reach the administration port. `admin.token`
  * grants access to anyone who can read it, and changes at each start. `admin.url` exists while the node runs.
+ * `admin.pem` is the port's certificate, if it has one.
  */
 
+const CERTIFICATE_FILE = 'admin.pem';
 const TOKEN_BYTES = 32;
-const TOKEN_PATTERN = /^[\w.~+/=-]{32,256}$/;
+/** A token file holds the node's token, or an API key as KEY:SECRET. */
+const TOKEN_PATTERN = /^([\w.~+/=-]{32,256}|[^:\n]+:.+)$/;
 const FILE_BYTES_MAX = 1_024;
 
 export function tokenFile(dataDir: string): string {
@@ -54,12 +57,6 @@ export function readToken(file: string): string {
   return token;
 }
 
-/** Compares two tokens by their digests, in a time that reveals neither the token's length nor its content. */
-export function isToken(token: string, given: string): boolean {
-  const digest = (text: string) => createHash('sha256').update(text).digest();
-  return timingSafeEqual(digest(token), digest(given));
-}
-
 /** Writes the administration port's URL to the data directory. Closing the result removes the file. */
 export function announceUrl(dataDir: string, url: string): Closable {
   const file = urlFile(dataDir);
@@ -73,7 +70,20 @@ export function announceUrl(dataDir: string, url: string): Closable {
  */
 export function announcedUrl(dataDir: string): string | undefined {
   const url = readSmall(urlFile(dataDir))?.trim();
-  return url !== undefined && /^http:\/\/\S+$/.test(url) ? url : undefined;
+  return url !== undefined && /^https?:\/\/\S+$/.test(url) ? url : undefined;
+}
+
+/** Writes the port's certificate to the data directory, or removes the file if the port has none. */
+export function announceCertificate(dataDir: string, pem: string | Uint8Array | undefined): void {
+  const file = join(dataDir, CERTIFICATE_FILE);
+  rmSync(file, { force: true });
+  // The certificate is written anew, because the configured file may hold the private key too.
+  if (pem !== undefined) writePrivate(file, new X509Certificate(pem).toString());
+}
+
+export function announcedCertificate(dataDir: string): string | undefined {
+  const file = join(dataDir, CERTIFICATE_FILE);
+  return existsSync(file) ? readFileSync(file, 'utf8') : undefined;
 }
 
 function readSmall(file: string): string | undefined {

@@ -1,19 +1,27 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { isIP } from 'node:net';
 import { Readable } from 'node:stream';
-import { type FastifyError, type FastifyReply, type FastifyRequest, fastify } from 'fastify';
+import {
+  type FastifyError,
+  type FastifyInstance,
+  type FastifyReply,
+  type FastifyRequest,
+  fastify,
+} from 'fastify';
 import { type Refusal, refusal } from '../../admin/admin.js';
 import { clean } from '../../admin/finding.js';
-import { isToken } from '../../admin/io/token.js';
 import type { Log } from '../../base/env.js';
-import type { Caller, Method, Reply, Route } from '../api.js';
+import { isLoopback } from '../../config/security.js';
+import type { Method, Reply, Route } from '../api.js';
+import { audit } from '../audit.js';
 import { forbidden, invoke } from '../invoke.js';
 import { isEmqxPath, STREAM_TYPE } from '../openapi.js';
+import type { Denial, Gate, Login } from './gate.js';
 
 export interface ApiServerOptions {
   /** The value of `admin.host`. */
   readonly host: string;
-  readonly token: string;
+  readonly gate: Gate;
   readonly routes: readonly Route[];
   readonly log: Log;
 }
@@ -24,7 +32,8 @@ export type RequestListener = (request: IncomingMessage, response: ServerRespons
 const BODY_BYTES_MAX = 128 * 1024;
 const PARAMETER_LENGTH_MAX = 65_535;
 const METHODS: readonly Method[] = ['GET', 'POST', 'PUT', 'DELETE'];
-const TOKEN_HOLDER: Caller = { name: 'admin.token', role: 'administrator', tenant: undefined };
+/** A stream ends this long after its caller's key was deleted, at the latest. */
+const STREAM_CHECK_MS = 1_000;
 
 const HEADERS = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' };
 
@@ -41,7 +50,47 @@ const EMQX_CODES: Readonly<Record<number, string>> = {
 
 /** Builds the fastify application for a table of routes, and returns the function that serves its requests. */
 export async function createApiServer(options: ApiServerOptions): Promise<RequestListener> {
-  const { routes, log } = options;
+  const { routes, gate, log } = options;
+  const app = newApplication(log);
+  const logins = new WeakMap<FastifyRequest, Login>();
+  // Access is checked before the body is read, so that a stranger cannot make the node buffer or parse anything.
+  app.addHook('onRequest', async (request, reply) => {
+    const { route } = request.routeOptions.config as { readonly route?: Route };
+    const login = authenticate(request, route, options);
+    if (login !== undefined && 'status' in login) return send(reply, login);
+    if (login !== undefined) logins.set(request, login);
+    const refused = route && forbidden(route, login?.caller);
+    if (refused !== undefined) return respond(route!, reply, refused);
+    // A body is JSON whatever its declared type, because `curl -d` declares a form and older commands declare nothing.
+    request.raw.headers['content-type'] = 'application/json';
+  });
+  const respond = (route: Route, reply: FastifyReply, answer: Reply) => {
+    const { url, body, ip: address = '' } = reply.request;
+    const caller = logins.get(reply.request)?.caller;
+    if (caller !== undefined) audit(log, route, { url, body, address, caller }, answer.status);
+    return send(reply, answer);
+  };
+  for (const route of routes)
+    app.route({
+      method: route.method,
+      url: route.path,
+      config: { route },
+      bodyLimit: route.bodyBytesMax ?? BODY_BYTES_MAX,
+      handler: async (request, reply) => {
+        const { params, query, body, headers, ip: address = '' } = request;
+        const login = logins.get(request);
+        const signal = closeSignal(reply);
+        if (route.isStream && login !== undefined) endWhenRevoked(reply, signal, () => gate.isValid(login));
+        const raw = { params, query, body, headers, address, caller: login?.caller, signal };
+        return respond(route, reply, await invoke(route, raw));
+      },
+    });
+  await app.ready();
+  return app.routing;
+}
+
+/** Returns an application without routes, which parses bodies and answers errors in the API's format. */
+function newApplication(log: Log): FastifyInstance {
   // The routes have zod schemas. Without these stand-ins, fastify would load its own schema compilers.
   const unused = () => () => undefined as never;
   const app = fastify({
@@ -52,16 +101,6 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
     frameworkErrors: (_error, _request, reply) =>
       send(reply, refusal(400, 'the path is not percent-encoded UTF-8')),
   });
-  const callers = new WeakMap<FastifyRequest, Caller>();
-  // Access is checked before the body is read, so that a stranger cannot make the node buffer or parse anything.
-  app.addHook('onRequest', async (request, reply) => {
-    const { route } = request.routeOptions.config as { readonly route?: Route };
-    const admitted = admit(request, route, options);
-    if (admitted !== undefined && 'status' in admitted) return send(reply, admitted);
-    if (admitted !== undefined) callers.set(request, admitted);
-    // A body is JSON whatever its declared type, because `curl -d` declares a form and older commands declare nothing.
-    request.raw.headers['content-type'] = 'application/json';
-  });
   app.addContentTypeParser('application/json', { parseAs: 'buffer' }, parseJson);
   app.setErrorHandler((error: FastifyError, request, reply) => send(reply, refusalOf(error, request, log)));
   app.setNotFoundHandler((request, reply) => {
@@ -71,53 +110,29 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
       return send(reply, refusal(404, 'no such route; GET /api/v1/openapi.json lists all routes'));
     return send(reply, { ...refusal(405, `${clean(path)} takes ${allowed}`), headers: { Allow: allowed } });
   });
-  for (const route of routes)
-    app.route({
-      method: route.method,
-      url: route.path,
-      config: { route },
-      bodyLimit: route.bodyBytesMax ?? BODY_BYTES_MAX,
-      handler: async (request, reply) => {
-        const { params, query, body, headers } = request;
-        const raw = {
-          params,
-          query,
-          body,
-          headers,
-          caller: callers.get(request),
-          signal: closeSignal(reply),
-        };
-        return send(reply, await invoke(route, raw));
-      },
-    });
-  await app.ready();
-  return app.routing;
+  return app;
 }
 
-function admit(
-  { headers }: FastifyRequest,
+/** Returns undefined for a public route. */
+function authenticate(
+  { headers, ip = '' }: FastifyRequest,
   route: Route | undefined,
-  { host, token }: ApiServerOptions,
-): Caller | Reply | undefined {
-  if (!isOwnName(headers.host ?? '', host))
+  { host, gate }: ApiServerOptions,
+): Login | Denial | undefined {
+  if (isLoopback(host) && !isLocalName(headers.host ?? ''))
     return refusal(421, 'the Host header names another server than this one');
-  if (route?.role === 'public') return undefined;
-  const given = /^Bearer (\S+)$/i.exec(headers.authorization ?? '')?.[1];
-  if (given !== undefined && isToken(token, given))
-    return (route && forbidden(route, TOKEN_HOLDER)) ?? TOKEN_HOLDER;
-  const refused = refusal(
-    401,
-    'the token is missing or wrong; it is in the file admin.token in the data directory',
-  );
-  return { ...refused, headers: { 'WWW-Authenticate': 'Bearer' } };
+  return route?.role === 'public' ? undefined : gate.authenticate(headers, ip);
 }
 
-/** Returns whether the Host header is safe from DNS rebinding: anyone can point a name here, but not an IP address. */
-function isOwnName(header: string, ownHost: string): boolean {
+/**
+ * Returns whether the Host header is safe from DNS rebinding, by which a web page could reach a port on loopback.
+ * Anyone can point a name here, but not an IP address. Beyond loopback the port has names that the node cannot know.
+ */
+function isLocalName(header: string): boolean {
   const name = /^(\[[^\]]*\]|[^:]*)(?::\d+)?$/.exec(header)?.[1]?.toLowerCase();
   if (name === undefined || name === '') return false;
   const bare = name.replace(/^\[(.*)\]$/, '$1');
-  return isIP(bare) !== 0 || bare === 'localhost' || bare === ownHost.toLowerCase();
+  return isIP(bare) !== 0 || bare === 'localhost';
 }
 
 async function parseJson(_request: FastifyRequest, body: Buffer): Promise<unknown> {
@@ -144,6 +159,12 @@ function closeSignal({ raw }: FastifyReply): AbortSignal {
   const closed = new AbortController();
   raw.once('close', () => closed.abort());
   return closed.signal;
+}
+
+function endWhenRevoked({ raw }: FastifyReply, closed: AbortSignal, isValid: () => boolean): void {
+  if (closed.aborted) return;
+  const timer = setInterval(() => isValid() || raw.destroy(), STREAM_CHECK_MS);
+  closed.addEventListener('abort', () => clearInterval(timer));
 }
 
 function send(reply: FastifyReply, answer: Reply): FastifyReply {

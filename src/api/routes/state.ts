@@ -29,7 +29,7 @@ export const STATE_ROUTES = [
       piece,
       last: z.boolean(),
     }),
-    handle: ({ kv }, body) => readState(kv, body),
+    handle: ({ kv, records }, body) => readState(kv, records.stored, body),
   }),
   storeRoute({
     method: 'POST',

@@ -6,6 +6,7 @@ import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../admin
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord, writeRecord } from '../../contract/state.js';
+import { RECORD_PREFIX } from '../../records/records.js';
 import { ofGroup } from '../asking.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
@@ -181,7 +182,7 @@ export function count(counts: Counts, kind: number): void {
   else if (kind === RECORD.ENTRY) counts.entries++;
 }
 
-/** Imports map entries whose keys do not exist yet, several at a time. */
+/** Imports map entries whose keys do not exist yet, several at a time. A standalone node takes only the records among them. */
 class Entries {
   private readonly port: AdminPort;
   private readonly remark: Remark;
@@ -195,12 +196,13 @@ class Entries {
   }
 
   async put(body: Uint8Array): Promise<void> {
-    if (this.isRefused) return;
     const reader = new ByteReader(body);
     const key = reader.text();
     const value = Buffer.from(reader.blob()).toString('base64');
     if (this.underWay.length >= ENTRIES_AT_ONCE) await this.finish();
-    this.underWay.push(this.putOne(key, value));
+    if (key.startsWith(RECORD_PREFIX))
+      await askAdmin(this.port, 'POST', '/api/v1/records/import', { key, value });
+    else if (!this.isRefused) this.underWay.push(this.putOne(key, value));
   }
 
   private async putOne(key: string, value: string): Promise<void> {

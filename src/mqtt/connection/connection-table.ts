@@ -57,11 +57,13 @@ export class ConnectionTable {
   /** Checks the time-outs and permissions of the connections whose id modulo `TICKS_PER_ROUND` is `part`. */
   sweep(part: number, nowMs: number): void {
     const { list } = this;
-    const { authVersions, limits } = this.shard;
+    const { authVersions, limits, bans } = this.shard;
+    const checksBans = bans.takeSweep();
     // The loop runs backwards, because closing a connection moves the last one into its position.
     for (let i = list.length - 1; i >= 0; i--) {
       const connection = list[i];
       if (connection === undefined || connection.id % TICKS_PER_ROUND !== part) continue;
+      if (checksBans && bans.closeIfBanned(connection)) continue;
       const silentMs = nowMs - connection.lastReceivedMs;
       const { session } = connection;
       if (session !== null && session.authVersions !== authVersions) recheck(session, authVersions);

@@ -5,6 +5,7 @@ import {
   SESSIONS,
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
+import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
 import { encodeConnack, encodeUnsupportedVersion } from '../codec/encoder.js';
 import {
@@ -47,6 +48,12 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     return { clientId, user: this.accepted?.user ?? this.packet?.userName ?? undefined };
   }
 
+  /** Returns the names that bans match. Before authentication, only the bans for all tenants can apply. */
+  get banCandidate(): Omit<BanCandidate, 'address'> {
+    const { accepted, clientId, packet } = this;
+    return { tenant: accepted?.tenant, clientId, user: accepted?.user ?? packet?.userName ?? undefined };
+  }
+
   get authMethod(): string | null {
     return this.packet!.authenticationMethod;
   }
@@ -78,13 +85,14 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     const refusal = checkConnect(packet, shard);
     if (refusal !== null) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? shard.assignClientId() : packet.clientId;
-    authenticate(this, packet);
+    if (!shard.bans.closeIfBanned(connection)) authenticate(this, packet);
   }
 
   onAuthenticated(accepted: Accepted): void {
     const { tenant, user, attributes } = accepted;
     const identity = { tenant, user, clientId: this.clientId, attributes: attributes ?? NO_ATTRIBUTES };
     this.accepted = accepted;
+    if (this.connection.shard.bans.closeIfBanned(this.connection)) return;
     this.opener = new SessionOpener(this, this.packet!, identity);
     this.opener.open();
   }

@@ -8,6 +8,7 @@ export function refusalKind(reasonCode: number): number {
       return CONNECT_REFUSAL.RATE;
     case REASON.badUserNameOrPassword:
     case REASON.notAuthorized:
+    case REASON.banned:
     case REASON.badAuthenticationMethod:
     case REASON.serverBusy:
       return CONNECT_REFUSAL.AUTHENTICATION;

@@ -8,6 +8,8 @@ import { RECORD, type StateRecord } from '../../contract/state.js';
 import { assertUnlocked, versionOf } from '../../kv/io/data-dir.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { SERVICE } from '../../kv/keys.js';
+import { FileJournal } from '../../records/io/journal.js';
+import type { Journal } from '../../records/records.js';
 import { recordsOf } from '../../store/transfer/export.js';
 import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
@@ -24,8 +26,10 @@ export class StoppedNodeDir implements Closable {
   /** One engine for each store group of the node. */
   private readonly engines: readonly LmdbEngine[];
   private readonly states: readonly StoredState[];
+  private readonly journal: Journal;
 
-  private constructor(paths: readonly string[], isPresent: boolean, source: number) {
+  private constructor(paths: readonly string[], isPresent: boolean, source: number, journal: Journal) {
+    this.journal = journal;
     this.source = source;
     this.engines = paths.map(path => new LmdbEngine({ path, durability: 'flush', keepsFormat: true }));
     this.states = this.engines.map(engine => new StoredState(engine, isPresent ? CURRENT_LAYOUT : V2_LAYOUT));
@@ -49,7 +53,8 @@ export class StoppedNodeDir implements Closable {
           remedy: 'Start this node once more, and stop it when its log says that the migration is complete.',
         },
       );
-    const opened = new StoppedNodeDir(paths, present.length > 0, await fingerprintOf(paths));
+    const journal = await FileJournal.open(dataDir);
+    const opened = new StoppedNodeDir(paths, present.length > 0, await fingerprintOf(paths), journal);
     if (!opened.hasTenantTwice()) return opened;
     await opened.close();
     throw new ShoalError(
@@ -76,6 +81,9 @@ export class StoppedNodeDir implements Closable {
     const writer = new ByteWriter(1024);
     for (const { key, value } of this.states[0]!.entriesOfMap())
       yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(value).view() };
+    for (const [key, { text, isLocal }] of this.journal.initial)
+      if (isLocal)
+        yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(Buffer.from(text)).view() };
   }
 
   async close(): Promise<void> {

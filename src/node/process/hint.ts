@@ -29,6 +29,11 @@ function trusted(certFile: string | undefined, name: string): { name: string; au
   return { name: isNamed ? name : (other ?? name), authority: hasRoot ? certFile! : 'AUTHORITY' };
 }
 
+/** Returns `name`, or another one if the certificate does not cover it. */
+export function certifiedName(certFile: string | undefined, name: string): string {
+  return trusted(certFile, name).name;
+}
+
 /** Returns a host name that reaches the bound address from this machine. */
 export function reachable(host: string): string {
   return host === '0.0.0.0' || host === '::' ? 'localhost' : host;

@@ -18,6 +18,7 @@ import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
 import { type Auth, openAuth } from '../../plugin/io/auth.js';
+import type { RecordChange } from '../../records/records.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { pinThread } from '../../shard/io/pin.js';
@@ -84,6 +85,8 @@ export type MqttControl =
   | { readonly kind: 'peer-removed'; readonly peer: number }
   /** The store thread of each tenant that is not in the default group. */
   | { readonly kind: 'places'; readonly places: StorePeers }
+  /** Stored records, such as bans, have changed. A new thread gets all of them before it listens. */
+  | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
   /** This node was evicted. Disconnect the clients so that they notice. */
   | { readonly kind: 'evicted' }
   /**
@@ -290,6 +293,9 @@ class MqttWorker {
         return;
       case 'places':
         this.shard.onTenantsMoved(control.places);
+        return;
+      case 'records':
+        this.shard.bans.apply(control.changes);
         return;
       case 'evicted':
         this.shard.sendAway(REASON.serverShuttingDown, 'this node was evicted from its cluster', 'keep-will');

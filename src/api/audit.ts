@@ -1,0 +1,42 @@
+import type { Log } from '../base/env.js';
+import type { Caller, Route } from './api.js';
+
+export interface AuditedRequest {
+  readonly url: string;
+  readonly body: unknown;
+  readonly address: string;
+  readonly caller: Caller;
+}
+
+/** The log never has the fields of a body whose names match, because they may hold secrets or users' data. */
+const HIDDEN = /payload|secret|password|token|hash|code|value|piece|data/i;
+const FIELDS_MAX = 16;
+const TEXT_LENGTH_MAX = 256;
+
+/** Logs an attempt to change something, whether it succeeded or was refused. */
+export function audit(log: Log, route: Route, request: AuditedRequest, status: number): void {
+  if (route.method === 'GET' || route.isReadOnly) return;
+  const { url, body, address, caller } = request;
+  const { name, role, tenant } = caller;
+  const what = {
+    method: route.method,
+    url: url.slice(0, TEXT_LENGTH_MAX * 4),
+    body: summaryOf(body, 2),
+    status,
+  };
+  log.info({ audit: true, caller: name, role, tenant, address, ...what }, `audit: ${route.summary}`);
+}
+
+/** Returns a bounded copy of a JSON value, down to `depth` levels of objects. */
+function summaryOf(value: unknown, depth: number): unknown {
+  if (typeof value === 'string') return value.slice(0, TEXT_LENGTH_MAX);
+  if (typeof value !== 'object' || value === null) return value;
+  if (depth === 0) return '…';
+  if (Array.isArray(value)) return value.slice(0, FIELDS_MAX).map(item => summaryOf(item, depth - 1));
+  const shown = Object.entries(value).filter(
+    ([name]) => !HIDDEN.test(name) && name.length <= TEXT_LENGTH_MAX,
+  );
+  return Object.fromEntries(
+    shown.slice(0, FIELDS_MAX).map(([name, field]) => [name, summaryOf(field, depth - 1)]),
+  );
+}

@@ -1,0 +1,183 @@
+import { type Refusal, refusal } from '../../admin/admin.js';
+import type { Env } from '../../base/env.js';
+import { isIpv4, parseAddress, rangeAround } from '../../records/address.js';
+import type { ApiRequest, Caller, Reply } from '../api.js';
+import { ExpiringMap } from '../expiring-map.js';
+import { type ApiKeys, callerOf } from './keys.js';
+import { hashOf, isSecret, newSecret } from './secrets.js';
+
+export const LINK_SECONDS = 15 * 60;
+export const SESSION_SECONDS = 12 * 3_600;
+export const CSRF_HEADER = 'x-csrf-token';
+export const FAILURES_MAX = 10;
+export const FAILURE_WINDOW_SECONDS = 60;
+
+const LOGINS_MAX = 10_000;
+/** One machine can use all addresses of an IPv6 network of this size. */
+const IPV6_NETWORK_BITS = 64;
+
+const TOKEN_HOLDER: Caller = { name: 'admin.token', role: 'administrator', tenant: undefined };
+
+/** The proof of a login. `secretHash` is that of the API key, or undefined for the node's token. */
+export interface Login {
+  readonly caller: Caller;
+  readonly secretHash: string | undefined;
+}
+
+export type Denial = Refusal & Pick<Reply, 'headers'>;
+
+type Headers = ApiRequest['headers'];
+
+export interface GateOptions {
+  readonly env: Pick<Env, 'clock' | 'log'>;
+  readonly token: string;
+  readonly keys: ApiKeys;
+  readonly isTls: boolean;
+}
+
+/**
+ * Authenticates requests by the node's token, an API key or the cookie of a dashboard session.
+ *
+ * Sessions and one-time login links are kept in this node's memory, so they work without a majority and end with the
+ * process. They also end when their key is deleted or changed.
+ *
+ * A session needs its cookie and its CSRF token. Scripts cannot read the cookie. Other sites cannot read the token, and
+ * neither can servers on other ports of the same host, to which browsers send the cookie too.
+ */
+export class Gate {
+  private readonly options: GateOptions;
+  private readonly tokenHash: string;
+  /** The cookie's name is random, because browsers share cookies between the nodes on one host. */
+  private readonly cookieName = `shoalmq-${newSecret().slice(0, 8)}`;
+  /** Links and sessions are found by the hashes of their secrets. */
+  private readonly links: ExpiringMap<Login>;
+  private readonly sessions: ExpiringMap<Login & { readonly csrfHash: string }>;
+  private readonly failures: ExpiringMap<{ count: number }>;
+
+  constructor(options: GateOptions) {
+    const { clock } = options.env;
+    this.options = options;
+    this.tokenHash = hashOf(options.token);
+    this.links = new ExpiringMap(clock, LINK_SECONDS * 1_000, LOGINS_MAX);
+    this.sessions = new ExpiringMap(clock, SESSION_SECONDS * 1_000, LOGINS_MAX);
+    this.failures = new ExpiringMap(clock, FAILURE_WINDOW_SECONDS * 1_000, LOGINS_MAX);
+  }
+
+  /** Authenticates a request by its Authorization header, or else by its session. */
+  authenticate(headers: Headers, address: string): Login | Denial {
+    const { authorization } = headers;
+    if (typeof authorization !== 'string') return this.bySession(headers);
+    const [, scheme = '', given = ''] = /^(\w+) +(\S+)$/.exec(authorization) ?? [];
+    if (scheme.toLowerCase() === 'basic') {
+      const [, name, secret] = /^([^:]*):(.*)$/s.exec(Buffer.from(given, 'base64').toString()) ?? [];
+      if (name !== undefined) return this.byKey(name, secret!, address);
+    }
+    if (scheme.toLowerCase() === 'bearer' && isSecret(this.tokenHash, given))
+      return { caller: TOKEN_HOLDER, secretHash: undefined };
+    return this.fail(address, '', 'the token is wrong; it is in the file admin.token in the data directory');
+  }
+
+  /**
+   * Checks an API key. Its secret may be weak if it comes from a file, so even the right one is refused after too many
+   * failures. Each key has its own count, so that one misconfigured program does not lock out its neighbours.
+   */
+  byKey(name: string, secret: string, address: string): Login | Denial {
+    const key = this.options.keys.get(name);
+    const counted = key === undefined ? '' : name;
+    const isBlocked = (this.failures.get(sourceOf(address, counted))?.count ?? 0) >= FAILURES_MAX;
+    if (key === undefined || isBlocked || !isSecret(key.secretHash, secret))
+      return this.fail(address, counted, 'the API key or its secret is wrong');
+    return { caller: callerOf(key), secretHash: key.secretHash };
+  }
+
+  /** Redeems the code of a login link. */
+  byLink(code: string, address: string): Login | Denial {
+    const login = this.links.get(hashOf(code));
+    this.links.delete(hashOf(code));
+    if (login !== undefined && this.isValid(login)) return login;
+    return this.fail(
+      address,
+      '',
+      'the login link was used already or has expired; "shoalmq dashboard" makes a new one',
+    );
+  }
+
+  private bySession(headers: Headers): Login | Denial {
+    const session = this.sessions.get(this.sessionHash(headers));
+    if (session === undefined || !this.isValid(session))
+      return unauthorized(
+        'log in with an API key, or with the token in the file admin.token in the data directory',
+      );
+    if (isSecret(session.csrfHash, String(headers[CSRF_HEADER]))) return session;
+    return unauthorized("the header X-CSRF-Token does not have the session's token: log in again");
+  }
+
+  /** Returns false if the login's key has been deleted or changed since. */
+  isValid({ caller, secretHash }: Login): boolean {
+    if (secretHash === undefined) return true;
+    const key = this.options.keys.get(caller.name);
+    return key?.secretHash === secretHash && key.role === caller.role && key.tenant === caller.tenant;
+  }
+
+  private fail(address: string, key: string, why: string): Denial {
+    const source = sourceOf(address, key);
+    let failures = this.failures.get(source);
+    if (failures === undefined) this.failures.set(source, (failures = { count: 0 }));
+    const { log } = this.options.env;
+    const fields = { address, ...(key !== '' && { key }) };
+    if (++failures.count === 1) log.warn({ ...fields, why }, 'a login to the API failed');
+    if (failures.count === FAILURES_MAX)
+      log.warn(fields, 'logins to the API keep failing, and are refused for a minute');
+    if (failures.count <= FAILURES_MAX) return unauthorized(why);
+    const headers = { 'Retry-After': String(FAILURE_WINDOW_SECONDS) };
+    return {
+      ...refusal(429, 'too many logins from this address have failed: try again in a minute'),
+      headers,
+    };
+  }
+
+  // -- Links and sessions --------------------------------------------------------------------------------------
+
+  /** Returns the path of a link that logs in once. The code is in the fragment, which reaches no log and no Referer. */
+  newLink(login: Login = { caller: TOKEN_HOLDER, secretHash: undefined }): string {
+    const code = newSecret();
+    this.links.set(hashOf(code), login);
+    return `/#login=${code}`;
+  }
+
+  /** Opens a session, and returns its Set-Cookie header and its CSRF token. */
+  openSession(login: Login): { readonly cookie: string; readonly csrfToken: string } {
+    const [id, csrfToken] = [newSecret(), newSecret()];
+    this.sessions.set(hashOf(id), { ...login, csrfHash: hashOf(csrfToken) });
+    return { cookie: this.cookie(id, SESSION_SECONDS), csrfToken };
+  }
+
+  /** Ends the request's session, and returns the Set-Cookie header that removes its cookie. */
+  closeSession(headers: Headers): string {
+    this.sessions.delete(this.sessionHash(headers));
+    return this.cookie('', 0);
+  }
+
+  private cookie(value: string, seconds: number): string {
+    const secure = this.options.isTls ? '; Secure' : '';
+    return `${this.cookieName}=${value}; Max-Age=${seconds}; Path=/; HttpOnly; SameSite=Strict${secure}`;
+  }
+
+  private sessionHash({ cookie }: Headers): string {
+    const start = `${this.cookieName}=`;
+    const own = String(cookie)
+      .split(/; */)
+      .find(one => one.startsWith(start));
+    return hashOf(own?.slice(start.length) ?? '');
+  }
+}
+
+/** The challenge does not offer Basic, because a browser would open its own dialog and then resend the key to any site's requests. */
+function unauthorized(why: string): Denial {
+  return { ...refusal(401, why), headers: { 'WWW-Authenticate': 'Bearer' } };
+}
+
+function sourceOf(address: string, key: string): string {
+  const bits = parseAddress(address) ?? 0n;
+  return `${isIpv4(bits) ? bits : rangeAround(bits, IPV6_NETWORK_BITS).first} ${key}`;
+}

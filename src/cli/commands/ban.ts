@@ -1,0 +1,76 @@
+import { Argument, type Command } from 'commander';
+import { type AdminPort, askAdmin, withQuery } from '../../admin/io/client.js';
+import type { Ban, BanKind } from '../../records/bans.js';
+import { durationSeconds } from '../arguments.js';
+import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { bansText, banText, targetText } from '../tables/access.js';
+
+/** Defines the commands `shoalmq ban …`. */
+
+const HELP = `
+  $ shoalmq ban add client sensor-17 --for 2h --reason 'floods the broker'
+  $ shoalmq ban add user mallory --tenant acme
+  $ shoalmq ban add address 203.0.113.0/24
+  $ shoalmq ban list
+  $ shoalmq ban remove client sensor-17
+
+A ban disconnects the matching clients on all nodes, and refuses them until it ends. Their stored sessions stay.`;
+
+const KINDS = { client: 'clientId', user: 'user', address: 'address' } as const satisfies Record<
+  string,
+  BanKind
+>;
+const PATH = '/api/v1/bans';
+
+type Kind = keyof typeof KINDS;
+type Options = AskingOptions & { json?: true; tenant?: string; for?: number; reason?: string };
+
+export function addBanCommands(program: Command, reader: ConfigReader): void {
+  const ban = program
+    .command('ban')
+    .description('ban client ids, users and addresses')
+    .addHelpText('after', HELP);
+  const ask = (name: string, description: string) =>
+    asking(ban.command(name).description(description), reader)
+      .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
+      .addHelpText('after', HELP);
+  const targeted = (command: Command) =>
+    command.addArgument(new Argument('<kind>').choices(Object.keys(KINDS))).argument('<who>');
+  targeted(ask('add', 'ban a client id, a user, an address or a range of addresses'))
+    .option(
+      '--for <duration>',
+      'end the ban after this time, such as 90s, 15m, 2h or 7d; default: never',
+      durationSeconds,
+    )
+    .option('--reason <text>', 'a note for other operators; clients do not see it')
+    .option('--json', 'print JSON')
+    .action(async (kind: Kind, who: string, options: Options) => {
+      const { tenant, reason, for: seconds } = options;
+      const body = { kind: KINDS[kind], who, seconds, reason };
+      const added = await askAdmin<Ban>(portOf(options, reader), 'POST', withQuery(PATH, { tenant }), body);
+      print(options.json ? JSON.stringify(added) : banText(added));
+    });
+  ask('list', 'list the bans that are in force')
+    .option('--json', 'print JSON instead of a table')
+    .action(async (options: Options) => {
+      const items = await allBans(portOf(options, reader), options.tenant);
+      print(options.json ? JSON.stringify({ items }) : bansText(items));
+    });
+  targeted(ask('remove', 'end a ban')).action(async (kind: Kind, who: string, options: Options) => {
+    const { tenant } = options;
+    const path = withQuery(`${PATH}/${KINDS[kind]}/${encodeURIComponent(who)}`, { tenant });
+    await askAdmin(portOf(options, reader), 'DELETE', path);
+    print(`the ban of ${targetText({ kind: KINDS[kind], who, tenant })} is removed`);
+  });
+}
+
+async function allBans(port: AdminPort, tenant: string | undefined): Promise<Ban[]> {
+  const bans: Ban[] = [];
+  for (let cursor: string | undefined = ''; cursor !== undefined; ) {
+    const path = withQuery(PATH, { tenant, cursor, limit: 1_000 });
+    const page: { items: Ban[]; cursor?: string } = await askAdmin(port, 'GET', path);
+    bans.push(...page.items);
+    cursor = page.cursor;
+  }
+  return bans;
+}

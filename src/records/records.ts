@@ -1,0 +1,194 @@
+/**
+ * Component `records` stores small operator-managed records, such as API keys and bans, and keeps a copy of all of them
+ * on every node. Reading a record is a lookup in memory, and works without a majority.
+ *
+ * | file | purpose |
+ * | --- | --- |
+ * | records.ts | `Records`: the node's copy, and atomic updates |
+ * | replication.ts | keeps the copy equal to the cluster's map |
+ * | bans.ts, address.ts | the kind `ban`, and the matching of clients against bans |
+ * | io/journal.ts | the file in the data directory that holds the copy |
+ *
+ * A record is a JSON value with a kind and an id. In a cluster, the map (kv/map) is the authority, and has the record
+ * under the key `$records/KIND/ID`. The node that changes a record sends its key to all nodes by an overlay message,
+ * and they read it from the map. On a standalone node, the journal is the authority.
+ *
+ * Invariants
+ * - An update is a linearizable read-modify-write of one record. It is durable, and in the updating node's copy, before
+ *   it resolves.
+ * - A record stays in a node's copy until the map says that it is gone, also across restarts.
+ * - A record that a standalone node has written is added to the map when that node first runs in a cluster.
+ * - A record that its kind cannot read counts as absent.
+ */
+import type { Log } from '../base/env.js';
+import { MAP_VALUE_BYTES_MAX, mapKeyFault } from '../kv/map/map-codec.js';
+
+export const RECORD_PREFIX = '$records/';
+
+/** Every node and every mqtt thread keeps the records in memory, so their number is limited. */
+export const RECORDS_MAX = 200_000;
+
+export interface RecordKind<Value> {
+  /** The name consists of lower-case letters. */
+  readonly name: string;
+  /** Returns the value of a stored record, or undefined if the record is invalid. */
+  read(json: unknown): Value | undefined;
+}
+
+/** A record's key with its JSON text, or with undefined if the record was deleted. */
+export type RecordChange = readonly [key: string, text: string | undefined];
+
+export interface StoredRecord {
+  readonly text: string;
+  /** True if a standalone node wrote the record, so that no cluster's map has it yet. */
+  readonly isLocal: boolean;
+}
+
+/** The durable copy of the records (io/journal.ts). */
+export interface Journal {
+  /** The records that were saved when the journal was opened. */
+  readonly initial: ReadonlyMap<string, StoredRecord>;
+  /** Resolves when the change is durable. `record` is undefined for a deletion. */
+  save(key: string, record: StoredRecord | undefined): Promise<void>;
+}
+
+/** Returns the new text of a record, given its present text. Undefined stands for an absent record. */
+export type TextUpdate = (text: string | undefined) => string | undefined;
+
+/** The failure of an update. Its message is a sentence for the operator. */
+export class RecordsError extends Error {
+  override readonly name = 'RecordsError';
+  /** After `unavailable`, the update may still take effect. */
+  readonly kind: 'invalid' | 'full' | 'unavailable';
+
+  constructor(kind: RecordsError['kind'], message: string) {
+    super(message);
+    this.kind = kind;
+  }
+}
+
+export function prefixOf({ name }: RecordKind<unknown>): string {
+  return `${RECORD_PREFIX}${name}/`;
+}
+
+export function readRecord<Value>(kind: RecordKind<Value>, text: string | undefined): Value | undefined {
+  try {
+    return text === undefined ? undefined : kind.read(JSON.parse(text));
+  } catch {
+    return undefined;
+  }
+}
+
+export class Records {
+  /** Receives every change of the copy. */
+  onChange: (change: RecordChange) => void = () => undefined;
+  /** Applies an update to the authority, and resolves to the previous text. A cluster node replaces it. */
+  commit = (key: string, update: TextUpdate): Promise<string | undefined> => this.commitLocally(key, update);
+  private readonly copy: Map<string, StoredRecord>;
+  private readonly journal: Journal | undefined;
+  private readonly log: Log;
+  private lastCommit: Promise<unknown> = Promise.resolve();
+  private hasSaveFailed = false;
+
+  /** Without a journal, the copy is kept in memory only. */
+  constructor(journal: Journal | undefined, log: Log) {
+    this.journal = journal;
+    this.log = log;
+    this.copy = new Map(journal?.initial);
+  }
+
+  /** All records of all kinds, by key. */
+  get stored(): ReadonlyMap<string, StoredRecord> {
+    return this.copy;
+  }
+
+  get<Value>(kind: RecordKind<Value>, id: string): Value | undefined {
+    return readRecord(kind, this.copy.get(prefixOf(kind) + id)?.text);
+  }
+
+  /** Returns the records of a kind, sorted by id. */
+  list<Value>(kind: RecordKind<Value>): Value[] {
+    const prefix = prefixOf(kind);
+    const keys = [...this.copy.keys()].filter(key => key.startsWith(prefix)).sort();
+    return keys.map(key => readRecord(kind, this.copy.get(key)!.text)).filter(value => value !== undefined);
+  }
+
+  /**
+   * Replaces a record with the result of `decide`, and resolves to its previous value. Undefined stands for an absent
+   * record. `decide` may be called several times, and returns its argument to change nothing.
+   *
+   * @throws RecordsError.
+   */
+  async update<Value>(
+    kind: RecordKind<Value>,
+    id: string,
+    decide: (present: Value | undefined) => Value | undefined,
+  ): Promise<Value | undefined> {
+    const previous = await this.updateText(prefixOf(kind) + id, text => {
+      const present = readRecord(kind, text);
+      const next = decide(present);
+      return next === present ? text : JSON.stringify(next);
+    });
+    return readRecord(kind, previous);
+  }
+
+  /** Updates a record of any kind by its key. @throws RecordsError. */
+  async updateText(key: string, update: TextUpdate): Promise<string | undefined> {
+    const fault = key.startsWith(RECORD_PREFIX)
+      ? mapKeyFault(key)
+      : `a key has to start with ${RECORD_PREFIX}`;
+    if (fault !== undefined) throw new RecordsError('invalid', `the name cannot be stored: ${fault}`);
+    return this.commit(key, text => {
+      const next = update(text);
+      if (next === undefined) return undefined;
+      if (Buffer.byteLength(next) > MAP_VALUE_BYTES_MAX)
+        throw new RecordsError('invalid', `a record has ${MAP_VALUE_BYTES_MAX} bytes at most`);
+      if (text === undefined && this.copy.size >= RECORDS_MAX)
+        throw new RecordsError('full', `there are ${RECORDS_MAX} records already: delete some first`);
+      return next;
+    });
+  }
+
+  private commitLocally(key: string, update: TextUpdate): Promise<string | undefined> {
+    const committed = this.lastCommit.then(async () => {
+      const previous = this.copy.get(key)?.text;
+      const text = update(previous);
+      if (text === previous) return previous;
+      const record = text === undefined ? undefined : { text, isLocal: true };
+      await this.journal?.save(key, record).catch(({ message }: Error) => {
+        throw new RecordsError(
+          'unavailable',
+          `the change cannot be written to the data directory: ${message}`,
+        );
+      });
+      this.apply(key, record);
+      return previous;
+    });
+    this.lastCommit = committed.catch(() => undefined);
+    return committed;
+  }
+
+  /** Sets the copy of a record to the text that the cluster's map has. */
+  cache(key: string, text: string | undefined): void {
+    const present = this.copy.get(key);
+    if (present?.text === text && present?.isLocal !== true) return;
+    const record = text === undefined ? undefined : { text, isLocal: false };
+    this.apply(key, record);
+    this.journal?.save(key, record).then(
+      () => {
+        this.hasSaveFailed = false;
+      },
+      (err: Error) => {
+        if (!this.hasSaveFailed)
+          this.log.warn({ err }, 'cannot save the copy of the records; after a restart it needs a majority');
+        this.hasSaveFailed = true;
+      },
+    );
+  }
+
+  private apply(key: string, record: StoredRecord | undefined): void {
+    if (record === undefined) this.copy.delete(key);
+    else this.copy.set(key, record);
+    this.onChange([key, record?.text]);
+  }
+}

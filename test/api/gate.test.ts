@@ -1,0 +1,156 @@
+import { beforeEach, describe, expect, it } from 'vitest';
+import { audit } from '../../src/api/audit.js';
+import {
+  FAILURE_WINDOW_SECONDS,
+  FAILURES_MAX,
+  Gate,
+  LINK_SECONDS,
+  type Login,
+  SESSION_SECONDS,
+} from '../../src/api/io/gate.js';
+import { ApiKeys, parseKeysFile } from '../../src/api/io/keys.js';
+import { Records } from '../../src/records/records.js';
+import { SILENT } from './calls.js';
+
+const TOKEN = 't'.repeat(43);
+const HERE = '10.0.0.1';
+
+let nowMs: number;
+let records: Records;
+let keys: ApiKeys;
+let gate: Gate;
+
+beforeEach(() => {
+  nowMs = 0;
+  records = new Records(undefined, SILENT);
+  keys = new ApiKeys(records);
+  keys.ofFile = parseKeysFile('# keys\nreader:weak:viewer\r\n\nroot:other\nacme:s:publisher:acme\n', 'keys');
+  const clock = { wallMs: () => nowMs, monotonicMs: () => nowMs };
+  gate = new Gate({ env: { clock, log: SILENT }, token: TOKEN, keys, isTls: true });
+});
+
+const basic = (key: string) => ({ authorization: `Basic ${Buffer.from(key).toString('base64')}` });
+
+/** Returns the caller's name, or the status of the refusal. */
+function outcome(login: ReturnType<Gate['authenticate']>): string | number {
+  return 'status' in login ? login.status : login.caller.name;
+}
+
+describe('an API key', () => {
+  it('has the role and tenant of its line', () => {
+    expect(
+      ['reader:weak', 'root:other', 'acme:s'].map(key => gate.authenticate(basic(key), HERE)),
+    ).toMatchObject([
+      { caller: { role: 'viewer', tenant: undefined } },
+      { caller: { role: 'administrator', tenant: undefined } },
+      { caller: { role: 'publisher', tenant: 'acme' } },
+    ]);
+  });
+
+  it.each([
+    'hunter2',
+    'a:hunter2:',
+    'a:hunter2:admin',
+    'a:hunter2:viewer:',
+    'a:b:hunter2:c:d',
+    'first:hunter2',
+  ])('in the line %j is refused without showing the secret', line =>
+    expect(() => parseKeysFile(`first:x\n${line}`, 'keys')).toThrow(/^keys, line 2: (?!.*hunter2)/),
+  );
+
+  it('is stored without its secret, and only once', async () => {
+    const secret = await keys.create({ name: 'new', role: 'viewer' });
+    expect(JSON.stringify([...records.stored])).not.toContain(secret);
+    expect(await keys.create({ name: 'new', role: 'administrator' })).toBeUndefined();
+    expect(gate.authenticate(basic(`new:${secret}`), HERE)).toMatchObject({ caller: { role: 'viewer' } });
+  });
+
+  it('cannot be guessed for long, and the guessing locks out nobody else', () => {
+    const guesses = Array.from({ length: FAILURES_MAX + 1 }, (_, at) =>
+      outcome(gate.byKey('reader', `${at}`, HERE)),
+    );
+    expect(guesses).toEqual([...Array(FAILURES_MAX).fill(401), 429]);
+    expect(outcome(gate.byKey('reader', 'weak', HERE))).toBe(429);
+    expect(outcome(gate.byKey('reader', 'weak', '10.0.0.2'))).toBe('reader');
+    expect(outcome(gate.byKey('root', 'other', HERE))).toBe('root');
+    expect(outcome(gate.authenticate({ authorization: `Bearer ${TOKEN}` }, HERE))).toBe('admin.token');
+    nowMs += FAILURE_WINDOW_SECONDS * 1_000;
+    expect(outcome(gate.byKey('reader', 'weak', HERE))).toBe('reader');
+  });
+
+  it('cannot be guessed from ever new addresses of one IPv6 network', () => {
+    for (let at = 0; at < FAILURES_MAX; at++) gate.byKey('reader', 'wrong', `2001:db8::${at}`);
+    expect(outcome(gate.byKey('reader', 'weak', '2001:db8::ffff'))).toBe(429);
+  });
+});
+
+describe('a login link', () => {
+  const newCode = () => gate.newLink().split('=')[1];
+
+  it('works once, and not after its time', () => {
+    const [code, late] = [newCode(), newCode()];
+    expect([outcome(gate.byLink(code, HERE)), outcome(gate.byLink(code, HERE))]).toEqual([
+      'admin.token',
+      401,
+    ]);
+    nowMs += LINK_SECONDS * 1_000;
+    expect(outcome(gate.byLink(late, HERE))).toBe(401);
+  });
+});
+
+describe('a session', () => {
+  function open() {
+    const { cookie, csrfToken } = gate.openSession(gate.byKey('reader', 'weak', HERE) as Login);
+    expect(cookie).toMatch(/; HttpOnly; SameSite=Strict; Secure$/);
+    return { cookie: `other=1; ${cookie.split(';')[0]}`, 'x-csrf-token': csrfToken };
+  }
+
+  it('needs both its cookie and its own CSRF token', () => {
+    const [own, other] = [open(), open()];
+    const requests = [
+      own,
+      { cookie: own.cookie },
+      { ...own, cookie: undefined },
+      { ...other, cookie: own.cookie },
+    ];
+    expect(requests.map(headers => outcome(gate.authenticate(headers, HERE)))).toEqual([
+      'reader',
+      401,
+      401,
+      401,
+    ]);
+  });
+
+  it.each<[string, (headers: ReturnType<typeof open>) => unknown]>([
+    ['at its logout', headers => gate.closeSession(headers)],
+    ['after its time', () => (nowMs += SESSION_SECONDS * 1_000)],
+    ['when its key is deleted', () => (keys.ofFile = new Map())],
+    ['when its key gets another role', () => (keys.ofFile = parseKeysFile('reader:weak:publisher', 'keys'))],
+  ])('ends %s', (_, end) => {
+    const headers = open();
+    end(headers);
+    expect(outcome(gate.authenticate(headers, HERE))).toBe(401);
+  });
+});
+
+it('an audit line has the change but no secret or payload', () => {
+  const lines: object[] = [];
+  const body = {
+    topic: 't',
+    payload: 'private',
+    users: [{ name: 'u', password: 'private' }],
+    secret: 'private',
+  };
+  const request = {
+    url: '/x',
+    body,
+    address: HERE,
+    caller: { name: 'root', role: 'viewer', tenant: undefined },
+  } as const;
+  for (const method of ['GET', 'POST'])
+    audit({ ...SILENT, info: fields => lines.push(fields) }, { method, summary: '' } as never, request, 200);
+  expect(lines).toMatchObject([
+    { caller: 'root', address: HERE, method: 'POST', body: { topic: 't' }, status: 200 },
+  ]);
+  expect(JSON.stringify(lines)).not.toContain('private');
+});

@@ -12,6 +12,7 @@
  * | places*.ts, moving.ts | which store group has each tenant, and moving a tenant between groups |
  * | finding.ts | the doctor's findings, and formatting helpers |
  * | node-service.ts | the RPC service through which nodes report on themselves |
+ * | stats-service.ts | the RPC service through which nodes report their counters |
  * | io/ | the HTTP listener; the administration port's token and client; querying other nodes and probing their ports |
  *
  * A subject has up to three files: its report as plain data (`ranges.ts`), the doctor's findings about that report

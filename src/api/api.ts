@@ -7,6 +7,7 @@
  * | api.ts | the type of a route, and its replies |
  * | table.ts | the table, which joins the routes of all features |
  * | routes/ | one file of routes for each feature |
+ * | emqx/ | the routes under /api/v5, for programs that were written for EMQX |
  * | invoke.ts | checks a caller's rights and a request's schemas, and then runs the handler |
  * | openapi.ts | generates the OpenAPI document |
  * | audit.ts | the log line for each change |
@@ -67,7 +68,7 @@ export interface Route<Params = unknown, Query = unknown, Body = unknown, Result
   readonly isStream?: boolean;
   /** True if the route changes nothing although its method is not GET. It then leaves no audit line. */
   readonly isReadOnly?: boolean;
-  handle(request: ApiRequest<Params, Query, Body>): Awaitable<Reply<Frozen<NoInfer<Result>>>>;
+  handle(request: ApiRequest<Params, Query, Body>): Awaitable<Reply<NoInfer<Frozen<Result>>>>;
 }
 
 export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {

@@ -2,10 +2,16 @@ import type { Finding } from '../admin/finding.js';
 import type { MaintenanceSource } from '../admin/maintenance-commands.js';
 import type { Places } from '../admin/places.js';
 import type { KvSource, Timers } from '../admin/ranges-commands.js';
+import type { StatsSource } from '../admin/stats-service.js';
 import type { Env } from '../base/env.js';
 import type { Clients } from '../clients/clients.js';
 import type { Records } from '../records/records.js';
 import type { Route } from './api.js';
+import { emqxBanRoutes } from './emqx/banned.js';
+import { emqxClientRoutes } from './emqx/clients.js';
+import { emqxPublishRoutes, emqxRetainerRoutes } from './emqx/messages.js';
+import { emqxNodeRoutes } from './emqx/nodes.js';
+import { emqxSubscriptionRoutes } from './emqx/subscriptions.js';
 import type { Gate } from './io/gate.js';
 import type { ApiKeys } from './io/keys.js';
 import { withOpenApi } from './openapi.js';
@@ -29,6 +35,7 @@ export interface ApiSources {
   readonly gate: Gate;
   readonly keys: ApiKeys;
   readonly records: Records;
+  readonly stats: StatsSource;
   /** Undefined on a standalone node. */
   readonly cluster: (Membership & ServiceControl) | undefined;
   /** Returns the doctor's findings about everything but the membership. */
@@ -54,6 +61,12 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...keyRoutes(sources.keys, sources.env),
     ...banRoutes(sources),
     ...recordRoutes(sources.records),
+    ...emqxClientRoutes(sources.clients),
+    ...emqxSubscriptionRoutes(sources.clients),
+    ...emqxPublishRoutes(sources.clients, sources.env),
+    ...emqxRetainerRoutes(sources.clients),
+    ...emqxBanRoutes(sources),
+    ...emqxNodeRoutes(sources.stats),
   ];
   return withOpenApi(routes, sources.version);
 }

@@ -41,6 +41,7 @@ export function serveApi(
     gate,
     keys,
     records: control.records,
+    stats: control.stats,
     cluster: control.cluster,
     examine: async () => [...(await examine(env, control)), ...(isAdminExposed(config) ? [UNENCRYPTED] : [])],
     clients: control.clients,

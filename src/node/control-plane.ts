@@ -23,6 +23,7 @@ import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
 import { StoreGroups } from './cluster/store-groups.js';
 import { TenantMover } from './cluster/tenant-mover.js';
+import { ClusterStats, type StatsOptions } from './metrics/stats.js';
 import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
 import { type KvRelay, STANDALONE_STATUS } from './relay/relay.js';
@@ -49,6 +50,7 @@ export interface ControlPlaneOptions {
   readonly sendToLinkedThreads: (control: LinksControl) => void;
   /** Called when an operator has evicted this node from its cluster. */
   readonly evicted: () => void;
+  readonly stats: StatsOptions;
 }
 
 /**
@@ -60,6 +62,7 @@ export class ControlPlane implements Closable {
   readonly groups: StoreGroups;
   readonly tenantMover: TenantMover;
   readonly remote: RemoteHosts;
+  readonly stats: ClusterStats;
   readonly questions = new ThreadQuestions();
   private readonly clientAccess: ClientAccess;
   /** Undefined on a standalone node. */
@@ -85,6 +88,7 @@ export class ControlPlane implements Closable {
     this.env = env;
     this.evicted = evicted;
     this.mqtt = mqtt;
+    this.stats = scope.own(new ClusterStats(options.stats));
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);
       else this.groups.relayOfPeer(peer)?.onFrame(peer, bytes, start, end);
@@ -157,7 +161,7 @@ export class ControlPlane implements Closable {
         stores: groups,
         links: () => ({ links: remote.broken(), laggards: remote.laggards }),
         modules: () => remote.modulesByHost(),
-        parts: [clientIds, remote, maintenance, tenantMover, this.clientAccess, replicator],
+        parts: [clientIds, remote, maintenance, tenantMover, this.clientAccess, replicator, this.stats],
         evicted: this.evicted,
       }),
     );

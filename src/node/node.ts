@@ -202,6 +202,11 @@ class Node {
         mqtt: () => this.threadsOf('mqtt'),
         threads: () => this.threads,
         sendToLinkedThreads: control => this.inputs.broadcast(control),
+        stats: {
+          name: config.node.name,
+          blocks: () => [this.block, ...this.threads.map(({ block }) => block)],
+          isReady: () => this.status().ready,
+        },
         evicted: () => {
           for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
         },

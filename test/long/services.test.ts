@@ -60,7 +60,7 @@ describe('three nodes', () => {
     expect(code).toBe(0);
     expect(stdout).toMatch(/^SERVICE +NODE +ADDRESS +GROUPS +STATE/);
     expect(stdout).toMatch(/^node +c +127\.0\.0\.1:\d+ +canary +serving/m);
-    expect(stdout).toContain('6 services, 18 servers; the calls are those of b, which was asked.');
+    expect(stdout).toContain('7 services, 21 servers; the calls are those of b, which was asked.');
     const json = JSON.parse((await b.services('--json')).stdout) as ServicesReport;
     expect(json.services.map(({ name }) => name)).toEqual([
       'clients',
@@ -69,6 +69,7 @@ describe('three nodes', () => {
       'messages',
       'node',
       'session-dict',
+      'stats',
     ]);
   });
 
@@ -95,7 +96,7 @@ describe('traffic directives', () => {
       const prefix = `tenant-${at}`;
       expect(await host.traffic('set', prefix, 'canary=7', '=3')).toMatchObject({
         code: 0,
-        stdout: 'done for clients, kv, maintenance, messages, node, session-dict\n',
+        stdout: 'done for clients, kv, maintenance, messages, node, session-dict, stats\n',
       });
       await eventually(async () => {
         for (const other of [a, b, c])
@@ -103,7 +104,7 @@ describe('traffic directives', () => {
       });
     }
     expect((await c.traffic('get', 'tenant-0')).stdout).toMatch(
-      /^SERVICE.*\n([a-z-]+ +tenant-0\* +canary=7 =3\n){6}$/,
+      /^SERVICE.*\n([a-z-]+ +tenant-0\* +canary=7 =3\n){7}$/,
     );
     expect((await b.traffic('unset', 'tenant-0')).code).toBe(0);
     await eventually(async () => {
@@ -120,7 +121,7 @@ describe('traffic directives', () => {
     expect(await a.traffic('set', 'x', 'canary=1', '--service', 'nobody')).toMatchObject({
       code: 1,
       stderr: expect.stringContaining(
-        'neither serves nor calls nobody; it knows clients, kv, maintenance, messages, node, session-dict',
+        'neither serves nor calls nobody; it knows clients, kv, maintenance, messages, node, session-dict, stats',
       ),
     });
   });

@@ -1,0 +1,88 @@
+import { z } from 'zod';
+import { type Answer, ok, type Refusal } from '../../admin/admin.js';
+import { PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX, type Page, type Paging } from '../../clients/clients.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { refusalFor } from '../routes/client-schemas.js';
+
+/**
+ * The files of this folder serve the paths of EMQX 5.8 under /api/v5, so that programs written for EMQX work unchanged.
+ * This file has the conventions that they share: paging by number, times, and errors.
+ */
+
+export const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
+export const CHANGING = { role: 'administrator', scope: 'tenant' } as const;
+
+/** EMQX's objects have no tenant, so even a list covers only one: otherwise its client ids would be ambiguous. */
+export function tenantOf(request: { readonly tenant: string | undefined }): string {
+  return request.tenant ?? DEFAULT_TENANT;
+}
+
+const PAGES_MAX = 1_000_000_000;
+
+export const paging = {
+  page: z.coerce.number().int().min(1).max(PAGES_MAX).default(1),
+  limit: z.coerce.number().int().min(1).max(PAGE_ITEMS_MAX).default(PAGE_ITEMS_DEFAULT),
+};
+
+interface PageNumber {
+  readonly page: number;
+  readonly limit: number;
+}
+
+const meta = z.object({
+  page: z.number(),
+  limit: z.number(),
+  hasnext: z.boolean(),
+  count: z
+    .number()
+    .optional()
+    .describe('The length of the whole list. It is absent if that would need a scan.'),
+  missing: z.array(z.string()).optional().describe('The nodes that did not answer. EMQX has no such field.'),
+});
+
+export function pageOf<Item extends z.ZodType>(item: Item) {
+  return z.object({ data: z.array(item), meta });
+}
+
+export interface NumberedPage<Item> {
+  readonly data: readonly Item[];
+  readonly meta: z.infer<typeof meta>;
+}
+
+/** Reads the page with the given number from a list of `Clients`, and converts its items. */
+export function readPage<Item, Row>(
+  { page, limit }: PageNumber,
+  read: (paging: Paging) => Promise<Page<Item>>,
+  rowOf: (item: Item) => Row,
+): Promise<Answer<NumberedPage<Row>>> {
+  const skip = (page - 1) * limit;
+  // One more item tells for certain whether there is a next page.
+  return read({ skip, limit: Math.min(limit + 1, PAGE_ITEMS_MAX) }).then(({ items, cursor, missing }) => {
+    const hasnext = items.length > limit || cursor !== undefined;
+    const count = hasnext || (items.length === 0 && skip > 0) ? undefined : skip + items.length;
+    const silent = missing.length === 0 ? undefined : [...missing];
+    return ok({
+      data: items.slice(0, limit).map(rowOf),
+      meta: { page, limit, hasnext, count, missing: silent },
+    });
+  }, refusalFor);
+}
+
+/** Returns the page with the given number from a complete list. */
+export function slicePage<Row>({ page, limit }: PageNumber, rows: readonly Row[]): NumberedPage<Row> {
+  const end = page * limit;
+  return {
+    data: rows.slice(end - limit, end),
+    meta: { page, limit, hasnext: rows.length > end, count: rows.length },
+  };
+}
+
+export function clientRefusalFor(error: unknown): Refusal {
+  const { status, body } = refusalFor(error);
+  return { status, body: status === 404 ? { ...body, code: 'CLIENTID_NOT_FOUND' } : body };
+}
+
+/** A query parameter that may be repeated. */
+export const repeatable = z.union([z.string().transform(one => [one]), z.array(z.string())]).optional();
+
+export const flag = z.literal([0, 1]);

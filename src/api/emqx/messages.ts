@@ -1,0 +1,190 @@
+import { z } from 'zod';
+import { ok } from '../../admin/admin.js';
+import type { Env } from '../../base/env.js';
+import {
+  type Clients,
+  type MessageView,
+  type NewMessage,
+  PUBLISH_BODY_BYTES_MAX,
+  type PublishResult,
+} from '../../clients/clients.js';
+import { NO_CONTENT, type Route, route } from '../api.js';
+import { timeText } from '../io/rfc3339.js';
+import { refusalFor } from '../routes/client-schemas.js';
+import { CHANGING, flag, pageOf, paging, readPage, VIEWING } from './conventions.js';
+
+const PAYLOAD_BYTES_MAX = 1024 * 1024;
+
+const newMessage = z.object({
+  topic: z.string(),
+  payload: z.string(),
+  payload_encoding: z.enum(['plain', 'base64']).default('plain'),
+  qos: z.literal([0, 1, 2]).default(0),
+  retain: z.boolean().default(false),
+  properties: z
+    .object({
+      payload_format_indicator: flag,
+      message_expiry_interval: z.int().min(0),
+      response_topic: z.string(),
+      correlation_data: z.string(),
+      content_type: z.string(),
+      user_properties: z.record(z.string(), z.string()),
+    })
+    .partial()
+    .default({}),
+});
+
+const outcome = z.union([
+  z.object({ id: z.string() }),
+  z.object({ reason_code: z.number(), message: z.string() }),
+]);
+
+const FAILURES = {
+  'no-subscribers': { status: 202, body: { reason_code: 0x10, message: 'no_matching_subscribers' } },
+  refused: { status: 503, body: { reason_code: 0x97, message: 'quota_exceeded' } },
+  failed: { status: 503, body: { reason_code: 0x83, message: 'failed_to_dispatch' } },
+} as const;
+
+export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>): Route[] {
+  const publishing = {
+    method: 'POST',
+    role: 'publisher',
+    scope: 'tenant',
+    bodyBytesMax: PUBLISH_BODY_BYTES_MAX,
+  } as const;
+  // Messages have no ids, so a random one stands in for EMQX's.
+  const newId = () => Array.from({ length: 4 }, () => hex(env.random.u32(), 8)).join('');
+  const answerOf = (result: PublishResult) =>
+    result === 'published' ? { status: 200, body: { id: newId() } } : FAILURES[result];
+  return [
+    route({
+      ...publishing,
+      path: '/api/v5/publish',
+      summary: 'Publish a message, as EMQX does',
+      body: newMessage,
+      response: outcome,
+      handle: ({ body, tenant }) =>
+        clients
+          .publish({ tenant, messages: [messageOf(body)] })
+          .then(([result]) => answerOf(result!), refusalFor),
+    }),
+    route({
+      ...publishing,
+      path: '/api/v5/publish/bulk',
+      summary: 'Publish several messages, as EMQX does',
+      body: z.array(newMessage),
+      response: z.array(outcome),
+      handle: ({ body, tenant }) =>
+        clients.publish({ tenant, messages: body.map(messageOf) }).then(results => {
+          const answers = results.map(answerOf);
+          return {
+            status: Math.max(200, ...answers.map(one => one.status)),
+            body: answers.map(one => one.body),
+          };
+        }, refusalFor),
+    }),
+  ];
+}
+
+function messageOf({
+  topic,
+  payload,
+  payload_encoding,
+  qos,
+  retain,
+  properties,
+}: z.infer<typeof newMessage>): NewMessage {
+  const { correlation_data: correlation, user_properties: user } = properties;
+  return {
+    topic,
+    payloadBase64: payload_encoding === 'base64' ? payload : Buffer.from(payload).toString('base64'),
+    qos,
+    retain,
+    properties: {
+      payloadFormatIndicator: properties.payload_format_indicator,
+      messageExpiryInterval: properties.message_expiry_interval,
+      responseTopic: properties.response_topic,
+      contentType: properties.content_type,
+      correlationDataBase64: correlation && Buffer.from(correlation).toString('base64'),
+      userProperties: user && Object.entries(user),
+    },
+  };
+}
+
+const retained = z.object({
+  msgid: z.string(),
+  topic: z.string(),
+  qos: z.number(),
+  publish_at: z.string(),
+  from_clientid: z.string().describe('Always empty, because the publisher is not stored.'),
+  from_username: z.string().describe('Always empty.'),
+});
+
+export function emqxRetainerRoutes(clients: Clients): Route[] {
+  const one = { path: '/api/v5/mqtt/retainer/message/:topic', params: z.object({ topic: z.string() }) };
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v5/mqtt/retainer/messages',
+      summary: 'List retained messages, as EMQX does',
+      query: z.object({ ...paging, topic: z.string().optional().describe('A topic filter.') }),
+      response: pageOf(retained),
+      handle: ({ query, tenant }) =>
+        readPage(
+          query,
+          page => clients.retained({ ...page, tenant, filter: query.topic, payloadBytesMax: 0 }),
+          rowOf,
+        ),
+    }),
+    route({
+      ...CHANGING,
+      method: 'DELETE',
+      path: '/api/v5/mqtt/retainer/messages',
+      summary: 'Delete all retained messages, as EMQX does',
+      handle: ({ tenant }) =>
+        clients.deleteRetained({ tenant, filter: '#' }).then(() => NO_CONTENT, refusalFor),
+    }),
+    route({
+      ...VIEWING,
+      ...one,
+      summary: 'Read a retained message, as EMQX does',
+      response: retained.extend({
+        payload: z.string().optional().describe('In Base64, and absent above 1 MiB.'),
+      }),
+      handle: ({ params, tenant }) =>
+        clients.getRetained({ ...params, tenant }).then(message => {
+          const payload = message.payloadBytes > PAYLOAD_BYTES_MAX ? undefined : message.payloadBase64;
+          return ok({ ...rowOf(message), payload });
+        }, refusalFor),
+    }),
+    route({
+      ...CHANGING,
+      ...one,
+      method: 'DELETE',
+      summary: 'Delete a retained message, as EMQX does',
+      // Reading the message first refuses a filter, and a topic that has no message.
+      handle: ({ params, tenant }) =>
+        clients
+          .getRetained({ ...params, tenant })
+          .then(() => clients.deleteRetained({ tenant, filter: params.topic }))
+          .then(() => NO_CONTENT, refusalFor),
+    }),
+  ];
+}
+
+/** The id derives from the time and the topic, so it stays the same until the message is replaced. */
+function rowOf({ topic, qos, publishedAtMs }: MessageView): z.infer<typeof retained> {
+  const topicHash = Buffer.from(topic).reduce(
+    (hash, byte) => Math.imul(hash ^ byte, FNV_PRIME) >>> 0,
+    FNV_OFFSET,
+  );
+  const msgid = hex(Math.floor(publishedAtMs), 24) + hex(topicHash, 8);
+  return { msgid, topic, qos, publish_at: timeText(publishedAtMs), from_clientid: '', from_username: '' };
+}
+
+const FNV_OFFSET = 0x811c9dc5;
+const FNV_PRIME = 0x01000193;
+
+function hex(value: number, digits: number): string {
+  return value.toString(16).toUpperCase().padStart(digits, '0');
+}

@@ -1,0 +1,100 @@
+import { z } from 'zod';
+import { ok, refusal } from '../../admin/admin.js';
+import type { NodeStats, StatsSource } from '../../admin/stats-service.js';
+import { type Route, route } from '../api.js';
+
+const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
+
+const node = z.object({
+  node: z.string(),
+  node_status: z.enum(['running', 'stopped']).describe('A node that did not answer counts as stopped.'),
+  version: z.string().optional(),
+  edition: z.string(),
+  role: z.string(),
+});
+
+const figures = z.record(z.string(), z.union([z.number(), z.string()]));
+
+export function emqxNodeRoutes(source: StatsSource): Route[] {
+  const nodes = async () => (await source.all()).map(({ name, stats }) => rowOf(name, stats));
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v5/nodes',
+      summary: 'List the nodes, as EMQX does',
+      response: z.array(node),
+      handle: async () => ok(await nodes()),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v5/nodes/:node',
+      summary: 'Get a node, as EMQX does',
+      params: z.object({ node: z.string() }),
+      response: node,
+      handle: async ({ params }) => {
+        const found = (await nodes()).find(row => row.node === params.node);
+        return found === undefined ? refusal(404, 'no node has this name') : ok(found);
+      },
+    }),
+    figuresRoute(
+      source,
+      'stats',
+      'Get the numbers of clients, subscriptions and retained messages, as EMQX does',
+    ),
+    figuresRoute(source, 'metrics', 'Get the counters of packets and messages, as EMQX does'),
+    route({
+      method: 'GET',
+      path: '/api/v5/status',
+      summary: 'Tell whether the asked node is ready, as EMQX does',
+      role: 'public',
+      scope: 'none',
+      query: z.object({ format: z.enum(['text', 'json']).default('text') }),
+      response: z.object({ node_name: z.string(), broker_status: z.string(), app_status: z.string() }),
+      handle: ({ query }) => {
+        const [status, state] = source.isReady() ? [200, 'running'] : [503, 'not_running'];
+        if (query.format === 'json')
+          return { status, body: { node_name: source.name, broker_status: 'started', app_status: state } };
+        return {
+          status,
+          contentType: 'text/plain',
+          bytes: Buffer.from(`Node ${source.name} is started\nemqx is ${state}`),
+        };
+      },
+    }),
+  ];
+}
+
+function rowOf(name: string, stats: NodeStats | undefined): z.infer<typeof node> {
+  const status = stats === undefined ? 'stopped' : 'running';
+  return {
+    ...stats?.resources,
+    node: name,
+    node_status: status,
+    version: stats?.version,
+    edition: 'Opensource',
+    role: 'core',
+  };
+}
+
+function figuresRoute(source: StatsSource, kind: 'stats' | 'metrics', summary: string): Route {
+  return route({
+    ...VIEWING,
+    path: `/api/v5/${kind}`,
+    summary,
+    query: z.object({ aggregate: z.stringbool().default(false) }),
+    response: z.union([figures, z.array(figures)]),
+    handle: async ({ query }) => {
+      const answered = (await source.all()).flatMap(({ name, stats }) =>
+        stats ? [{ name, own: stats[kind] }] : [],
+      );
+      if (!query.aggregate) return ok(answered.map(({ name, own }) => ({ node: name, ...own })));
+      const sums: Record<string, number> = {};
+      // Each node counts the retained messages of its own replicas, so a sum would count them several times.
+      for (const [name, value] of answered.flatMap(({ own }) => Object.entries(own)))
+        sums[name] = name.startsWith('retained.')
+          ? Math.max(sums[name] ?? 0, value)
+          : (sums[name] ?? 0) + value;
+      return ok(sums);
+    },
+  });
+}

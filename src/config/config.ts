@@ -24,7 +24,8 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * | contradictions.ts | warnings about settings that defeat each other |
  * | services.ts | the modules that this node runs, and their effect on other keys |
  * | cluster.ts | the cluster's addresses, keys and certificates, with their security checks |
- * | mosquitto.ts | translates a mosquitto.conf into keys |
+ * | mosquitto-conf.ts | parses a mosquitto.conf into its listeners, each with its security settings |
+ * | mosquitto.ts, mosquitto-listeners.ts | translate the parsed mosquitto.conf into keys |
  *
  * Values come from the file, then the environment, then assignments. A later value wins, but overridden values are
  * validated too. All faults are reported at once, each with its source. Rules that involve several keys (TLS without a
@@ -190,13 +191,16 @@ function crossCheck(config: Config, sourceOf: (key: string) => string, faults: s
       }
     }
   }
-  const { tls } = listeners;
-  const certificates = tls.enabled && tls.clientCertificate !== 'off';
-  if (certificates && tls.caFile === undefined) {
+  const certified = (['tls', 'wss'] as const).filter(
+    kind => listeners[kind].enabled && listeners[kind].clientCertificate !== 'off',
+  );
+  for (const kind of certified) {
+    if (listeners[kind].caFile !== undefined) continue;
     faults.push(
-      `listeners.tls.caFile is missing, listeners.tls.clientCertificate is "${tls.clientCertificate}" (from ${sourceOf('listeners.tls.clientCertificate')})`,
+      `listeners.${kind}.caFile is missing, listeners.${kind}.clientCertificate is "${listeners[kind].clientCertificate}" (from ${sourceOf(`listeners.${kind}.clientCertificate`)})`,
     );
   }
+  const certificates = certified.length > 0 && auth.certificateLogin !== 'never';
   if (auth.anonymous === false && !auth.passwordFile && !auth.plugin && !certificates) {
     faults.push(
       `auth.anonymous is false (from ${sourceOf('auth.anonymous')}) while neither auth.passwordFile nor auth.plugin is set, so nobody could connect`,

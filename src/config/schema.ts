@@ -347,6 +347,11 @@ export const configSchema = z.strictObject({
         .optional()
         .describe('let clients in without a user name; needed to serve other machines without passwords'),
       passwordFile: text.optional().describe('users and password hashes, written by "shoalmq passwd"'),
+      certificateLogin: choice(
+        ['fallback', 'always', 'never'],
+        'fallback',
+        'when a client certificate logs in its common name: unless the client sends a user name for the password file (fallback), always, or never, so that a password is needed as well; ignored by an authenticator in auth.plugin',
+      ),
       aclFile: text.optional().describe('who may publish and subscribe where'),
       widerSubscriptions: choice(
         ['refuse', 'filter'],

@@ -75,9 +75,35 @@ export function parseAcl(text: string, file: string): Acl {
       throw new ShoalError('SHOAL_AUTH_FILE', `${place}: ${outcome}`, { remedy: REMEDY });
     if (outcome.note !== undefined) notes.push(`${place}: ${outcome.note}`);
     if (outcome.kind === 'user') section = sectionOf(users, outcome.names);
+    else if (outcome.rules.some(isShared)) notes.push(`${place}: ${SHARED_NOTE}`);
     else (outcome.kind === 'topic' ? section : patterns).push(...outcome.rules);
   }
   return { anonymous, users, patterns, notes };
+}
+
+const SHARED_NOTE =
+  'the rule has no effect, because a shared subscription is checked by the filter behind its group; write that filter';
+
+/** Returns true for a rule that could only match a shared subscription's prefix. mosquitto accepts and ignores it too. */
+function isShared({ levels }: Rule): boolean {
+  return levels[0] === '$share' && levels.length > 1;
+}
+
+/**
+ * Returns the numbers of the lines that mean more here than in mosquitto, which takes quotes, comments and decomposed
+ * accents literally.
+ */
+export function nonLiteralLines(text: string): number[] {
+  return text.split(/\r\n?|\n/).flatMap((raw, index) => {
+    const line = raw.trim();
+    const parsed = line === '' || line.startsWith('#') ? '' : parseLine(line);
+    if (typeof parsed === 'string') return [];
+    const isLiteral =
+      parsed.kind === 'user'
+        ? parsed.names.length === 1
+        : parsed.rules.every(rule => line.endsWith(rule.filter));
+    return isLiteral ? [] : [index + 1];
+  });
 }
 
 type Line =
@@ -180,7 +206,5 @@ function filterFault(levels: readonly string[]): string | undefined {
     if (isWild && level.length > 1) return `"${level}" mixes a wildcard with text`;
     if (level === '#' && at < levels.length - 1) return '"#" is not the last level';
   }
-  if (levels[0] === '$share' || levels[0] === '$oshare')
-    return 'shared subscriptions are checked by their plain filter';
   return undefined;
 }

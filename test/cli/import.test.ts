@@ -48,12 +48,12 @@ it('imports the configuration, sessions and retained messages of a mosquitto', a
   copyFileSync(new URL('../data/mosquitto/mosquitto.db', import.meta.url), join(directory, 'mosquitto.db'));
   writeFileSync(
     join(directory, 'mosquitto.conf'),
-    'listener 1883 127.0.0.1\nallow_anonymous true\npersistence true\nbind_interface eth0\n',
+    'listener 1883 127.0.0.1\nallow_anonymous true\npersistence true\nmax_keepalive 60\n',
   );
   const imported = await run('import', 'mosquitto.conf').outcome();
   expect(imported).toMatchObject({ code: 0, stderr: '' });
-  expect(imported.stdout).toContain('mosquitto.conf line 4: bind_interface has no match');
-  expect(imported.stdout).toContain('3 retained messages and 4 sessions are in ./data');
+  expect(imported.stdout).toContain('mosquitto.conf line 4: max_keepalive binds only MQTT 5 clients');
+  expect(imported.stdout).toMatch(/3 retained messages and 4 sessions are in \/.*\/data/);
   expect(readFileSync(join(directory, 'shoalmq.yaml'), 'utf8')).toContain('# - mosquitto.conf line 4');
 
   const set = ['listeners.tcp.port=0', 'metrics.port=0'].flatMap(entry => ['--set', entry]);
@@ -79,6 +79,30 @@ it('imports the configuration, sessions and retained messages of a mosquitto', a
     'jobs/2: two',
     'jobs/3: new',
   ]);
+});
+
+it('exits with 1 if the result cannot start or lacks data, and still imports what it finds', async () => {
+  copyFileSync(new URL('../data/mosquitto/mosquitto.db', import.meta.url), join(directory, 'mosquitto.db'));
+  writeFileSync(join(directory, 'a.conf'), 'listener 1883 127.0.0.1\npassword_file gone\npersistence true\n');
+  const unusable = await run('import', 'a.conf').outcome();
+  expect(unusable.code).toBe(1);
+  expect(unusable.stdout).toMatch(
+    /4 sessions are in.*Problems:\n- shoalmq.yaml cannot start as it is: cannot read \S*gone/s,
+  );
+
+  writeFileSync(join(directory, 'acl'), 'user ann # the boss\ntopic #\n');
+  writeFileSync(
+    join(directory, 'b.conf'),
+    'acl_file acl\ninclude_dir d\npersistence true\npersistence_location gone',
+  );
+  const lacking = await run('import', 'b.conf', '--force').outcome();
+  expect(lacking.code).toBe(1);
+  for (const text of [
+    'the folder d cannot be read',
+    'gone/mosquitto.db does not exist',
+    'acl line 1: mosquitto takes',
+  ])
+    expect(lacking.stdout).toContain(text);
 });
 
 it('overwrites nothing, and says what it cannot read', async () => {

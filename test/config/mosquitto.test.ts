@@ -1,111 +1,205 @@
 import { describe, expect, it } from 'vitest';
-import { readDirectives, translate } from '../../src/config/mosquitto.js';
+import { translate } from '../../src/config/mosquitto.js';
+import { isSessionOf, parseMosquittoConf } from '../../src/config/mosquitto-conf.js';
 
-const read = (text: string, included: Record<string, string> = {}) =>
-  translate(
-    readDirectives('m.conf', text, () =>
-      Object.entries(included).map(([file, inner]) => ({ file, text: inner })),
-    ),
-  );
-const settingsOf = (text: string) => Object.fromEntries(read(text).settings);
+/** Parses lines that are separated by `;` or newlines. `included` holds the files of every `include_dir`. */
+function parse(text: string, included?: Record<string, string>) {
+  const fileOf = ([file, lines]: [string, string]) => ({ file, text: lines.replaceAll(';', '\n') });
+  return parseMosquittoConf(fileOf(['m.conf', text]), () => included && Object.entries(included).map(fileOf));
+}
+
+function read(text: string, included?: Record<string, string>) {
+  const { settings, problems, notes } = translate(parse(text, included), () => []);
+  const open = ['tcp', 'tls', 'ws', 'wss']
+    .filter(kind => settings.get(`listeners.${kind}.enabled`))
+    .map(
+      kind => `${kind} ${settings.get(`listeners.${kind}.host`)}:${settings.get(`listeners.${kind}.port`)}`,
+    );
+  return { settings: Object.fromEntries(settings), open, problems, notes };
+}
+
+const TLS = 'certfile c.pem; keyfile k.pem';
+const CERTIFICATE = `${TLS}; cafile ca.pem; require_certificate true`;
 
 describe('a mosquitto.conf', () => {
-  it('that says nothing serves this machine alone', () => {
-    expect(settingsOf('# nothing\n')).toEqual({
-      'auth.anonymous': true,
-      'limits.sessionExpirySecondsMax': 0xffff_ffff,
-      'listeners.ws.enabled': false,
-    });
-  });
-
   it('becomes listeners, users, rights and limits', () => {
-    const { settings, notes, database } = read(`
-per_listener_settings false
-listener 1883
-listener 8883 10.0.0.1
-cafile /etc/ca.pem
-certfile /etc/c.pem
-keyfile /etc/k.pem
-require_certificate true
-max_connections 500
-listener 9001
-protocol websockets
-password_file /etc/mosquitto/passwd
-acl_file /etc/mosquitto/acl
-max_queued_messages 0
-max_inflight_messages 40
-max_packet_size 100000
-persistent_client_expiration 2w
-persistence true
-persistence_location /var/lib/mosquitto/
-log_type error
-log_type notice
-sys_interval 60
-`);
-    expect(Object.fromEntries(settings)).toEqual({
+    const text = `
+      per_listener_settings false
+      listener 1883 # plain
+      listener 8883 10.0.0.1 # secure
+      ${CERTIFICATE}
+      listener 9001; protocol websockets; enable_proxy_protocol 2; websockets_origin https://a.example
+      password_file /etc/mosquitto/my passwords; acl_file /etc/mosquitto/acl; allow_anonymous false # no
+      max_queued_messages 0; max_inflight_messages 40; max_packet_size 100000; persistent_client_expiration 90s
+      persistence true; persistence_location /var/lib/mosquitto/
+      log_type error; log_type notice; sys_interval 60`;
+    const { settings, problems, notes } = read(text);
+    expect(settings).toEqual({
       'auth.aclFile': '/etc/mosquitto/acl',
       'auth.anonymous': false,
-      'auth.passwordFile': '/etc/mosquitto/passwd',
+      'auth.certificateLogin': 'never',
+      'auth.passwordFile': '/etc/mosquitto/my passwords',
       'auth.widerSubscriptions': 'filter',
-      'limits.connectionsMax': 500,
       'limits.inflightOutboundMax': 40,
       'limits.packetBytesMax': 100_000,
       'limits.queueMessagesMax': 10_000_000,
-      'limits.sessionExpirySecondsMax': 1_209_600,
+      'limits.sessionExpirySecondsMax': 90,
       'listeners.tcp.enabled': true,
       'listeners.tcp.host': '0.0.0.0',
       'listeners.tcp.port': 1883,
-      'listeners.tls.caFile': '/etc/ca.pem',
-      'listeners.tls.certFile': '/etc/c.pem',
+      'listeners.tls.caFile': 'ca.pem',
+      'listeners.tls.certFile': 'c.pem',
       'listeners.tls.clientCertificate': 'required',
       'listeners.tls.enabled': true,
       'listeners.tls.host': '10.0.0.1',
-      'listeners.tls.keyFile': '/etc/k.pem',
+      'listeners.tls.keyFile': 'k.pem',
       'listeners.tls.port': 8883,
       'listeners.ws.enabled': true,
       'listeners.ws.host': '0.0.0.0',
+      'listeners.ws.origins': ['https://a.example'],
       'listeners.ws.port': 9001,
+      'listeners.ws.proxyProtocol': true,
       'log.level': 'info',
       'sys.intervalSeconds': 60,
     });
-    expect(notes).toEqual([]);
-    expect(database).toBe('/var/lib/mosquitto/mosquitto.db');
+    expect([problems, notes]).toEqual([[], []]);
+    expect(parse(text).database).toBe('/var/lib/mosquitto/mosquitto.db');
   });
 
-  it('knows the old form of the first listener, and files that are included', () => {
-    const { settings, notes } = read('include_dir /etc/mosquitto/conf.d\nallow_anonymous true', {
-      'a.conf': 'port 1884\nbind_address 127.0.0.1\n',
-      'b.conf': 'foo bar\n',
+  it.each([
+    ['', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': true, 'limits.sessionExpirySecondsMax': 0xffff_ffff }],
+    ['password_file p', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': true }],
+    ['password_file p; allow_anonymous false', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': false }],
+    ['bind_address 127.0.0.1; password_file p', ['tcp 127.0.0.1:1883'], { 'auth.anonymous': false }],
+    [`port 1884; ${TLS}; allow_anonymous true`, ['tls 0.0.0.0:1884'], {}],
+    [
+      'max_connections -1; listener 1; max_connections 5; allow_anonymous 1',
+      ['tcp 0.0.0.0:1'],
+      { 'limits.connectionsMax': 5 },
+    ],
+    [
+      `listener 1; protocol websockets; ${CERTIFICATE}; use_identity_as_username true`,
+      ['wss 0.0.0.0:1'],
+      {
+        'listeners.wss.clientCertificate': 'required',
+        'auth.certificateLogin': 'always',
+        'auth.anonymous': false,
+      },
+    ],
+    [
+      `plugin_load users /lib/mosquitto_password_file.so; plugin_opt_password_file p
+       global_plugin C:\\Program Files\\mosquitto_acl_file.dll; plugin_opt_acl_file a
+       allow_anonymous true; listener 1; listener_allow_anonymous false; plugin_use users; accept_protocol_versions 4, 5`,
+      ['tcp 0.0.0.0:1'],
+      { 'auth.passwordFile': 'p', 'auth.aclFile': 'a', 'auth.anonymous': false, 'features.mqtt31': false },
+    ],
+  ])('translates %j without a problem', (text, open, settings) => {
+    expect(read(text)).toMatchObject({ open, settings, problems: [] });
+  });
+
+  it.each([
+    'bind_interface eth0',
+    'mount_point a/',
+    'use_username_as_clientid true',
+    'allow_zero_length_clientid false',
+    'clientid_prefixes a',
+    'socket_domain ipv6',
+    'protocol http_api',
+    'psk_hint h',
+    'require_certificate true',
+    'enable_proxy_protocol 2; proxy_protocol_v2_require_tls true',
+    'auth_plugin /lib/go-auth.so; auth_opt_backends http',
+    'global_plugin /lib/mosquitto_dynamic_security.so',
+    'password_file p; plugin /lib/mosquitto_password_file.so; plugin_opt_password_file q',
+    'allow_anonymous false',
+    'include_dir /missing',
+    'option_of_a_later_version true',
+    'per_listener_settings true; per_listener_settings false',
+    'port 2; max_qos 1',
+    `${TLS}; tls_version tlsv1.3`,
+    `${TLS}; ciphers X`,
+    `${TLS}; use_identity_as_username true`,
+    `${TLS}; require_certificate true; capath d`,
+    `${CERTIFICATE}; crlfile r`,
+    `${CERTIFICATE}; use_subject_as_username true; acl_file a`,
+  ])('opens no listener with %j', text => {
+    const { open, problems } = read(`allow_anonymous true; listener 1; ${text}`);
+    expect(open).toEqual([]);
+    expect(problems).not.toEqual([]);
+  });
+
+  it('gives all listeners the stricter access, and says so', () => {
+    const { settings, open, problems } = read(`per_listener_settings true
+      listener 1; password_file p; acl_file a
+      listener 2 127.0.0.1; protocol websockets; allow_anonymous true
+      listener 3; ${TLS}; password_file other`);
+    expect(settings).toMatchObject({
+      'auth.anonymous': false,
+      'auth.passwordFile': 'p',
+      'auth.aclFile': 'a',
     });
-    expect(settings.get('listeners.tcp.port')).toBe(1884);
-    expect(settings.get('listeners.tcp.host')).toBe('127.0.0.1');
-    expect(settings.get('auth.anonymous')).toBe(true);
-    expect(notes[0]).toBe('b.conf line 1: foo has no match');
+    expect(open).toEqual(['tcp 0.0.0.0:1', 'ws 127.0.0.1:2']);
+    expect(problems).toEqual([
+      expect.stringContaining('port 3 is left out: it needs other users'),
+      expect.stringContaining('port 2 no longer admits anonymous clients'),
+      expect.stringContaining('port 2 now checks user names against p'),
+      expect.stringContaining('port 2 now has only the rights of a'),
+    ]);
   });
 
-  it('names every line without a match', () => {
-    const { notes } = read(`
-listener 1883
-listener 1885
-mount_point a/
-listener 0 /run/m.sock
-psk_file /etc/psk
-log_dest file /var/log/m.log
-plugin_opt_x y
-acl_file a
-acl_file b
-connection upstream
-address example.org
-topic # both
-queue_qos0_messages true
-`);
-    const lines = notes.map(note => /^m\.conf line (\d+): /.exec(note)?.[1]);
-    for (const line of [3, 4, 5, 6, 7, 8, 10, 11, 14]) expect(lines).toContain(String(line));
-    expect(notes).toContainEqual(expect.stringContaining('the bridge upstream has no match'));
-    expect(notes).toContainEqual(expect.stringContaining('limits.packetBytesMax'));
+  it('keeps the listener that serves other machines', () => {
+    const { open, problems } = read(
+      'allow_anonymous true; listener 1 127.0.0.1; listener 2; listener 0 /m.sock',
+    );
+    expect(open).toEqual(['tcp 0.0.0.0:2']);
+    expect(problems.join()).toMatch(/the socket \/m.sock is left out.*port 1 is left out/);
   });
 
-  it('is refused where mosquitto refuses it', () => {
-    expect(() => read('allow_anonymous yes')).toThrow('"yes" is neither true nor false');
+  it('writes a closed listener only if enabling it keeps its logins', () => {
+    const local = 'per_listener_settings true; listener 1 127.0.0.1; allow_anonymous true';
+    const closed = `listener 2; ${TLS}; mount_point a/`;
+    expect(read(`${local}; ${closed}; allow_anonymous true`).settings['listeners.tls.enabled']).toBe(false);
+    const { settings } = read(`${local}; ${closed}; password_file p`);
+    expect([settings['listeners.tls.port'], settings['auth.anonymous']]).toEqual([undefined, true]);
+  });
+
+  it('reads included files in the order of mosquitto, each from the default listener on', () => {
+    const ordered = { 'B.conf': 'allow_anonymous false', 'a.conf': 'allow_anonymous true' };
+    expect(read('listener 1; password_file p; include_dir d', ordered).settings['auth.anonymous']).toBe(
+      false,
+    );
+    const { settings, problems } = read(
+      'per_listener_settings true; listener 1; password_file p; include_dir d',
+      {
+        'a.conf': 'allow_anonymous true',
+      },
+    );
+    expect(settings['auth.anonymous']).toBe(false);
+    expect(problems).toEqual([expect.stringContaining('a.conf line 1: allow_anonymous is left out')]);
+  });
+
+  it('reports bridges without their secrets, and knows their sessions', () => {
+    const text = `connection a; address x; remote_password secret; topic # both; max_keepalive 60
+      connection b; remote_clientid r; connection c; local_clientid mine`;
+    const { open, problems, notes } = read(text);
+    expect(open).toHaveLength(1);
+    expect(problems).toEqual(
+      ['a', 'b', 'c'].map(name => expect.stringContaining(`the bridge ${name} has no match`)),
+    );
+    expect(notes[0]).toContain('m.conf line 5: max_keepalive binds only MQTT 5 clients');
+    expect([...problems, ...notes].join()).not.toContain('secret');
+    const ids = ['local.some.host.a', 'local.r', 'mine', 'local.host.b', 'local.host.c', 'a'];
+    expect(ids.filter(id => parse(text).bridges.some(bridge => isSessionOf(bridge, id)))).toEqual(
+      ids.slice(0, 3),
+    );
+  });
+
+  it.each([
+    ['allow_anonymous yes', 'm.conf line 1: allow_anonymous "yes" is neither true nor false'],
+    ['listener x', 'is not a number'],
+    ['persistent_client_expiration 90', 'does not end with'],
+    ['listener 1; plugin_use x', 'is not the name of a plugin_load line'],
+  ])('is refused with %j', (text, message) => {
+    expect(() => read(text)).toThrow(message);
   });
 });

@@ -114,6 +114,14 @@ describe('AclAuthorizer', () => {
     expect([changing.mayPublish(identity, 'x'), changing.mayPublish(identity, 'y')]).toEqual([false, true]);
   });
 
+  it('accepts a rule for $share, which gives no right', () => {
+    const acl = parseAcl('topic $share/g/a\ntopic read $share/g/b\ntopic read b', 'my.acl');
+    expect(acl.anonymous.map(({ filter }) => filter)).toEqual(['b']);
+    expect(acl.notes).toEqual(
+      [1, 2].map(line => expect.stringContaining(`line ${line}: the rule has no effect`)),
+    );
+  });
+
   it.each([
     ['topic', 'line 1: nothing after "topic"'],
     ['user', 'nothing after "user"'],
@@ -121,7 +129,6 @@ describe('AclAuthorizer', () => {
     ['topic read a/#/b', '"#" is not the last level'],
     ['topic a/b+', '"b+" mixes'],
     ['topc a', '"topc" is not one of'],
-    ['topic $share/g/a', 'plain filter'],
   ])('names the line of %j', (text, message) => {
     expect(() => parseAcl(text, 'my.acl')).toThrow(message);
     expect(() => parseAcl(text, 'my.acl')).toThrow(expect.objectContaining({ code: 'SHOAL_AUTH_FILE' }));

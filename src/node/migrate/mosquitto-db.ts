@@ -17,6 +17,7 @@ export interface StoredMessage {
   /** The MQTT 5 property block, without its length. */
   readonly properties: Buffer;
   readonly qos: number;
+  readonly retain: boolean;
   /** The expiry time in seconds of the wall clock, or 0 for never. */
   readonly expiresAt: number;
 }
@@ -27,8 +28,21 @@ export interface StoredSession {
   /** The session expiry interval. 0xffffffff means never. */
   readonly expirySeconds: number;
   readonly subscriptions: StoredSubscription[];
-  /** The messages that the client has not acknowledged, in order. */
-  readonly queue: { readonly message: StoredMessage; readonly qos: number; readonly retain: boolean }[];
+  /** The messages to the client whose exchange is not finished, in order. */
+  readonly queue: QueuedMessage[];
+  /** The client's own QoS 2 messages that await its PUBREL. mosquitto has not delivered them to anybody yet. */
+  readonly unreleased: { readonly packetId: number; readonly message: StoredMessage }[];
+}
+
+export interface QueuedMessage {
+  readonly message: StoredMessage;
+  readonly packetId: number;
+  readonly qos: number;
+  readonly retain: boolean;
+  /** The subscription identifier, or 0 if there is none. */
+  readonly subscriptionId: number;
+  /** A `received` message has had its PUBREC, so the client is owed only a PUBREL. */
+  readonly state: 'waiting' | 'sent' | 'received';
 }
 
 export interface StoredSubscription {
@@ -42,10 +56,15 @@ const MAGIC = Buffer.from('\0\xb5\0mosquitto db', 'latin1');
 const HEADER_BYTES = MAGIC.length + 8;
 const CHUNK = { MESSAGE: 2, QUEUED: 3, RETAINED: 4, SUBSCRIPTION: 5, CLIENT: 6 } as const;
 const FORMATS = [5, 6];
-/** The direction of messages to the client. The other direction holds its QoS 2 messages that await PUBREL. */
-const OUTWARD = 1;
-/** The states after PUBREC: the client has the message and is owed only a PUBREL. */
-const RECEIVED: readonly number[] = [6, 9];
+const TO_CLIENT = 1;
+/** The values of `mosquitto_msg_state` that follow the first PUBLISH of a message to the client. */
+const STATES: Readonly<Record<number, QueuedMessage['state']>> = {
+  3: 'sent',
+  5: 'sent',
+  6: 'received',
+  9: 'received',
+};
+const SUBSCRIPTION_IDENTIFIER = 0x0b;
 const NO_LOCAL_AND_AS_PUBLISHED = 12;
 
 export function isMosquittoDb(bytes: Buffer): boolean {
@@ -118,11 +137,11 @@ class ChunkParser {
     const topicBytes = body.u16();
     body.u16();
     const qos = body.u8();
-    body.u8();
+    const retain = body.u8() !== 0;
     body.raw(sourceBytes);
     const topic = body.raw(topicBytes);
     const payload = body.raw(payloadBytes);
-    this.messages.set(id, { topic, payload, properties: body.properties(), qos, expiresAt });
+    this.messages.set(id, { topic, payload, properties: body.properties(), qos, retain, expiresAt });
   }
 
   private takeClient(body: Fields): void {
@@ -140,21 +159,28 @@ class ChunkParser {
     const written = body.raw(userBytes).toString();
     // After a client with a user name, mosquitto 2.0 writes stale memory as the name of a client that has none.
     const userName = written.includes('\0') ? '' : written;
-    const { subscriptions, queue } = this.session(clientId);
-    this.sessions.set(clientId, { clientId, userName, expirySeconds, subscriptions, queue });
+    this.sessions.set(clientId, { ...this.session(clientId), userName, expirySeconds });
   }
 
   private takeQueued(body: Fields): void {
     const message = this.messages.get(body.u64());
-    body.u16();
+    const packetId = body.u16();
     const idBytes = body.u16();
     const qos = body.u8();
-    const state = body.u8();
-    const retain = body.u8() >= 16;
+    const stored = body.u8();
+    const retainAndDup = body.u8();
     const direction = body.u8();
-    const { queue } = this.session(body.raw(idBytes).toString());
-    if (message !== undefined && direction === OUTWARD && !RECEIVED.includes(state) && qos > 0)
-      queue.push({ message, qos, retain });
+    const { queue, unreleased } = this.session(body.raw(idBytes).toString());
+    if (message === undefined || qos === 0) return;
+    if (direction !== TO_CLIENT) {
+      if (qos === 2) unreleased.push({ packetId, message });
+      return;
+    }
+    const properties = new Fields(body.properties());
+    const subscriptionId =
+      !properties.isRead && properties.u8() === SUBSCRIPTION_IDENTIFIER ? properties.varint() : 0;
+    const state = STATES[stored] ?? ((retainAndDup & 15) === 0 ? 'waiting' : 'sent');
+    queue.push({ message, packetId, qos, retain: retainAndDup >= 16, subscriptionId, state });
   }
 
   private takeSubscription(body: Fields): void {
@@ -171,7 +197,14 @@ class ChunkParser {
   private session(clientId: string): StoredSession {
     const found = this.sessions.get(clientId);
     if (found !== undefined) return found;
-    const made = { clientId, userName: '', expirySeconds: 0xffff_ffff, subscriptions: [], queue: [] };
+    const made = {
+      clientId,
+      userName: '',
+      expirySeconds: 0xffff_ffff,
+      subscriptions: [],
+      queue: [],
+      unreleased: [],
+    };
     this.sessions.set(clientId, made);
     return made;
   }
@@ -208,11 +241,19 @@ class Fields {
     return this.raw(8).readBigUInt64LE(0);
   }
 
-  /** Reads the optional property block, which starts with its length as an MQTT variable byte integer. */
+  /** Reads an MQTT variable byte integer. */
+  varint(): number {
+    let value = 0;
+    for (let shift = 0, byte = 128; byte >= 128; shift += 7) value += ((byte = this.u8()) & 127) * 2 ** shift;
+    return value;
+  }
+
+  /** Reads the optional property block, which starts with its length. */
   properties(): Buffer {
-    if (this.at === this.bytes.length) return Buffer.alloc(0);
-    let length = 0;
-    for (let shift = 0, byte = 128; byte >= 128; shift += 7) length |= ((byte = this.u8()) & 127) << shift;
-    return this.raw(length);
+    return this.raw(this.isRead ? 0 : this.varint());
+  }
+
+  get isRead(): boolean {
+    return this.at === this.bytes.length;
   }
 }

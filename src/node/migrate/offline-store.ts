@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
@@ -9,11 +8,17 @@ import { Scope } from '../../base/scope.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { readAttached, WILL, writeAttach, writeAttachment, writeDetach } from '../../contract/inbox.js';
-import { addressee, readInserted, writeAddressees, writeInsert } from '../../contract/inbox-messages.js';
+import { writeAttach } from '../../contract/inbox.js';
 import type { Message } from '../../contract/message.js';
 import { writeRetain } from '../../contract/retain.js';
-import { type Subscription, writeSubscriptions } from '../../contract/subscription.js';
+import { INBOX_COMMAND } from '../../inbox/state/commands.js';
+import {
+  type QueuedEntry,
+  type SessionExport,
+  writeQueueExport,
+  writeSessionExport,
+} from '../../inbox/state/import.js';
+import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { DataDir } from '../../kv/io/data-dir.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -21,27 +26,29 @@ import { StoreRanges } from '../../store/store.js';
 import { hashKeys } from '../../topic/hash.js';
 import { RANGES } from '../threads/open-engine.js';
 
-/** A message queued for one session, with the QoS and RETAIN flag of its delivery. */
-export interface QueuedMessage {
-  readonly message: Message;
-  readonly qos: number;
-  readonly retain: boolean;
-}
-
 /** The mesh index under which requests are sent, as if by an mqtt thread. */
 const CALLER_PEER = 1;
 const MATCH_PEER = 2;
 
+/** The size above which a session's queue continues in another command. */
+const QUEUE_PART_BYTES = 256 * 1024;
+
 /**
- * Changes the sessions and retained messages of a stopped standalone node. It uses the same requests as the node's mqtt
- * threads.
+ * Changes the sessions and retained messages of a stopped standalone node. Each method takes a batch, which shares its
+ * flushes and is durable when the method returns.
  */
 export class OfflineStore {
   private readonly scope = new Scope();
   private readonly ranges: StoreRanges;
   private readonly wallMs: () => number;
   private lastCall = 0;
-  private reply: ByteReader | undefined;
+  /** The status of each reply to the current batch, by call id. */
+  private readonly replies = new Map<number, number>();
+  /** The source id and the last step of this import (kv/coprocessor/import-progress.ts). */
+  private readonly source = randomBytes(6).readUIntLE(0, 6) + 1;
+  private step = 0;
+  /** True if the store had sessions before the import, which imported ones may have to replace. */
+  private readonly hadSessions: boolean;
   private readonly frame = new ByteWriter(1024);
 
   /** Throws the errors of `DataDir` and `LmdbEngine`, for example if a node is running on the directory. */
@@ -82,6 +89,7 @@ export class OfflineStore {
         isGone: () => false,
       });
       for (let turns = 0; turns < TURNS_MAX && !this.ranges.isStored; turns++) this.ranges.turn();
+      this.hadSessions = this.ranges.inbox.storedCount > 0;
       if (this.ranges.inbox.placements?.isMovedOut(DEFAULT_TENANT))
         throw new ShoalError(
           'SHOAL_DATA_DIR_UNUSABLE',
@@ -96,63 +104,71 @@ export class OfflineStore {
     }
   }
 
-  /** Stores a retained message. Returns false if a limit forbids it. */
-  retain(tenant: string, message: Message): boolean {
-    return this.call(OP.RETAIN_SET, writer => writeRetain(writer, tenant, message)).u8() === STATUS.OK;
+  /** Stores retained messages, and returns those that a limit forbids. */
+  retain(tenant: string, messages: readonly Message[]): Message[] {
+    const statuses = this.callAll(OP.RETAIN_SET, messages, (writer, message) =>
+      writeRetain(writer, tenant, message),
+    );
+    return messages.filter((_, at) => statuses[at] !== STATUS.OK);
   }
 
-  /** Creates or replaces a session. Returns the number of messages that did not fit its queue. */
-  addSession(
-    tenant: string,
-    clientId: string,
-    expirySeconds: number,
-    subscriptions: readonly Subscription[],
-    queue: readonly QueuedMessage[],
-  ): number {
+  /** Creates or replaces sessions. A queue is kept whole, even if it is above the limits. */
+  addSessions(sessions: readonly SessionExport[]): void {
     const nowMs = this.wallMs();
-    const attached = this.call(OP.INBOX_ATTACH, writer =>
-      writeAttach(writer, { tenant, clientId, cleanStart: true, expirySeconds, nowMs, hasWill: false }),
-    );
-    assert(attached.u8() === STATUS.OK, 'a session can be made');
-    const { attachment } = readAttached(attached);
-    this.call(OP.INBOX_SUBSCRIBE, writer =>
-      writeSubscriptions(writeAttachment(writer, attachment), subscriptions),
-    );
-    let dropped = 0;
-    for (const waiting of queue) if (!this.insert(tenant, clientId, waiting)) dropped++;
-    const detached = { attachment, expirySeconds, nowMs, will: WILL.DISCARD, sentSeq: 0 };
-    this.call(OP.INBOX_DETACH, writer => writeDetach(writer, detached));
-    return dropped;
+    // A clean start without an expiry ends the stored session and creates none.
+    if (this.hadSessions)
+      this.callAll(OP.INBOX_ATTACH, sessions, (writer, { tenant, clientId }) =>
+        writeAttach(writer, { tenant, clientId, cleanStart: true, expirySeconds: 0, nowMs, hasWill: false }),
+      );
+    for (const session of sessions) {
+      this.submit(INBOX_COMMAND.ADD, command => writeSessionExport(command, { ...session, queue: [] }));
+      for (const part of partsOf(session.queue))
+        this.submit(INBOX_COMMAND.ADD_QUEUED, command => writeQueueExport(command, session, part));
+    }
+    this.turnUntil(() => this.ranges.inbox.importedSteps(this.source) === this.step);
   }
 
-  private insert(tenant: string, clientId: string, { message, qos, retain }: QueuedMessage): boolean {
-    const answer = this.call(OP.INBOX_INSERT, writer => {
-      writeInsert(writer, tenant, 0, 0, '', false, message);
-      writeAddressees(writer, [addressee({ clientId, qos, retain })]);
-    });
-    return answer.u8() === STATUS.OK && readInserted(answer).dropped === 0;
+  private submit(kind: number, write: (command: ByteWriter) => void): void {
+    this.turnUntil(() => !this.ranges.hasBacklog);
+    this.ranges.inbox.submit(command => write(writeStep(command.u8(kind), this.source, ++this.step)));
   }
 
-  /** Sends a request and returns its reply, which arrives once the change is durable. */
-  private call(op: number, write: (writer: ByteWriter) => void): ByteReader {
-    const { frame, ranges } = this;
-    this.lastCall += 1;
-    this.reply = undefined;
-    frame.reset().u8(op).u32(this.lastCall);
-    write(frame);
-    ranges.handle(CALLER_PEER, frame.bytes, 0, frame.length);
-    for (let turns = 0; this.reply === undefined && turns < TURNS_MAX; turns++) ranges.turn();
-    const reply = this.reply as ByteReader | undefined;
-    if (reply !== undefined && reply.bytes[reply.position] !== STATUS.UNAVAILABLE) return reply;
-    throw new ShoalError('SHOAL_STORAGE_FULL', 'not enough disk space for the import', {
-      remedy: 'Free disk space, move what is in node.dataDir away, and import again.',
+  /** Sends a request for each item, and returns the statuses of the replies. */
+  private callAll<T>(
+    op: number,
+    items: readonly T[],
+    write: (writer: ByteWriter, item: T) => void,
+  ): number[] {
+    const { frame, ranges, replies } = this;
+    replies.clear();
+    const calls = items.map(item => {
+      this.turnUntil(() => !ranges.hasBacklog);
+      write(
+        frame
+          .reset()
+          .u8(op)
+          .u32(++this.lastCall),
+        item,
+      );
+      ranges.handle(CALLER_PEER, frame.bytes, 0, frame.length);
+      return this.lastCall;
     });
+    this.turnUntil(() => replies.size === calls.length);
+    const statuses = calls.map(call => replies.get(call)!);
+    if (statuses.includes(STATUS.UNAVAILABLE)) throw fullError();
+    return statuses;
+  }
+
+  private turnUntil(isDone: () => boolean): void {
+    for (let turns = 0; !isDone(); turns++) {
+      if (turns === TURNS_MAX) throw fullError();
+      this.ranges.turn();
+    }
   }
 
   private readonly onFrame = (_peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
-    const reader = new ByteReader(bytes.slice(start, end));
-    const isAnswer = reader.u8() === OP.REPLY && reader.u32() === this.lastCall;
-    if (isAnswer) this.reply = reader;
+    const reader = new ByteReader(bytes.subarray(start, end));
+    if (reader.u8() === OP.REPLY) this.replies.set(reader.u32(), reader.u8());
     return true;
   };
 
@@ -163,3 +179,16 @@ export class OfflineStore {
 
 /** A safety bound. A request is normally answered in the first or second turn. */
 const TURNS_MAX = 100;
+
+function* partsOf(queue: readonly QueuedEntry[]): Generator<QueuedEntry[]> {
+  for (let from = 0, to = 0; from < queue.length; from = to) {
+    for (let bytes = 0; to < queue.length && bytes < QUEUE_PART_BYTES; to++) bytes += queue[to]!.value.length;
+    yield queue.slice(from, to);
+  }
+}
+
+function fullError(): ShoalError {
+  return new ShoalError('SHOAL_STORAGE_FULL', 'not enough disk space for the import', {
+    remedy: 'Free disk space, move what is in node.dataDir away, and import again.',
+  });
+}

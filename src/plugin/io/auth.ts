@@ -5,6 +5,7 @@ import { ShoalError } from '../../base/errors.js';
 import { type Closable, Scope } from '../../base/scope.js';
 import { AclAuthorizer } from '../acl.js';
 import { parseAcl } from '../acl-file.js';
+import { type CertificateLogin, withCertificateLogin } from '../certificate-login.js';
 import { parsePasswords } from '../credentials.js';
 import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../guard.js';
 import {
@@ -23,6 +24,7 @@ export interface AuthSettings {
   readonly auth: {
     readonly anonymous?: boolean | undefined;
     readonly passwordFile?: string | undefined;
+    readonly certificateLogin?: CertificateLogin;
     readonly aclFile?: string | undefined;
     readonly widerSubscriptions?: 'refuse' | 'filter';
     readonly plugin?: string | undefined;
@@ -90,6 +92,7 @@ async function assemble({ auth, limits }: AuthSettings, env: Env, scope: Scope):
     await watch(passwordFile, text => passwords.replace(parsePasswords(text, passwordFile)));
     authenticator = passwords;
   }
+  if (!hooks.authenticator) authenticator = withCertificateLogin(authenticator, auth.certificateLogin);
 
   let authorizer = hooks.authorizer ?? permitAll;
   if (aclFile !== undefined) {

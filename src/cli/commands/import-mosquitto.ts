@@ -1,0 +1,204 @@
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { ShoalError } from '../../base/errors.js';
+import { withHome } from '../../base/io/written-file.js';
+import { UNREAD_REMEDY, writtenText } from '../../base/written-text.js';
+import { type Config, loadConfig, nest } from '../../config/config.js';
+import { type Translation, translate } from '../../config/mosquitto.js';
+import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mosquitto-conf.js';
+import { assertSecure, LISTENER_KINDS } from '../../config/security.js';
+import { yaml } from '../../config/sources.js';
+import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/migrate/mosquitto-db.js';
+import { createLog } from '../../node/process/log.js';
+import { nonLiteralLines, parseAcl } from '../../plugin/acl-file.js';
+import { parsePasswords, passwordLine } from '../../plugin/credentials.js';
+import { print } from '../asking.js';
+import { complain } from '../report.js';
+import { reportProgress } from './backup.js';
+
+/** Runs `shoalmq import` for a mosquitto.conf or a mosquitto.db. */
+
+export interface MosquittoOptions {
+  /** The configuration file to write. */
+  readonly output: string;
+  readonly force: boolean;
+  /** The configuration with which a mosquitto.db alone is imported. */
+  readonly config: string | undefined;
+  readonly dataDir: string;
+  /** If true, `dataDir` overrides the directory of `config`. */
+  readonly isDataDirGiven: boolean;
+}
+
+type Findings = Pick<Translation, 'problems' | 'notes'>;
+
+/** Imports the file and prints the findings. The exit code is 1 if there is a problem. */
+export async function importFromMosquitto(file: string, options: MosquittoOptions): Promise<void> {
+  const bytes = readBytes(file);
+  const { problems, notes } = isMosquittoDb(bytes)
+    ? await importDatabaseAlone(readMosquittoDb(bytes, file), options)
+    : await importConf({ file, text: writtenText(bytes) }, options);
+  for (const line of linesOf({ problems, notes })) print(line);
+  if (problems.length === 0) return;
+  complain('the import is incomplete: resolve the problems above before clients depend on this broker');
+  process.exitCode = 1;
+}
+
+function linesOf({ problems, notes }: Findings): string[] {
+  const list = (title: string, texts: readonly string[]) =>
+    texts.length === 0
+      ? []
+      : [title, ...[...new Set(texts)].map(text => `- ${text.replace(/\p{Cc}/gu, ' ')}`)];
+  return [...list('Notes:', notes), ...list('Problems:', problems)];
+}
+
+async function importDatabaseAlone(found: MosquittoDb, options: MosquittoOptions): Promise<Findings> {
+  const { config: file, dataDir, isDataDirGiven } = options;
+  const values = file === undefined || isDataDirGiven ? { 'node.dataDir': dataDir } : {};
+  const findings: Findings = { problems: [], notes: [] };
+  // Without the mosquitto.conf, only the default prefix of their client ids identifies bridges.
+  const isBridge = (clientId: string) => clientId.startsWith('local.');
+  await importDatabase(found, loadConfig({ file, set: [], env: {}, values }), isBridge, findings);
+  return findings;
+}
+
+async function importConf(main: ConfFile, { output, force, dataDir }: MosquittoOptions): Promise<Findings> {
+  const conf = parseMosquittoConf(main, readFolder);
+  if (existsSync(output) && !force)
+    throw new ShoalError('SHOAL_CONFIG_INVALID', `${output} exists already`, {
+      remedy: 'Name another file with --output, or overwrite this one with --force.',
+    });
+  const result = translate(conf, fileFaults);
+  const { problems } = result;
+  const settings = new Map([['node.dataDir', dataDir], ...result.settings]);
+  // A service manager starts the broker in another directory.
+  for (const [key, path] of settings)
+    if (/(File|\.dataDir)$/.test(key)) settings.set(key, resolve(withHome(String(path))));
+  await attempt(problems, `${output} cannot start as it is`, () => checkStart(settings, result));
+  const { database, bridges } = conf;
+  if (database !== undefined && !existsSync(database))
+    problems.push(
+      `${database} does not exist, so no session or retained message is imported; if it is elsewhere, as with a container, run "shoalmq import PATH/mosquitto.db --config ${output}"`,
+    );
+  writeOutput(output, yamlOf(main.file, settings, result));
+  print(`${output} is written`);
+  if (database === undefined || !existsSync(database)) return result;
+  await attempt(problems, `${database} is not imported`, async () => {
+    const found = readMosquittoDb(readBytes(database), database);
+    // The data is imported even if the listeners need the operator's attention, so only these keys are loaded.
+    const needed = [...settings].filter(([key]) => /^(node|limits|log)\.|^auth\.passwordFile$/.test(key));
+    const config = loadConfig({ set: [], env: {}, values: Object.fromEntries(needed) });
+    await importDatabase(found, config, id => bridges.some(bridge => isSessionOf(bridge, id)), result);
+  });
+  return result;
+}
+
+/** Runs a step of the import, and records its failure as a problem so that the other findings are still reported. */
+async function attempt(problems: string[], failure: string, step: () => Promise<void>): Promise<void> {
+  try {
+    await step();
+  } catch (error) {
+    if (!(error instanceof ShoalError)) throw error;
+    problems.push(`${failure}: ${error.message}. ${error.remedy}`);
+  }
+}
+
+function readBytes(file: string): Buffer {
+  try {
+    return readFileSync(file);
+  } catch (cause) {
+    throw new ShoalError('SHOAL_CONFIG_UNREADABLE', `cannot read ${file}: ${(cause as Error).message}`, {
+      cause,
+      remedy: UNREAD_REMEDY,
+    });
+  }
+}
+
+function readText(file: string): string {
+  return writtenText(readBytes(file));
+}
+
+function readFolder(folder: string): ConfFile[] | undefined {
+  let names: string[];
+  try {
+    names = readdirSync(folder);
+  } catch {
+    return undefined;
+  }
+  const files = names.filter(name => /.\.conf$/.test(name)).map(name => join(folder, name));
+  return files.map(file => ({ file, text: readText(file) }));
+}
+
+/** Returns the entries of a file that allow more here than in mosquitto. `checkStart` reports an unusable file. */
+function fileFaults(kind: 'password' | 'acl', file: string): string[] {
+  const fault = 'mosquitto takes quotes, comments and decomposed accents literally, and ShoalMQ does not';
+  try {
+    const text = readText(file);
+    if (kind === 'acl') return nonLiteralLines(text).map(line => `${file} line ${line}: ${fault}`);
+    const literal = new Set(text.split('\n').map(line => passwordLine(line.trim())?.login));
+    const others = [...parsePasswords(text, file).keys()].filter(login => !literal.has(login));
+    return others.map(login => `${file} would admit the user ${login}: ${fault}`);
+  } catch (error) {
+    if (error instanceof ShoalError) return [];
+    throw error;
+  }
+}
+
+/** Throws the error with which a node would refuse the settings, and adds findings on the password and ACL files. */
+async function checkStart(
+  settings: ReadonlyMap<string, unknown>,
+  { problems, notes }: Findings,
+): Promise<void> {
+  const config = loadConfig({ set: [], env: {}, values: Object.fromEntries(settings) });
+  if (!LISTENER_KINDS.some(kind => config.listeners[kind].enabled))
+    problems.push('no listener is open, so no client can connect');
+  assertSecure(config);
+  const { passwordFile, aclFile } = config.auth;
+  const logins =
+    passwordFile === undefined ? [] : parsePasswords(readText(passwordFile), passwordFile).keys();
+  for (const login of logins)
+    if (login.indexOf('/') > 0)
+      problems.push(
+        `${passwordFile}: ${login} is a user of the tenant ${login.split('/', 1)[0]} here, and shares no topics with other tenants`,
+      );
+  if (aclFile !== undefined) notes.push(...parseAcl(readText(aclFile), aclFile).notes);
+  const { checkListenerFiles } = await import('../../node/threads/listeners.js');
+  await checkListenerFiles(config);
+}
+
+function yamlOf(file: string, settings: ReadonlyMap<string, unknown>, findings: Findings): string {
+  const values = new Map([...settings].map(([key, value]) => [key, { value }] as const));
+  const head = [`Made from ${JSON.stringify(resolve(file))} by "shoalmq import".`, ...linesOf(findings)];
+  return `${head.map(line => `# ${line}\n`).join('')}\n${yaml().stringify(nest(values))}`;
+}
+
+function writeOutput(file: string, text: string): void {
+  try {
+    writeFileSync(file, text);
+  } catch (cause) {
+    throw new ShoalError('SHOAL_CONFIG_INVALID', `cannot write ${file}: ${(cause as Error).message}`, {
+      cause,
+      remedy: 'Name a file in a writable folder with --output.',
+    });
+  }
+}
+
+async function importDatabase(
+  found: MosquittoDb,
+  config: Config,
+  isBridge: (clientId: string) => boolean,
+  { problems, notes }: Findings,
+): Promise<void> {
+  const { importMosquitto } = await import('../../node/migrate/mosquitto-import.js');
+  const counts = { retained: 0, sessions: 0, entries: 0 };
+  const progress = reportProgress(counts);
+  try {
+    const log = createLog(config.log, 'import');
+    const { left, bridges } = await importMosquitto(found, { config, log, isBridge, counts });
+    for (const item of left) problems.push(`${item} is left out`);
+    for (const id of bridges)
+      notes.push(`the session ${id} is left out, because it belongs to a bridge of mosquitto`);
+  } finally {
+    clearInterval(progress);
+  }
+  print(`${counts.retained} retained messages and ${counts.sessions} sessions are in ${config.node.dataDir}`);
+}

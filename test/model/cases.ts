@@ -1,4 +1,58 @@
-/** Programs that have found faults. Most are races, so the tests run each of them several times. */
+/** Programs that have found faults. Most are races, so `expectCases` runs each of them several times. */
 import type { Program } from './program.js';
 
-export const CASES: Readonly<Record<string, Program>> = {};
+export const CASES: Readonly<Record<string, Program>> = {
+  'a persistent QoS 0 subscriber hears other nodes': [
+    [
+      { client: 'a', do: 'connect', session: 'persistent' },
+      { client: 'a', do: 'subscribe', filter: 'a/x' },
+    ],
+    [{ client: 'b', do: 'publish', topic: 'a/x', qos: 1 }],
+  ],
+  'a change of QoS loses no message': [
+    [
+      { client: 'a', do: 'connect', session: 'persistent' },
+      { client: 'a', do: 'subscribe', filter: 'a/x' },
+      { client: 'b', do: 'connect', node: 0 },
+    ],
+    [
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 1, count: 16, pace: 'stream' },
+      { client: 'a', do: 'subscribe', filter: 'a/x', qos: 1, afterMs: 3 },
+    ],
+    [
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 1, count: 16, pace: 'stream' },
+      { client: 'a', do: 'subscribe', filter: 'a/x', afterMs: 3 },
+    ],
+    [
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 1, count: 16, pace: 'stream' },
+      { client: 'a', do: 'subscribe', filter: 'a/+', qos: 1, afterMs: 3 },
+    ],
+  ],
+  'a publisher that moves between nodes keeps its order': [
+    [
+      { client: 'a', do: 'connect', node: 2 },
+      { client: 'a', do: 'subscribe', filter: 'a/x' },
+      { client: 'b', do: 'connect', will: { topic: 'a/x', qos: 1 } },
+    ],
+    [
+      { do: 'pause', node: 2 },
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 1 },
+      { client: 'b', do: 'connect', node: 0 },
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 1 },
+      { client: 'b', do: 'connect' },
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 1 },
+    ],
+  ],
+  'a retained message that races with a SUBSCRIBE arrives once': [
+    [
+      { client: 'a', do: 'connect' },
+      { client: 'b', do: 'connect', session: 'persistent' },
+      { client: 'c', do: 'connect' },
+    ],
+    [
+      { client: 'a', do: 'publish', topic: 'a/x', qos: 2, retain: true, count: 8 },
+      { client: 'b', do: 'subscribe', filter: 'a/x', qos: 2, afterMs: 2 },
+      { client: 'c', do: 'subscribe', filter: 'a/x', qos: 2, afterMs: 2 },
+    ],
+  ],
+};

@@ -94,7 +94,7 @@ describe('the checker', () => {
     const raced = () => new Script().publish('m', RETAIN).subscribe();
     expect(raced().receive('m').broken).toEqual([]);
     expect(raced().receive('m', RETAIN).broken).toEqual([]);
-    expect(raced().broken).toEqual(['missing', 'retained']);
+    expect(raced().broken).toEqual(['retained']);
     expect(raced().receive('m').receive('m', RETAIN).broken).toEqual(['surplus']);
   });
 

@@ -1,9 +1,9 @@
 /**
  * Decides whether a history is one that the model allows.
  *
- * A message that races with changes of a session may be handled before, between or after them, but at one point: the copies
- * that the client received must be those that the model gives for one of these states. Different sessions may place the
- * message at different points, because the broker promises no order between clients.
+ * A message that races with changes of a subscription may be handled before, between or after them, but at one point: the
+ * client must have received the copies that the model gives for the subscription as it was there, and retained copies only for
+ * later SUBSCRIBEs. Each filter of each client has its own point, because a cluster promises no order between them.
  */
 import {
   type Change,
@@ -45,6 +45,16 @@ interface Lookup {
   readonly change: Change;
   readonly state: number;
   readonly subscription: Subscription;
+}
+
+/** The point at which one filter meets a message. */
+interface Placed {
+  /** The subscription that gets the message live, if the filter has one at that point. */
+  readonly subscription: Subscription | undefined;
+  /** Whether a live copy may be lost afterwards, at QoS 0 and above. */
+  readonly mayLose: readonly boolean[];
+  /** The later SUBSCRIBEs to the filter that may find the message retained. */
+  readonly found: readonly Lookup[];
 }
 
 /** One way in which a client's copies of a message can be explained, by the shared groups that chose this client. */
@@ -110,7 +120,7 @@ class Checker {
         const allowed = shared.flatMap(({ due }) => outcomes.map(outcome => [...outcome, ...due]));
         return yield mismatch(timeline.client, message, copies, allowed);
       }
-      choices.push([...new Map(chosen.map(groups => [groups.join(), groups])).values()]);
+      choices.push(distinct(chosen));
     }
     const needed = this.groupsThatNeed(message);
     const isOneEach = (all: Chosen) =>
@@ -125,23 +135,63 @@ class Checker {
     return this.history.received.filter(copy => copy.client === client && copy.payload === payload);
   }
 
-  /** Returns the allowed lists of copies for subscriptions that are not shared: live copies up to a point, retained ones after it. */
+  /** Returns the allowed lists of copies for the subscriptions that are not shared. */
   private outcomes(timeline: Timeline, message: Sent): Due[][] {
+    const states = timeline.statesDuring(message);
     const lookups = this.lookups(timeline).filter(lookup => this.mayFind(lookup, message));
-    return timeline.statesDuring(message).flatMap(state => {
-      const retained = lookups
-        .filter(lookup => lookup.state > state)
-        .map(lookup => this.retainedDue(timeline, lookup, message));
-      const subscriptions = matching(timeline.states[state]!, timeline.client, message).filter(
-        ({ group }) => group === undefined,
+    const repeats = this.repeats(timeline, message, states);
+    return this.placements(timeline, message, states, lookups).flatMap(placed => {
+      const retained = placed
+        .flatMap(({ found }) => found)
+        .map(each => this.retainedDue(timeline, each, message));
+      return this.liveDue(message, placed).map(live => [...live, ...retained, ...repeats]);
+    });
+  }
+
+  /** Returns all ways to give each filter of a client one of `states` as the point at which it meets the message. */
+  private placements(timeline: Timeline, message: Sent, states: number[], lookups: Lookup[]): Placed[][] {
+    const subscriptions = [
+      ...states.flatMap(state => plainOf(timeline, state, message)),
+      ...lookups.map(each => each.subscription),
+    ];
+    const choices = [...new Set(subscriptions.map(keyOf))].map(key => {
+      const own = lookups.filter(({ subscription }) => keyOf(subscription) === key);
+      const all = states.map(state => ({
+        subscription: plainOf(timeline, state, message).find(each => keyOf(each) === key),
+        mayLose: [0, 1].map(qos => timeline.mayLose(state, message.round, qos)),
+        found: own.filter(
+          each => each.state > state || (each.state > states[0]! && mayRepeat(timeline, each, message)),
+        ),
+      }));
+      return distinct(all);
+    });
+    return product(choices);
+  }
+
+  private liveDue(message: Sent, placed: readonly Placed[]): Due[][] {
+    const subscriptions = placed.flatMap(({ subscription }) => subscription ?? []);
+    const isOptional = ({ qos }: Copy) =>
+      !message.isCertain || placed.some(each => each.subscription && each.mayLose[Math.min(qos, 1)]);
+    return liveOutcomes(subscriptions, message, this.profile).map(copies =>
+      copies.map(copy => ({ ...copy, isOptional: isOptional(copy) })),
+    );
+  }
+
+  /**
+   * Returns the copies that may come in addition, because the message raced with the end of one subscription and the beginning
+   * of another. A subscription ends with UNSUBSCRIBE or with its session, and at QoS 0 also with its connection.
+   */
+  private repeats(timeline: Timeline, message: Sent, states: number[]): Due[] {
+    const changes = timeline.changes.slice(states[0], states.at(-1));
+    return changes.flatMap(({ request: { kind } }, at) => {
+      const isRenewed =
+        kind === 'unsubscribe' && changes.slice(at).some(({ request }) => request.kind === 'subscribe');
+      if (kind !== 'close' && !isRenewed) return [];
+      const before = this.placements(timeline, message, states.slice(0, at + 1), []);
+      const copies = before.flatMap(placed => this.liveDue({ ...message, isCertain: true }, placed).flat());
+      return distinct(
+        copies.filter(copy => isRenewed || copy.isOptional).map(copy => ({ ...copy, isOptional: true })),
       );
-      return liveOutcomes(subscriptions, message, this.profile).map(copies => [
-        ...copies.map(copy => {
-          const isOptional = !message.isCertain || timeline.mayLose(state, message.round, copy.qos);
-          return { ...copy, isOptional };
-        }),
-        ...retained,
-      ]);
     });
   }
 
@@ -165,10 +215,7 @@ class Checker {
         // A member may receive a QoS 1 message and end before it acknowledges, and then another member gets it too.
         if (mayLose && copy.qos === 1) options.get(key)!.push({ groups: [], due: [{ ...copy, isOptional }] });
       }
-    const distinct = [...options.values()].map(list => [
-      ...new Map(list.map(option => [JSON.stringify(option), option])).values(),
-    ]);
-    return product(distinct).map(way => ({
+    return product([...options.values()].map(distinct)).map(way => ({
       groups: way.flatMap(({ groups }) => groups),
       due: way.flatMap(({ due }) => due),
     }));
@@ -258,7 +305,10 @@ class Checker {
     );
     const isOwn = subscription.noLocal && message.client === timeline.client;
     const isRequired =
-      isOnly && !isOwn && this.isDone(message, change) && this.awaits(timeline, lookup, copy.qos);
+      isOnly &&
+      !isOwn &&
+      this.isDone(message, { ...change, sentAt: 0 }) &&
+      this.awaits(timeline, lookup, copy.qos);
     return { ...copy, isOptional: !isRequired };
   }
 
@@ -292,17 +342,19 @@ class Checker {
   private *checkOrder(timeline: Timeline, judged: readonly Sent[]): Iterable<Violation> {
     const last = new Map<string, Sent>();
     const seen = new Set<string>();
+    // A retained message that waits in a stored queue when the connection ends may follow a newer one (docs/guarantees.md).
+    const isInterrupted = this.lookups(timeline).some(({ state }) => timeline.closesAfter(state));
     for (const copy of this.history.received) {
       const message = judged.find(({ payload }) => payload === copy.payload);
       if (copy.client !== timeline.client || message === undefined) continue;
       // Copies through a group may be handed on, and a retained copy may follow newer messages that were not retained.
       if (timeline.states.some((_, state) => sharedOf(timeline, state, message).length > 0)) continue;
-      const stream = [message.client, message.topic, message.qos, copy.qos].join();
-      if (seen.has(`${message.payload} ${stream}`)) continue;
-      seen.add(`${message.payload} ${stream}`);
+      const stream = [message.client, message.topic, message.qos, copy.qos, timeline.epochOf(copy)].join();
+      if (seen.has(`${copy.payload} ${copy.qos}`)) continue;
+      seen.add(`${copy.payload} ${copy.qos}`);
       const newer = last.get(stream);
       if (newer === undefined || newer.sentAt < message.sentAt) last.set(stream, message);
-      else if (precedes(message, newer) && (!copy.retain || newer.retain)) {
+      else if (precedes(message, newer) && (!copy.retain || (newer.retain && !isInterrupted))) {
         const text = `${copy.client} received ${describeSent(message)} after ${describeSent(newer)}`;
         yield { rule: 'order', text };
       }
@@ -314,6 +366,24 @@ class Checker {
 function precedes(one: Sent, other: Sent): boolean {
   const isSameStream = one.client === other.client && one.topic === other.topic && one.qos === other.qos;
   return isSameStream && one.sentAt < other.sentAt && !one.isResumed && !other.isResumed;
+}
+
+/**
+ * Returns whether a subscription may get a message both live and retained. It may if the live copy was due before the SUBSCRIBE
+ * and has only taken the new options, or if the connection ends while the retained copy waits in a stored queue.
+ */
+function mayRepeat(timeline: Timeline, { state, subscription }: Lookup, message: Sent): boolean {
+  const sharesCopy = ({ filter, id }: Subscription) =>
+    filter === subscription.filter || (id === undefined && subscription.id === undefined);
+  return plainOf(timeline, state - 1, message).some(sharesCopy) || timeline.closesAfter(state);
+}
+
+function distinct<T>(items: readonly T[]): T[] {
+  return [...new Map(items.map(item => [JSON.stringify(item), item])).values()];
+}
+
+function plainOf({ client, states }: Timeline, state: number, message: Sent): Subscription[] {
+  return matching(states[state]!, client, message).filter(({ group }) => group === undefined);
 }
 
 function sharedOf({ client, states }: Timeline, state: number, message: Sent): Subscription[] {

@@ -22,6 +22,8 @@ import { keyOf, type Profile } from './server.js';
 
 const SESSION_EXPIRY_SECONDS = 3600;
 const DISCONNECT_WITH_WILL = 4;
+/** The time for which a connection loses packets before it is dropped. */
+const LOSS_MS = 10;
 
 /** The server broke the protocol, refused a request or did not answer, so the run cannot continue. */
 export class ProtocolError extends Error {}
@@ -42,10 +44,14 @@ interface Outgoing {
   isReleased: boolean;
 }
 
+interface NamedWill extends Will {
+  readonly payload: string;
+}
+
 class Connection {
   readonly socket: TestClient;
   readonly isPersistent: boolean;
-  readonly will: (Will & { readonly payload: string }) | undefined;
+  readonly will: NamedWill | undefined;
   /** Packets wait here until the previous connection has ended, so that the client handles all packets in the server's order. */
   held: Packet[] | undefined = [];
   /** True once the client has ended the connection, or has begun to take it over. */
@@ -55,7 +61,7 @@ class Connection {
   /** The QoS 0 messages that no later packet has confirmed. */
   readonly unconfirmed: Sent[] = [];
 
-  constructor(socket: TestClient, isPersistent: boolean, will: Connection['will']) {
+  constructor(socket: TestClient, isPersistent: boolean, will: NamedWill | undefined) {
     this.socket = socket;
     this.isPersistent = isPersistent;
     this.will = will;
@@ -84,6 +90,7 @@ export class ProgramClient {
   /** The QoS 1 messages whose PUBACK the server may not have read, with the connection that they came on. */
   private readonly acknowledged = new Map<string, Connection>();
   private readonly answers: Packet[] = [];
+  private delayedWill: NamedWill | undefined;
   private lastId = 0;
   private published = 0;
   private fault: string | undefined;
@@ -111,16 +118,26 @@ export class ProgramClient {
     const cleanStart = session === undefined || (version === 5 && session === 'restarted');
     const isPersistent = session !== undefined && !(version === 5 && session === 'final');
     const socket = await open(run.nodes[node % run.nodes.length]!, { version });
-    const will = step.will && { ...step.will, payload: `${name}${++this.published}` };
+    const isDelayed = step.will?.isDelayed === true && version === 5 && isPersistent;
+    const will = step.will && { ...step.will, isDelayed, payload: `${name}${++this.published}` };
     const connection = this.watch(new Connection(socket, isPersistent, will));
     const old = this.connection;
     const closing = old && this.recordEnd(old, true, true);
+    // A delayed will is due when its session ends, and is void when the session is resumed [MQTT-3.1.3-9].
+    if (this.delayedWill !== undefined && cleanStart) this.recordWill(this.delayedWill, true);
+    this.delayedWill = undefined;
     const opening = run.history.addChange(name, { kind: 'open', cleanStart, isPersistent });
     socket.sendConnect({
       clientId: `${name}-${run.name}`,
       clean: cleanStart,
       expiry: isPersistent ? SESSION_EXPIRY_SECONDS : 0,
-      will: will && { qos: 0, retain: false, ...will, topic: this.onWire(will.topic) },
+      will: will && {
+        qos: 0,
+        retain: false,
+        ...will,
+        topic: this.onWire(will.topic),
+        properties: { willDelayInterval: isDelayed ? SESSION_EXPIRY_SECONDS : 0 },
+      },
       properties: step.receiveMaximum === undefined ? {} : { receiveMaximum: step.receiveMaximum },
     });
     await this.until('CONNACK', () => connection.held!.length > 0);
@@ -162,19 +179,25 @@ export class ProgramClient {
     const { connection } = this;
     if (connection === undefined) return;
     const { socket, will, unconfirmed } = connection;
-    const hasWill = how !== undefined;
-    const closing = this.recordEnd(connection, hasWill, how === 'drop');
+    const isDrop = how === 'drop' || how === 'lose input' || how === 'lose output';
+    const closing = this.recordEnd(connection, how !== undefined, isDrop);
     this.connection = undefined;
-    this.isUnsettled = how === 'drop' || (hasWill && will !== undefined) || this.hasPublished();
+    this.isUnsettled = isDrop || (how !== undefined && will !== undefined) || this.hasPublished();
+    if (isDrop) return this.drop(connection, how);
     if (how === undefined) connection.send({ cmd: 'disconnect', reasonCode: 0 });
-    else if (how === 'drop') socket.drop();
     else if (how === 'hang up' || socket.version < 5) socket.wire.end();
     else connection.send({ cmd: 'disconnect', reasonCode: DISCONNECT_WITH_WILL });
     connection.isMute = true;
-    if (how === 'drop') return;
     await this.until('the end of the connection', () => socket.closed !== undefined);
     closing.answeredAt = this.run.history.tick();
     if (how === undefined) for (const sent of unconfirmed) sent.isCertain = true;
+  }
+
+  private async drop(connection: Connection, how: Leave['how']): Promise<void> {
+    connection.isMute = true;
+    if (how === 'lose input') connection.held = [];
+    if (how !== 'drop') await sleep(LOSS_MS);
+    connection.socket.drop();
   }
 
   private hasPublished(): boolean {
@@ -184,15 +207,18 @@ export class ProgramClient {
 
   /** Records the end of a connection, and its will if that is due [MQTT-3.1.2-8]. */
   private recordEnd(connection: Connection, isWillDue: boolean, mayBeTakeover: boolean): Change {
-    const { history, profile } = this.run;
     const { will, isPersistent } = connection;
     connection.isEnding = true;
-    const change = history.addChange(this.name, { kind: 'close' });
+    const change = this.run.history.addChange(this.name, { kind: 'close' });
     if (will === undefined || !isWillDue) return change;
-    const { topic, qos = 0, retain = false, payload } = will;
-    const sent = history.addSent({ client: this.name, topic, qos, retain }, payload, true);
-    sent.isCertain = !(profile.dropsWillOnTakeover && isPersistent && mayBeTakeover);
+    if (will.isDelayed) this.delayedWill = will;
+    else this.recordWill(will, isPersistent && mayBeTakeover);
     return change;
+  }
+
+  private recordWill({ topic, qos = 0, retain = false, payload }: NamedWill, isTakeover: boolean): void {
+    const sent = this.run.history.addSent({ client: this.name, topic, qos, retain }, payload, true);
+    sent.isCertain = !(isTakeover && this.run.profile.dropsWillOnTakeover);
   }
 
   private async subscribe(step: Subscribe): Promise<void> {

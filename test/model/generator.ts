@@ -21,7 +21,8 @@ import {
 import { matches } from './server.js';
 
 const QOS: readonly QoS[] = [0, 1, 2];
-const NODES = 3;
+const ABNORMAL_ENDS = ['disconnect with will', 'hang up', 'drop', 'lose input', 'lose output'] as const;
+const NODES = [0, 1, 2];
 const ROUNDS_MAX = 5;
 const STREAM_MAX = 16;
 const DELAY_MS_MAX = 8;
@@ -58,9 +59,11 @@ class Generator {
       this.connect(client),
       ...this.times(this.random.pick([0, 1, 1, 1, 2]), () => this.subscribe(client)),
     ]);
-    const rest = this.times(2 + this.random.below(ROUNDS_MAX - 1), () =>
-      this.random.chance(0.7) ? this.race() : this.solo(),
-    );
+    const rest = this.times(2 + this.random.below(ROUNDS_MAX - 1), () => {
+      const draw = this.random.fraction();
+      if (draw < 0.6) return this.race();
+      return draw < 0.8 ? this.move() : this.solo();
+    });
     return [first, ...rest];
   }
 
@@ -74,14 +77,25 @@ class Generator {
   private race(): Round {
     const [publisher, ...others] = this.random.sample(this.clients, this.clients.length);
     const steps: Step[] = this.publishing(publisher!);
-    const isRoaming = steps.slice(1).some(step => step.do === 'connect');
-    if (isRoaming ? this.random.chance(0.7) : this.uses('pause'))
-      steps.unshift({ do: 'pause', node: this.connects.get(others[0]!)!.node! });
+    if (this.uses('pause')) steps.unshift({ do: 'pause', node: this.random.pick(NODES) });
     for (const client of others) {
       if (this.random.chance(0.15)) steps.push(...this.publishing(client));
       else if (this.random.chance(0.7)) steps.push(...this.changing(client));
     }
     return steps;
+  }
+
+  /** Returns a round in which a subscriber's node is paused, while a publisher moves between the other nodes. */
+  private move(): Round {
+    const subscribe = this.subscribes.length > 0 ? this.random.pick(this.subscribes) : undefined;
+    const client = this.random.pick(this.clients.filter(each => each !== subscribe?.client));
+    const paused = this.connects.get(subscribe?.client ?? client)!.node!;
+    const connect = () => this.connect(client, paused);
+    const isReady = this.online.has(client) && this.connects.get(client)!.node !== paused;
+    const publish = compact({ ...this.publish(client), count: undefined });
+    const first = isReady ? [publish] : [connect(), publish];
+    const moves = this.times(this.random.pick([1, 2, 2]), () => [connect(), publish]);
+    return [{ do: 'pause', node: paused }, ...first, ...moves.flat()];
   }
 
   /** Returns the steps of a publisher, which may continue on another connection. */
@@ -112,7 +126,8 @@ class Generator {
     return this.online.has(client) ? [] : [this.connect(client)];
   }
 
-  private connect(client: ClientName): Connect {
+  /** With `paused`, the client moves to a node that is neither that one nor its last. */
+  private connect(client: ClientName, paused?: number): Connect {
     const { random } = this;
     const fresh = {
       version: this.uses('old version') ? random.pick([3, 4, 4] as const) : undefined,
@@ -122,16 +137,18 @@ class Generator {
     };
     // A client usually returns as what it was.
     const { version, session } = random.chance(0.75) ? (this.connects.get(client) ?? fresh) : fresh;
-    const previous = this.connects.get(client)?.node;
+    const last = this.connects.get(client)?.node;
+    const nodes = NODES.filter(node => paused === undefined || (node !== paused && node !== last));
     const will = compact({
       topic: random.pick(this.topics),
       qos: random.pick(QOS),
       retain: this.uses('retain'),
+      isDelayed: this.uses('will delay'),
     });
     const step: Connect = compact({
       client,
       do: 'connect',
-      node: previous === undefined ? random.below(NODES) : (previous + random.pick([0, 1, 1, 2, 2])) % NODES,
+      node: random.pick(nodes),
       version,
       session,
       will: this.uses('will') ? will : undefined,
@@ -144,8 +161,11 @@ class Generator {
 
   private leave(client: ClientName): Action {
     this.online.delete(client);
-    const how = this.random.pick([undefined, undefined, 'disconnect with will', 'hang up', 'drop'] as const);
-    return compact({ client, do: 'leave', how });
+    return compact({
+      client,
+      do: 'leave',
+      how: this.random.chance(0.7) ? this.random.pick(ABNORMAL_ENDS) : undefined,
+    });
   }
 
   private subscribe(client: ClientName): Subscribe {

@@ -11,11 +11,13 @@
  * | checker.ts, timeline.ts | the outcomes that the model allows when steps race |
  * | shrink.ts | making a failing program small |
  * | cases.ts | programs that have found faults |
+ * | mosquitto.ts, split.ts | two further deployments: mosquitto, and a cluster whose tenant is split |
  */
 import { timingsAt } from '../../src/base/timings.js';
 import type { Target } from '../e2e/client/wire.js';
 import type { ClusterHost } from '../e2e/cluster-host.js';
 import { randomFor } from '../seed.js';
+import { CASES } from './cases.js';
 import { generateProgram } from './generator.js';
 import { formatProgram, type Program } from './program.js';
 import { type Deployment, type Result, runProgram } from './runner.js';
@@ -69,6 +71,11 @@ export function clusterOf(hosts: readonly ClusterHost[], { mayPause = false } = 
 export function expectPrograms(deployment: Deployment, name: string, count: number): Promise<void> {
   const programs = Array.from({ length: count }, (_, at) => generateProgram(randomFor(`${name} ${at}`)));
   return expectAllowed(deployment, programs);
+}
+
+/** Plays each program of cases.ts `times` times. */
+export function expectCases(deployment: Deployment, times: number): Promise<void> {
+  return expectAllowed(deployment, Array(times).fill(Object.values(CASES)).flat());
 }
 
 export async function expectAllowed(deployment: Deployment, programs: readonly Program[]): Promise<void> {

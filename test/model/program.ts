@@ -26,6 +26,8 @@ export interface Will {
   readonly topic: string;
   readonly qos?: QoS;
   readonly retain?: boolean;
+  /** Delays the will until the session ends. It applies to persistent sessions of MQTT 5 only. */
+  readonly isDelayed?: boolean;
 }
 
 /** Opens a connection. If the client has one already, that connection is taken over. */
@@ -77,8 +79,11 @@ export interface Publish extends ClientStep {
 /** Ends the connection, by default with a normal DISCONNECT. */
 export interface Leave extends ClientStep {
   readonly do: 'leave';
-  /** `hang up` closes the socket and waits for the broker to close its side. `drop` destroys the socket and does not wait. */
-  readonly how?: 'disconnect with will' | 'hang up' | 'drop';
+  /**
+   * `hang up` closes the socket and waits for the broker to close its side. `drop` destroys the socket and does not wait. The
+   * last two lose the packets of one direction for a moment and then drop, which leaves exchanges unfinished.
+   */
+  readonly how?: 'disconnect with will' | 'hang up' | 'drop' | 'lose input' | 'lose output';
 }
 
 /** Stops the process of a node for the beginning of the round, if the deployment allows that. */

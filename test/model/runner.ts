@@ -24,6 +24,8 @@ export interface Result {
 
 /** A pause is far shorter than any time-out, so it suspends no guarantee. */
 const PAUSE_MS = 200;
+/** A pause ends sooner, this long after the last step, when the last messages have reached the paused node. */
+const LINGER_MS = 20;
 
 export async function runProgram(program: Program, deployment: Deployment): Promise<Result> {
   const runner = new Runner(deployment);
@@ -78,7 +80,8 @@ class Runner {
       for (const step of round)
         if (step.do !== 'pause' && step.client === client.name) await client.play(step);
     });
-    if (resume !== undefined) await Promise.race([steps, sleep(PAUSE_MS)]).finally(resume);
+    if (resume !== undefined)
+      await Promise.race([steps.then(() => sleep(LINGER_MS)), sleep(PAUSE_MS)]).finally(resume);
     await steps;
     await this.settle();
     if (performance.now() - startMs >= (deployment.timeoutMs ?? Infinity))

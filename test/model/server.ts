@@ -12,7 +12,7 @@ export interface Profile {
   readonly keepsOptions?: boolean;
   /** A shared subscription gets retained messages, against section 4.8.2. */
   readonly sendsRetainedToGroups?: boolean;
-  /** The will is dropped if the next connection resumes the session before the server has closed the old connection. */
+  /** A persistent session's will may be dropped if it has not been published when the next connection comes. */
   readonly dropsWillOnTakeover?: boolean;
 }
 

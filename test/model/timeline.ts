@@ -1,7 +1,7 @@
 /** The states through which the model takes one client's session, and the states that a racing message may have met. */
-import type { Change, History, Sent } from './history.js';
+import type { Change, History, Received, Sent } from './history.js';
 import type { ClientName } from './program.js';
-import { apply, endsSession, NO_SESSION, type Profile, type Session } from './server.js';
+import { answer, apply, endsSession, NO_SESSION, type Profile, type Session } from './server.js';
 
 /** State 0 is the state before the first change, and change `n` leads from state `n` to state `n + 1`. */
 export class Timeline {
@@ -39,6 +39,22 @@ export class Timeline {
       if (endsSession(this.states[at]!, request) || (qos === 0 && request.kind === 'close')) return true;
     }
     return !this.states.at(-1)!.isOnline;
+  }
+
+  /** Returns whether the connection ends in the round in which the session reached `state`, and after that. */
+  closesAfter(state: number): boolean {
+    const end = this.stateAfter(this.changes[state - 1]!.round);
+    return this.changes.slice(state, end).some(({ request }) => request.kind === 'close');
+  }
+
+  /** Numbers the spans within which copies are ordered: the connection at QoS 0, and the session otherwise. */
+  epochOf({ qos, at }: Received): number {
+    return this.changes.filter(
+      ({ request, answeredAt }, state) =>
+        request.kind === 'open' &&
+        answeredAt < at &&
+        (qos === 0 || answer(this.states[state]!, request) === 0),
+    ).length;
   }
 
   /** Returns whether the client unsubscribes from `key` between `state` and the end of `round`. */

@@ -87,6 +87,8 @@ export const OP = {
   SHARD_ANNOUNCE: 62,
   /** A variant of SHARD_PUBLISH for QoS 0 packets that can be sent on in the bytes in which they arrived. */
   SHARD_PACKETS: 64,
+  /** Asks an mqtt thread of any node to reply once earlier messages have arrived (FLUSH in contract/shard.ts). */
+  SHARD_FLUSH: 65,
   /** Carries a message to the subscribers on another node, between mqtt threads (contract/remote.ts). */
   HOST_PUBLISH: 63,
 

@@ -94,8 +94,9 @@ export function portOf(remote: RemoteHost, shard: number): number {
  * | --- | --- |
  * | 2 | the reply to several messages for a shared group has a status for each (contract/remote.ts) |
  * | 3 | wills have numbers, and an offer may ask for the name of a member (contract/remote.ts) |
+ * | 4 | mqtt threads answer SHARD_FLUSH, and a message may carry the time of its arrival (contract/remote.ts) |
  */
-export const FRAME_VERSION = 3;
+export const FRAME_VERSION = 4;
 
 /**
  * The peer number of another node is HOST_PEER plus its host number. The threads of this node have lower peer numbers.

@@ -35,7 +35,7 @@
  *
  * INBOX_SUBSCRIBE
  *   request: u53 attachment, u32 n, n × Subscription
- *   reply:   u8 STATUS
+ *   reply:   u8 STATUS, [u53 sequence number of the next message to be queued]
  *
  * INBOX_UNSUBSCRIBE
  *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…)

@@ -14,7 +14,8 @@ import { STATUS } from './contract.js';
  *
  * - `source` identifies the publisher, whose messages are kept in order.
  * - `ageMs` is the time since the message reached its broker. It replaces a timestamp because the clocks of nodes
- *   differ.
+ *   differ. A message that also goes to stored sessions has STAMP_MARK, u53 publishedAtMs before its `ageMs`, so that
+ *   its two copies can be recognized as one message (mqtt/session/copy-balance.ts).
  * - A frame has a callId if QoS 1 or 2 is wanted. One reply (u8 STATUS) covers all its packets, and is sent once the
  *   live sessions on the receiving node have queued them.
  *
@@ -35,6 +36,8 @@ export const STATUSES_VERSION = 2;
  * From this frame version on, wills carry their numbers (contract/will.ts) and an offer can ask for a member's name.
  */
 export const NAMES_VERSION = 3;
+/** From this frame version on, mqtt threads answer SHARD_FLUSH, and a message may have a timestamp. */
+export const FLUSH_VERSION = 4;
 /**
  * A flag that is added to a {@link TAKE} in order to ask for the name of a stored member instead of storing the
  * message.
@@ -124,6 +127,8 @@ const PUBLISH = 3;
 /** The size of a frame header, which consists of the op code and the call id. */
 const HEAD_BYTES = 5;
 const FIXED_BYTES = 1 + 4 + 4;
+/** Announces a timestamp. It takes the place of an age that no message has, because all bits of the flags are in use. */
+const STAMP_MARK = 0xffff_fffe;
 
 export function writeHostPublish(
   writer: ByteWriter,
@@ -133,6 +138,7 @@ export function writeHostPublish(
   message: OutgoingMessage,
   group: GroupOffer | null,
   will: number,
+  isStamped = false,
 ): void {
   const { expirySeconds, topicBytes, propertiesStart, propertiesEnd } = message;
   const passes = isPacket(message);
@@ -140,7 +146,9 @@ export function writeHostPublish(
   const form = passes ? FLAG_PACKETS | (message.passIsV5 ? FLAG_V5 : 0) : message.qos;
   const flags = (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0);
   writer.u8(form | flags | (group !== null ? FLAG_GROUP : 0) | (will !== 0 ? FLAG_WILL : 0));
-  writer.u32(source).u32(Math.max(0, Math.min(0xffff_ffff, nowMs - message.publishedAtMs)));
+  writer.u32(source);
+  if (isStamped) writer.u32(STAMP_MARK).u53(message.publishedAtMs);
+  writer.u32(Math.max(0, Math.min(STAMP_MARK - 1, nowMs - message.publishedAtMs)));
   if (expires) writer.u32(expirySeconds);
   if (will !== 0) writer.u53(will);
   writer.u16(tenant.length).raw(tenant);
@@ -171,6 +179,8 @@ export class HostPublish {
   retain = false;
   source = 0;
   ageMs = 0;
+  /** The time at which the message reached its broker, by that broker's clock, or 0 if the frame does not say. */
+  stampMs = 0;
   expirySeconds = -1;
   will = 0;
   tenantStart = 0;
@@ -201,6 +211,13 @@ export class HostPublish {
     this.source = u32(bytes, at + 1);
     this.ageMs = u32(bytes, at + 5);
     at += FIXED_BYTES;
+    this.stampMs = 0;
+    if (this.ageMs === STAMP_MARK) {
+      if (end - at < 12) return false;
+      this.stampMs = u53(bytes, at);
+      this.ageMs = u32(bytes, at + 8);
+      at += 12;
+    }
     this.expirySeconds = -1;
     if ((flags & FLAG_EXPIRY) !== 0) {
       if (end - at < 4) return false;
@@ -210,7 +227,7 @@ export class HostPublish {
     this.will = 0;
     if ((flags & FLAG_WILL) !== 0) {
       if (end - at < 8) return false;
-      this.will = u32(bytes, at) + (u32(bytes, at + 4) & 0x1f_ffff) * 0x1_0000_0000;
+      this.will = u53(bytes, at);
       at += 8;
     }
     if (end - at < 2) return false;
@@ -273,4 +290,8 @@ function u16(bytes: Uint8Array, at: number): number {
 
 function u32(bytes: Uint8Array, at: number): number {
   return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
+}
+
+function u53(bytes: Uint8Array, at: number): number {
+  return u32(bytes, at) + (u32(bytes, at + 4) & 0x1f_ffff) * 0x1_0000_0000;
 }

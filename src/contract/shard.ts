@@ -9,6 +9,7 @@ import { writeWillNumber } from './will.js';
  * | --- | --- |
  * | SHARD_PUBLISH, SHARD_ANNOUNCE | tenant, Message, [u53 will number] |
  * | SHARD_SHARED | tenant, text key of the shared group, u8 TAKE (contract/remote.ts), u32 source, Message |
+ * | SHARD_FLUSH | u8 FLUSH; it may also come from an mqtt thread of another node |
  *
  * The readers in this file stop before the Message.
  */
@@ -16,6 +17,18 @@ export function writePublish(writer: ByteWriter, tenant: string, message: Messag
   writeMessage(writer.text(tenant), message);
   writeWillNumber(writer, will);
 }
+
+/** Says which messages must have arrived before a SHARD_FLUSH is answered (mqtt/peers/flusher.ts). */
+export const FLUSH = {
+  /** The messages that precede the request on its ring. */
+  RING: 0,
+  /** The messages that precede the request on its link, at all threads of the receiving node. */
+  LINK: 1,
+  /** The messages that the receiving thread has dispatched, at all threads, nodes and stores. */
+  THREAD: 2,
+  /** The messages that any mqtt thread of the receiving node has dispatched. */
+  NODE: 3,
+} as const;
 
 export function readPublishTenant(reader: ByteReader): string {
   return reader.text();

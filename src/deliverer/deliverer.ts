@@ -276,6 +276,11 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     return this.byPeer.has(peer) || (peer < callerPeer(0, 0) && peer - HOST_PEER > this.list.newest);
   }
 
+  /** Returns the peers of the other nodes that have mqtt threads. */
+  mqttPeers(): number[] {
+    return this.list.hosts.filter(host => host.mqttPorts.length > 0).map(host => HOST_PEER + host.number);
+  }
+
   /** Returns the highest frame version that both ends know, or the lowest version while the peer's is unknown. */
   frameVersionOf(peer: number): number {
     return this.byPeer.get(peer)?.frameVersion ?? 1;

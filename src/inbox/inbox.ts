@@ -178,6 +178,7 @@ export class InboxCoprocessor implements Coprocessor {
     const session = sessions.attachedIn(this.meta, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
+    output.u53(session.nextSeq);
     for (const subscription of readSubscriptions(input)) {
       const { filter, options, subscriptionId } = subscription;
       const key = sessions.keys.filter(session, filter);

@@ -44,12 +44,15 @@
  *
  * **Persistent sessions** are stored in the inbox. QoS 1 and 2 messages reach them only from there, in the order of
  * their sequence numbers, through `InboxConsumer`. The packet id is derived from the sequence number, so a resent
- * message keeps its id. QoS 0 messages follow the shard route that the session holds while it is connected. Before
- * CONNACK the session is in no index.
+ * message keeps its id. Messages that it receives at QoS 0 follow the shard route that the session holds while it is
+ * connected. A change of subscriptions that moves topics between the two paths is a `Handover`. Before CONNACK the
+ * session is in no index.
  *
  * **One owner.** CONNECT claims the client id in session-dict before it attaches the inbox, and releases the id only
  * after DETACH was answered, even if the client leaves in between (`SessionOpener.abandon`). A kick for a closing
  * connection is answered when that connection is gone. Two connections therefore never have the same session at once.
+ * A connection that has published also keeps the id until its messages have arrived (peers/flusher.ts), so the messages
+ * of the next connection cannot overtake them.
  *
  * **Shared groups.** The publishing shard picks a shard, weighted by live members, and there the next member with
  * capacity takes the message. A shard without such a member refuses, and the next is asked; if all refuse, the first

@@ -19,6 +19,7 @@ import { DisconnectLog } from './operator/disconnect-log.js';
 import { SessionIndex } from './operator/session-index.js';
 import { Caller, type Wire } from './peers/caller.js';
 import { Egress } from './peers/egress.js';
+import { Flusher } from './peers/flusher.js';
 import { FrameDispatcher } from './peers/frame-dispatcher.js';
 import { Ingress } from './peers/ingress.js';
 import { JoinedWire } from './peers/remote.js';
@@ -65,6 +66,7 @@ export class Shard {
   readonly outbox: Outbox;
   readonly sender: Sender;
   readonly router: Router;
+  readonly flusher: Flusher;
   readonly broker: BrokerPublisher;
   /** The object that is refilled for each PUBLISH, as long as no message has to wait. */
   reusablePublication = new Publication();
@@ -137,6 +139,7 @@ export class Shard {
     }
     this.router.dropLog = new DropLog(this.log, limits, () => this.monotonicMs());
     this.frames = new FrameDispatcher(this, this.ingress);
+    this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());
     this.broker = new BrokerPublisher(this.router);
   }
 
@@ -188,6 +191,7 @@ export class Shard {
     this.connections.sweep(part, nowMs);
     if (part === 0) this.readGauges();
     this.egress?.tick();
+    this.flusher.tick();
     this.paused.tick();
     this.endTurn();
   }

@@ -242,6 +242,19 @@ export function matches(filter: string, topic: string): boolean {
   return wanted.length === levels.length;
 }
 
+/** Returns whether some topic matches both of two valid plain filters. */
+export function overlaps(one: string, other: string): boolean {
+  const isWild = (level: string | undefined) => level === '+' || level === '#';
+  const [left, right] = [one.split('/'), other.split('/')];
+  if ((one[0] === '$' && isWild(right[0])) || (other[0] === '$' && isWild(left[0]))) return false;
+  for (let i = 0; i < left.length || i < right.length; i++) {
+    if (left[i] === '#' || right[i] === '#') return true;
+    if (i >= left.length || i >= right.length) return false;
+    if (left[i] !== right[i] && left[i] !== '+' && right[i] !== '+') return false;
+  }
+  return true;
+}
+
 /**
  * Returns whether only the broker may publish to a topic, which holds for a node's own status topics. The exception is
  * the topic on which a mosquitto bridge reports its connection state, by a message and by its will, because monitoring

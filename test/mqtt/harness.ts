@@ -12,6 +12,7 @@ import { ShoalError } from '../../src/base/errors.js';
 import { CounterBlock } from '../../src/base/metrics.js';
 import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
+import { HOST_PEER } from '../../src/contract/hosts.js';
 import {
   forgetStoredClients,
   StoredClients,
@@ -480,6 +481,11 @@ export class Broker {
   close(): void {
     for (const client of this.open) client.peer.cut();
     this.pump();
+    // Nothing carries frames to the other node any more, so its flushes stay unanswered. The second round follows the first.
+    for (let round = 0; round < 2 && this.options.remote !== undefined; round++) {
+      this.shards[0]!.caller.giveUp(HOST_PEER + 1, op => op === OP.SHARD_FLUSH);
+      this.pump();
+    }
     for (const shard of this.shards) {
       expect(shard.connections.size, 'connections left').toBe(0);
       expect(shard.caller.waitingCount, 'calls that nobody answered').toBe(0);

@@ -10,6 +10,8 @@ const A_AT_B = callerPeer(1, 0);
 /** The way from one broker to the other, by hand. */
 export class Way implements Remote {
   readonly frames: { readonly peer: number; bytes: Buffer }[] = [];
+  /** The nodes that a flush of the cluster asks. */
+  peers: number[] = [];
   isGone = false;
   isFull = false;
   isOverfull = false;
@@ -29,6 +31,7 @@ export class Way implements Remote {
     last.bytes = Buffer.concat([last.bytes, bytes.subarray(start, end)]);
     return true;
   }
+  mqttPeers = () => this.peers;
   has = () => !this.isGone;
   frameVersionOf = () => this.level;
   congested = () => this.isFull;

@@ -4,6 +4,7 @@ import {
   checkTopicName,
   isLimitFault,
   matches,
+  overlaps,
   PROTOCOL_TOPIC_LIMITS,
   parseFilter,
   TOPIC_FAULT,
@@ -177,4 +178,19 @@ test.each([
   ['ACCOUNTS', 'Accounts', false],
 ])('matches(%j, %j) is %j', (filter, topic, expected) => {
   expect(matches(filter, topic)).toBe(expected);
+});
+
+test('says that two filters overlap exactly if a topic matches both', () => {
+  const paths = (levels: string[], depth: number): string[] =>
+    depth === 1
+      ? levels
+      : [...levels, ...levels.flatMap(level => paths(levels, depth - 1).map(rest => `${level}/${rest}`))];
+  const topics = paths(['a', '$b'], 3);
+  const plain = paths(['a', '$b', '+'], 2);
+  const filters = ['#', ...plain, ...plain.map(filter => `${filter}/#`)];
+  for (const one of filters)
+    for (const other of filters)
+      expect(overlaps(one, other), `${one} ${other}`).toBe(
+        topics.some(topic => matches(one, topic) && matches(other, topic)),
+      );
 });

@@ -29,6 +29,12 @@ interface Waiting {
   readonly call: Call;
 }
 
+/** The calls that one use of `Caller.whenAnswered` still waits for. */
+interface Watch {
+  readonly calls: Set<Waiting>;
+  readonly done: () => void;
+}
+
 /** Requests to other threads and their replies (the layout is in contract/contract.ts). */
 export class Caller {
   private readonly wire: Wire;
@@ -42,6 +48,7 @@ export class Caller {
   private open = false;
   /** Other nodes that were gone when they were called. */
   private unreached: number[] = [];
+  private watches: readonly Watch[] = [];
 
   /**
    * `seed` makes the call ids differ from those of this thread's previous incarnation, whose replies may still arrive.
@@ -136,6 +143,22 @@ export class Caller {
     if (waiting?.peer !== peer) return; // The reply predates the peer's replacement.
     this.waiting.delete(waiting);
     waiting.call.onReply(reader.u8(), reader);
+    if (this.watches.length > 0) this.unwatch(waiting);
+  }
+
+  /** Calls `done`, possibly at once, when the calls with these ops that are pending now have ended. */
+  whenAnswered(ops: ReadonlySet<number>, done: () => void): void {
+    const calls = this.waiting.size === 0 ? [] : this.waiting.all().filter(({ op }) => ops.has(op));
+    if (calls.length === 0) done();
+    else this.watches = [...this.watches, { calls: new Set(calls), done }];
+  }
+
+  private unwatch(ended: Waiting): void {
+    for (const watch of this.watches) {
+      if (!watch.calls.delete(ended) || watch.calls.size > 0) continue;
+      this.watches = this.watches.filter(other => other !== watch);
+      watch.done();
+    }
   }
 
   /** Fails all calls to a dead peer. Their `onLost` may send again at once, and reaches the peer's replacement. */
@@ -146,13 +169,16 @@ export class Caller {
 
   /** Fails only the calls that `isLost` selects, such as those that a living peer had passed on to a lost backend. */
   giveUp(peer: number, isLost: (op: number, call: Call) => boolean): void {
-    const lost: Call[] = [];
+    const lost: Waiting[] = [];
     for (const waiting of this.waiting.all()) {
       if (waiting.peer !== peer || !isLost(waiting.op, waiting.call)) continue;
       this.waiting.delete(waiting);
-      lost.push(waiting.call);
+      lost.push(waiting);
     }
-    for (const call of lost) call.onLost();
+    for (const waiting of lost) {
+      waiting.call.onLost();
+      this.unwatch(waiting);
+    }
   }
 }
 

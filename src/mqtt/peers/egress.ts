@@ -4,6 +4,7 @@ import { OP, STATUS } from '../../contract/contract.js';
 import { WANTS } from '../../contract/interest.js';
 import {
   ASKS_NAME,
+  FLUSH_VERSION,
   isPacket,
   NAMES_VERSION,
   readStatuses,
@@ -25,7 +26,7 @@ const { LIVE, QUEUED } = WANTS;
  * The time for which another node's reply is awaited. The publisher is then acknowledged, because the link has the
  * message.
  */
-const REPLY_TIMEOUT_MS = 750;
+export const REPLY_TIMEOUT_MS = 750;
 /** QoS 0 messages are dropped once a full link has made no progress for this many tenths of a second. */
 const STUCK_TICKS = 2;
 
@@ -46,6 +47,8 @@ class OpenFrame {
   topic: Topic | null = null;
   /** Identifies the frame's publisher and the MQTT version of its packets. */
   key = 0;
+  /** The timestamp that the frame's messages share, or 0 if they need none. */
+  stampMs = 0;
   offer: Offer | null = null;
   call: FrameCall | null = null;
 }
@@ -81,7 +84,7 @@ export class Egress {
   private readonly counters: CounterBlock;
   private readonly wallMs: () => number;
   private readonly monotonicMs: () => number;
-  /** The last frame to each peer. */
+  /** The last frame to each peer since the last flush. */
   private readonly frames = new Map<number, OpenFrame>();
   /** The messages that wait for a full link, by peer. A peer without any has no entry. */
   private readonly waiting = new Map<number, Waiting[]>();
@@ -125,7 +128,8 @@ export class Egress {
       const call = needsReply ? this.callFor(publication, source, target) : null;
       if (isWritten) this.caller.repeat(call);
       else this.write(publication, source, peer, null, call);
-      isWritten = publication.willNumber === 0;
+      // A will's number and a timestamp depend on the peer's frame version.
+      isWritten = publication.willNumber === 0 && stampOf(publication, null) === 0;
       this.send(publication, source, peer, null, call);
     }
   }
@@ -146,6 +150,7 @@ export class Egress {
     const { call } = frame;
     if (frame.key !== keyOf(publication, source) || needsReply !== (call !== null) || !isPacket(publication))
       return false;
+    if (frame.stampMs !== stampOf(publication, offer)) return false;
     if (call !== null) {
       if (call.isDone || call.source !== source) return false;
       if (offer !== null && this.remote.frameVersionOf(peer) < STATUSES_VERSION) return false;
@@ -173,7 +178,8 @@ export class Egress {
       publication.willNumber !== 0 && offer === null && this.supportsNaming(peer)
         ? publication.willNumber
         : 0;
-    writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, will);
+    const isStamped = stampOf(publication, offer) !== 0 && this.remote.frameVersionOf(peer) >= FLUSH_VERSION;
+    writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, will, isStamped);
   }
 
   supportsNaming(peer: number): boolean {
@@ -195,6 +201,7 @@ export class Egress {
     frame.id = this.remote.lastFrame(peer);
     frame.topic = isPacket(publication) ? publication.topic : null;
     frame.key = keyOf(publication, source);
+    frame.stampMs = stampOf(publication, offer);
     frame.offer = offer;
     frame.call = call;
   }
@@ -283,6 +290,13 @@ export class Egress {
     else source.settle(publication);
   }
 
+  /** Returns the peers that were sent a message since the last call. */
+  takeUsedLinks(): number[] {
+    const peers = [...this.frames.keys()];
+    this.frames.clear();
+    return peers;
+  }
+
   /** Stops waiting for a node that has left the cluster. */
   lose(peer: number): void {
     this.frames.delete(peer);
@@ -309,6 +323,11 @@ export class Egress {
 /** Returns a key that is equal for packets of the same publisher and MQTT version, which may share a frame. */
 function keyOf({ passIsV5 }: Publication, { sourceKey }: Source): number {
   return sourceKey * 2 + (passIsV5 ? 1 : 0);
+}
+
+/** Returns the time of a message's arrival if stored sessions may get another copy of it, and otherwise 0. */
+function stampOf({ qos, topic, publishedAtMs }: Publication, offer: Offer | null): number {
+  return qos > 0 && offer === null && topic!.isStored ? publishedAtMs : 0;
 }
 
 /** Awaits another node's reply that its connected sessions have the messages of one frame. */

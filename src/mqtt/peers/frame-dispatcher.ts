@@ -53,6 +53,10 @@ export class FrameDispatcher {
       case OP.HOST_PUBLISH:
         if (this.ingress?.onPublish(peer, callId, bytes, start, end) === true) return this.shard.endTurn();
         break;
+      case OP.SHARD_FLUSH:
+        if (reader.remaining === 0) break;
+        this.shard.flusher.onRequest(peer, callId, reader.u8());
+        return this.shard.endTurn();
       case OP.INBOX_MESSAGES:
         return this.onMessages(peer, reader);
       case OP.ROUTES_INVALIDATE:
@@ -62,7 +66,7 @@ export class FrameDispatcher {
       case OP.DICT_KICK:
         return this.onKick(peer, callId, reader);
       case OP.INBOX_WILL:
-        return publishStoredWill(this.router, peer, callId, reader);
+        return publishStoredWill(this.shard, peer, callId, reader);
       case OP.BACKEND_LOST:
         return this.backendLost(peer, callId, reader.u8());
       case OP.SHARD_ANNOUNCE:

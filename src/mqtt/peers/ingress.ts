@@ -251,6 +251,7 @@ export class Ingress {
     publication.retain = view.retain;
     publication.publishedAtMs = this.wallMs() - view.ageMs;
     publication.expirySeconds = view.expirySeconds;
+    if (view.stampMs !== 0) adoptStamp(publication, view.stampMs);
     if (publication.buffer !== copied) publication.buffer = publication.properties = copied;
     return publication;
   }
@@ -260,6 +261,11 @@ export class Ingress {
     this.reusablePublication = new Publication();
     publication.holdIn(this.outbox.received);
     sourceQueue.count();
+  }
+
+  /** Returns the queues in which messages from this peer may wait. */
+  sourcesOf(peer: number): Publisher[] {
+    return this.links.get(peer)?.sourceQueues.filter(queue => queue !== undefined) ?? [];
   }
 
   // -- pausing and resuming links ----------------------------------------------------------------------------
@@ -292,4 +298,12 @@ export class Ingress {
     this.held.delete(link);
     link.isHeld = false;
   }
+}
+
+/** Dates a message by its own broker's clock. The difference between the clocks does not change its remaining lifetime. */
+function adoptStamp(publication: Publication, stampMs: number): void {
+  const behindSeconds = Math.round((publication.publishedAtMs - stampMs) / 1000);
+  publication.publishedAtMs = stampMs;
+  if (publication.expirySeconds > 0)
+    publication.expirySeconds = Math.max(0, Math.min(0xffff_ffff, publication.expirySeconds + behindSeconds));
 }

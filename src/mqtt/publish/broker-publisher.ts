@@ -2,8 +2,10 @@ import type { ByteReader } from '../../base/bytes.js';
 import { WILLS } from '../../base/metrics.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPublishTenant } from '../../contract/shard.js';
+import type { Flusher } from '../peers/flusher.js';
 import type { Router } from '../routing/router.js';
 import { RetainWillStep } from '../session/will.js';
+import type { Shard } from '../shard.js';
 import type { Tenant } from '../tenant.js';
 import { Publication } from './publication.js';
 import { Publisher } from './publisher.js';
@@ -45,11 +47,25 @@ export class BrokerPublisher extends Publisher {
   onStoreLost(): void {}
 }
 
+/** Replies only after a flush. The reply lets the will's client connect again, and its messages must not overtake the will. */
+class WillPublisher extends BrokerPublisher {
+  private readonly flusher: Flusher;
+
+  constructor(router: Router, flusher: Flusher) {
+    super(router);
+    this.flusher = flusher;
+  }
+
+  protected override acknowledge(publication: Publication): void {
+    if (publication.replyPeer >= 0) this.flusher.thread(() => super.acknowledge(publication));
+  }
+}
+
 /**
  * Handles INBOX_WILL from a store, or from the main thread for a clean session of a dead node. Each will gets its own
  * publisher, so that wills do not wait for each other.
  */
-export function publishStoredWill(router: Router, peer: number, callId: number, reader: ByteReader): void {
+export function publishStoredWill({ router, flusher }: Shard, peer: number, callId: number, reader: ByteReader): void {
   const tenant = router.tenant(readPublishTenant(reader));
   const publication = Publication.of(readMessage(reader, new Message()));
   if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);
@@ -58,5 +74,5 @@ export function publishStoredWill(router: Router, peer: number, callId: number, 
   publication.replyIncarnation = router.caller.incarnationOf(peer);
   publication.replyCall = callId;
   router.counters.values[WILLS]! += 1;
-  new BrokerPublisher(router).publish(tenant, publication);
+  new WillPublisher(router, flusher).publish(tenant, publication);
 }

@@ -35,6 +35,19 @@ export abstract class Step extends Publication {
   abstract begin(): void;
 }
 
+/** A step that only reports that its turn has come. */
+class Marker extends Step {
+  readonly begin: () => void;
+
+  constructor(publisher: Publisher, done: () => void) {
+    super();
+    this.begin = () => {
+      publisher.end(this);
+      done();
+    };
+  }
+}
+
 /**
  * Keeps the messages of one source in order. Each message is dispatched once its topic's receivers are known, and
  * acknowledged once all awaited receivers have it. Both happen in the order of arrival ([MQTT-4.6.0-2], [MQTT-4.6.0-3],
@@ -121,6 +134,12 @@ export abstract class Publisher implements Source {
     step.waits = 1;
     this.keep(step);
     this.advance();
+  }
+
+  /** Calls `done`, possibly at once, when all messages that were submitted so far are dispatched. */
+  whenDispatched(done: () => void): void {
+    if (this.next === this.queue.length) done();
+    else this.submitStep(new Marker(this, done));
   }
 
   private begin(step: Step): void {

@@ -18,10 +18,10 @@ export function deliver(
     if ((session as unknown) === publisher) {
       if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
       if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
-    }
+    } else if (qos > 0 && session.handover?.take(publication, subscription)) continue;
     const effective = qos < subscription.qos ? qos : subscription.qos;
     if (retain && (effective === 0 || session.inboxConsumer === null))
-      session.retainedFeed?.noteLive(publication);
+      session.retainedFeed?.noteLive(publication, subscription.ids);
     if (effective === 0) deliverQos0(session, publication, subscription);
     else if (session.inboxConsumer === null && !deliverOrQueue(session, publication, subscription, effective))
       reportQueueFull(publication, publisher);

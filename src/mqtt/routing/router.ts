@@ -75,6 +75,8 @@ export class Router {
   private readonly chosen: InboxTarget[] = [];
   /** Sends messages to other nodes. Null outside a cluster. */
   egress: Egress | null = null;
+  /** The number of messages that were sent to a store. */
+  storeCalls = 0;
   private groupsMade = 0;
 
   constructor(
@@ -454,6 +456,7 @@ export class Router {
       publication.toMessage(this.message),
     );
     writeAddressees(writer, targets, publication.willNumber);
+    this.storeCalls++;
     this.caller.send(store);
   }
 
@@ -473,6 +476,7 @@ export class Router {
     );
     // The store must get this before this turn's other frames: a confirmed invalidation may trigger a retained lookup.
     this.caller.sendAhead(store);
+    this.storeCalls++;
   }
 }
 

@@ -1,4 +1,5 @@
 import { DISCONNECTS, SESSIONS, WILLS } from '../../base/metrics.js';
+import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
 import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
@@ -51,9 +52,12 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   if (inboxConsumer !== null) shard.inboxConsumers.remove(inboxConsumer);
   if (session.opened) shard.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;
   shard.closingSessions.begin(connection.id);
-  removeSession(session, willPolicy, () =>
+  const all = new WaitGroup(() =>
     releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id }),
   );
+  removeSession(session, willPolicy, all.add());
+  session.whenDelivered(all.add());
+  all.close();
 }
 
 /** Releases a client id in the session directory. Nothing of the connection's session may be left on the shard. */
@@ -65,8 +69,7 @@ export function releaseClientId(shard: Shard, ownership: Ownership): void {
 
 /**
  * Removes a session's subscriptions, publishes its will or leaves it with the inbox, and gives its unacknowledged
- * shared messages to other members. Calls `done` when the inbox is detached and the will has reached its receivers, so
- * that the messages of the client's next connection come after the will.
+ * shared messages to other members. Calls `done` when the will has been published and the inbox is detached.
  */
 function removeSession(session: Session, willPolicy: WillPolicy, done: () => void): void {
   const { shard, tenant, inboxConsumer } = session;

@@ -10,6 +10,7 @@ import {
 import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
+import type { CopyBalance } from './copy-balance.js';
 import { AWAITING, InflightOut } from './inflight-out.js';
 import { onStrayAck } from './publish-out.js';
 import type { Session } from './session.js';
@@ -71,6 +72,10 @@ export class InboxConsumer {
    */
   private pendingNamed = 0;
   private namedUntilMs = 0;
+  /** True while a handover delays the inbox's messages (handover.ts). */
+  isPaused = false;
+  /** Knows the messages that were delivered live during a handover. Null if none is expected from the inbox. */
+  copyBalance: CopyBalance | null = null;
   private readonly creditMax: number;
   private readonly limit: number;
   /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
@@ -143,6 +148,7 @@ export class InboxConsumer {
   /** Sends waiting messages while the in-flight limit and the socket allow, and pulls more when credit runs low. */
   pump(): void {
     const { waiting, session } = this;
+    if (this.isPaused) return;
     while (this.head < waiting.length && this.inflight.count < this.limit && session.canWrite()) {
       const next = waiting[this.head]!;
       const id = idOf(next.seq);
@@ -152,18 +158,26 @@ export class InboxConsumer {
       const dup = next.seq <= this.redeliverTo ? 1 : 0;
       if (next.seq > this.sentSeq) this.sentSeq = next.seq;
       // A redelivery is sent even if it is superseded, because the client may have begun to receive it.
-      const isOld = session.retainedFeed?.shouldSend(next.publication, next.retain) === false && dup === 0;
-      const isWanted = !isOld && session.mayRead(next.publication);
+      const isNeedless = !this.isNews(next) && dup === 0;
+      const isWanted = !isNeedless && session.mayRead(next.publication);
       if (!isWanted || !session.write(next.publication, next.qos, id, dup, next.retain, next.ids))
         this.finish(id);
     }
-    if (this.head === waiting.length) waiting.length = this.head = 0;
-    else if (this.head > 512) {
+    if (this.head === waiting.length) {
+      waiting.length = this.head = 0;
+      if (this.copyBalance?.isObsolete(session.shard.monotonicMs())) this.copyBalance = null;
+    } else if (this.head > 512) {
       waiting.splice(0, this.head);
       this.head = 0;
     }
     const backlog = waiting.length - this.head;
     if (this.credit <= this.creditMax >> 1 && backlog < CREDIT_AHEAD) this.pull(0);
+  }
+
+  /** Returns false if the client already has this message, or a newer one in place of a retained message. */
+  private isNews({ publication, retain, ids, seq }: Waiting): boolean {
+    if (this.copyBalance?.admitsStored(publication, ids) === false) return false;
+    return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
   }
 
   private take(seq: number, state: number): boolean {

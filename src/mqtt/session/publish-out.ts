@@ -151,7 +151,8 @@ export function resumeSending(session: Session): void {
   ) {
     const { publication, subscription, qos, retain } = session.sendQueue!.shift();
     const isWanted =
-      session.retainedFeed?.shouldSend(publication, retain) !== false && session.mayRead(publication);
+      session.retainedFeed?.shouldSendQueued(publication, retain, subscription) !== false &&
+      session.mayRead(publication);
     if (isWanted) transmit(session, publication, subscription, qos, retain);
   }
   if (session.retainedFeed !== null) session.retainedFeed.pump();

@@ -2,11 +2,11 @@ import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
-import { hashBytes, hashKeys } from '../../topic/hash.js';
 import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { type Subscription, Topic } from '../tenant.js';
+import { hashOfPayload } from './copy-balance.js';
 import { canDeliverNow, deliverRetained } from './publish-out.js';
 import type { Session } from './session.js';
 
@@ -20,14 +20,36 @@ const FILTERS_MAX = 1024;
 const FILTER_LENGTH_MAX = 64 * 1024;
 /** The most topics for which the feed remembers a newer live message. */
 const SEEN_MAX = 4096;
-/** Payloads are compared only to tell two messages of one millisecond apart. */
-const KEYS = hashKeys(0);
+/** The most copies of one live message that the feed remembers. */
+const COPIES_MAX = 32;
+/** A younger retained message may still be on its way to the session as a live message. */
+const FRESH_MS = 1000;
+
+/** The point from which a subscription has received live messages. */
+interface Start {
+  /** The number of messages that the feed had noted from the live path. */
+  readonly liveCount: number;
+  /** The sequence number of the first message from the inbox. */
+  readonly firstSeq: number;
+}
+
+/** A copy of a live message. It has a position either on the live path or in the inbox, and 0 as the other. */
+interface LiveCopy {
+  readonly ids: readonly number[] | null;
+  readonly count: number;
+  readonly seq: number;
+}
 
 interface LiveMessage {
   readonly atMs: number;
   readonly hash: number;
-  /** The number of SUBSCRIBEs that the message is known to follow: all that the feed had seen by then, or 0. */
-  readonly afterSubscribes: number;
+  readonly copies: LiveCopy[];
+}
+
+/** A retained message that a lookup has found for a subscription. */
+interface Found {
+  readonly publication: Publication;
+  readonly subscription: Subscription;
 }
 
 /**
@@ -44,7 +66,8 @@ interface LiveMessage {
  * message is sent, and skips older ones. In a queue, the feed's messages are those that are to be sent with RETAIN
  * although their `Publication.retain` is false.
  *
- * A lookup can also find a message that was published after the SUBACK. The feed skips it if it was delivered live.
+ * A lookup can also find a message that the subscription receives live, because it was published at that moment. The
+ * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first.
  */
 export class RetainedFeed implements Source {
   readonly sourceKey = 0;
@@ -62,14 +85,15 @@ export class RetainedFeed implements Source {
   /** The number of messages whose INBOX_INSERT is unanswered. */
   private inserting = 0;
   /**
-   * The messages inserted into the inbox that have not come back yet. If the inbox drops one, the feed lasts until the
-   * disconnect.
+   * The subscriptions of the messages that were inserted into the inbox and have not come back yet, by topic. If the
+   * inbox drops one, the feed lasts until the disconnect.
    */
-  private inInbox = 0;
+  private readonly inInbox = new Map<string, Subscription[]>();
   /** SUBSCRIBEs that are not answered yet. */
   private subscribing = 0;
-  /** The number of SUBSCRIBEs that the feed has seen. */
-  private subscribes = 0;
+  /** The number of messages that were noted from the live path. */
+  liveCount = 0;
+  private readonly starts = new WeakMap<Subscription, Start>();
   /** The latest live message with RETAIN that the session received, by topic. */
   private readonly seen = new Map<string, LiveMessage>();
   private readonly message = new Message();
@@ -85,7 +109,6 @@ export class RetainedFeed implements Source {
 
   beginSubscribe(): void {
     this.subscribing++;
-    this.subscribes++;
   }
 
   endSubscribe(): void {
@@ -93,7 +116,8 @@ export class RetainedFeed implements Source {
   }
 
   /** Queues a subscription for lookup. The caller calls `pump` after adding the last one. */
-  add(subscription: Subscription): void {
+  add(subscription: Subscription, start: Start): void {
+    this.starts.set(subscription, start);
     this.waiting.delete(subscription.filter);
     this.waiting.set(subscription.filter, subscription);
   }
@@ -103,38 +127,53 @@ export class RetainedFeed implements Source {
     this.waiting.delete(filter);
   }
 
-  /**
-   * Notes that the session received a live message that was published with RETAIN. A message from the inbox may have been
-   * queued long before the SUBSCRIBE, so it never replaces its own retained copy.
-   */
-  noteLive(publication: Publication, isFromInbox = false): void {
+  /** Notes that the session received a message that was published with RETAIN. `seq` is its number in the inbox, if any. */
+  noteLive(publication: Publication, ids: readonly number[] | null, seq = 0): void {
     const { seen } = this;
     const topic = publication.topicBytes.toString('utf8');
+    const { publishedAtMs: atMs } = publication;
+    const hash = hashOfPayload(publication);
+    const last = seen.get(topic);
+    const copies = last?.atMs === atMs && last.hash === hash ? last.copies : [];
+    if (copies.push({ ids, seq, count: seq === 0 ? ++this.liveCount : 0 }) > COPIES_MAX) copies.shift();
     seen.delete(topic);
-    const afterSubscribes = isFromInbox || this.subscribing > 0 ? 0 : this.subscribes;
-    seen.set(topic, { atMs: publication.publishedAtMs, hash: hashOf(publication), afterSubscribes });
+    seen.set(topic, { atMs, hash, copies });
     if (seen.size > SEEN_MAX) for (const oldest of seen.keys()) return void seen.delete(oldest);
   }
 
-  /** Returns whether the session has already received a newer message on the same topic, or this one after its SUBACK. */
-  private isSuperseded(publication: Publication): boolean {
+  /** Returns whether the session has received a newer message on the same topic, or this one through `subscription`. */
+  private isSuperseded(publication: Publication, subscription: Subscription | undefined): boolean {
     if (this.seen.size === 0) return false;
     const seen = this.seen.get(publication.topicBytes.toString('utf8'));
     if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
-    if (seen.afterSubscribes === this.subscribes) return true;
-    return publication.publishedAtMs < seen.atMs || hashOf(publication) !== seen.hash;
+    if (publication.publishedAtMs < seen.atMs || hashOfPayload(publication) !== seen.hash) return true;
+    const start = subscription && this.starts.get(subscription);
+    if (start === undefined) return false;
+    const id = subscription!.ids?.[0];
+    return seen.copies.some(
+      ({ ids, count, seq }) =>
+        (id === undefined || ids?.includes(id)) && (count > start.liveCount || seq >= start.firstSeq),
+    );
   }
 
-  /**
-   * Returns whether a message from the session's queue should still be sent. `retain` is the flag it would be sent
-   * with.
-   */
-  shouldSend(publication: Publication, retain: number): boolean {
-    const isInbox = this.session.inboxConsumer !== null;
-    if (isInbox && publication.retain) this.noteLive(publication, true);
+  /** Returns whether a message from a transient session's queue should still be sent with the flag `retain`. */
+  shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean {
+    return publication.retain || retain === 0 || !this.isSuperseded(publication, subscription);
+  }
+
+  /** Returns whether a message from the inbox should still be sent with the flag `retain`. */
+  shouldSendStored(
+    publication: Publication,
+    retain: number,
+    ids: readonly number[] | null,
+    seq: number,
+  ): boolean {
+    if (publication.retain) this.noteLive(publication, ids, seq);
     if (publication.retain || retain === 0) return true;
-    if (isInbox && this.inInbox > 0) this.inInbox--;
-    return !this.isSuperseded(publication);
+    const topic = publication.topicBytes.toString('utf8');
+    const subscriptions = this.inInbox.get(topic);
+    if (subscriptions?.length === 1) this.inInbox.delete(topic);
+    return !this.isSuperseded(publication, subscriptions?.shift());
   }
 
   private isLive(subscription: Subscription): boolean {
@@ -162,7 +201,7 @@ export class RetainedFeed implements Source {
     if (this.current.length === 0) this.current = this.takeFilters();
     const { current } = this;
     if (current.length === 0) {
-      if (this.subscribing + this.inInbox + session.queuedCount === 0) session.retainedFeed = null;
+      if (this.subscribing + this.inInbox.size + session.queuedCount === 0) session.retainedFeed = null;
       return;
     }
     if (!canDeliverNow(session, current[0]!.qos)) return;
@@ -193,22 +232,28 @@ export class RetainedFeed implements Source {
 
   private onPage(status: number, body: ByteReader): void {
     this.isAwaitingPage = false;
-    const { current } = this;
-    if (this.session.ended) return;
+    const { current, session } = this;
+    if (session.ended) return;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
+    const page: Found[] = [];
     let done = current.length;
     let next: Buffer | undefined;
     if (status === STATUS.OK) {
       done = readPageCount(body);
       for (const subscription of current.slice(0, done)) {
         body.u8(); // Skips the filter's own status.
-        next = this.onFound(subscription, body);
+        for (let left = readPageCount(body); left > 0; left--)
+          page.push({ publication: Publication.of(readMessage(body, this.message)), subscription });
+        next = readPageEnd(body);
       }
     }
     const goesOn = next !== undefined && this.isLive(current[done - 1]!);
     this.cursor = goesOn ? next! : NO_BYTES;
     this.current = current.slice(goesOn ? done - 1 : done);
-    this.pump();
+    const freshMs = session.shard.wallMs() - FRESH_MS;
+    if (!page.some(({ publication }) => publication.publishedAtMs > freshMs)) return this.deliverPage(page);
+    this.isAwaitingPage = true;
+    session.shard.flusher.cluster(() => this.deliverPage(page));
   }
 
   /** Moves the current subscriptions to the back of the queue, because the store timed out waiting for a quorum. */
@@ -221,14 +266,12 @@ export class RetainedFeed implements Source {
     this.pump();
   }
 
-  /** Delivers the messages that a page holds for one filter. Returns the cursor if there are more. */
-  private onFound(subscription: Subscription, body: ByteReader): Buffer | undefined {
-    const isLive = this.isLive(subscription);
-    for (let left = readPageCount(body); left > 0; left--) {
-      const publication = Publication.of(readMessage(body, this.message));
-      if (isLive && !this.isSuperseded(publication)) this.deliver(publication, subscription);
-    }
-    return readPageEnd(body);
+  private deliverPage(page: readonly Found[]): void {
+    for (const { publication, subscription } of page)
+      if (this.isLive(subscription) && !this.isSuperseded(publication, subscription))
+        this.deliver(publication, subscription);
+    this.isAwaitingPage = false;
+    this.pump();
   }
 
   private deliver(publication: Publication, subscription: Subscription): void {
@@ -238,7 +281,8 @@ export class RetainedFeed implements Source {
     if (qos === 0 || session.inboxConsumer === null)
       return deliverRetained(session, publication, subscription, qos);
     publication.topic = this.topic;
-    this.inInbox++;
+    const topic = publication.topicBytes.toString('utf8');
+    this.inInbox.set(topic, [...(this.inInbox.get(topic) ?? []), subscription]);
     const ids = subscription.ids ?? NO_IDS;
     const { clientId } = session;
     session.router.insertOne(publication, this, { clientId, group: '', draw: 0, qos, retain: true, ids });
@@ -265,10 +309,6 @@ export class RetainedFeed implements Source {
 function canShareLookup(one: Subscription, other: Subscription): boolean {
   const isOfNode = ({ filter }: Subscription) => filter.startsWith('$SYS/');
   return (one.qos === 0) === (other.qos === 0) && isOfNode(one) === isOfNode(other);
-}
-
-function hashOf({ buffer, payloadStart, payloadEnd }: Publication): number {
-  return hashBytes(KEYS, buffer, payloadStart, payloadEnd);
 }
 
 const NO_IDS: readonly number[] = [];

@@ -10,6 +10,7 @@ import { PublishedTopics } from '../publish/published-topics.js';
 import { Publisher, type Step } from '../publish/publisher.js';
 import type { Shard } from '../shard.js';
 import type { Tenant } from '../tenant.js';
+import type { Handover } from './handover.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import type { InflightIn } from './inflight-in.js';
 import { InflightOut } from './inflight-out.js';
@@ -41,6 +42,8 @@ export class Session extends Publisher {
   /** Seconds that the session outlives its connection. */
   expirySeconds = 0;
   inboxConsumer: InboxConsumer | null = null;
+  /** Set while a change of subscriptions moves topics between the live path and the inbox. */
+  handover: Handover | null = null;
   /** Sends retained messages after a SUBSCRIBE. Null while there are none to send. */
   retainedFeed: RetainedFeed | null = null;
   /** True once CONNACK has been sent. */
@@ -110,6 +113,20 @@ export class Session extends Publisher {
     const publication = this.inboxConsumer === null ? undefined : this.lastUnacknowledged;
     if (publication === undefined) done();
     else this.finalMessage = { publication, done };
+  }
+
+  /**
+   * Calls `done` when the client's messages and its will have reached all threads, nodes and stores. The client id is
+   * kept until then, because the messages of its next connection may take other rings and links.
+   */
+  whenDelivered(done: () => void): void {
+    if (this.published === null && this.finalMessage === null) done();
+    else this.whenDispatched(() => this.shard.flusher.thread(done));
+  }
+
+  override beginSteps(): void {
+    this.handover?.cutShort();
+    super.beginSteps();
   }
 
   get topics(): PublishedTopics {

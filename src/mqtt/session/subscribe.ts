@@ -1,7 +1,14 @@
+import type { ByteReader } from '../../base/bytes.js';
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../base/metrics.js';
+import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { writeAttachment } from '../../contract/inbox.js';
-import { OPTION, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
+import {
+  OPTION,
+  type Subscription as StoredSubscription,
+  writeFilters,
+  writeSubscriptions,
+} from '../../contract/subscription.js';
 import { groupKey, type ParsedFilter, parseFilter } from '../../topic/topic.js';
 import { decideFilters, whenDecided } from '../auth/async-acl.js';
 import { ReadAcl } from '../auth/read-acl.js';
@@ -21,10 +28,12 @@ import { Step } from '../publish/publisher.js';
 import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../routing/local-routes.js';
 import { LocalGroup } from '../routing/shared-group.js';
 import { Subscription } from '../tenant.js';
-import type { InboxConsumer } from './inbox-consumer.js';
+import { type Effect, Handover, needsHandover, type Replaced } from './handover.js';
 import { explainRefusals } from './reason-string.js';
 import { RetainedFeed } from './retained-feed.js';
 import type { Session } from './session.js';
+
+const NO_EFFECT: Effect = done => done();
 
 /** One filter of a SUBSCRIBE that is granted. */
 interface Granted {
@@ -33,6 +42,10 @@ interface Granted {
   readonly options: number;
   readonly isNew: boolean;
   readonly index: number;
+  /** The feed's `liveCount` when the subscription entered the shard's index. */
+  readonly liveCount: number;
+  /** The sequence number of the first message that the inbox queues under the subscription. */
+  firstSeq: number;
 }
 
 /**
@@ -68,7 +81,9 @@ abstract class Control extends Step {
     // A part may take effect synchronously. The loop avoids a recursion as deep as the number of parts.
     while (this.shouldProceed) {
       this.shouldProceed = false;
-      if (this.session.ended || !this.handlePart(this.codes.length)) this.finish();
+      const { handover, ended } = this.session;
+      if (handover !== null) handover.whenEnded(() => this.proceed());
+      else if (ended || !this.handlePart(this.codes.length)) this.finish();
     }
     this.isRunning = false;
   }
@@ -126,6 +141,8 @@ export class Subscribing extends Control {
     const end = Math.min(start + limits.filtersPerSubscribeMax, subscriptions.length);
     if (start === end) return false;
     const granted: Granted[] = [];
+    const replaced = new Map<string, Subscription | undefined>();
+    const { liveCount } = session.retainedFeed!;
     for (let index = start; index < end; index++) {
       const request = subscriptions[index]!;
       const filter = parseFilter(request.filter, topicLimits);
@@ -134,15 +151,42 @@ export class Subscribing extends Control {
         code = Math.min(request.qos, limits.qosMax);
         const options = code | flagsOf(session, request, filter, subscriptionId);
         const isNew = session.subscriptions.get(request.filter) === undefined;
-        granted.push({ request, filter, options, isNew, index });
+        granted.push({ request, filter, options, isNew, index, liveCount, firstSeq: 0 });
+        noteReplaced(session, replaced, request.filter, filter);
         attach(session, request.filter, filter, options, subscriptionId);
       }
       codes.push(code);
       if (code >= 0x80 && this.onFinished === null)
         session.connection.refusedFilter = { filter: request.filter, reasonCode: code };
     }
-    makeEffective(session, granted, subscriptionId, refused => this.onEffective(granted, refused));
+    this.makeEffective(granted, replaced);
     return true;
+  }
+
+  private makeEffective(granted: readonly Granted[], replaced: Replaced): void {
+    const { session } = this;
+    const { subscriptionId } = this.packet;
+    let refused: readonly string[] = [];
+    const addRoutes: Effect = done => {
+      const change = session.router.routes.change(session.tenant, fullGroups => {
+        refused = fullGroups;
+        done();
+      });
+      for (const { filter, isNew, options } of granted)
+        addShardRoute(change, filter, isNew, wantsOf(session.inboxConsumer !== null, options & OPTION.QOS));
+      change.commit();
+    };
+    const subscriptions = granted.map(({ request, options }) => ({
+      filter: request.filter,
+      options,
+      subscriptionId,
+    }));
+    const store: Effect = done =>
+      subscribeInInbox(session, subscriptions, firstSeq => {
+        for (const each of granted) each.firstSeq = firstSeq;
+        done();
+      });
+    makeEffective(session, replaced, addRoutes, store, () => this.onEffective(granted, refused));
   }
 
   private onEffective(granted: readonly Granted[], refused: readonly string[]): void {
@@ -265,7 +309,7 @@ export function detach(session: Session, text: string): boolean {
 /** Removes a subscription on the broker's initiative, also from the inbox. */
 export function drop(session: Session, text: string): void {
   detach(session, text);
-  if (session.inboxConsumer !== null) unsubscribeInInbox(session, session.inboxConsumer, [text], () => {});
+  unsubscribeInInbox(session, [text], () => {});
 }
 
 function unlink(session: Session, subscription: Subscription, filter: string): void {
@@ -280,55 +324,62 @@ function unlink(session: Session, subscription: Subscription, filter: string): v
   session.router.invalidateLocals(tenant, filter);
 }
 
-/**
- * Adds this shard's routes, and stores a persistent session's subscriptions in the inbox. When all are in effect, calls
- * `done` with the keys of the shared groups that were full.
- */
+/** Notes a filter's subscription before it is changed. Only a persistent session's ordinary subscriptions matter. */
+function noteReplaced(
+  { inboxConsumer, subscriptions }: Session,
+  replaced: Map<string, Subscription | undefined>,
+  text: string,
+  { kind }: Filter,
+): void {
+  if (inboxConsumer !== null && kind !== 'shared' && !replaced.has(text))
+    replaced.set(text, subscriptions.get(text));
+}
+
+/** Adds the routes of a change that the shard's index already has, and stores it. Calls `done` when both are in effect. */
 function makeEffective(
   session: Session,
-  granted: readonly Granted[],
-  id: number,
-  done: (refused: readonly string[]) => void,
+  replaced: Replaced,
+  addRoutes: Effect,
+  store: Effect,
+  done: () => void,
 ): void {
-  const { router, tenant, inboxConsumer } = session;
-  let refused: readonly string[] = [];
-  let waits = inboxConsumer === null ? 1 : 2;
-  const isDone = () => {
-    if (--waits === 0) done(refused);
-  };
-  const live = router.routes.change(tenant, found => {
-    refused = found;
-    isDone();
-  });
-  for (const { filter, isNew, options } of granted)
-    addShardRoute(live, filter, isNew, wantsOf(inboxConsumer !== null, options & 3));
-  if (inboxConsumer !== null) {
-    const subscriptions = granted.map(({ request, options }) => {
-      return { filter: request.filter, options, subscriptionId: id };
-    });
-    const writer = router.caller.begin(OP.INBOX_SUBSCRIBE, storeCall(session, isDone));
-    writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), subscriptions);
-    router.caller.send(inboxConsumer.store);
-  }
-  live.commit();
+  if (needsHandover(session, replaced)) return new Handover(session, replaced, store).run(addRoutes, done);
+  const both = new WaitGroup(done);
+  store(both.add());
+  addRoutes(both.add());
+  both.close();
+}
+
+/**
+ * Stores subscriptions in the inbox. `done` receives the sequence number of the first message that is queued under
+ * them, or infinity if the inbox does not say.
+ */
+function subscribeInInbox(
+  session: Session,
+  subscriptions: readonly StoredSubscription[],
+  done: (firstSeq: number) => void,
+): void {
+  const { inboxConsumer, router } = session;
+  if (inboxConsumer === null) return done(Number.POSITIVE_INFINITY);
+  const call = storeCall(session, body => done(body?.remaining ? body.u53() : Number.POSITIVE_INFINITY));
+  const writer = router.caller.begin(OP.INBOX_SUBSCRIBE, call);
+  writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), subscriptions);
+  router.caller.send(inboxConsumer.store);
 }
 
 /** Returns a call that runs `done` when the inbox has replied. If the inbox fails, the client is disconnected first. */
-function storeCall(session: Session, done: () => void): Call {
+function storeCall(session: Session, done: (body?: ByteReader) => void): Call {
   const lost = () => {
     session.onStoreLost();
     done();
   };
-  return callback(status => (status === STATUS.OK ? done() : lost()), lost);
+  return callback((status, body) => (status === STATUS.OK ? done(body) : lost()), lost);
 }
 
 /** Deletes subscriptions from the inbox, and calls `done` when they are no longer in effect. */
-function unsubscribeInInbox(
-  session: Session,
-  inboxConsumer: InboxConsumer,
-  texts: readonly string[],
-  done: () => void,
-): void {
+function unsubscribeInInbox(session: Session, texts: readonly string[], done: () => void): void {
+  const { inboxConsumer } = session;
+  if (inboxConsumer === null) return done();
   const { caller } = session.router;
   const writer = caller.begin(OP.INBOX_UNSUBSCRIBE, storeCall(session, done));
   writeFilters(writeAttachment(writer, inboxConsumer.attachment), texts);
@@ -349,11 +400,13 @@ export function addShardRoute(change: RouteChange, filter: Filter, isNew: boolea
  */
 function sendRetained(session: Session, granted: readonly Granted[]): void {
   const feed = session.retainedFeed!;
-  for (const { request, filter, isNew } of granted) {
+  for (const { request, filter, isNew, liveCount, firstSeq } of granted) {
     if (filter.kind === 'shared' || request.retainHandling === 2) continue;
     if (request.retainHandling === 1 && !isNew) continue;
     const subscription = session.subscriptions.get(request.filter);
-    if (subscription !== undefined) feed.add(subscription);
+    // Until the SUBACK, a live message may have been meant for the subscription that this one replaces.
+    const start = { liveCount: isNew ? liveCount : feed.liveCount, firstSeq };
+    if (subscription !== undefined) feed.add(subscription, start);
   }
   feed.endSubscribe();
   feed.pump();
@@ -375,13 +428,17 @@ export class Unsubscribing extends Control {
     const { limits, topicLimits } = session.shard;
     const texts = this.packet.filters.slice(start, start + limits.filtersPerSubscribeMax);
     if (texts.length === 0) return false;
+    const replaced = new Map<string, Subscription | undefined>();
     for (const text of texts) {
       const filter = parseFilter(text, topicLimits);
       if (filter.kind === 'invalid') codes.push(REASON.topicFilterInvalid);
-      else codes.push(detach(session, text) ? REASON.success : REASON.noSubscriptionExisted);
+      else {
+        noteReplaced(session, replaced, text, filter);
+        codes.push(detach(session, text) ? REASON.success : REASON.noSubscriptionExisted);
+      }
     }
-    if (session.inboxConsumer === null) this.proceed();
-    else unsubscribeInInbox(session, session.inboxConsumer, texts, () => this.proceed());
+    const store: Effect = done => unsubscribeInInbox(session, texts, done);
+    makeEffective(session, replaced, NO_EFFECT, store, () => this.proceed());
     return true;
   }
 

@@ -39,6 +39,13 @@ export class SubscriptionSet {
     else this.few = this.few.filter(other => other.filter !== filter);
   }
 
+  where(holds: (subscription: Subscription) => boolean): Subscription[] {
+    const found: Subscription[] = [];
+    for (const subscription of this.many?.values() ?? this.few)
+      if (holds(subscription)) found.push(subscription);
+    return found;
+  }
+
   /** Returns a copy of the filters, so that the caller may delete subscriptions while iterating. */
   filters(): string[] {
     return this.many === null ? this.few.map(({ filter }) => filter) : [...this.many.keys()];

@@ -272,7 +272,7 @@ describe('a QoS 2 message between stored sessions that another node has to have,
     sender.cut();
     const again = a.socket();
     again.sendConnect(PUBLISHER);
-    a.advance(1000);
+    a.advance(2000);
     again.take('connack');
     announce();
     publishOnly(again, 't', 'x', { qos: 2, id: 5, dup: true });

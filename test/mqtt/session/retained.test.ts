@@ -201,6 +201,42 @@ describe('retained messages', () => {
     },
   );
 
+  it.each([undefined, 100])('come once if they are published during the SUBSCRIBE (expiry %s)', expiry => {
+    open({ shards: 2, pollFramesMax: 1 });
+    const publishers = [undefined, 100].map(own => broker.connect({ shard: 1, expiry: own }));
+    for (let seed = SEED; seed < SEED + cases(40); seed++) {
+      const random = new SeededRandom(seed);
+      const topic = `r/${seed}`;
+      const publisher = random.pick(publishers);
+      const client = broker.connect({ expiry });
+      publisher.publish(topic, 'for the route');
+      const slow = random.pick(broker.peers);
+      const others = broker.peers.filter(peer => peer !== slow);
+      const someTurns = () => {
+        for (let left = random.below(30); left > 0; left--)
+          broker.turn(random.pick(left % 4 ? others : broker.peers));
+      };
+      client.sendSubscribe(topic, { qos: random.below(3) });
+      someTurns();
+      publisher.sendPublish(topic, 'once', { qos: random.below(3), retain: true });
+      someTurns();
+      broker.pump();
+      expect(client.payloads(), `seed ${seed}`).toEqual(['once']);
+      publisher.peer.packets.length = 0;
+      client.cut();
+    }
+  });
+
+  it('are sent to a persistent session that subscribes again while their live copy is queued', () => {
+    const publisher = open().connect();
+    const client = broker.connect({ expiry: 100, properties: { receiveMaximum: 1 } });
+    client.subscribe(['busy', 'r'], { qos: 1 });
+    publisher.publish('busy', 'takes the only in-flight slot', { qos: 1 });
+    publisher.publish('r', 'twice', { qos: 1, retain: true });
+    client.subscribe('r', { qos: 1 });
+    expect(client.receive().slice(1)).toEqual(['twice', 'twice']);
+  });
+
   it('are sent again for a SUBSCRIBE that follows their live delivery [MQTT-3.8.4-4]', () => {
     const publisher = open().connect();
     const client = broker.connect({ properties: { receiveMaximum: 1 } });

@@ -1,0 +1,66 @@
+import { hashBytes, hashKeys } from '../../topic/hash.js';
+import type { Publication } from '../publish/publication.js';
+
+/** A copy that cannot be noted any more may be delivered twice. */
+const MESSAGES_MAX = 16_384;
+/** A copy from the inbox is expected for this long after the handover, and for as long as the session has a backlog. */
+const KEPT_MS = 10_000;
+/** Payloads are compared only to tell two messages of one millisecond apart. */
+const KEYS = hashKeys(0);
+
+export function hashOfPayload({ buffer, payloadStart, payloadEnd }: Publication): number {
+  return hashBytes(KEYS, buffer, payloadStart, payloadEnd);
+}
+
+/**
+ * Lets a persistent session receive a message once although it may come both live and from the inbox (handover.ts): the
+ * first copy is sent, and cancels the other. A message is known by its topic, its payload and the millisecond of its
+ * arrival, which both copies carry. Equal messages of one millisecond are counted.
+ */
+export class CopyBalance {
+  /** The number of live copies that were sent, less the number of copies from the inbox, by message. */
+  private readonly balances = new Map<string, number>();
+  /** The monotonic time at which the last handover ended, or infinity while one is in progress. */
+  private closedMs = Number.POSITIVE_INFINITY;
+
+  open(): void {
+    this.closedMs = Number.POSITIVE_INFINITY;
+  }
+
+  /** Ends a handover. No live copy follows, but copies from the inbox may. */
+  close(nowMs: number): void {
+    this.closedMs = nowMs;
+    for (const [key, balance] of this.balances) if (balance < 0) this.balances.delete(key);
+  }
+
+  /** Returns whether the balance can be dropped, provided that the session has no backlog. */
+  isObsolete(nowMs: number): boolean {
+    return nowMs >= this.closedMs + (this.balances.size === 0 ? 0 : KEPT_MS);
+  }
+
+  /** Returns whether to send a live copy. `ids` are the subscription identifiers of its counterpart in the inbox. */
+  admitsLive(publication: Publication, ids: readonly number[] | null): boolean {
+    return this.add(keyOf(publication, ids), 1);
+  }
+
+  /** Returns whether to send a copy from the inbox. */
+  admitsStored(publication: Publication, ids: readonly number[] | null): boolean {
+    return this.add(keyOf(publication, ids), -1);
+  }
+
+  private add(key: string, step: 1 | -1): boolean {
+    const { balances } = this;
+    const balance = balances.get(key) ?? 0;
+    const isFirst = balance * step >= 0;
+    const isNoted = this.closedMs === Number.POSITIVE_INFINITY && balances.size < MESSAGES_MAX;
+    if (balance + step === 0) balances.delete(key);
+    else if (isNoted || !isFirst) balances.set(key, balance + step);
+    return isFirst;
+  }
+}
+
+function keyOf(publication: Publication, ids: readonly number[] | null): string {
+  const { publishedAtMs, qos, retain, topicBytes } = publication;
+  const topic = hashBytes(KEYS, topicBytes, 0, topicBytes.length);
+  return `${publishedAtMs} ${topic} ${hashOfPayload(publication)} ${qos} ${retain} ${ids?.toSorted() ?? ''}`;
+}

@@ -1,0 +1,98 @@
+import { afterEach, describe, expect, it } from 'vitest';
+import { cases, SEED } from '../../seed.js';
+import { SeededRandom } from '../../sim/random.js';
+import { Broker } from '../harness.js';
+import type { TestClient } from '../test-client.js';
+
+let broker: Broker;
+afterEach(() => broker.close());
+
+type Action = (client: TestClient, topic: string) => void;
+const exact =
+  (qos, id?): Action =>
+  (client, topic) =>
+    client.sendSubscribe(topic, { qos, id });
+const wide =
+  (qos, id?): Action =>
+  (client, topic) =>
+    client.sendSubscribe(`${topic}/#`, { qos, id });
+const dropWide: Action = (client, topic) => client.sendUnsubscribe(`${topic}/#`);
+
+/** The subscriptions before, the change, and the QoS of each copy of a QoS 2 message afterwards. */
+const CHANGES: Record<string, [Action[], Action[], number[]]> = {
+  'a higher QoS': [[exact(0)], [exact(1)], [1]],
+  'a lower QoS': [[exact(2)], [exact(0)], [0]],
+  'an overlapping filter': [[exact(0)], [wide(2)], [2]],
+  'the end of an overlapping filter': [[exact(0), wide(1)], [dropWide], [0]],
+  'a new QoS and identifier': [[exact(0, 1)], [exact(1, 2)], [1]],
+  'a new QoS beside a copy that stays': [[wide(1, 1), exact(1, 2)], [exact(0, 2)], [0, 1]],
+  'changes that do not wait for each other': [
+    [exact(0)],
+    [exact(1), exact(0), wide(2), dropWide, exact(1)],
+    [1],
+  ],
+};
+
+/** Publishes during a change under a random schedule. Returns the payloads that were sent, and the packets received. */
+function race(
+  seed: number,
+  [before, change, after]: (typeof CHANGES)[string],
+  payloadOf: (n: number) => string,
+) {
+  const random = new SeededRandom(seed);
+  const topic = `t${seed}`;
+  const client = broker.connect({ expiry: 100 });
+  const publisher = broker.connect({ shard: random.below(2), version: random.pick([4, 5]) });
+  for (const action of before) action(client, topic);
+  broker.pump();
+  const slow = random.pick(broker.peers);
+  const others = broker.peers.filter(peer => peer !== slow);
+  const qos = 1 + random.below(2);
+  const sent = Array.from({ length: 16 }, (_, n) => payloadOf(n));
+  for (const [n, payload] of sent.entries()) {
+    if (n === 3) for (const action of change) action(client, topic);
+    broker.wallMs++;
+    publisher.sendPublish(topic, payload, { qos });
+    for (let left = random.below(24); left > 0; left--)
+      broker.turn(random.pick(left % 4 ? others : broker.peers));
+  }
+  broker.pump();
+  const received = client.messages();
+  publisher.sendPublish(topic, 'after', { qos: 2 });
+  broker.pump();
+  expect(
+    client
+      .messages()
+      .map(packet => packet.qos)
+      .sort(),
+    `seed ${seed}`,
+  ).toEqual(after);
+  for (const each of [client, publisher]) each.cut();
+  return { sent, received };
+}
+
+describe('a persistent session that changes its subscriptions while messages flow [MQTT-3.8.4-4]', () => {
+  it.each(Object.entries(CHANGES))('gets each message once and in order across %s', (_, change) => {
+    broker = new Broker({ shards: 2, pollFramesMax: 1 });
+    const copies = change[2].length;
+    for (let seed = SEED; seed < SEED + cases(6); seed++) {
+      const { sent, received } = race(seed, change, seed % 3 === 0 ? () => 'same' : String);
+      const idOf = packet => (copies === 1 ? 1 : packet.properties.subscriptionIdentifier);
+      for (let id = 1; id <= copies; id++) {
+        const payloads = received.filter(packet => idOf(packet) === id).map(({ payload }) => `${payload}`);
+        expect(payloads, `seed ${seed}`).toEqual(sent);
+      }
+    }
+  });
+
+  it('stores a change whose connection ends before it is acknowledged', () => {
+    broker = new Broker({ shards: 2 });
+    const client = broker.connect({ clientId: 'c', expiry: 100 });
+    client.subscribe('t');
+    client.sendSubscribe('t', { qos: 1 });
+    client.sendSubscribe('u', { qos: 1 });
+    client.disconnect();
+    for (const topic of ['t', 'u']) broker.connect().publish(topic, topic, { qos: 1 });
+    expect(broker.connect({ clientId: 'c', expiry: 100, clean: false }).payloads()).toEqual(['t', 'u']);
+  });
+});

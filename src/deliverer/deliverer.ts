@@ -276,9 +276,10 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     return this.byPeer.has(peer) || (peer < callerPeer(0, 0) && peer - HOST_PEER > this.list.newest);
   }
 
-  /** Returns the peers of the other nodes that have mqtt threads. */
+  /** Returns the peers of the other nodes that have mqtt threads and a connected link. */
   mqttPeers(): number[] {
-    return this.list.hosts.filter(host => host.mqttPorts.length > 0).map(host => HOST_PEER + host.number);
+    const serving = this.list.hosts.filter(host => host.mqttPorts.length > 0);
+    return serving.map(host => HOST_PEER + host.number).filter(peer => this.isUp(peer));
   }
 
   /** Returns the highest frame version that both ends know, or the lowest version while the peer's is unknown. */

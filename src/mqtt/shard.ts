@@ -336,6 +336,10 @@ export class Shard {
 
   /** True when no connection, call or message of the broker is left. */
   get idle(): boolean {
-    return this.connections.size === 0 && this.caller.waitingCount === 0 && this.broker.pendingCount === 0;
+    return (
+      this.connections.size === 0 &&
+      this.caller.waitingCount === this.flusher.abandonedCalls &&
+      this.broker.pendingCount === 0
+    );
   }
 }

@@ -31,6 +31,7 @@ export class Flusher {
   /** The counts of messages to other threads and to stores at the last flush. A flush skips what has not been used. */
   private flushedHops = 0;
   private flushedStoreCalls = 0;
+  private unanswered = 0;
 
   constructor(router: Router, remote: Remote | undefined, ingress: Ingress | null, nowMs: () => number) {
     this.router = router;
@@ -63,6 +64,11 @@ export class Flusher {
     else if (scope === FLUSH.THREAD) this.thread(reply);
     else if (scope === FLUSH.LINK) this.flushIncoming(peer, reply);
     else reply();
+  }
+
+  /** Returns the number of unanswered requests for which no closed connection waits any more. */
+  get abandonedCalls(): number {
+    return this.threadRounds.isRunning ? 0 : this.unanswered;
   }
 
   /** Releases the callers that have waited too long. */
@@ -128,7 +134,12 @@ export class Flusher {
 
   private ask(peer: number, scope: number, done: Done): void {
     const { caller } = this.router;
-    caller.begin(OP.SHARD_FLUSH, callback(done, done)).u8(scope);
+    const ended = () => {
+      this.unanswered--;
+      done();
+    };
+    this.unanswered++;
+    caller.begin(OP.SHARD_FLUSH, callback(ended, ended)).u8(scope);
     caller.send(peer);
   }
 }
@@ -149,6 +160,10 @@ class Rounds {
   constructor(flush: (done: Done) => void, nowMs: () => number) {
     this.flush = flush;
     this.nowMs = nowMs;
+  }
+
+  get isRunning(): boolean {
+    return this.served !== null;
   }
 
   after(done: Done): void {

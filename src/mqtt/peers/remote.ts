@@ -13,7 +13,7 @@ export interface Remote {
   /** Appends bytes to a frame. Returns false if another frame follows it or it is already being transmitted. */
   extend(peer: number, frame: number, bytes: Uint8Array, start: number, end: number): boolean;
   has(peer: number): boolean;
-  /** Returns the peers of the other nodes that have mqtt threads. */
+  /** Returns the peers of the other nodes that have mqtt threads and a connected link. */
   mqttPeers(): number[];
   /** Returns the frame version that is used with this peer (contract/hosts.ts). */
   frameVersionOf(peer: number): number;

@@ -37,7 +37,7 @@ function reconnect(broker: Broker, shard = 0) {
   return () => client.peer.packets.some(({ cmd }) => cmd === 'connack');
 }
 
-describe('the next connection of a publisher', () => {
+describe('the end of a publisher’s connection', () => {
   it.each(['message', 'will'])('waits until a %s has reached every thread of the other node', kind => {
     const { a, b, carry, subscriber } = open();
     const first = a.connect({ clientId: 'p', will: kind === 'will' ? WILL : undefined });
@@ -63,6 +63,16 @@ describe('the next connection of a publisher', () => {
     expect(isAccepted()).toBe(false);
     a.advance(100);
     expect(isAccepted()).toBe(true);
+  });
+
+  it('delays the stop of its node no longer than that', () => {
+    const { a } = open();
+    a.connect({ will: WILL });
+    a.shards[0].drain('keep-will');
+    a.pump();
+    expect(a.shards[0].idle).toBe(false);
+    a.advance(800);
+    expect(a.shards[0].idle).toBe(true);
   });
 
   it('does not wait for a node of an older release, which is sent no new frame', () => {

@@ -26,7 +26,7 @@
  *   subscriptions and a ranking cover all tenants, and every other request means the default tenant.
  * - A thread works on one question for a few milliseconds at most. Longer work is a series of questions.
  * - A node that does not answer delays a request once, by less than two seconds, and the result names it in `missing`.
- *   Nodes of releases without this component are named there too.
+ *   Nodes of releases without this component are named there too, and so are nodes that were declared dead.
  * - A request fails only with a `ClientsError`.
  */
 

@@ -32,7 +32,7 @@ const FILTERS_NAMED_MAX = 5;
 export async function explain(inquiry: Inquiry, request: ExplainRequest): Promise<Explanation> {
   const seesAllTenants = request.seesAllTenants ?? request.tenant === undefined;
   const described = await describeOne(inquiry, request, seesAllTenants);
-  const client = clientOf(described, inquiry.missing);
+  const client = clientOf(described, inquiry.silent);
   const facts: string[] = [];
   if (client !== undefined) facts.push(stateOf(inquiry, client));
   if (described.lastDisconnect !== undefined && client?.connected !== true)
@@ -84,7 +84,7 @@ async function explainAbsence(
       summary: `No: the client belongs to tenant ${quote(other.tenant)}, and the topic to tenant ${quote(tenant)}.`,
       remedy: `Messages never pass between tenants. Publish as a user of tenant ${quote(other.tenant)}, or ask about that tenant.`,
     };
-  if (inquiry.missing.length > 0) return NODE_MISSING;
+  if (inquiry.silent.length > 0) return NODE_MISSING;
   return {
     verdict: 'no',
     reason: 'not-connected',

@@ -17,6 +17,8 @@ export interface Surroundings {
   readonly clock: Clock;
   readonly limits: ClientLimits;
   nodes(): readonly AskedNode[];
+  /** Returns the names of the nodes that the cluster has declared dead and still looks for. */
+  lost(): readonly string[];
   /** Asks one mqtt thread of any node. Fails with `unavailable` if none answers. */
   askAny(question: Question, tenant: string): Promise<unknown>;
 }
@@ -27,14 +29,23 @@ const PAGE_MS_MAX = 1_000;
 /** The questions for one request. A node that has failed to answer is not asked again. */
 export class Inquiry {
   readonly surroundings: Surroundings;
-  /** The names of the nodes that did not answer. */
-  readonly missing: string[] = [];
+  /** The names of the members that did not answer. Any client that was not found may be connected there. */
+  readonly silent: string[] = [];
   private nodes: readonly AskedNode[];
   private isFirst = true;
 
   constructor(surroundings: Surroundings) {
     this.surroundings = surroundings;
     this.nodes = surroundings.nodes();
+  }
+
+  /**
+   * The nodes that a result names. They include the lost nodes, which may still serve clients beyond a partition, but
+   * whose client ids and sessions the cluster has released.
+   */
+  get missing(): string[] {
+    const lost = this.surroundings.lost().filter(name => !this.nodes.some(node => node.name === name));
+    return [...new Set([...this.silent, ...lost])].sort();
   }
 
   /** Returns the answers of the threads of all nodes, or of the named node only. */
@@ -45,8 +56,7 @@ export class Inquiry {
     const answers = await Promise.all(asked.map(node => node.ask(question)));
     const silent = asked.filter((node, at) => answers[at] === undefined && this.nodes.includes(node));
     this.nodes = this.nodes.filter(node => !silent.includes(node));
-    this.missing.push(...silent.map(({ name }) => name));
-    this.missing.sort();
+    this.silent.push(...silent.map(({ name }) => name));
     return answers.flatMap(some => some ?? []) as AnswerOf<K>[];
   }
 
@@ -77,8 +87,8 @@ export class Inquiry {
 
   /** Returns the error for something that no node has reported. It may exist on a node that did not answer. */
   notFound(message: string): ClientsError {
-    if (this.missing.length === 0) return new ClientsError('not-found', message);
-    return new ClientsError('unavailable', `${message}; but ${silenceOf(this.missing)}`);
+    if (this.silent.length === 0) return new ClientsError('not-found', message);
+    return new ClientsError('unavailable', `${message}; but ${silenceOf(this.silent)}`);
   }
 }
 

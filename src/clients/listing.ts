@@ -81,7 +81,7 @@ export async function rankClients(
 
 export async function getClient(inquiry: Inquiry, name: ClientName): Promise<ClientDetails> {
   const described = await describeOne(inquiry, name);
-  const client = clientOf(described, inquiry.missing);
+  const client = clientOf(described, inquiry.silent);
   if (client === undefined) throw noSuchClient(inquiry, described);
   const { tenant, clientId } = client;
   const [subscriptions, inspection] = await Promise.all([
@@ -159,12 +159,12 @@ function joinDescribed(one: Described, other: Described): Described {
 /** Describes the clients that still exist. The keys must be in order. */
 async function clientsOf(inquiry: Inquiry, keys: readonly ClientKey[]): Promise<Client[]> {
   const described = await describe(inquiry, keys, false);
-  return described.flatMap(one => clientOf(one, inquiry.missing) ?? []);
+  return described.flatMap(one => clientOf(one, inquiry.silent) ?? []);
 }
 
 export function clientOf(
   { tenant, clientId, live, stored, lastDisconnect }: Described,
-  missing: readonly string[],
+  silent: readonly string[],
 ): Client | undefined {
   const figures = live ?? stored;
   if (figures === undefined) return undefined;
@@ -175,7 +175,7 @@ export function clientOf(
     tenant,
     clientId,
     // An attached session without a connection has just lost it, unless the connection's node did not answer.
-    connected: live !== undefined || (detached === undefined && missing.length > 0),
+    connected: live !== undefined || (detached === undefined && silent.length > 0),
     persistent: live?.persistent ?? true,
     expirySeconds: figures.expirySeconds,
     subscriptionCount: figures.subscriptionCount,

@@ -42,8 +42,8 @@ export async function changeSession(
   const { tenant, clientId, live, stored } = described;
   if (live !== undefined) return changeConnected(inquiry, { tenant, clientId, change }, live.connection.node);
   if (stored === undefined) throw noSuchClient(inquiry, described);
-  if (stored.isAttached && inquiry.missing.length > 0)
-    throw new ClientsError('unavailable', `the client is connected, but ${silenceOf(inquiry.missing)}`);
+  if (stored.isAttached && inquiry.silent.length > 0)
+    throw new ClientsError('unavailable', `the client is connected, but ${silenceOf(inquiry.silent)}`);
   if (stored.isAttached && change.kind !== 'end') throw new ClientsError('conflict', JUST_CHANGED);
   // The change attaches the session, which would discard the will.
   if (stored.hasPendingWill && change.kind !== 'end')
@@ -66,7 +66,7 @@ async function changeConnected(
 ): Promise<FilterResult[]> {
   const outcome = (await inquiry.askAll('changeConnected', request, node)).find(answer => answer !== null);
   if (outcome !== undefined) return unwrap(outcome);
-  if (!inquiry.missing.includes(node)) throw new ClientsError('conflict', JUST_CHANGED);
+  if (!inquiry.silent.includes(node)) throw new ClientsError('conflict', JUST_CHANGED);
   throw new ClientsError(
     'unavailable',
     `node ${node} did not answer, so the change may or may not have been made`,

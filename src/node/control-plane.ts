@@ -105,7 +105,8 @@ export class ControlPlane implements Closable {
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads);
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
-    this.clientAccess = new ClientAccess(config, env, this.questions, options.threads);
+    const lost = () => this.cluster?.view().lost.map(({ name }) => name) ?? [];
+    this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost);
   }
 
   /** The clients and messages of the whole cluster, for operators. */

@@ -2,8 +2,10 @@
 import { describe, expect, it } from 'vitest';
 import { cases } from '../seed.js';
 import { type ConnectOptions, connect, sleep, type TestClient, unique, VERSIONS } from './client/client.js';
+import { clientsSuite } from './clients-suite.js';
 import { PRODUCTION_TIMING, useCluster } from './cluster-host.js';
 import { eventually } from './deadline.js';
+import { Operator } from './operator.js';
 import { raceRetained } from './retained-race.js';
 
 const SUBACK_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(120));
@@ -224,6 +226,8 @@ describe('a retained message', () => {
     expect(await raceRetained(writers, readers, RETAINED_TRIALS, qos)).toEqual([]);
   });
 });
+
+clientsSuite(() => ({ node: at => hosts[at % hosts.length], operator: new Operator(hosts[0]) }));
 
 describe('a shared group with members on all nodes', () => {
   it('delivers each message to one member, and a fair part to every member', async () => {

@@ -202,13 +202,13 @@ function kickRoutes(clients: Clients): Route[] {
 }
 
 async function kickOne(clients: Clients, name: ClientName, options: KickOptions) {
-  const tenant = tenantIn(name);
-  const result = await clients.kick({ tenant, clientIds: [name.clientId] }, options);
+  const result = await clients.kick({ tenant: tenantIn(name), clientIds: [name.clientId] }, options);
   if (result.kicked > 0) return ok(result);
-  const absent = `tenant ${quote(tenant)} has no connected client ${quote(name.clientId)}`;
-  return result.missing.length === 0
-    ? refusal(404, absent)
-    : refusal(503, `${absent}; but ${silenceOf(result.missing)}`);
+  const { connected, connection, missing } = await clients.get(name);
+  if (!connected)
+    return refusal(404, `the client ${quote(name.clientId)} has a stored session, but is not connected`);
+  if (connection !== undefined) return refusal(409, 'the client has only just connected; try again');
+  return refusal(503, `the client is connected, but ${silenceOf(missing)}`);
 }
 
 const newSubscription = z.strictObject({

@@ -29,7 +29,13 @@ export class ClientAccess implements ClusterPart {
   private readonly threads: () => readonly Thread[];
   private context: ClusterContext | undefined;
 
-  constructor(config: Config, { clock }: Env, questions: ThreadQuestions, threads: () => readonly Thread[]) {
+  constructor(
+    config: Config,
+    { clock }: Env,
+    questions: ThreadQuestions,
+    threads: () => readonly Thread[],
+    lost: () => readonly string[],
+  ) {
     const { limits, features } = config;
     this.config = config;
     this.questions = questions;
@@ -47,6 +53,7 @@ export class ClientAccess implements ClusterPart {
         retain: features.retain,
       },
       nodes: () => this.nodes(),
+      lost,
       askAny: (question, tenant) => this.askAny(question, tenant),
     });
   }

@@ -1,7 +1,9 @@
+import type { Conflict } from '../underlay/conflicts.js';
 import type { SeedResolution } from '../underlay/io/resolve.js';
 import type { Address } from '../underlay/message.js';
 import type { Refusal, SeedState } from '../underlay/underlay.js';
 import { callFindings, elsewhere, type Peers } from './calls-doctor.js';
+import { conflictFindings } from './conflicts-doctor.js';
 import {
   clean,
   duration,
@@ -17,6 +19,7 @@ import {
 import type { Reached } from './io/reach.js';
 import { type LinkHealth, lateFindings, linkFindings, oldReleaseFindings } from './links-doctor.js';
 import type { MemberRow, MembersReport } from './members.js';
+import { settingFindings } from './settings-doctor.js';
 
 /** One node's knowledge of the cluster. It covers only that node's own links, so the doctor also asks the others. */
 export interface LocalKnowledge extends LinkHealth {
@@ -27,6 +30,11 @@ export interface LocalKnowledge extends LinkHealth {
   readonly refusals: readonly Refusal[];
   /** The number of packets refused since the start because their timestamp was too far from the local clock. */
   readonly staleRefused: number;
+  readonly conflicts: readonly Conflict[];
+  /** Says why the node serves no clients, if it has yielded in a conflict. */
+  readonly yielded: Finding | undefined;
+  /** Describes the node's full disk, if it has one. */
+  readonly fullDisk: string | undefined;
 }
 
 export interface DoctorInput extends LocalKnowledge {
@@ -41,6 +49,9 @@ const SKEW_MS_MAX = 2_000;
 /** Older refusals are not reported. A refused host retries twice a minute, so a lasting problem stays visible. */
 const REFUSAL_AGE_MS_MAX = 120_000;
 
+/** Older conflicts are not reported. The other host makes contact at least twice a minute while it runs. */
+const CONFLICT_AGE_MS_MAX = 45_000;
+
 /** The lowest health score that is reported. A single lost packet can cause a score of 1. */
 const UNHEALTHY_SCORE = 2;
 
@@ -49,6 +60,7 @@ const GRACE_MS = 5_000;
 
 /** Returns the findings about membership and links. An empty list means that no problem is visible from this node. */
 export function diagnose(input: DoctorInput): Finding[] {
+  if (input.yielded !== undefined) return [input.yielded];
   if (input.report.standing !== 'member') return [outOfCluster(input.report)];
   const own = ownFindings(input);
   return [...own, ...elsewhere(input, own)];
@@ -56,6 +68,10 @@ export function diagnose(input: DoctorInput): Finding[] {
 
 function ownFindings(input: DoctorInput): Finding[] {
   return [
+    ...conflictFindings(
+      input.conflicts.filter(({ lastMs }) => input.report.atMs - lastMs < CONFLICT_AGE_MS_MAX),
+    ),
+    ...disk(input),
     ...ownHealth(input),
     ...seeds(input),
     ...input.report.members.flatMap(member => link(member, input)),
@@ -68,6 +84,7 @@ function ownFindings(input: DoctorInput): Finding[] {
     ...clocks(input),
     ...names(input.report),
     ...versions(input.report),
+    ...settingFindings(input),
     ...alone(input),
     ...modules(input.report),
   ];
@@ -83,6 +100,16 @@ function outOfCluster({ standing }: MembersReport): Finding {
         'This node has left the cluster and serves its own clients alone.',
         'Restart it to let it join again.',
       );
+}
+
+function disk({ fullDisk, report }: DoctorInput): Finding[] {
+  if (fullDisk === undefined) return [];
+  return [
+    wrong(
+      `The store of ${nameOf(report.self)} has no room: ${fullDisk}. Its vote is out of action, so the loss of another node may end all storing.`,
+      'Free space on that disk or enlarge it; the node then catches up by itself. Emptying queues and deleting retained messages helps too.',
+    ),
+  ];
 }
 
 function ownHealth({ report }: DoctorInput): Finding[] {
@@ -116,9 +143,13 @@ function modules({ members }: MembersReport): Finding[] {
 
 // -- Seeds -------------------------------------------------------------------------------------------------
 
-function seeds({ report, seeds: resolutions, seedStates, refusals, reached }: DoctorInput): Finding[] {
-  // Seeds that refuse this node because of cluster.env are reported by `refused`.
-  const refusing = refusals.filter(({ why }) => why === 'environment');
+function seeds(input: DoctorInput): Finding[] {
+  const { report, seeds: resolutions, seedStates, refusals, conflicts, reached } = input;
+  // Seeds that refuse this node because of cluster.env or its data have findings of their own.
+  const refusing = [
+    ...refusals.filter(({ why }) => why === 'environment'),
+    ...conflicts.map(({ host }) => host),
+  ];
   const answered = seedStates.filter(({ answeredMs }) => answeredMs > 0);
   const known = new Set([...report.members, ...refusing, ...answered].map(({ address }) => address));
   const unresolved = resolutions
@@ -218,7 +249,7 @@ function lost({ report, reached }: DoctorInput): Finding[] {
     const words = tcp === 'open' ? 'Something answers by TCP at its address, though.' : tcpText(tcp);
     return wrong(
       `${nameOf(host)} is lost${since(host.sinceMs, report.atMs)}. ${words}`.trim(),
-      'It comes back by itself once it can be reached. If it is gone for good, nothing has to be done; a new host at its address takes its place.',
+      'It comes back by itself once it can be reached. If it is gone for good, nothing has to be done; a new host with its name, address or data directory takes its place.',
     );
   });
   const more = report.lost.length - rows.length;

@@ -3,6 +3,7 @@ import { table } from '../rpc/table.js';
 import { NodeFinding } from '../schema/gen/node-finding.js';
 import { NodeReport as ReportTable } from '../schema/gen/node-report.js';
 import { NodeReportRequest as RequestTable } from '../schema/gen/node-report-request.js';
+import { NodeSetting } from '../schema/gen/node-setting.js';
 import type { MessageBuilder } from '../schema/schema.js';
 import type { HostId } from '../underlay/message.js';
 
@@ -26,6 +27,13 @@ export interface NodeReport {
   readonly findings: readonly string[];
   /** The number of findings before the list was truncated. */
   readonly findingsTotal: number;
+  /** The settings that should be the same on all nodes. Release 0.2.0 reports none. */
+  readonly settings: readonly Setting[];
+}
+
+export interface Setting {
+  readonly key: string;
+  readonly value: string;
 }
 
 export interface NodeReportRequest {
@@ -37,6 +45,7 @@ export interface NodeReportRequest {
 export const FINDINGS_MAX = 16;
 export const FINDING_LENGTH_MAX = 500;
 const NAME_LENGTH_MAX = 255;
+const SETTINGS_MAX = 128;
 const REPORT_BYTES_MAX = 65_536;
 
 const ASK_MS = 1_500;
@@ -79,6 +88,10 @@ function writeReport(builder: MessageBuilder, report: NodeReport): number {
     return NodeFinding.createNodeFinding(builder, builder.createString(what.slice(0, FINDING_LENGTH_MAX)));
   });
   const vector = findings.length === 0 ? 0 : ReportTable.createFindingsVector(builder, findings);
+  const settings = report.settings.slice(0, SETTINGS_MAX).map(({ key, value }) => {
+    return NodeSetting.createNodeSetting(builder, builder.createString(key), builder.createString(value));
+  });
+  const settingsVector = settings.length === 0 ? 0 : ReportTable.createSettingsVector(builder, settings);
   const name = builder.createString(report.name);
   const version = builder.createString(report.version);
   ReportTable.startNodeReport(builder);
@@ -94,6 +107,7 @@ function writeReport(builder: MessageBuilder, report: NodeReport): number {
   ReportTable.addHealth(builder, report.health);
   ReportTable.addFindings(builder, vector);
   ReportTable.addFindingsTotal(builder, report.findingsTotal);
+  ReportTable.addSettings(builder, settingsVector);
   return ReportTable.endNodeReport(builder);
 }
 
@@ -115,10 +129,19 @@ function readReport(found: ReportTable): NodeReport | undefined {
     health: found.health(),
     findings,
     findingsTotal: found.findingsTotal(),
+    settings: readSettings(found),
   };
   const { uptimeMs, connections, loopDelayMs, utilization, heapBytes, residentBytes } = report;
   const amounts = [uptimeMs, connections, loopDelayMs, utilization, heapBytes, residentBytes];
   return isHost(report.host) && amounts.every(isAmount) ? report : undefined;
+}
+
+function readSettings(found: ReportTable): Setting[] {
+  return Array.from({ length: Math.min(found.settingsLength(), SETTINGS_MAX) }, (_, at) => {
+    const setting = found.settings(at);
+    const [key, value] = [setting?.key() ?? '', setting?.value() ?? ''];
+    return { key: key.slice(0, NAME_LENGTH_MAX), value: value.slice(0, NAME_LENGTH_MAX) };
+  });
 }
 
 function isHost(value: number): boolean {

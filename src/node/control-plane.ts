@@ -22,6 +22,7 @@ import { NodeMaintenance } from './cluster/maintenance.js';
 import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
 import { StoreGroups } from './cluster/store-groups.js';
+import { StoredData } from './cluster/stored-data.js';
 import { TenantMover } from './cluster/tenant-mover.js';
 import { ClusterStats, type StatsOptions } from './metrics/stats.js';
 import { groupsOf, modulesOf } from './modules.js';
@@ -48,6 +49,8 @@ export interface ControlPlaneOptions {
   readonly threads: () => readonly Thread[];
   /** Sends a control message to every worker thread that has links to other nodes. */
   readonly sendToLinkedThreads: (control: LinksControl) => void;
+  /** Returns a description of the data directory's disk while it is full. */
+  readonly fullDisk: () => string | undefined;
   /** Called when an operator has evicted this node from its cluster. */
   readonly evicted: () => void;
   readonly stats: StatsOptions;
@@ -60,6 +63,7 @@ export interface ControlPlaneOptions {
 export class ControlPlane implements Closable {
   readonly mesh: Mesh;
   readonly groups: StoreGroups;
+  readonly data: StoredData;
   readonly tenantMover: TenantMover;
   readonly remote: RemoteHosts;
   readonly stats: ClusterStats;
@@ -78,15 +82,15 @@ export class ControlPlane implements Closable {
   private readonly dict: SessionDict;
   private readonly clientIds: ClientIds;
   readonly maintenance: NodeMaintenance;
-  private readonly evicted: () => void;
+  private readonly options: ControlPlaneOptions;
 
   constructor(options: ControlPlaneOptions) {
-    const { config, env, part, mqttThreads, stores, mqtt, sendToLinkedThreads, evicted } = options;
+    const { config, env, part, mqttThreads, stores, mqtt, sendToLinkedThreads } = options;
     const { scope } = this;
     this.config = config;
     this.stores = stores;
     this.env = env;
-    this.evicted = evicted;
+    this.options = options;
     this.mqtt = mqtt;
     this.stats = scope.own(new ClusterStats(options.stats));
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
@@ -98,6 +102,7 @@ export class ControlPlane implements Closable {
     scope.own({ close: () => this.mesh.close() });
     scope.own({ close: () => this.loop.close() });
     this.groups = scope.own(this.makeGroups(options));
+    this.data = new StoredData(this.groups.byName);
     const publishers = Array.from({ length: mqttThreads }, (_, at) => at + 1);
     this.clientIds = scope.own(new ClientIds(this.dict, env, publishers, this.loop.schedule));
     this.maintenance = scope.own(new NodeMaintenance(env, this.groups.all, mqtt));
@@ -163,7 +168,14 @@ export class ControlPlane implements Closable {
         links: () => ({ links: remote.broken(), laggards: remote.laggards }),
         modules: () => remote.modulesByHost(),
         parts: [clientIds, remote, maintenance, tenantMover, this.clientAccess, replicator, this.stats],
-        evicted: this.evicted,
+        data: this.data,
+        fullDisk: this.options.fullDisk,
+        evicted: this.options.evicted,
+        setRefusing: isClosed => {
+          const count = isClosed ? Number.MAX_SAFE_INTEGER : 0;
+          for (const thread of this.options.mqtt())
+            thread.send({ kind: 'move', count, isClosed, isForGood: false });
+        },
       }),
     );
   }

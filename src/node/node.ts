@@ -207,6 +207,7 @@ class Node {
           blocks: () => [this.block, ...this.threads.map(({ block }) => block)],
           isReady: () => this.status().ready,
         },
+        fullDisk: () => this.disk?.fault(),
         evicted: () => {
           for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
         },
@@ -310,6 +311,7 @@ class Node {
         else if (report.kind === 'link-states') this.control.remote.setLinkStates(linkedAs, report.states);
         else if (report.kind === 'laggards') this.control.remote.setLaggards(report.laggards);
         else if (report.kind === 'answer') this.control.questions.onAnswer(report);
+        else if (report.kind === 'opened') this.control.data.opened(i, report);
       };
     }
   }
@@ -450,7 +452,8 @@ class Node {
     const healthy = ![...this.deaths.values()].some(times => times.length > RESTARTS_MAX);
     if (this.stopping !== undefined) reasons.push('the node is stopping');
     else if (!this.ready) reasons.push('the node is starting');
-    if (this.control.maintenance.reason !== undefined) reasons.push(this.control.maintenance.reason);
+    for (const fault of [this.control.cluster?.reason, this.control.maintenance.reason])
+      if (fault !== undefined) reasons.push(fault);
     const ready = reasons.length === 0;
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
     for (const fault of [this.disk?.fault(), this.noQuorumReason])

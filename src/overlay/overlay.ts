@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import type { Env } from '../base/env.js';
 import { HybridClock } from '../base/hlc.js';
-import type { Address, HostId, HostRecord, Message, Packet, Path } from '../underlay/message.js';
+import type { Address, Claim, HostId, HostRecord, Message, Packet, Path } from '../underlay/message.js';
 import type {
   HostEvent,
   HostView,
@@ -330,6 +330,18 @@ export class Overlay implements OverlayMachine {
 
   refusals(): readonly Refusal[] {
     return this.underlay.refusals();
+  }
+
+  silentSeeds(): readonly Address[] {
+    return this.underlay.silentSeeds();
+  }
+
+  claim(messages: readonly Message[]): Claim | undefined {
+    return this.underlay.claim(messages);
+  }
+
+  isForeign(packet: Packet): boolean {
+    return this.underlay.isForeign(packet);
   }
 
   lostHosts(): readonly { readonly record: HostRecord; readonly sinceMs: number }[] {

@@ -2,6 +2,7 @@ import { TIME_MAX_MS, type TimeSample } from '../base/common-time.js';
 import type { CrdtMessage } from '../crdt/message.js';
 import { Alive } from '../schema/gen/alive.js';
 import { Answer } from '../schema/gen/answer.js';
+import { Conflict } from '../schema/gen/conflict.js';
 import { CrdtAck } from '../schema/gen/crdt-ack.js';
 import { CrdtBuckets } from '../schema/gen/crdt-buckets.js';
 import { CrdtDelta } from '../schema/gen/crdt-delta.js';
@@ -20,6 +21,7 @@ import { PingRequest } from '../schema/gen/ping-request.js';
 import { Refused } from '../schema/gen/refused.js';
 import { Suspect } from '../schema/gen/suspect.js';
 import { CheckedBuffer, MALFORMED, MessageBuilder } from '../schema/schema.js';
+import { addKeySpaces, readClaim } from './codec-claim.js';
 import {
   addCrdt,
   readCrdtAck,
@@ -65,13 +67,16 @@ const offsets: number[] = [];
  */
 export function encodePacket(packet: Packet): Uint8Array {
   builder.clear();
-  const { messages } = packet;
+  const { messages, claim } = packet;
   kinds.length = 0;
   offsets.length = 0;
   for (let at = 0; at < messages.length; at++) addMessage(messages[at]!);
   const messageVector = PacketTable.createMessagesVector(builder, offsets);
   const kindVector = PacketTable.createMessagesTypeVector(builder, kinds);
+  const written = addKeySpaces(builder, claim, true);
+  const pristine = addKeySpaces(builder, claim, false);
   PacketTable.startPacket(builder);
+  PacketTable.addStore(builder, claim?.store ?? 0);
   PacketTable.addFrom(builder, packet.from);
   PacketTable.addHlc(builder, packet.hlc);
   PacketTable.addWallMs(builder, packet.wallMs);
@@ -81,6 +86,9 @@ export function encodePacket(packet: Packet): Uint8Array {
   PacketTable.addIncarnation(builder, incarnationOf(packet.incarnation));
   PacketTable.addMessages(builder, messageVector);
   PacketTable.addMessagesType(builder, kindVector);
+  PacketTable.addWritten(builder, written);
+  PacketTable.addPristine(builder, pristine);
+  PacketTable.addYielded(builder, claim?.hasYielded ?? false);
   PacketTable.addProtocol(builder, PROTOCOL);
   builder.finish(PacketTable.endPacket(builder));
   return builder.asUint8Array().slice();
@@ -155,6 +163,8 @@ function addMessage(message: Message): void {
       return push(Kind.Alive, Alive.createAlive(builder, addRecord(builder, message.record)));
     case 'refused':
       return push(Kind.Refused, Refused.createRefused(builder, addText(builder, message.why)));
+    case 'conflict':
+      return push(Kind.Conflict, addConflict(message));
     case 'payload':
       return push(Kind.Payload, addPayload(message.channel, message.bytes));
     case 'crdt':
@@ -187,6 +197,11 @@ function addJoin(message: Extract<Message, { kind: 'join' }>): number {
   return Join.createJoin(builder, record, message.expected, message.reply, environment);
 }
 
+function addConflict({ record, why, rank, reply, owner }: Extract<Message, { kind: 'conflict' }>): number {
+  const text = addText(builder, owner);
+  return Conflict.createConflict(builder, addRecord(builder, record), why === 'store', rank, reply, text);
+}
+
 function addPayload(channel: string, bytes: Uint8Array): number {
   const vector = bytes.length === 0 ? 0 : builder.createByteVector(bytes);
   return Payload.createPayload(builder, addText(builder, channel), vector);
@@ -206,6 +221,7 @@ const suspectTable = new Suspect();
 const goneTable = new Gone();
 const noticeTable = new Notice();
 const refusedTable = new Refused();
+const conflictTable = new Conflict();
 const crdtDeltaTable = new CrdtDelta();
 const crdtAckTable = new CrdtAck();
 const crdtRootTable = new CrdtRoot();
@@ -230,6 +246,7 @@ function readPacket(table: PacketTable): Packet | undefined {
     hlc: checkedInteger(table.hlc()),
     wallMs: checkedMs(table.wallMs()),
     time: readTime(table),
+    claim: readClaim(table),
     messages,
   };
 }
@@ -266,6 +283,8 @@ function readMessage(packet: PacketTable, at: number): Message | undefined {
       return readNotice(packet.messages(at, noticeTable));
     case Kind.Refused:
       return { kind: 'refused', why: (packet.messages(at, refusedTable) as Refused).why() ?? '' };
+    case Kind.Conflict:
+      return readConflict(packet.messages(at, conflictTable));
     case Kind.Payload:
       return readPayload(packet.messages(at, payloadTable));
     default:
@@ -315,7 +334,7 @@ function readAnswer(kind: 'ack' | 'nack' | 'mistaken', table: Answer): Message {
   return { kind, sequence: table.sequence(), target: checkedInteger(table.target()) };
 }
 
-function readPart(table: Alive | Join): HostRecord {
+function readPart(table: Alive | Join | Conflict): HostRecord {
   return readRecord(present(table.record()));
 }
 
@@ -326,6 +345,17 @@ function readJoin(table: Join): Message {
     expected: checkedInteger(table.expected()),
     reply: table.reply(),
     environment: table.environment() ?? '',
+  };
+}
+
+function readConflict(table: Conflict): Message {
+  return {
+    kind: 'conflict',
+    why: table.sameStore() ? 'store' : 'data',
+    record: readPart(table),
+    rank: table.rank(),
+    reply: table.reply(),
+    owner: table.owner() ?? '',
   };
 }
 

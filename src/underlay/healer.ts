@@ -1,5 +1,6 @@
 import type { Random } from '../base/env.js';
 import { below, jittered } from './chance.js';
+import { isLater } from './host-record.js';
 import type { HostId, HostRecord } from './message.js';
 import type { UnderlayTiming } from './underlay.js';
 
@@ -12,6 +13,8 @@ const CLUSTER_PROBES = 3;
 export interface Lost {
   readonly record: HostRecord;
   readonly sinceMs: number;
+  /** The id of the host's store, or 0 if it is unknown. */
+  readonly store: number;
 }
 
 /**
@@ -23,6 +26,8 @@ export class Healer {
   private readonly random: Random;
   private readonly timing: UnderlayTiming;
   private readonly lost = new Map<HostId, Lost>();
+  /** The gone host that started last, for each name. */
+  private readonly lastGone = new Map<string, HostRecord>();
   /** Still to be looked for in this round, the next one last. */
   private round: HostId[] = [];
   nextMs = Number.POSITIVE_INFINITY;
@@ -44,11 +49,29 @@ export class Healer {
     return this.lost.get(id);
   }
 
-  add(record: HostRecord, wallMs: number, nowMs: number): void {
-    this.lost.delete(record.id);
-    this.lost.set(record.id, { record, sinceMs: wallMs });
+  add(lost: Lost, nowMs: number): void {
+    this.lost.delete(lost.record.id);
+    this.lost.set(lost.record.id, lost);
     if (this.lost.size > LOST_MAX) this.lost.delete(this.lost.keys().next().value!);
     if (this.nextMs === Number.POSITIVE_INFINITY) this.plan(nowMs);
+  }
+
+  /** Remembers that a host has run, however it went, so that its predecessors are not reported again. */
+  onGone(record: HostRecord): void {
+    const { lastGone } = this;
+    keepLatest(lastGone, record);
+    if (lastGone.size > LOST_MAX) lastGone.delete(lastGone.keys().next().value!);
+  }
+
+  /**
+   * Returns the lost hosts, except those whose name a later host has taken, at whatever address. These are still looked
+   * for, because names need not be unique. `alive` lists the hosts of the view.
+   */
+  withoutSuccessor(alive: readonly HostRecord[]): Lost[] {
+    if (this.lost.size === 0) return [];
+    const latest = new Map(this.lastGone);
+    for (const record of alive) keepLatest(latest, record);
+    return this.all().filter(({ record }) => !isLater(latest.get(record.name) ?? record, record));
   }
 
   /** Stops looking for a host. Returns whether it was lost. */
@@ -90,4 +113,9 @@ export class Healer {
       this.round[other] = id;
     }
   }
+}
+
+function keepLatest(byName: Map<string, HostRecord>, record: HostRecord): void {
+  const known = byName.get(record.name);
+  if (known === undefined || isLater(record, known)) byName.set(record.name, record);
 }

@@ -1,11 +1,13 @@
 import type { Env } from '../base/env.js';
 import { below } from './chance.js';
 import type { Context } from './context.js';
+import type { DataSource } from './data-identity.js';
 import { Healer } from './healer.js';
 import { isHostId, isHostRecord, isIncarnation } from './host-record.js';
 import type { Member } from './members.js';
 import type { Address, HostId, HostRecord, Message, Path } from './message.js';
 import { messageBytes } from './message-size.js';
+import { MissingStores } from './missing-stores.js';
 import { DATAGRAM_BUDGET_BYTES, type Outbox } from './outbox.js';
 import type { OwnRecord } from './own-record.js';
 import { Pace } from './pace.js';
@@ -42,6 +44,7 @@ export type OnContact = (id: HostId) => void;
 export class Joins {
   readonly seeds: Seeds;
   readonly healer: Healer;
+  readonly missingStores: MissingStores;
   private readonly own: OwnRecord;
   private readonly view: View;
   private readonly outbox: Outbox;
@@ -53,7 +56,7 @@ export class Joins {
   private readonly corrections = new Pace<HostId>(CORRECTION_GAP_MS, CORRECTIONS_PER_SECOND);
   private readonly asks = new Pace<HostId>(ASK_GAP_MS, ASKS_PER_SECOND);
 
-  constructor(context: Context, view: View, onContact: OnContact) {
+  constructor(context: Context, view: View, data: DataSource | undefined, onContact: OnContact) {
     const { own, outbox, env, environment, counters, timing } = context;
     this.own = own;
     this.view = view;
@@ -64,10 +67,11 @@ export class Joins {
     this.onContact = onContact;
     this.seeds = new Seeds(env.random, timing);
     this.healer = new Healer(env.random, timing);
+    this.missingStores = new MissingStores(context, data);
   }
 
   get nextMs(): number {
-    return Math.min(this.seeds.nextMs, this.healer.nextMs);
+    return Math.min(this.seeds.nextMs, this.healer.nextMs, this.missingStores.nextMs);
   }
 
   /** Hosts that were told or asked something lately. */
@@ -76,18 +80,31 @@ export class Joins {
   }
 
   tick(nowMs: number): void {
-    const { members } = this.view;
+    const { hosts } = this.view;
     if (nowMs >= this.seeds.nextMs) {
-      const isInView = (address: Address, host: HostId) =>
-        members.at(address) !== undefined || members.get(host) !== undefined || host === this.own.id;
-      for (const { address, path } of this.seeds.due(nowMs, this.view.hosts, isInView))
+      for (const { address, path } of this.seeds.due(nowMs, hosts, this.isInView))
         this.join(address, 0, true, path);
     }
-    const lost = this.healer.due(nowMs, this.view.hosts);
+    const lost = this.healer.due(nowMs, hosts);
     if (lost !== undefined) this.join(lost.address, lost.id, true, 'datagram');
+    if (nowMs < this.missingStores.nextMs) return;
+    for (const address of this.missingStores.due(nowMs, hosts, this.silentSeeds))
+      if (!this.isInView(address, 0) && address !== this.own.record.address) this.invite(address, 0);
   }
 
+  readonly silentSeeds = (): Address[] => this.seeds.silent(this.isInView);
+
+  private readonly isInView = (address: Address, host: HostId): boolean => {
+    const { members } = this.view;
+    return members.at(address) !== undefined || members.get(host) !== undefined || host === this.own.id;
+  };
+
   // -- Joins -----------------------------------------------------------------------------------------------
+
+  /** Sends a join that asks for an answer. `expected` is the host that is looked for, or 0 for any. */
+  invite(to: Address, expected: HostId): void {
+    this.join(to, expected, true, 'datagram');
+  }
 
   private join(to: Address, expected: HostId, reply: boolean, path: Path): void {
     this.counters.joinsSent += 1;

@@ -32,6 +32,8 @@ export interface Member {
   /** When the member joined or last changed state, by the wall clock. */
   sinceMs: number;
   link: Link | null;
+  /** The id of the store that its packets claim, or 0. */
+  store: number;
   /** Place in the list of members; -1 once it is gone, which is how others that hold it notice. */
   index: number;
 }
@@ -104,7 +106,14 @@ export class Members {
   }
 
   add(record: HostRecord, sinceMs: number): Member {
-    const member: Member = { record, suspicion: null, sinceMs, link: null, index: this.list.length };
+    const member: Member = {
+      record,
+      suspicion: null,
+      sinceMs,
+      link: null,
+      store: 0,
+      index: this.list.length,
+    };
     this.list.push(member);
     this.byId.set(record.id, member);
     this.byAddress.set(record.address, member);

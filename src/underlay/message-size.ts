@@ -7,8 +7,11 @@ import type { HostRecord, Message } from './message.js';
  * split by the driver.
  */
 
-/** A packet without messages: header, seal, and the tables of field offsets, which messages of a kind share. */
-export const PACKET_BYTES = 170;
+/**
+ * A packet without messages: header, seal, a claim of three key spaces, and the tables of field offsets, which messages
+ * of a kind share.
+ */
+export const PACKET_BYTES = 240;
 
 /** Type, offset in the vector, and the table's own head, alignment included. */
 const ENTRY_BYTES = 12;
@@ -38,6 +41,8 @@ export function messageBytes(message: Message): number {
       return ENTRY_BYTES + 16;
     case 'refused':
       return ENTRY_BYTES + textBytes(message.why);
+    case 'conflict':
+      return ENTRY_BYTES + 8 + recordBytes(message.record) + textBytes(message.owner);
     case 'payload':
       return ENTRY_BYTES + textBytes(message.channel) + STRING_BYTES + message.bytes.length;
     case 'crdt':

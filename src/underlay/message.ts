@@ -28,6 +28,28 @@ export interface HostRecord {
 /** Why a host is gone: it failed, `left` gracefully, was `replaced` at its address, or was `evicted` by an operator. */
 export type GoneReason = 'failed' | 'left' | 'replaced' | 'evicted';
 
+/** The keys of one service in one group of stores, as one bootstrap created them. */
+export interface KeySpace {
+  /** Identifies the service and the group, in 32 bits. */
+  readonly name: number;
+  /** The random number that identifies the bootstrap. */
+  readonly genesis: number;
+  readonly isWritten: boolean;
+}
+
+/** A host's statement about its data, which each of its packets carries (conflicts.ts). */
+export interface Claim {
+  /** The id of the host's store, or 0 if it has none. */
+  readonly store: number;
+  /** The identity of the data that the host belongs to (data-identity.ts). */
+  readonly keySpaces: readonly KeySpace[];
+  /** True if the host has stopped serving because of a conflict. */
+  readonly hasYielded: boolean;
+}
+
+/** Two hosts conflict if they have different `data`, or the same `store`. */
+export type ConflictKind = 'data' | 'store';
+
 /**
  * The messages between hosts. They are immutable once sent; the simulator hands the same object to several receivers.
  *
@@ -41,6 +63,7 @@ export type GoneReason = 'failed' | 'left' | 'replaced' | 'evicted';
  * | alive, suspect, gone | rumours about one host at one incarnation, passed on for a bounded number of times |
  * | notice | to a host that acts alive while the sender holds it as gone at `incarnation`: it renews itself, or keeps out if evicted |
  * | refused | the sender does not take you in, in words (other environment) |
+ * | conflict | I am `record`, I drop your packets for the reason `why`, and my precedence is `rank`. `reply`: answer with yours. `owner`: the host that one of us has to yield to, if that is decided |
  * | crdt | anti-entropy of one replicated map; the map '' is the host map |
  * | payload | an opaque message of a layer above, for the named channel |
  */
@@ -80,6 +103,14 @@ export type Message =
       readonly reason: GoneReason;
     }
   | { readonly kind: 'refused'; readonly why: string }
+  | {
+      readonly kind: 'conflict';
+      readonly why: ConflictKind;
+      readonly record: HostRecord;
+      readonly rank: number;
+      readonly reply: boolean;
+      readonly owner: string;
+    }
   | { readonly kind: 'crdt'; readonly map: string; readonly message: CrdtMessage }
   | { readonly kind: 'payload'; readonly channel: string; readonly bytes: Uint8Array };
 
@@ -96,5 +127,7 @@ export interface Packet {
   readonly wallMs: number;
   /** The sender's cluster time (base/common-time.ts). Earlier releases send none. */
   readonly time?: TimeSample | undefined;
+  /** Earlier releases send no claim. */
+  readonly claim?: Claim | undefined;
   readonly messages: readonly Message[];
 }

@@ -44,6 +44,18 @@ export class Outbox {
     parcels.push({ to, toId, path: way, messages: [message], bytes, isFull });
   }
 
+  /** Sends a message in a datagram that carries nothing else. */
+  pushAlone(to: Address, message: Message): void {
+    this.add({
+      to,
+      toId: 0,
+      path: 'datagram',
+      messages: [message],
+      bytes: DATAGRAM_BUDGET_BYTES,
+      isFull: true,
+    });
+  }
+
   /** A whole packet, not merged with others. */
   add(parcel: PendingPacket): void {
     this.parcels.push(parcel);

@@ -1,3 +1,4 @@
+import type { Conflicts } from './conflicts.js';
 import type { Context } from './context.js';
 import type { Detector } from './detector.js';
 import { environmentHash } from './environment.js';
@@ -17,6 +18,7 @@ export interface Parts extends Context {
   readonly joins: Joins;
   readonly hostMap: HostMap;
   readonly refusals: Refusals;
+  readonly conflicts: Conflicts;
 }
 
 /** Checks whether a packet's sender is admitted, and dispatches each message to its part of the machine. */
@@ -52,6 +54,7 @@ export class Reception {
       joins.onStranger(packet.from, 0, from, path);
       return;
     }
+    if (!this.parts.conflicts.admits(packet, from, path)) return;
     if (this.sender !== undefined) this.hear(this.sender, packet, nowMs);
     for (const message of packet.messages) {
       this.onMessage(message, packet.from, from, path, nowMs);
@@ -122,6 +125,7 @@ export class Reception {
         if (message.id === own.id) joins.onNotice(message, by, from, path);
         break;
       case 'refused':
+      case 'conflict':
         break;
       case 'crdt':
         if (this.senderOf(by) === undefined) break;
@@ -177,8 +181,9 @@ export class Reception {
     return this.sender;
   }
 
-  private hear(member: Member, { wallMs, incarnation }: Packet, nowMs: number): void {
+  private hear(member: Member, { wallMs, incarnation, claim }: Packet, nowMs: number): void {
     const { suspicion } = member;
+    member.store = claim?.store ?? 0;
     if (suspicion !== null && incarnation <= suspicion.incarnation) this.parts.joins.accuse(member);
     const clockSkewMs = wallMs - this.parts.env.clock.wallMs();
     if (member.link === null)

@@ -98,6 +98,16 @@ export class Seeds {
     this.plan();
   }
 
+  has(address: Address): boolean {
+    return this.byAddress.has(address);
+  }
+
+  /** Returns the addresses of the seeds that are not in the view. */
+  silent(isInView: (address: Address, host: HostId) => boolean): Address[] {
+    const silent = [...this.byAddress.values()].filter(({ address, host }) => !isInView(address, host));
+    return silent.map(({ address }) => address);
+  }
+
   states(): SeedState[] {
     return [...this.byAddress.values()].map(({ address, answeredMs, tries }) => ({
       address,

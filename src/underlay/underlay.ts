@@ -1,7 +1,9 @@
 import type { Env } from '../base/env.js';
 import type { CrdtMessage } from '../crdt/message.js';
 import { below } from './chance.js';
+import { Conflicts } from './conflicts.js';
 import { type Context, newCounters } from './context.js';
+import { DataIdentity, type DataSource } from './data-identity.js';
 import { Detector } from './detector.js';
 import { Gossip } from './gossip.js';
 import { LocalHealth } from './health.js';
@@ -9,11 +11,12 @@ import { HostMap } from './host-map.js';
 import { Joins } from './joins.js';
 import { Departure } from './leave.js';
 import { hostView, type Member } from './members.js';
-import type { Address, GoneReason, HostId, HostRecord, Message, Packet, Path } from './message.js';
+import type { Address, Claim, GoneReason, HostId, HostRecord, Message, Packet, Path } from './message.js';
 import { Outbox } from './outbox.js';
 import { OwnRecord } from './own-record.js';
 import { Reception } from './reception.js';
 import { Refusals } from './refusals.js';
+import { StoreClaims } from './store-claims.js';
 import { View } from './view.js';
 
 /**
@@ -27,7 +30,8 @@ import { View } from './view.js';
  * | rumours.ts, gossip.ts | rumours, sent a bounded number of times in their own packets and piggybacked on others |
  * | detector.ts, probe-list.ts, relays.ts, health.ts, suspicion.ts | SWIM's failure detector with Lifeguard |
  * | reception.ts, outbox.ts | dispatch of incoming packets; grouping of outgoing messages by destination |
- * | joins.ts, seeds.ts, healer.ts | how hosts come into the view, and back into it after a cut |
+ * | joins.ts, seeds.ts, healer.ts, missing-stores.ts | how hosts come into the view, and back into it after a cut or a stop |
+ * | data-identity.ts, conflicts.ts, store-claims.ts | which data a host belongs to; hosts with other data or a copied store stay out |
  * | host-map.ts | the replicated map that repairs what rumours missed |
  * | refusals.ts, leave.ts | refused senders and the reasons; graceful departure |
  *
@@ -45,6 +49,7 @@ import { View } from './view.js';
  * - A host is in the view, or has a tombstone, never both. No two hosts of the view share an address.
  * - Exactly one event for each change of the view; replaying the events gives the view. `trusted` and `updated` carry
  *   the new record.
+ * - No packet is handled whose sender claims other data than this host has, or this host's store.
  * - Only the host itself raises its incarnation. It does so when it is suspected, held as gone, or finds its record
  *   missing from the host map.
  * - Absence from the host map takes nobody out of the view. After a cut both halves have removed each other's records.
@@ -86,6 +91,8 @@ export interface UnderlayOptions {
   readonly version: string;
   readonly environment: string;
   readonly timing: UnderlayTiming;
+  /** Without it, the host claims no data. */
+  readonly data?: DataSource | undefined;
 }
 
 export interface UnderlayTiming {
@@ -150,6 +157,10 @@ export interface UnderlayMachine {
   readonly self: HostRecord;
   /** A packet that the driver has opened and decoded. Never throws, whatever is in it. */
   receive(packet: Packet, from: Address, path: Path): void;
+  /** Returns the claim that a packet with these messages has to carry. */
+  claim(messages: readonly Message[]): Claim | undefined;
+  /** Returns whether a packet comes from a host with other data, whose clocks must not be followed. */
+  isForeign(packet: Packet): boolean;
   /** A packet could not be opened: other key, forged or replayed. Counted, and told in words once a minute. */
   receiveSealed(from: Address, why: 'key' | 'replay' | 'malformed'): void;
   unreachable(to: Address, path: Path): void;
@@ -170,9 +181,12 @@ export interface UnderlayMachine {
   hosts(): readonly HostView[];
   /** Local health multiplier of Lifeguard: 0 is healthy. */
   healthScore(): number;
-  /** Returns the state of each seed. This list and the next two are bounded, and serve `cluster doctor`. */
+  /** Returns the state of each seed. This list and the following ones are bounded, and serve `cluster doctor`. */
   seedStates(): readonly SeedState[];
+  /** Returns the seeds at whose addresses no host of the view answers. */
+  silentSeeds(): readonly Address[];
   refusals(): readonly Refusal[];
+  /** Returns the hosts that have failed, except those whose node has returned as another host. */
   lostHosts(): readonly { readonly record: HostRecord; readonly sinceMs: number }[];
   /** Counted since the start, for metrics. */
   readonly counters: UnderlayCounters;
@@ -218,6 +232,10 @@ const TOLD_DIRECTLY = 3;
 
 export class Underlay implements UnderlayMachine {
   readonly counters: UnderlayCounters = newCounters();
+  readonly identity: DataIdentity;
+  readonly conflicts: Conflicts;
+  private readonly data: DataSource | undefined;
+  private readonly storeClaims: StoreClaims;
   private readonly env: Env;
   private readonly timing: UnderlayTiming;
   private readonly own: OwnRecord;
@@ -234,22 +252,31 @@ export class Underlay implements UnderlayMachine {
   private readonly reception: Reception;
   private isEvicted = false;
 
-  constructor({ environment, timing, ...identity }: UnderlayOptions, env: Env) {
+  constructor({ environment, timing, data, ...names }: UnderlayOptions, env: Env) {
     const { counters, outbox, health } = this;
     this.env = env;
     this.timing = timing;
+    this.data = data;
     this.sinceMs = env.clock.wallMs();
-    this.own = new OwnRecord(identity, this.sinceMs);
+    this.own = new OwnRecord(names, this.sinceMs);
     const context: Context = { env, timing, environment, own: this.own, outbox, health, counters };
     this.refused = new Refusals(env);
     const view = new View(context, this);
     this.view = view;
     this.detector = new Detector(context, view);
-    this.joins = new Joins(context, view, id => this.hostMap.addContact(id));
+    this.joins = new Joins(context, view, data, id => this.hostMap.addContact(id));
     this.hostMap = new HostMap(context, view, this);
     this.gossip = new Gossip(context, view);
-    const { detector, joins, hostMap, refused: refusals } = this;
-    this.reception = new Reception({ ...context, view, detector, joins, hostMap, refusals });
+    this.identity = new DataIdentity(data);
+    this.storeClaims = new StoreClaims(context, view, data, {
+      onCopy: (newcomer, to, owner) => this.conflicts.refuseCopy(newcomer, to, owner),
+      onSuccessor: (id, to) => this.joins.invite(to, id),
+    });
+    const { detector, joins, hostMap, identity, storeClaims, refused: refusals } = this;
+    const { seeds, healer } = joins;
+    const conflicts = new Conflicts({ ...context, view, seeds, healer, identity, storeClaims });
+    this.conflicts = conflicts;
+    this.reception = new Reception({ ...context, view, detector, joins, hostMap, refusals, conflicts });
   }
 
   get self(): HostRecord {
@@ -262,6 +289,14 @@ export class Underlay implements UnderlayMachine {
     if (!this.isSilent) this.reception.receive(packet, from, path, this.awake());
   }
 
+  claim(messages: readonly Message[]): Claim | undefined {
+    return this.conflicts.claim(messages);
+  }
+
+  isForeign(packet: Packet): boolean {
+    return this.conflicts.kindOf(packet) === 'data';
+  }
+
   receiveSealed(from: Address, why: 'key' | 'replay' | 'malformed'): void {
     this.refused.note(from, why, '');
   }
@@ -271,12 +306,13 @@ export class Underlay implements UnderlayMachine {
   }
 
   tick(): void {
-    if (this.isSilent) return;
+    if (this.isSilent) return this.conflicts.tick(this.env.clock.monotonicMs());
     const nowMs = this.awake();
     if (!this.view.isLeaving) {
       this.detector.tick(nowMs);
       this.view.tickSuspicions(nowMs, this.onFailed, this.remind);
       this.joins.tick(nowMs);
+      this.storeClaims.tick(nowMs);
     }
     this.gossip.tick(nowMs);
     this.hostMap.tick(nowMs);
@@ -284,11 +320,12 @@ export class Underlay implements UnderlayMachine {
   }
 
   nextDeadlineMs(): number {
-    if (this.isSilent) return Number.POSITIVE_INFINITY;
+    if (this.isSilent) return this.conflicts.nextMs;
     const common = Math.min(this.gossip.nextMs, this.hostMap.nextMs);
     if (this.view.isLeaving)
       return this.view.members.size === 0 ? 0 : Math.min(common, this.departure.nextMs);
-    return Math.min(common, this.detector.nextMs, this.view.suspicions.firstMs, this.joins.nextMs);
+    const { detector, view, joins, storeClaims } = this;
+    return Math.min(common, detector.nextMs, view.suspicions.firstMs, joins.nextMs, storeClaims.nextMs);
   }
 
   ready(): Ready {
@@ -397,12 +434,20 @@ export class Underlay implements UnderlayMachine {
     return this.joins.seeds.states();
   }
 
+  silentSeeds(): readonly Address[] {
+    return this.joins.silentSeeds();
+  }
+
   refusals(): readonly Refusal[] {
     return this.refused.all();
   }
 
   lostHosts(): readonly { readonly record: HostRecord; readonly sinceMs: number }[] {
-    return this.joins.healer.all();
+    const alive = [this.own, ...this.view.members.list].map(({ record }) => record);
+    return this.joins.healer.withoutSuccessor(alive).filter(({ record, store }) => {
+      const host = this.data?.hostOf(store) ?? 0;
+      return host === 0 || host === record.id;
+    });
   }
 
   /** Returns the size of every internal collection, so that tests can check that none grows without bound. */
@@ -419,6 +464,8 @@ export class Underlay implements UnderlayMachine {
       seeds: this.joins.seeds.size,
       paced: this.joins.paced,
       refusals: this.refused.size,
+      conflicts: this.conflicts.size + this.storeClaims.size,
+      goneAddresses: this.joins.missingStores.size,
       outbox: this.outbox.size,
       ...this.hostMap.entries(),
     };
@@ -439,9 +486,9 @@ export class Underlay implements UnderlayMachine {
     return nowMs;
   }
 
-  /** Whether this host has stopped sending, because it has left or was evicted. */
+  /** Whether this host has stopped sending, because it has left, was evicted or has withdrawn from a conflict. */
   private get isSilent(): boolean {
-    return this.isEvicted || this.departure.hasLeft;
+    return this.isEvicted || this.departure.hasLeft || this.conflicts.yielded?.isFinal === true;
   }
 
   // -- Changes of the view ---------------------------------------------------------------------------------
@@ -458,9 +505,12 @@ export class Underlay implements UnderlayMachine {
     if (this.view.isHeard(member)) this.joins.accuse(member);
   }
 
-  onGone(record: HostRecord, reason: GoneReason): void {
+  onGone({ record, store }: Member, reason: GoneReason): void {
     const nowMs = this.env.clock.monotonicMs();
-    if (reason === 'failed') this.joins.healer.add(record, this.env.clock.wallMs(), nowMs);
+    if (reason === 'failed')
+      this.joins.healer.add({ record, store, sinceMs: this.env.clock.wallMs() }, nowMs);
+    this.joins.healer.onGone(record);
+    this.joins.missingStores.onGone(record);
     this.joins.seeds.onGone(record.address, record.id, nowMs);
     this.hostMap.onGone(record.id);
   }

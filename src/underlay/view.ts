@@ -27,7 +27,7 @@ export interface ViewObserver {
   onAdded(member: Member): void;
   /** Called when another host starts a suspicion, but not when this host does. */
   onSuspectedByOthers(member: Member): void;
-  onGone(record: HostRecord, reason: GoneReason): void;
+  onGone(member: Member, reason: GoneReason): void;
   /** More is known about a host that was gone already. */
   onReason(id: HostId, reason: GoneReason): void;
   /** This host has a new record, which is on its way as a rumour already. */
@@ -306,6 +306,6 @@ export class View {
     this.limitConfirmations();
     if (this.members.size === 0) this.rumours.clear();
     this.events.push({ kind: 'gone', host: record, reason });
-    this.observer.onGone(record, reason);
+    this.observer.onGone(member, reason);
   }
 }

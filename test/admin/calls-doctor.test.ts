@@ -30,6 +30,7 @@ function answering(host: number, ...findings: string[]): Peer {
     health: 0,
     findings,
     findingsTotal: findings.length,
+    settings: [],
   };
   return peer({ answer: { kind: 'ok', value: told } });
 }

@@ -19,6 +19,7 @@ function findings(change: Partial<Patient> = {}): Finding[] {
     seedStates: [{ address: SEED, answeredMs: NOW_MS - 60_000, tries: 1 }],
     refusals: [],
     staleRefused: 0,
+    conflicts: [],
     links: [],
     laggards: [],
     reached: new Map(),
@@ -56,7 +57,54 @@ describe('a healthy cluster', () => {
   });
 });
 
+describe('a host that is kept out for its data', () => {
+  const host = { name: 'x\u001b', address: SEED };
+  const conflict = (change: object = {}) => ({
+    conflicts: [{ kind: 'data', host, owner: '', hasYielded: false, lastMs: NOW_MS, ...change }],
+    report: report([]),
+    seedStates: [{ address: SEED, answeredMs: 0, tries: 9 }],
+  });
+
+  it.each([
+    [{}, `Another cluster with other data is in contact with this one: x? (${SEED})`, 'shoalmq import'],
+    [{ hasYielded: true }, 'has other data than this cluster, so it is refused', 'shoalmq import'],
+    [{ kind: 'store', owner: 'b (b:1)' }, 'a copy of the data directory of b (b:1)', 'empty node.dataDir'],
+  ])('is reported, but not as a silent seed: %j', (change, what, remedy) => {
+    expect(only(conflict(change))).toEqual({ ...wrong(what), remedy: expect.stringContaining(remedy) });
+  });
+
+  it('is not reported after the contact has ended', () => {
+    expect(findings({ ...conflict({ lastMs: NOW_MS - 60_000 }), seedStates: [] })).toEqual([]);
+  });
+});
+
+describe('the settings of the nodes', () => {
+  const reporting = (...all: Record<string, string>[]) => ({
+    peers: new Map(
+      all.map((settings, at) => {
+        const value = {
+          findings: [],
+          settings: Object.entries(settings).map(([key, value]) => ({ key, value })),
+        };
+        return [97 + at, { address: 'x:1', answer: { kind: 'ok', value } }];
+      }),
+    ),
+  });
+
+  it('are compared among the nodes that report them', () => {
+    expect(findings(reporting({ 'auth.aclFile': 'x' }, {}, { 'auth.aclFile': 'x' }))).toEqual([]);
+    expect(
+      only(reporting({ 'auth.aclFile': 'x' }, { 'auth.aclFile': 'y' }, { 'auth.aclFile': 'x' })),
+    ).toMatchObject(wrong('auth.aclFile is x on a, c and y on b.'));
+    expect(only(reporting({ 'limits.qosMax': '1' }, { 'limits.qosMax': '2' })).severity).toBe('note');
+  });
+});
+
 describe('the queried node', () => {
+  it('reports its full disk', () => {
+    expect(only({ fullDisk: 'the disk /d is full' })).toMatchObject(wrong('the disk /d is full'));
+  });
+
   it.each([
     ['evicted', 'was evicted by an operator'],
     ['left', 'has left the cluster'],

@@ -24,6 +24,7 @@ const REPORT: NodeReport = {
   health: 8,
   findings: ['one', '', 'two ♥'],
   findingsTotal: 3,
+  settings: [{ key: 'limits.qosMax', value: '2' }],
 };
 
 describe('a report on the wire', () => {
@@ -42,6 +43,7 @@ describe('a report on the wire', () => {
       health: fc.integer({ min: 0, max: 8 }),
       findings: fc.array(fc.string({ maxLength: 60 }), { maxLength: FINDINGS_MAX }),
       findingsTotal: fc.nat(),
+      settings: fc.array(fc.record({ key: fc.string(), value: fc.string() })),
     });
     fc.assert(
       fc.property(reports, report => {

@@ -33,7 +33,7 @@ function packetOf(parts: readonly Part[], options: { protocol?: number; isNext?:
     parts.map(({ kind }) => kind),
   );
   const cluster = builder.createString('a field of the next release');
-  builder.startObject(12);
+  builder.startObject(16);
   Packet.addFrom(builder, header.from);
   Packet.addHlc(builder, header.hlc);
   Packet.addWallMs(builder, header.wallMs);
@@ -43,8 +43,8 @@ function packetOf(parts: readonly Part[], options: { protocol?: number; isNext?:
   Packet.addMessagesType(builder, kinds);
   Packet.addProtocol(builder, options.protocol ?? PROTOCOL);
   if (options.isNext) {
-    builder.addFieldOffset(10, cluster, 0);
-    builder.addFieldInt32(11, 1, 0);
+    builder.addFieldOffset(14, cluster, 0);
+    builder.addFieldInt32(15, 1, 0);
   }
   builder.finish(builder.endObject());
   return builder.asUint8Array();
@@ -99,7 +99,7 @@ describe('a packet of the next release', () => {
 
   it('is read without messages of new kinds, wherever they stand', () => {
     const rebalance: Part = {
-      kind: Message.CrdtRepair + 1,
+      kind: Message.Conflict + 1,
       add: builder => {
         const plan = builder.createString('p'.repeat(1_000));
         builder.startObject(2);

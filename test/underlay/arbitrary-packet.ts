@@ -93,9 +93,25 @@ export const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constant('gone' as const), id: hostId, incarnation, reason, by: hostId }),
   fc.record({ kind: fc.constant('notice' as const), id: hostId, incarnation, reason }),
   fc.record({ kind: fc.constant('refused' as const), why: text }),
+  fc.record({
+    kind: fc.constant('conflict' as const),
+    why: fc.constantFrom('data', 'store'),
+    record: hostRecord,
+    rank: fc.nat({ max: 255 }),
+    reply: fc.boolean(),
+    owner: text,
+  }),
   fc.record({ kind: fc.constant('crdt' as const), map: text, message: crdtMessage }),
   fc.record({ kind: fc.constant('payload' as const), channel: text, bytes }),
 );
+
+const keySpaces = (isWritten: boolean) =>
+  fc.array(fc.record({ name: u32, genesis: hostId, isWritten: fc.constant(isWritten) }), { maxLength: 3 });
+const claim = fc.record({
+  store: hostId,
+  keySpaces: fc.tuple(keySpaces(true), keySpaces(false)).map(lists => lists.flat()),
+  hasYielded: fc.boolean(),
+});
 
 export const packet: fc.Arbitrary<Packet> = fc.record({
   environment: u32,
@@ -107,5 +123,6 @@ export const packet: fc.Arbitrary<Packet> = fc.record({
     fc.tuple(u32, u32).map(([sinceMs, ageMs]) => ({ sinceMs, nowMs: sinceMs + ageMs + 1 })),
     { nil: undefined },
   ),
+  claim: fc.option(claim, { nil: undefined }),
   messages: fc.array(message, { maxLength: 8 }),
 });

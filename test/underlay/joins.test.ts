@@ -192,6 +192,19 @@ describe('healing', () => {
     expect(harness.machine.lostHosts()).toHaveLength(0);
   });
 
+  it('goes on, but is not reported, when the node has returned at another address', () => {
+    const returned = record('e', { name: 'b', startedMs: record('b').startedMs + 1 });
+    const namesake = record('e', { name: 'b', startedMs: record('b').startedMs - 1 });
+    const lostAfter = (...messages: Message[]) => new Harness().know('b', 'c').hear('c', ...messages);
+    const harness = lostAfter(gone('failed'), { kind: 'alive', record: returned });
+    expect(harness.machine.lostHosts()).toEqual([]);
+    expect(harness.run(10_000).take()).toContain('b -> join a@0 to b, reply');
+    expect(lostAfter({ kind: 'alive', record: returned }, gone('failed')).machine.lostHosts()).toEqual([]);
+    expect(lostAfter(gone('failed'), { kind: 'alive', record: namesake }).machine.lostHosts()).toHaveLength(
+      1,
+    );
+  });
+
   it('costs a cluster about the same number of joins a second whatever its size', () => {
     const joinsIn = (hosts: number) => {
       const harness = new Harness(7).know('c');

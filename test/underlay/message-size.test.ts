@@ -5,7 +5,9 @@ import { messageBytes, PACKET_BYTES } from '../../src/underlay/message-size.js';
 import { cases } from '../seed.js';
 import { message } from './arbitrary-packet.js';
 
-const header = { environment: 1e9, from: 2 ** 52, incarnation: 3, hlc: 2 ** 52, wallMs: 1.7e12 };
+const keySpaces = [1, 2, 3].map(name => ({ name, genesis: 2 ** 52, isWritten: true }));
+const claim = { store: 2 ** 52, keySpaces, hasYielded: false };
+const header = { environment: 1e9, from: 2 ** 52, incarnation: 3, hlc: 2 ** 52, wallMs: 1.7e12, claim };
 const SEAL_BYTES = 34;
 
 describe('the size of a message, estimated', () => {

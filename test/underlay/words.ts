@@ -13,6 +13,8 @@ export function newsWords(message: Message, nameOf: (id: HostId) => string): str
       return `notice ${nameOf(message.id)}@${message.incarnation} ${message.reason}`;
     case 'refused':
       return `refused: ${message.why}`;
+    case 'conflict':
+      return `conflict of ${message.why}, rank ${message.rank} ${message.owner}`.trim();
     default:
       return undefined;
   }

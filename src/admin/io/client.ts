@@ -24,6 +24,10 @@ export interface AdminOptions {
 /** The timeout is generous, because leaving the cluster and running the doctor take several seconds. */
 const ANSWER_TIMEOUT_MS = 15_000;
 
+/** The default remedy of a refusal names a command that a standalone node refuses too. */
+const STANDALONE_REMEDY =
+  'A single node needs no cluster commands: /readyz on its metrics port and "shoalmq kv ranges" show its state.';
+
 /**
  * Finds a node's administration port from the options or the data directory.
  *
@@ -145,7 +149,9 @@ function unreachable({ url }: AdminPort, cause: unknown, isLate: boolean): Shoal
 function refused({ url }: AdminPort, path: string, status: number, text: string): ShoalError {
   const words =
     parsed(text)?.error ?? `${url} is not the administration port of a node (HTTP status ${status})`;
-  const remedy = remedyFor(path, status);
+  const remedy = String(words).startsWith('this node is in no cluster')
+    ? STANDALONE_REMEDY
+    : remedyFor(path, status);
   return new ShoalError('SHOAL_ADMIN_REFUSED', String(words), remedy === undefined ? {} : { remedy });
 }
 

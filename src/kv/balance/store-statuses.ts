@@ -62,6 +62,8 @@ export class StoreStatuses {
   /** The last publication of each local replica, keyed by range id. */
   private readonly published = new Map<number, Published>();
   private publishedStore = '';
+  /** The host that the shared map names as running the local store. */
+  private listedHost = 0;
   /** The ranges with an entry under this store's id that is obsolete and must be deleted. */
   private readonly leftBehind = new Set<number>();
   /** True if the local status or this store's entries in the map have changed since the last scan. */
@@ -92,6 +94,7 @@ export class StoreStatuses {
     if (names === undefined) return false;
     const { store, range } = names;
     if (store === this.self) {
+      if (range === 0) this.listedHost = (bytes && decodeStore(bytes)?.host) ?? 0;
       // Delete entries that a previous run left behind. Republish entries that another node deleted by mistake.
       if (bytes === undefined && range === 0) this.publishedStore = '';
       else if (bytes === undefined) this.published.delete(range);
@@ -165,6 +168,12 @@ export class StoreStatuses {
     this.hosts = hosts;
     const nowMs = this.clock.monotonicMs();
     for (const [store, known] of this.known) if (store !== this.self) this.updateLiveness(known, nowMs);
+    if (this.listedHost === this.ownStore?.host || !hosts.has(this.listedHost)) return;
+    // A process on a copy of this store has overwritten the entries before it was refused.
+    this.listedHost = 0;
+    this.publishedStore = '';
+    this.published.clear();
+    this.isStale = true;
   }
 
   private updateLiveness(known: Known, nowMs: number): void {

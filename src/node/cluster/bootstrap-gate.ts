@@ -9,7 +9,10 @@ import type { NodeClusterStatus } from '../relay/main-side.js';
  * lists their key spaces.
  */
 const FOUND_MS = 1_500;
-/** A node with no seed besides itself waits this long, because other nodes may have it as their seed. */
+/**
+ * A node with no seed besides itself waits this long. If it has come back with an empty disk, its cluster asks for it
+ * several times meanwhile (underlay/missing-stores.ts).
+ */
 const LONE_MS = 2_000;
 /** A node waits this long for silent seeds, which may be starting too or be behind a partition that will heal. */
 const SILENT_MS = 60_000;
@@ -20,7 +23,7 @@ export interface DiscoveryState {
   readonly hasPeers: boolean;
   /** The node has seeds besides itself, or seed names that do not resolve. */
   readonly hasSeeds: boolean;
-  /** When `hasPeers` last changed; initially the start time. */
+  /** When `hasPeers` last changed; initially when the cluster port opened. */
   readonly sinceMs: number;
 }
 
@@ -35,10 +38,10 @@ export function settledAtMs({ hasPeers, hasSeeds, sinceMs }: DiscoveryState): nu
  * stores must not bootstrap a key space or issue any other balancer command.
  *
  * A node settles after it has seen another host for a while, or has been alone for as long as `settledAtMs` requires.
- * It stays settled until it leaves or is evicted. A lone node must settle eventually, because the first node of a
+ * It does not settle while other hosts tell of data whose stores it has not seen yet. It stays settled until it leaves or is evicted. A lone node must settle eventually, because the first node of a
  * cluster lists the others as seeds and still has to bootstrap. So a node with an empty data directory behind a
  * partition can bootstrap a second key space. If nothing was written to that key space, it is discarded when the nodes
- * meet (kv/balance/redundant.ts). A node that has ever seen a key space never bootstraps another, alone or with new
+ * meet (kv/balance/redundant.ts); otherwise the node is refused (underlay/conflicts.ts). A node that has ever seen a key space never bootstraps another, alone or with new
  * nodes (bootstrap-marker.ts), because after a power failure the nodes that hold the data may be the last to return.
  */
 export class BootstrapGate implements Closable {
@@ -46,8 +49,9 @@ export class BootstrapGate implements Closable {
   private readonly seeds: () => readonly SeedResolution[];
   private readonly clock: Clock;
   private readonly onStatus: (status: NodeClusterStatus) => void;
+  private readonly isExpectingData: () => boolean;
   private hasPeers = false;
-  private sinceMs: number;
+  private sinceMs: number | undefined;
   private isSettled = false;
   private lastReported = '';
   private timer: NodeJS.Timeout | undefined;
@@ -58,35 +62,38 @@ export class BootstrapGate implements Closable {
     seeds: () => readonly SeedResolution[],
     clock: Clock,
     onStatus: (status: NodeClusterStatus) => void,
+    isExpectingData: () => boolean,
   ) {
     this.machine = machine;
     this.seeds = seeds;
     this.clock = clock;
     this.onStatus = onStatus;
-    this.sinceMs = clock.monotonicMs();
+    this.isExpectingData = isExpectingData;
   }
 
-  /** Reports the status if it has changed. Call it once at the start and whenever the view changes. */
+  /** Reports the status if it has changed. Call it when the cluster port has opened, and whenever the view changes. */
   check(): void {
     if (this.isClosed) return;
     const { machine } = this;
     const hosts = machine.hosts().map(({ record }) => record.id);
     const nowMs = this.clock.monotonicMs();
     const hasPeers = hosts.length > 1;
-    if (hasPeers !== this.hasPeers) this.sinceMs = nowMs;
+    if (this.sinceMs === undefined || hasPeers !== this.hasPeers) this.sinceMs = nowMs;
     this.hasPeers = hasPeers;
-    this.settle(nowMs);
+    this.settle(nowMs, this.sinceMs);
     const fingerprint = `${this.isSettled} ${hosts.sort((a, b) => a - b).join(' ')}`;
     if (fingerprint === this.lastReported) return;
     this.lastReported = fingerprint;
     this.onStatus({ isSettled: this.isSettled, self: machine.self.id, hosts: new Set(hosts) });
   }
 
-  private settle(nowMs: number): void {
+  private settle(nowMs: number, sinceMs: number): void {
     clearTimeout(this.timer);
     if (this.isSettled) return;
-    const { hasPeers, hasSeeds, sinceMs } = this;
-    const dueMs = settledAtMs({ hasPeers, hasSeeds, sinceMs });
+    const { hasPeers, hasSeeds } = this;
+    const dueMs = this.isExpectingData()
+      ? Number.POSITIVE_INFINITY
+      : settledAtMs({ hasPeers, hasSeeds, sinceMs });
     if (nowMs >= dueMs) this.isSettled = true;
     else this.timer = setTimeout(() => this.check(), Math.ceil(Math.min(dueMs - nowMs, CHECK_MS)));
   }

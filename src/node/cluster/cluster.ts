@@ -43,10 +43,13 @@ import type { PersistentClock } from '../process/persistent-clock.js';
 import { packageVersion } from '../process/version.js';
 import { advertisedAddress } from './address.js';
 import { BootstrapGate } from './bootstrap-gate.js';
+import { CommonSettings } from './common-settings.js';
+import { ConflictWatch } from './conflict-watch.js';
 import { logHostEvent } from './host-events.js';
 import type { ClusterContext, ClusterPart } from './part.js';
 import { RpcHost } from './rpc-host.js';
 import type { ClusterStores } from './store-groups.js';
+import type { StoredData } from './stored-data.js';
 
 /** The load of this process, as reported to other nodes. */
 export type NodeLoad = Pick<NodeReport, 'connections' | 'loopDelayMs' | 'utilization'>;
@@ -88,6 +91,11 @@ export interface ClusterOptions {
   readonly links: () => LinkHealth;
   readonly modules: () => Modules;
   readonly parts: readonly ClusterPart[];
+  readonly data: StoredData;
+  /** Returns a description of the data directory's disk while it is full. */
+  readonly fullDisk: () => string | undefined;
+  /** Disconnects and refuses all clients, or accepts them again. */
+  readonly setRefusing: (isRefusing: boolean) => void;
   /** Called when an operator has evicted this node, after its parts have been told. */
   readonly evicted: () => void;
 }
@@ -116,6 +124,10 @@ export class Cluster implements Closable {
   private readonly modules: () => Modules;
   private readonly evicted: () => void;
   private readonly bootstrapGate: BootstrapGate;
+  private readonly fullDisk: () => string | undefined;
+  private readonly settings: CommonSettings;
+  private readonly conflictWatch: ConflictWatch;
+  private readonly underlay: Underlay;
   private readonly machine: Overlay;
   private readonly driver: UnderlayDriver;
   private readonly counts = new Map<string, number>();
@@ -129,12 +141,9 @@ export class Cluster implements Closable {
   private leaving: Promise<void> | undefined;
   private aloneTimer: NodeJS.Timeout | undefined;
 
-  constructor(
-    config: Config,
-    env: Env,
-    { id, keys, address, time, load, stores, links, modules, parts, evicted }: Prepared,
-  ) {
-    const { cluster, node } = config;
+  constructor(config: Config, env: Env, options: Prepared) {
+    const { keys, time, load, stores, links, modules, parts, evicted } = options;
+    const { cluster } = config;
     const tls = readTls(config, 'cluster');
     const clock = new HybridClock();
     this.config = config;
@@ -146,17 +155,11 @@ export class Cluster implements Closable {
     this.modules = modules;
     this.evicted = evicted;
     this.keys = keys;
-    const underlay = new Underlay(
-      {
-        id,
-        name: node.name,
-        address,
-        version: packageVersion(),
-        environment: cluster.env,
-        timing: timingOf(cluster),
-      },
-      env,
-    );
+    this.fullDisk = options.fullDisk;
+    this.settings = new CommonSettings(config);
+    const underlay = makeUnderlay(config, env, options);
+    this.underlay = underlay;
+    this.conflictWatch = this.watchConflicts(options);
     this.machine = new Overlay({
       underlay,
       env,
@@ -188,12 +191,36 @@ export class Cluster implements Closable {
       () => driver.seeds(),
       env.clock,
       membership => stores.setStatus(membership),
+      () => underlay.identity.isExpectingData,
     );
     this.metrics = [
       ...clusterMetrics({ machine, driver, events: counts, links, membership: () => this.membership }),
       ...overlayMetrics(machine),
       ...rpcMetrics(() => this.services),
     ];
+  }
+
+  private watchConflicts({ data, setRefusing }: Prepared): ConflictWatch {
+    const { underlay, config, env } = this;
+    const withdrawn = () => {
+      this.membership = 'left';
+      this.leaving ??= Promise.resolve();
+      this.detachFromCluster();
+    };
+    return new ConflictWatch({
+      underlay,
+      data,
+      dataDir: config.node.dataDir,
+      log: env.log,
+      setRefusing,
+      withdrawn,
+    });
+  }
+
+  /** The reason why this node is not ready for clients, or undefined. */
+  get reason(): string | undefined {
+    const { finding } = this.conflictWatch;
+    return finding && `${finding.what} ${finding.remedy}`;
   }
 
   get address(): Address {
@@ -207,6 +234,7 @@ export class Cluster implements Closable {
     await this.driver.start();
     this.isStarted = true;
     this.bootstrapGate.check();
+    this.conflictWatch.start();
     await this.watchFiles();
     this.aloneTimer = setTimeout(() => this.warnIfAlone(), ALONE_FIRST_MS);
     const { env, seeds } = this.config.cluster;
@@ -234,7 +262,10 @@ export class Cluster implements Closable {
     });
     this.services = services;
     const id = serverIdOf(machine.self.id);
-    const handlers = { report: (_: unknown, reply: Reply<NodeReport>) => reply.done(this.ownReport()) };
+    const handlers = {
+      report: (_: unknown, reply: Reply<NodeReport>) =>
+        void this.ownReport().then(report => reply.done(report)),
+    };
     services.own(services.rpc.serve(nodeService, handlers, { id, groups: config.rpc.groups }));
     const context: ClusterContext = {
       self: machine.self,
@@ -263,6 +294,7 @@ export class Cluster implements Closable {
     const { seeds } = this.config.cluster;
     const asked = this.machine.seedStates().filter(({ answeredMs, tries }) => answeredMs === 0 && tries > 1);
     if (this.membership !== 'member' || this.machine.hosts().length > 1 || asked.length === 0) return;
+    if (this.underlay.conflicts.all().length > 0) return;
     this.env.log.warn(
       { seeds, asked: asked.length },
       'alone: no seed answers. The seeds are not running, are unreachable by UDP and TCP, or have another cluster.key; run "shoalmq cluster doctor"',
@@ -379,6 +411,9 @@ export class Cluster implements Closable {
       seedStates: machine.seedStates(),
       refusals: machine.refusals(),
       staleRefused: driver.counters.refusedStale,
+      conflicts: this.underlay.conflicts.all(),
+      yielded: this.conflictWatch.finding,
+      fullDisk: this.fullDisk(),
     };
   }
 
@@ -386,7 +421,7 @@ export class Cluster implements Closable {
   private async collectReports(): Promise<Answers> {
     const { rpc, machine } = this;
     const self = machine.self.id;
-    const own = [self, { kind: 'ok', value: this.ownReport() }] as const;
+    const own = [self, { kind: 'ok', value: await this.ownReport() }] as const;
     if (rpc === undefined || this.membership !== 'member') return new Map([own]);
     const others = machine.hosts().map(({ record }) => record.id);
     const client = rpc.client(nodeService);
@@ -406,7 +441,8 @@ export class Cluster implements Closable {
   }
 
   /** Builds this node's report from local knowledge only. Asking other nodes here would recurse. */
-  private ownReport(): NodeReport {
+  private async ownReport(): Promise<NodeReport> {
+    const settings = await this.settings.read();
     const { machine, env } = this;
     const { id, name, version, startedMs } = machine.self;
     const memory = process.memoryUsage();
@@ -424,6 +460,7 @@ export class Cluster implements Closable {
       health: machine.healthScore(),
       findings: findings.slice(0, FINDINGS_MAX),
       findingsTotal: findings.length,
+      settings,
     };
   }
 
@@ -478,6 +515,7 @@ export class Cluster implements Closable {
 
   async close(): Promise<void> {
     clearTimeout(this.aloneTimer);
+    this.conflictWatch.close();
     this.bootstrapGate.close();
     await this.files.close();
     await this.leave();
@@ -499,6 +537,11 @@ export class Cluster implements Closable {
     }
     logHostEvent(this.env.log, event, this.machine.hosts());
   }
+}
+
+function makeUnderlay({ cluster, node }: Config, env: Env, { id, address, data }: Prepared): Underlay {
+  const names = { id, name: node.name, address, version: packageVersion(), environment: cluster.env };
+  return new Underlay({ ...names, timing: timingOf(cluster), data }, env);
 }
 
 function nameOf({ id, name, address }: HostRecord): HostName {

@@ -5,6 +5,7 @@ import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
 import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
+import type { OpenedStore } from '../cluster/stored-data.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
 import type { AnswerReport } from './questions.js';
 
@@ -52,6 +53,8 @@ export type StoreReport =
   | AnswerReport
   /** The match thread has learned the subscriptions of other nodes and answers requests. */
   | { readonly kind: 'open' }
+  /** A store sends this before `ready`, unless it neither holds nor accepts any range. */
+  | ({ readonly kind: 'opened' } & OpenedStore)
   /** The database is open and requests are served. */
   | { readonly kind: 'ready' }
   /** A store thread sends this once, when the replicated state is available and any migration is complete. */

@@ -20,6 +20,7 @@ import { SOLE_THREAD } from '../../contract/hosts.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
+import { keySpacesOf } from '../../kv/balance/key-spaces.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { FULLY_REPLICATED, SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
@@ -284,8 +285,10 @@ class StoreWorker {
       failed: error => this.fail(error),
     });
     // A thread that stores nothing and has no replicas left to hand over does not register as a store.
-    if (kept.size > 0 || ranges.raft.replicas[Symbol.iterator]().next().done !== true)
-      kv.open(host, services, new TransferHandler(ranges, env.clock, () => this.time.nowMs()));
+    const held = [...ranges.raft.replicas].map(({ descriptor }) => descriptor);
+    if (kept.size === 0 && held.length === 0) return host;
+    kv.open(host, services, new TransferHandler(ranges, env.clock, () => this.time.nowMs()));
+    post(this.port, { kind: 'opened', store: ranges.raft.id, keySpaces: keySpacesOf(held) });
     return host;
   }
 

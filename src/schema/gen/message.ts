@@ -22,7 +22,8 @@ export const Message = {
   CrdtRoot: 15,
   CrdtBuckets: 16,
   CrdtDots: 17,
-  CrdtRepair: 18
+  CrdtRepair: 18,
+  Conflict: 19
 } as const;
 
 

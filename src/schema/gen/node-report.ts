@@ -3,6 +3,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 import { NodeFinding } from './node-finding.js';
+import { NodeSetting } from './node-setting.js';
 
 
 export class NodeReport {
@@ -92,8 +93,18 @@ findingsTotal():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
+settings(index: number, obj?:NodeSetting):NodeSetting|null {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? (obj || new NodeSetting()).__init(this.bb!.__indirect(this.bb!.__vector(this.bb_pos + offset) + index * 4), this.bb!) : null;
+}
+
+settingsLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
 static startNodeReport(builder:flatbuffers.Builder) {
-  builder.startObject(12);
+  builder.startObject(13);
 }
 
 static addHost(builder:flatbuffers.Builder, host:number) {
@@ -156,6 +167,22 @@ static addFindingsTotal(builder:flatbuffers.Builder, findingsTotal:number) {
   builder.addFieldInt32(11, findingsTotal, 0);
 }
 
+static addSettings(builder:flatbuffers.Builder, settingsOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(12, settingsOffset, 0);
+}
+
+static createSettingsVector(builder:flatbuffers.Builder, data:flatbuffers.Offset[]):flatbuffers.Offset {
+  builder.startVector(4, data.length, 4);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addOffset(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startSettingsVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(4, numElems, 4);
+}
+
 static endNodeReport(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -169,7 +196,7 @@ static finishSizePrefixedNodeReportBuffer(builder:flatbuffers.Builder, offset:fl
   builder.finish(offset, undefined, true);
 }
 
-static createNodeReport(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, versionOffset:flatbuffers.Offset, uptimeMs:number, connections:number, loopDelayMs:number, utilization:number, heapBytes:number, residentBytes:number, health:number, findingsOffset:flatbuffers.Offset, findingsTotal:number):flatbuffers.Offset {
+static createNodeReport(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, versionOffset:flatbuffers.Offset, uptimeMs:number, connections:number, loopDelayMs:number, utilization:number, heapBytes:number, residentBytes:number, health:number, findingsOffset:flatbuffers.Offset, findingsTotal:number, settingsOffset:flatbuffers.Offset):flatbuffers.Offset {
   NodeReport.startNodeReport(builder);
   NodeReport.addHost(builder, host);
   NodeReport.addName(builder, nameOffset);
@@ -183,6 +210,7 @@ static createNodeReport(builder:flatbuffers.Builder, host:number, nameOffset:fla
   NodeReport.addHealth(builder, health);
   NodeReport.addFindings(builder, findingsOffset);
   NodeReport.addFindingsTotal(builder, findingsTotal);
+  NodeReport.addSettings(builder, settingsOffset);
   return NodeReport.endNodeReport(builder);
 }
 }

@@ -88,8 +88,48 @@ timeNowMs():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
+store():number {
+  const offset = this.bb!.__offset(this.bb_pos, 24);
+  return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
+}
+
+written(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 26);
+  return offset ? this.bb!.readFloat64(this.bb!.__vector(this.bb_pos + offset) + index * 8) : 0;
+}
+
+writtenLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 26);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+writtenArray():Float64Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 26);
+  return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
+pristine(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.readFloat64(this.bb!.__vector(this.bb_pos + offset) + index * 8) : 0;
+}
+
+pristineLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+pristineArray():Float64Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
+yielded():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 30);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startPacket(builder:flatbuffers.Builder) {
-  builder.startObject(10);
+  builder.startObject(14);
 }
 
 static addProtocol(builder:flatbuffers.Builder, protocol:number) {
@@ -156,6 +196,56 @@ static addTimeNowMs(builder:flatbuffers.Builder, timeNowMs:number) {
   builder.addFieldFloat64(9, timeNowMs, 0.0);
 }
 
+static addStore(builder:flatbuffers.Builder, store:number) {
+  builder.addFieldFloat64(10, store, 0.0);
+}
+
+static addWritten(builder:flatbuffers.Builder, writtenOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(11, writtenOffset, 0);
+}
+
+static createWrittenVector(builder:flatbuffers.Builder, data:number[]|Float64Array):flatbuffers.Offset;
+/**
+ * @deprecated This Uint8Array overload will be removed in the future.
+ */
+static createWrittenVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
+static createWrittenVector(builder:flatbuffers.Builder, data:number[]|Float64Array|Uint8Array):flatbuffers.Offset {
+  builder.startVector(8, data.length, 8);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addFloat64(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startWrittenVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(8, numElems, 8);
+}
+
+static addPristine(builder:flatbuffers.Builder, pristineOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(12, pristineOffset, 0);
+}
+
+static createPristineVector(builder:flatbuffers.Builder, data:number[]|Float64Array):flatbuffers.Offset;
+/**
+ * @deprecated This Uint8Array overload will be removed in the future.
+ */
+static createPristineVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
+static createPristineVector(builder:flatbuffers.Builder, data:number[]|Float64Array|Uint8Array):flatbuffers.Offset {
+  builder.startVector(8, data.length, 8);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addFloat64(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startPristineVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(8, numElems, 8);
+}
+
+static addYielded(builder:flatbuffers.Builder, yielded:boolean) {
+  builder.addFieldInt8(13, +yielded, +false);
+}
+
 static endPacket(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -169,7 +259,7 @@ static finishSizePrefixedPacketBuffer(builder:flatbuffers.Builder, offset:flatbu
   builder.finish(offset, undefined, true);
 }
 
-static createPacket(builder:flatbuffers.Builder, protocol:number, environment:number, from:number, incarnation:number, hlc:number, wallMs:number, messagesTypeOffset:flatbuffers.Offset, messagesOffset:flatbuffers.Offset, timeSinceMs:number, timeNowMs:number):flatbuffers.Offset {
+static createPacket(builder:flatbuffers.Builder, protocol:number, environment:number, from:number, incarnation:number, hlc:number, wallMs:number, messagesTypeOffset:flatbuffers.Offset, messagesOffset:flatbuffers.Offset, timeSinceMs:number, timeNowMs:number, store:number, writtenOffset:flatbuffers.Offset, pristineOffset:flatbuffers.Offset, yielded:boolean):flatbuffers.Offset {
   Packet.startPacket(builder);
   Packet.addProtocol(builder, protocol);
   Packet.addEnvironment(builder, environment);
@@ -181,6 +271,10 @@ static createPacket(builder:flatbuffers.Builder, protocol:number, environment:nu
   Packet.addMessages(builder, messagesOffset);
   Packet.addTimeSinceMs(builder, timeSinceMs);
   Packet.addTimeNowMs(builder, timeNowMs);
+  Packet.addStore(builder, store);
+  Packet.addWritten(builder, writtenOffset);
+  Packet.addPristine(builder, pristineOffset);
+  Packet.addYielded(builder, yielded);
   return Packet.endPacket(builder);
 }
 }

@@ -138,6 +138,7 @@ export class UnderlayDriver {
       bind: { host: sockets.host, port: transport.port },
       log: env.log,
       changed: addresses => this.act(machine => machine.setSeeds(addresses)),
+      hasSilentSeeds: () => this.machine.silentSeeds().length > 0,
     });
     this.resolver.start();
     this.act(machine => machine.tick());
@@ -214,7 +215,7 @@ export class UnderlayDriver {
       this.act(() => machine.receiveSealed(from, 'malformed'));
       return false;
     }
-    if (packet.environment === this.environment) {
+    if (packet.environment === this.environment && !machine.isForeign(packet)) {
       this.clock.observe(packet.hlc, wallMs);
       if (packet.time !== undefined) this.options.time?.hear(packet.time);
     }
@@ -315,6 +316,7 @@ export class UnderlayDriver {
       hlc: this.clock.next(wallMs),
       wallMs,
       time: this.options.time?.tell(),
+      claim: this.machine.claim(messages),
       messages,
     };
     const encoded = encodePacket(packet);

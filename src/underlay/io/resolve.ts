@@ -21,9 +21,12 @@ import { formatAddress, parseAddress, plainIp } from './address.js';
 
 const DEFAULT_PORT = 4_800;
 
-/** The interval between lookups, and the shorter one that applies while some name does not resolve. */
-const RESOLVE_INTERVAL_MS = 30_000;
-export const RESOLVE_RETRY_MS = 5_000;
+/**
+ * The interval between lookups, and the shorter one that applies while some name does not resolve or some seed does not
+ * answer. A node that was started again may have another address under the same name.
+ */
+export const RESOLVE_INTERVAL_MS = 30_000;
+export const RESOLVE_RETRY_MS = 2_000;
 
 /** Addresses that one seed gives at most; a DNS answer is not ours to trust. */
 const ADDRESSES_PER_SEED_MAX = 256;
@@ -53,6 +56,8 @@ export interface SeedResolverOptions {
   readonly log: Log;
   /** Called with all addresses whenever they have changed. */
   readonly changed: (addresses: readonly Address[]) => void;
+  /** Returns whether some address of the seeds belongs to no host of the cluster. */
+  readonly hasSilentSeeds?: () => boolean;
   /** Asked for SRV records; the system's servers when not given. */
   readonly resolver?: Resolver;
 }
@@ -95,9 +100,17 @@ export class SeedResolver {
   private async round(): Promise<void> {
     const names = this.seeds.filter(isName);
     await Promise.all(names.map(seed => this.resolve(seed)));
-    if (this.isClosed) return;
-    const isWhole = names.every(({ error }) => error === '');
-    this.timer = setTimeout(() => void this.round(), isWhole ? RESOLVE_INTERVAL_MS : RESOLVE_RETRY_MS);
+    if (!this.isClosed) this.wait(RESOLVE_INTERVAL_MS);
+  }
+
+  /** Starts the next round after `leftMs`, or earlier as soon as a seed fails. */
+  private wait(leftMs: number): void {
+    this.timer = setTimeout(() => {
+      const hasFailed =
+        this.seeds.some(({ error }) => error !== '') || this.options.hasSilentSeeds?.() === true;
+      if (hasFailed || leftMs <= RESOLVE_RETRY_MS) void this.round();
+      else this.wait(leftMs - RESOLVE_RETRY_MS);
+    }, RESOLVE_RETRY_MS);
   }
 
   private async resolve(seed: Seed): Promise<void> {

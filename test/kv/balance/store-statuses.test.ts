@@ -39,6 +39,20 @@ function replicaOf(more: Partial<ReplicaStatus> = {}): ReplicaStatus {
 }
 
 describe('StoreStatuses', () => {
+  it('publishes everything again after a live host has overwritten its entry', () => {
+    const here = new Fixture();
+    const statuses = new StoreStatuses(here.clock, { id: 1, status: STORE });
+    statuses.setOwn(STORE, [replicaOf()]);
+    const all = here.publish(statuses);
+    statuses.applyEntry(storeKey(1), encodeStore({ ...STORE, host: 72 }));
+    statuses.setHosts(new Set([71]));
+    expect(here.publish(statuses)).toEqual([]);
+    statuses.setHosts(new Set([71, 72]));
+    expect(here.publish(statuses)).toEqual(all);
+    statuses.setHosts(new Set([71, 72]));
+    expect(here.publish(statuses)).toEqual([]);
+  });
+
   it('publishes a status to other stores, which convert its times to their own clock', () => {
     const here = new Fixture();
     const writer = new StoreStatuses(here.clock, { id: 1, status: STORE });

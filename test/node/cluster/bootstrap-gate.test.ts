@@ -12,6 +12,7 @@ class FakeUnderlay {
   /** Addresses of seeds that are others. */
   others: string[] = [];
   seeds: SeedResolution[] = [];
+  isExpectingData = false;
   readonly told: NodeClusterStatus[] = [];
   readonly gate: BootstrapGate;
 
@@ -27,6 +28,7 @@ class FakeUnderlay {
       () => this.seeds,
       clock,
       status => this.told.push(status),
+      () => this.isExpectingData,
     );
   }
 
@@ -75,6 +77,25 @@ describe('a node is settled', () => {
     underlay.view(OWN);
     vi.advanceTimersByTime(1_500);
     expect(underlay.last.isSettled).toBe(false);
+    vi.advanceTimersByTime(1_000);
+    expect(underlay.last.isSettled).toBe(true);
+  });
+
+  it('not before its port has been open for a while, however long its stores took to open', () => {
+    vi.advanceTimersByTime(10_000);
+    underlay.view(OWN);
+    vi.advanceTimersByTime(1_500);
+    expect(underlay.last.isSettled).toBe(false);
+  });
+
+  it('not while it has only heard of data, also when the others are gone again', () => {
+    underlay.isExpectingData = true;
+    underlay.view(OWN, 6);
+    vi.advanceTimersByTime(10_000);
+    underlay.view(OWN);
+    vi.advanceTimersByTime(600_000);
+    expect(underlay.last.isSettled).toBe(false);
+    underlay.isExpectingData = false;
     vi.advanceTimersByTime(1_000);
     expect(underlay.last.isSettled).toBe(true);
   });

@@ -1,6 +1,7 @@
 import type { Overlay } from '../../../src/overlay/overlay.js';
 import { type Outcome, played } from '../played.js';
 import { fail, percentile } from '../underlay/checkers.js';
+import { DATA_STORIES } from '../underlay/data.js';
 import type { SimHost } from '../underlay/host.js';
 import { SCENARIOS } from '../underlay/scenarios.js';
 import {
@@ -47,7 +48,7 @@ export const OVERLAY_SCENARIOS: readonly OverlayScenario[] = [
     isIdle: true,
     play: registration,
   },
-  ...SCENARIOS.filter(({ name }) => !NOT_OURS.has(name)).map(scenario => ({
+  ...SCENARIOS.filter(one => !NOT_OURS.has(one.name) && !DATA_STORIES.includes(one)).map(scenario => ({
     ...scenario,
     isIdle: false,
     play: (cluster: Cluster) => scenario.play(cluster),

@@ -43,6 +43,7 @@ export interface Upper {
 export class SimHost implements Process {
   readonly node: SimNode;
   readonly machine: SimMachine;
+  readonly underlay: Underlay;
   readonly replay: ViewReplay;
   readonly options: UnderlayOptions;
   readonly startedMs: number;
@@ -89,6 +90,7 @@ export class SimHost implements Process {
     const log = { debug: () => {}, info: note('info'), warn: note('warn'), error: note('error') };
     const env = { clock, random, log };
     const underlay = new Underlay(options, env);
+    this.underlay = underlay;
     this.machine = this.#upper?.wrap(underlay, env, this.#hybrid) ?? underlay;
     this.replay = new ViewReplay(node.label, options.id);
   }
@@ -97,7 +99,8 @@ export class SimHost implements Process {
     const packet = this.#isEncoded ? decodePacket(payload as Uint8Array) : (payload as Packet);
     if (packet === undefined) return this.#sink.fault(this, 'a packet does not decode');
     this.#hybrid.observe(packet.hlc, this.node.clock.wallMs());
-    if (packet.environment === this.#environment) this.time.hear(packet.time!);
+    if (packet.environment === this.#environment && !this.machine.isForeign(packet))
+      this.time.hear(packet.time!);
     this.machine.receive(packet, from, path);
     this.obey();
   }
@@ -155,6 +158,7 @@ export class SimHost implements Process {
       hlc: this.#hybrid.next(this.node.clock.wallMs()),
       wallMs: this.node.clock.wallMs(),
       time: this.time.tell(),
+      claim: this.machine.claim(messages),
       messages,
     };
     const encoded = this.#isEncoded ? encodePacket(packet) : undefined;

@@ -3,6 +3,7 @@ import { CALM_STORIES } from './calm.js';
 import { CHAOS_STORIES } from './chaos.js';
 import { fail } from './checkers.js';
 import { CUT_STORIES } from './cuts.js';
+import { DATA_STORIES } from './data.js';
 import { FAILURE_STORIES } from './failures.js';
 import { MINUTE_MS, quietBytesMax, type Scenario } from './story.js';
 import { Cluster, type ClusterSettings } from './world.js';
@@ -12,6 +13,7 @@ export const SCENARIOS: readonly Scenario[] = [
   ...FAILURE_STORIES,
   ...CUT_STORIES,
   ...CHAOS_STORIES,
+  ...DATA_STORIES,
 ];
 
 const TIMES_APART_MS = 500;

@@ -7,6 +7,7 @@ import type { SeededRandom } from '../random.js';
 import { World } from '../world.js';
 import { CheckFailure, fail, idHash } from './checkers.js';
 import { type HostSink, SimHost, type Upper } from './host.js';
+import type { SimStore } from './store.js';
 import { underlayFormat } from './trace.js';
 
 export interface ClusterSettings {
@@ -42,6 +43,10 @@ export interface Seat {
   part: number;
   seeds: readonly Address[];
   environment: string;
+  /** The seat's disk. Without one, its hosts claim no data. */
+  store: SimStore | undefined;
+  /** Names the data that the host is expected to follow. Hosts of different sides must not see each other. */
+  side: string;
   /** True if the host has left or was evicted by an operator, so that no view should contain it. */
   isOut: boolean;
   skewMs: number;
@@ -52,6 +57,10 @@ export interface FalseEviction {
   readonly atMs: number;
   readonly observer: string;
   readonly subject: string;
+}
+
+function groupOf({ part, environment, side }: Seat): string {
+  return `${part} ${environment} ${side}`;
 }
 
 /** A simulated cluster of underlay hosts, with the actions of an operator and the continuous checks. */
@@ -114,6 +123,8 @@ export class Cluster implements HostSink {
       part: 0,
       seeds: this.seats.length === 0 ? [] : [this.seats[0]!.node.address],
       environment: 'simulated',
+      store: undefined,
+      side: '',
       isOut: false,
       skewMs: 0,
       driftPpm: 0,
@@ -136,6 +147,7 @@ export class Cluster implements HostSink {
       version: '0.1.0',
       environment: seat.environment,
       timing: { ...DEFAULT_TIMING, ...this.#settings.timing },
+      data: seat.store,
     };
     const isEncoded = this.#settings.isEncoded ?? this.#isSmall;
     const { upper } = this.#settings;
@@ -256,10 +268,9 @@ export class Cluster implements HostSink {
     return seat.host !== undefined && seat.node.isResponsive && !seat.isOut;
   }
 
-  /** Every expected host sees exactly the expected hosts of its part and environment, and suspects none. */
+  /** Every expected host sees exactly the expected hosts of its part, environment and side, and suspects none. */
   isConverged(): boolean {
     const expected = new Map<string, { digest: number; size: number }>();
-    const groupOf = (seat: Seat) => `${seat.part} ${seat.environment}`;
     for (const seat of this.seats) {
       if (!this.isExpected(seat)) continue;
       const group = expected.get(groupOf(seat)) ?? { digest: 0, size: 0 };
@@ -321,6 +332,8 @@ export class Cluster implements HostSink {
   event(host: SimHost, event: HostEvent): void {
     this.tally[event.kind] += 1;
     if (event.kind === 'gone' && event.reason === 'failed') this.#judge(host, event.host.id);
+    const joined = event.kind === 'joined' ? this.#byId.get(event.host.id)?.options.data : undefined;
+    if (joined !== undefined) this.#seatOf(host).store?.onJoined(event.host.id, joined);
     this.watch?.(host, event);
   }
 
@@ -361,8 +374,7 @@ export class Cluster implements HostSink {
     for (const seat of this.seats) {
       if (!this.isExpected(seat)) continue;
       const { replay } = seat.host!;
-      const isPeer = (other: Seat) =>
-        this.isExpected(other) && other.part === seat.part && other.environment === seat.environment;
+      const isPeer = (other: Seat) => this.isExpected(other) && groupOf(other) === groupOf(seat);
       const missing = this.seats.filter(other => isPeer(other) && !replay.has(other.host!.options.id));
       const known = seat.host!.machine.hosts().map(({ record }) => this.#byId.get(record.id));
       const surplus = known.filter(host => host !== undefined && !isPeer(this.#seatOf(host)));

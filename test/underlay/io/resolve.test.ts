@@ -1,6 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import {
   isSeed,
+  RESOLVE_INTERVAL_MS,
   RESOLVE_RETRY_MS,
   SeedResolver,
   type SeedResolverOptions,
@@ -101,6 +102,28 @@ describe('seeds', () => {
     expect(resolver.states()[0]).toMatchObject({ error: '' });
     server.services.delete(name);
     expect(told[1]).toContain('127.0.0.1:5001');
+  });
+
+  it('that resolve are looked up again soon only while one does not answer', async () => {
+    const server = await dnsServer();
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+    const name = '_shoalmq._udp.moving.example';
+    const moveTo = (port: number) => server.services.set(name, [{ target: 'localhost', port }]);
+    let isSilent = false;
+    moveTo(5_001);
+    const { told } = resolving([name], { resolver: server.resolver, hasSilentSeeds: () => isSilent });
+    await until(() => vi.getTimerCount() === 1);
+    moveTo(5_002);
+    // A lookup would leave no timer until its answer has arrived.
+    vi.advanceTimersByTime(RESOLVE_INTERVAL_MS / 2);
+    expect(vi.getTimerCount()).toBe(1);
+    isSilent = true;
+    vi.advanceTimersByTime(RESOLVE_RETRY_MS);
+    await until(() => told.at(-1)!.includes('127.0.0.1:5002') && vi.getTimerCount() === 1);
+    isSilent = false;
+    moveTo(5_003);
+    vi.advanceTimersByTime(RESOLVE_INTERVAL_MS);
+    await until(() => told.at(-1)!.includes('127.0.0.1:5003'));
   });
 
   it('may be written in these ways only', () => {

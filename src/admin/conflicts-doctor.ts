@@ -1,0 +1,61 @@
+import type { Conflict, Yielded } from '../underlay/conflicts.js';
+import { clean, type Finding, list, NAMES_MAX, nameOf, wrong } from './finding.js';
+
+/** Produces the doctor's findings about nodes with other data, and about copies of a data directory. */
+
+const COPY_REMEDY =
+  'Stop the node that runs on the copy, and start it with an empty node.dataDir: it then receives the data from the others.';
+
+/** Explains why the queried node serves no clients. `dataDir` is undefined if the node has no data of its own. */
+export function yieldedFinding({ kind, to }: Yielded, dataDir: string | undefined): Finding {
+  const other = clean(to);
+  if (kind === 'store')
+    return wrong(
+      `This node is refused and serves no clients: ${other} runs the same store, so one data directory is a copy of the other.`,
+      `${COPY_REMEDY} If this node has the original, stop ${other} and restart this one.`,
+    );
+  if (dataDir === undefined)
+    return wrong(
+      `This node serves no clients: it belongs to a cluster that it does not reach, and ${other} has other data.`,
+      `Restart this node to let it follow ${other}. If it should not, correct cluster.seeds on both sides first.`,
+    );
+  return wrong(
+    `This node serves no clients and stores nothing: it has data of its own, and the cluster of ${other} has other data.`,
+    `To join and keep the data: stop this node, move ${dataDir} to another place, start the node again, and run "shoalmq import" with the moved directory. To stay separate: remove each from the other's cluster.seeds, and restart this node.`,
+  );
+}
+
+/** Reports the hosts that the queried node keeps out of its cluster. */
+export function conflictFindings(conflicts: readonly Conflict[]): Finding[] {
+  const sorted = conflicts.toSorted((one, other) => one.host.address.localeCompare(other.host.address));
+  const copies = sorted.filter(({ kind }) => kind === 'store').slice(0, NAMES_MAX);
+  const foreign = sorted.filter(({ kind }) => kind === 'data');
+  const single = foreign.filter(({ hasYielded }) => hasYielded).slice(0, NAMES_MAX);
+  const serving = foreign.filter(({ hasYielded }) => !hasYielded);
+  return [
+    ...copies.map(copy),
+    ...single.map(singleNode),
+    ...(serving.length > 0 ? [otherCluster(serving)] : []),
+  ];
+}
+
+function copy({ host, owner }: Conflict): Finding {
+  return wrong(
+    `${nameOf(host)} is refused, because it runs on a copy of the data directory of ${clean(owner)}.`,
+    COPY_REMEDY,
+  );
+}
+
+function singleNode({ host }: Conflict): Finding {
+  return wrong(
+    `${nameOf(host)} has other data than this cluster, so it is refused and serves no clients.`,
+    'To let it join and keep its data: stop it, move its data directory to another place, start it again, and run "shoalmq import" with the moved directory. Otherwise stop it, or correct cluster.seeds.',
+  );
+}
+
+function otherCluster(conflicts: readonly Conflict[]): Finding {
+  return wrong(
+    `Another cluster with other data is in contact with this one: ${list(conflicts.map(({ host }) => nameOf(host)))}. The two do not merge, and each serves its own clients.`,
+    'If they are meant to be separate, remove each from the cluster.seeds of the other, or give them different values of cluster.env. To make them one, stop the nodes of one, run "shoalmq import" on the other with the data directory of a stopped node, and start the stopped nodes with empty directories.',
+  );
+}

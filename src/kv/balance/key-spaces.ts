@@ -1,0 +1,66 @@
+import type { Descriptor } from '../replicated/descriptor.js';
+import { type ClusterView, type StoreStatus, serviceOf, statusOf } from './cluster-view.js';
+
+/** The ranges of one service that descend from one bootstrap, as far as a store holds them. */
+export interface HeldKeySpace {
+  readonly service: number;
+  readonly genesis: number;
+  /** True if any of the ranges was ever written to. */
+  readonly isWritten: boolean;
+}
+
+/** Returns the distinct key spaces of some ranges. */
+export function keySpacesOf(
+  ranges: Iterable<Pick<Descriptor, 'boundary' | 'genesis' | 'pristine'> | undefined>,
+): HeldKeySpace[] {
+  const byGenesis = new Map<number, HeldKeySpace>();
+  for (const range of ranges) {
+    if (range === undefined || byGenesis.get(range.genesis)?.isWritten === true) continue;
+    const { genesis, pristine } = range;
+    byGenesis.set(genesis, { service: serviceOf(range), genesis, isWritten: !pristine });
+  }
+  return [...byGenesis.values()];
+}
+
+const HELD = new WeakMap<StoreStatus, readonly HeldKeySpace[]>();
+
+/** Returns the key spaces of a store. They are computed once for each status. */
+export function heldBy(status: StoreStatus): readonly HeldKeySpace[] {
+  let held = HELD.get(status);
+  if (held === undefined) HELD.set(status, (held = keySpacesOf(status.replicas)));
+  return held;
+}
+
+/** Returns the stores that are not alive although a replica on a live store counts them as members. */
+export function missingMembers({ stores }: ClusterView): number[] {
+  const alive = new Set(stores.filter(status => status.alive).map(({ store }) => store));
+  const missing = new Set<number>();
+  for (const { store, replicas } of stores) {
+    if (!alive.has(store)) continue;
+    for (const { members } of replicas)
+      for (const member of members) if (!alive.has(member.store)) missing.add(member.store);
+  }
+  return [...missing];
+}
+
+/**
+ * Returns the live stores that hold other data than `self` does, provided that `self` shares its data with no other
+ * store. Only nodes of release 0.2.0 let such stores into one cluster.
+ */
+export function rivalsOfSoleStore(view: ClusterView, self: number): StoreStatus[] {
+  const own = statusOf(view, self);
+  if (own === undefined) return [];
+  const written = heldBy(own).filter(({ isWritten }) => isWritten);
+  const collides = ({ service, genesis, isWritten }: HeldKeySpace) =>
+    isWritten && written.some(one => one.service === service && one.genesis !== genesis);
+  const rivals = view.stores.filter(
+    status => status !== own && status.alive && heldBy(status).some(collides),
+  );
+  if (rivals.length === 0) return rivals;
+  // The balancer of `self` may have made the rivals members, which they never become in fact.
+  const isPeer = (store: number) => store !== self && !rivals.some(rival => rival.store === store);
+  const hasPeers = own.replicas.some(
+    ({ pristine, members }) => !pristine && members.some(({ store }) => isPeer(store)),
+  );
+  return hasPeers ? [] : rivals;
+}

@@ -1,0 +1,75 @@
+import { yieldedFinding } from '../../admin/conflicts-doctor.js';
+import type { Finding } from '../../admin/finding.js';
+import type { Log } from '../../base/env.js';
+import type { Closable } from '../../base/scope.js';
+import { labelOf, type Yielded } from '../../underlay/conflicts.js';
+import { isLater } from '../../underlay/host-record.js';
+import type { Underlay } from '../../underlay/underlay.js';
+import type { StoredData } from './stored-data.js';
+
+const CHECK_MS = 250;
+
+export interface ConflictWatchOptions {
+  readonly underlay: Underlay;
+  readonly data: StoredData;
+  readonly dataDir: string;
+  readonly log: Log;
+  /** Disconnects and refuses all clients, or accepts them again. */
+  readonly setRefusing: (isRefusing: boolean) => void;
+  /** Called once when this node is out of the cluster for good. */
+  readonly withdrawn: () => void;
+}
+
+/** Takes this node out of service while it has yielded to a node with other data or the same store. */
+export class ConflictWatch implements Closable {
+  private readonly options: ConflictWatchOptions;
+  private timer: NodeJS.Timeout | undefined;
+  private handled: Yielded | undefined;
+
+  constructor(options: ConflictWatchOptions) {
+    this.options = options;
+  }
+
+  start(): void {
+    this.timer = setInterval(() => this.check(), CHECK_MS);
+  }
+
+  /** Says why this node serves no clients and what helps, or is undefined while it serves. */
+  get finding(): Finding | undefined {
+    const { underlay, data, dataDir } = this.options;
+    const { yielded } = underlay.conflicts;
+    return yielded && yieldedFinding(yielded, data.holdsData ? dataDir : undefined);
+  }
+
+  private check(): void {
+    const { underlay, log, setRefusing, withdrawn } = this.options;
+    if (underlay.conflicts.yielded?.isFinal !== true) this.yieldToOlderRelease();
+    const { yielded } = underlay.conflicts;
+    // The order is repeated, because a thread that has just started has missed it.
+    if (yielded !== undefined || this.handled !== undefined) setRefusing(yielded !== undefined);
+    if (yielded === this.handled) return;
+    this.handled = yielded;
+    const { finding } = this;
+    if (finding === undefined) log.info({}, 'a node with the same data has appeared: this node serves again');
+    else log.error({ remedy: finding.remedy }, finding.what);
+    if (yielded?.isFinal === true) withdrawn();
+  }
+
+  /**
+   * Nodes of release 0.2.0 claim no data and admit everybody, so only the statuses of their stores reveal other data.
+   * They cannot be kept out of the view either, so a single node withdraws for good.
+   */
+  private yieldToOlderRelease(): void {
+    const { underlay, data } = this.options;
+    const ids = data.rivalHosts().filter(id => !underlay.conflicts.has(id));
+    if (ids.length === 0) return;
+    const rival = underlay.hosts().find(({ record }) => ids.includes(record.id))?.record;
+    if (rival === undefined) return;
+    const isJoining = underlay.seedStates().length > 0 && isLater(underlay.self, rival);
+    if (ids.length > 1 || isJoining) underlay.conflicts.withdraw('data', labelOf(rival), rival.address);
+  }
+
+  close(): void {
+    clearInterval(this.timer);
+  }
+}

@@ -1,0 +1,119 @@
+import { hashText } from '../../base/hash.js';
+import type { ClusterView } from '../../kv/balance/cluster-view.js';
+import { type HeldKeySpace, heldBy, missingMembers, rivalsOfSoleStore } from '../../kv/balance/key-spaces.js';
+import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
+import type { DataSource, KnownKeySpace } from '../../underlay/data-identity.js';
+import type { HostId } from '../../underlay/message.js';
+
+/** The id of a store, and the key spaces that are on its disk when it opens. */
+export interface OpenedStore {
+  readonly store: number;
+  readonly keySpaces: readonly HeldKeySpace[];
+}
+
+/** The part of a store group that tells which data it holds. */
+export type GroupStatuses = Pick<StoreStatuses, 'view' | 'hostOf'>;
+
+interface Group {
+  readonly name: string;
+  readonly statuses: GroupStatuses;
+  own: OpenedStore | undefined;
+  /** The view from which the cached answers were computed. */
+  view: ClusterView | undefined;
+}
+
+/**
+ * Tells the underlay which data this node and its cluster hold. The answers come from the statuses of the stores. A
+ * store publishes its status only in a cluster, so what it finds on its disk is reported here before the first packet.
+ */
+export class StoredData implements DataSource {
+  private readonly groups: readonly Group[];
+  private known: readonly KnownKeySpace[] | undefined;
+  private missing: readonly HostId[] | undefined;
+
+  /** `groups` starts with the default group ''. */
+  constructor(groups: ReadonlyMap<string, { readonly statuses: GroupStatuses }>) {
+    this.groups = [...groups].map(([name, { statuses }]) => ({
+      name,
+      statuses,
+      own: undefined,
+      view: undefined,
+    }));
+  }
+
+  /** Records the store of the group at `index`. */
+  opened(index: number, { store, keySpaces }: OpenedStore): void {
+    this.groups[index]!.own = { store, keySpaces };
+    this.known = undefined;
+  }
+
+  /** The first of this node's stores. A copy of the data directory has the same. */
+  get store(): number {
+    return this.groups.find(({ own }) => own !== undefined)?.own?.store ?? 0;
+  }
+
+  /** True if this node has data on its own disk. */
+  get holdsData(): boolean {
+    return this.keySpaces().some(({ isOwn, isWritten }) => isOwn && isWritten);
+  }
+
+  keySpaces(): readonly KnownKeySpace[] {
+    this.dropStale();
+    this.known ??= this.groups.flatMap(knownIn);
+    return this.known;
+  }
+
+  hostOf(store: number): HostId {
+    return this.groups.map(({ statuses }) => statuses.hostOf(store)).find(host => host !== 0) ?? 0;
+  }
+
+  missingHosts(): readonly HostId[] {
+    this.dropStale();
+    this.missing ??= this.groups.flatMap(({ statuses }) =>
+      missingMembers(statuses.view()).map(store => statuses.hostOf(store)),
+    );
+    return this.missing;
+  }
+
+  /** Returns the hosts whose stores have other data, if this node is the only one with its data. */
+  rivalHosts(): HostId[] {
+    const { statuses, own } = this.groups[0]!;
+    return rivalsOfSoleStore(statuses.view(), own?.store ?? 0).map(({ store }) => statuses.hostOf(store));
+  }
+
+  private dropStale(): void {
+    for (const group of this.groups) {
+      const view = group.statuses.view();
+      if (view === group.view) continue;
+      group.view = view;
+      this.known = this.missing = undefined;
+    }
+  }
+}
+
+/**
+ * Lists the key spaces of a group: those of live stores before those of lost ones, and among them the lowest genesis
+ * first, which is the one that stays if all are pristine (kv/balance/redundant.ts).
+ */
+function knownIn({ name: group, statuses, own }: Group): KnownKeySpace[] {
+  const { stores } = statuses.view();
+  const describe = (held: readonly HeldKeySpace[], isOwn: boolean) =>
+    held.map(({ service, genesis, isWritten }) => ({
+      name: nameOf(group, service),
+      genesis,
+      isWritten,
+      isOwn,
+    }));
+  const heldIf = (isAlive: boolean) =>
+    stores
+      .filter(({ alive }) => alive === isAlive)
+      .flatMap(status => describe(heldBy(status), status.store === own?.store))
+      .sort((one, other) => one.genesis - other.genesis);
+  return [...heldIf(true), ...heldIf(false), ...describe(own?.keySpaces ?? [], true)];
+}
+
+/** The lowest byte of a key space's name is its service. The others are a hash of its group, or 0 for the default. */
+function nameOf(group: string, service: number): number {
+  const hash = group === '' ? 0 : Math.max(1, hashText(group, 0) >>> 8);
+  return hash * 0x100 + service;
+}

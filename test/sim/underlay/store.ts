@@ -1,0 +1,40 @@
+import type { DataSource, KnownKeySpace } from '../../../src/underlay/data-identity.js';
+import type { HostId } from '../../../src/underlay/message.js';
+import type { Cluster, Seat } from './world.js';
+
+/**
+ * A model of a seat's disk and of the statuses of the other stores. It learns of a store when the store's host enters
+ * the view, and counts every store as a member of the ranges.
+ */
+export class SimStore implements DataSource {
+  readonly store: number;
+  /** The genesis of the data on the disk, or 0 if it is empty. */
+  readonly genesis: number;
+  readonly #seat: Seat;
+  readonly #keySpaces: readonly KnownKeySpace[];
+  readonly #hostByStore = new Map<number, HostId>();
+
+  constructor(cluster: Cluster, seat: Seat, genesis: number, store = 1 + cluster.random.u32()) {
+    this.store = store;
+    this.genesis = genesis;
+    this.#seat = seat;
+    this.#keySpaces = genesis === 0 ? [] : [{ name: 1, genesis, isWritten: true, isOwn: true }];
+  }
+
+  /** Records that a host with the store `other` has entered the view. */
+  onJoined(host: HostId, other: DataSource): void {
+    this.#hostByStore.set(other.store, host);
+  }
+
+  keySpaces(): readonly KnownKeySpace[] {
+    return this.#keySpaces;
+  }
+
+  hostOf(store: number): HostId {
+    return this.#hostByStore.get(store) ?? 0;
+  }
+
+  missingHosts(): readonly HostId[] {
+    return [...this.#hostByStore.values()].filter(host => !this.#seat.host?.replay.has(host));
+  }
+}

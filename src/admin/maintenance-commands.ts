@@ -1,26 +1,14 @@
-import { type Departure, MOVES_VOTES } from '../kv/balance/departure.js';
-import type { RpcResult } from '../rpc/failure.js';
-import type { HostId } from '../underlay/message.js';
+import type { RpcFailure, RpcResult } from '../rpc/failure.js';
 import { type Answer, type Refusal, refusal } from './admin.js';
+import type { DrainCluster, DrainDecider, NodeName } from './drain-decision.js';
 import { clean } from './finding.js';
-import { excesses, type MaintenanceOrder, type Phase } from './maintenance.js';
+import { type Drain, excesses, type MaintenanceOrder, type Phase } from './maintenance.js';
 import type { MaintenanceReport } from './maintenance-service.js';
 import { serviceWords } from './ranges.js';
 
 /** The interface through which the maintenance commands reach the cluster. node/cluster/maintenance.ts implements it. */
-export interface MaintenanceSource {
-  /** The id of this host, or undefined if it is in no cluster. */
-  readonly self: HostId | undefined;
-  /** Returns all nodes of the membership view, including this one. */
-  nodes(): readonly NodeName[];
-  /** Predicts what happens to the ranges when these stores are drained. */
-  departure(stores: readonly number[], isForGood: boolean): Departure;
-  ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>>;
-}
-
-export interface NodeName {
-  readonly id: HostId;
-  readonly name: string;
+export interface MaintenanceSource extends DrainCluster {
+  readonly decider: DrainDecider;
 }
 
 /** The response of `GET /node/maintenance`. */
@@ -90,40 +78,13 @@ export async function drain(source: MaintenanceSource, request: DrainRequest): P
   const { noticeSeconds, clientsPerSecond, forGood, forced } = request;
   const node = nodeOf(source, request.node);
   if ('status' in node) return node;
-  if (!forced) {
-    const why = await whyNot(source, node, forGood);
-    if (why !== undefined) return refusal(409, why);
-  }
   const noticeMs = Math.round(noticeSeconds * 1_000);
-  return sendOrder(source, node, { kind: 'drain', noticeMs, clientsPerSecond, isForGood: forGood });
-}
-
-/** Returns why the cluster cannot spare the node and what to do instead, or undefined if the node can be drained. */
-async function whyNot(
-  source: MaintenanceSource,
-  { id, name }: NodeName,
-  isForGood: boolean,
-): Promise<string | undefined> {
-  const others = source.nodes().filter(node => node.id !== id);
-  const [answer, ...answers] = await Promise.all(
-    [id, ...others.map(other => other.id)].map(host => source.ask(host, { kind: 'look' })),
-  );
-  // If the node does not answer, the drain order itself produces the more useful error.
-  if (answer?.kind !== 'ok') return undefined;
-  if (answer.value.takesClients && !answers.some(mayTakeClients))
-    return `${clean(name)} is the last node that serves, and nobody could take its clients: start another one, or undrain one, first. With --force clients are refused until it serves again`;
-  const { held, stranded } = source.departure(answer.value.stores, isForGood);
-  if (held > 0 && (isForGood || stranded.size > 0))
-    return `${clean(name)} has votes that others have to take first, and an operator has stopped the balancer that moves them: start it with "shoalmq kv balancers start ${MOVES_VOTES}", then drain ${clean(name)} again. With --force its clients are moved anyway, and the votes stay`;
-  if (stranded.size === 0) return undefined;
-  const services = [...stranded].map(serviceWords).join(', ');
-  return `${clean(name)} is needed: without it there is no majority for ranges of ${services}, which could be neither read nor written. First start the nodes that are down and undrain the drained ones ("shoalmq kv stores" shows them). With --force it is drained anyway`;
-}
-
-function mayTakeClients(answer: RpcResult<MaintenanceReport>): boolean {
-  // A node of an older release has no maintenance service, but it does accept clients.
-  if (answer.kind !== 'ok') return answer.kind === 'server-not-found';
-  return answer.value.takesClients && answer.value.phase === 'serving';
+  const order: Drain = { kind: 'drain', noticeMs, clientsPerSecond, isForGood: forGood };
+  if (forced) return sendOrder(source, node, order);
+  const answer = await source.decider.request(node.id, order);
+  if (answer.kind !== 'ok') return unanswered(node, answer);
+  if ('refusal' in answer.value) return refusal(409, clean(answer.value.refusal));
+  return { status: 200, body: rowOf(source, node, { kind: 'ok', value: answer.value.report }) };
 }
 
 export async function undrain(
@@ -156,7 +117,10 @@ async function sendOrder(
   order: MaintenanceOrder,
 ): Promise<Answer<NodeRow>> {
   const answer = await source.ask(node.id, order);
-  if (answer.kind === 'ok') return { status: 200, body: rowOf(source, node, answer) };
+  return answer.kind === 'ok' ? { status: 200, body: rowOf(source, node, answer) } : unanswered(node, answer);
+}
+
+function unanswered(node: NodeName, answer: RpcFailure): Refusal {
   const name = clean(node.name);
   return answer.kind === 'server-not-found'
     ? refusal(409, `${name} runs a release that cannot be drained: stop it with SIGTERM instead`)

@@ -50,6 +50,7 @@ export interface MapListedEntry {
 export const LISTED_MAX = 10_000;
 export const TIMEOUT_MS = 5_000;
 export const TIMEOUT_MS_MAX = 10_000;
+const READ_BACK_MS = 2_000;
 const PAGES_MAX = 1_000;
 
 /** The client that sends calls to the ranges of the map. */
@@ -89,7 +90,17 @@ export async function put(
   if (bytes.length > MAP_VALUE_BYTES_MAX)
     return refusal(413, `a value has ${MAP_VALUE_BYTES_MAX} bytes at most, not ${bytes.length}`);
   const change = { key, value: bytes, nowMs: clock.wallMs(), ...only(expected) };
-  return changed(await call(access, ASK.MUTATE, mapKey(change.key), encodePut(change), timeoutMs));
+  const end = await call(access, ASK.MUTATE, mapKey(change.key), encodePut(change), timeoutMs);
+  if (!isResultLost(end)) return changed(end);
+  // Only a full map refuses an unconditional put, so reading the key back can settle the outcome.
+  return lostResult(expected === undefined && (await holds(access, change.key, bytes, timeoutMs)));
+}
+
+async function holds(access: MapAccess, key: string, value: Uint8Array, timeoutMs: number): Promise<boolean> {
+  const end = await call(access, ASK.QUERY, mapKey(key), encodeGet(key), Math.min(timeoutMs, READ_BACK_MS));
+  return (
+    end.kind === 'answer' && end.answer?.kind === 'found' && Buffer.compare(end.answer.value, value) === 0
+  );
 }
 
 export async function remove(
@@ -98,7 +109,8 @@ export async function remove(
   clock: WallClock,
 ): Promise<Answer<MapOutcome>> {
   const change = { key, nowMs: clock.wallMs(), ...only(expected) };
-  return changed(await call(access, ASK.MUTATE, mapKey(change.key), encodeDelete(change), timeoutMs));
+  const end = await call(access, ASK.MUTATE, mapKey(change.key), encodeDelete(change), timeoutMs);
+  return isResultLost(end) ? lostResult(expected === undefined) : changed(end);
 }
 
 export async function get(access: MapAccess, { key, timeoutMs }: KeyRequest): Promise<Answer<MapFound>> {
@@ -175,11 +187,24 @@ const NOT_DONE = {
 const UNKNOWN =
   'the request was sent, but no answer came: it may have been applied, or may still be; ask again when "kv ranges" shows a leader';
 
+const RESULT_LOST =
+  'the range has processed the request, but its answer was lost, so it may have been refused: read the key to find out';
+
+/** Returns whether the range has processed a change, which it may have refused, and the result is not known. */
+function isResultLost(end: CallEnd): boolean {
+  return end.kind === 'answer' && end.answer === undefined;
+}
+
+function lostResult(isDone: boolean): Answer<MapOutcome> {
+  return ok<MapOutcome>(
+    isDone ? { outcome: 'done', revision: null } : { outcome: 'unknown', why: RESULT_LOST },
+  );
+}
+
 function changed(end: CallEnd): Answer<MapOutcome> {
   if (end.kind !== 'answer') return ok<MapOutcome>({ outcome: end.kind, why: end.why });
   const { answer } = end;
-  if (answer === undefined) return ok<MapOutcome>({ outcome: 'done', revision: null });
-  if (answer.kind === 'put' || answer.kind === 'deleted')
+  if (answer?.kind === 'put' || answer?.kind === 'deleted')
     return ok<MapOutcome>({ outcome: 'done', revision: answer.revision });
   return ok<MapOutcome>({ outcome: 'not-done', why: faultOf(answer) });
 }

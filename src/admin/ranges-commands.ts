@@ -158,8 +158,9 @@ function parseOrder(view: ClusterView, request: OrderRequest): ParsedOrder {
   const { value: replica } = found;
   const { range } = replica;
   const stores: StoreStatus[] = [];
-  for (const words of request.stores) {
-    const named = namedStore(view, shown(words));
+  for (const [at, words] of request.stores.entries()) {
+    // Only the source of a move may be a lost store.
+    const named = namedStore(view, shown(words), kind === 'move' && at === 0 ? undefined : 'alive');
     if (named.kind === 'unknown') return refused(refusal(404, named.why));
     stores.push(named.value);
   }
@@ -217,7 +218,7 @@ function shown(words: string): string {
 
 export function forget(kv: KvSource, words: string): Answer<{ readonly forgotten: StoreName }> {
   const view = kv.statuses.view();
-  const named = namedStore(view, shown(words));
+  const named = namedStore(view, shown(words), 'lost');
   if (named.kind === 'unknown') return refusal(404, named.why);
   const { store, alive } = named.value;
   if (alive) return refusal(409, `${shown(words)} is alive; only a store that is lost can be forgotten`);

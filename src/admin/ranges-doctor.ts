@@ -6,11 +6,13 @@ import {
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
+  successorOf,
 } from '../kv/balance/cluster-view.js';
 import type { Rules } from '../kv/balance/rules.js';
 import { overlap } from '../kv/kv.js';
 import { duration, type Finding, list, NAMES_MAX, note, wrong } from './finding.js';
-import { type RangeRow, rangesReport, serviceWords, storeName } from './ranges.js';
+import { type RangeRow, rangesReport, serviceWords, storeArgument, storeName } from './ranges.js';
+import { drainedMajority, laggingStores } from './stores-doctor.js';
 
 /** The input from which the doctor finds the ranges that are unavailable or at risk. */
 export interface KvDoctorInput {
@@ -43,11 +45,13 @@ export function kvFindings(input: KvDoctorInput): Finding[] {
     ...probed(input, ranges),
     ...duplicateKeySpaces(input),
     ...lostStores(input, ranges),
+    ...laggingStores(input.view),
     ...forgotten(input, ranges),
     ...fewVoters(input),
     ...missing(input),
     ...stopped(input),
     ...drained(input),
+    ...drainedMajority(input.view, input.stopped),
   ];
 }
 
@@ -203,11 +207,13 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
   const { id, name } = storeName(view, status.store);
   const naming = ranges.filter(({ members }) => members.some(member => member.id === id));
   const since = duration(nowMs - status.sinceMs);
+  const forget = `"shoalmq kv forget ${storeArgument(view, status)}"`;
+  if (successorOf(view, status) !== undefined) return [succeeded(name, forget, naming)];
   if (naming.length === 0)
     return [
       note(
         `The store ${name} has been lost for ${since}; no range needs it.`,
-        `It comes back with its node. If it is gone for good, "shoalmq kv forget ${name}" removes it from the lists.`,
+        `It comes back with its node. If it is gone for good, ${forget} removes it from the lists.`,
       ),
     ];
   // Ranges that are unavailable without this store are already reported by `unavailable`.
@@ -219,7 +225,7 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
     ),
   );
   const replaced = canBeReplaced
-    ? `Another store takes its place ${duration(rules.replaceAfterMs)} after it was lost (the rule replaceAfterMs); "shoalmq kv forget ${name}" does so now, if it is gone for good.`
+    ? `Another store takes its place ${duration(rules.replaceAfterMs)} after it was lost (the rule replaceAfterMs); ${forget} does so now, if it is gone for good.`
     : 'No other store is there to take its place: start another node, or this one again.';
   const counted = counting.length === 1 ? 'one range counts' : `${counting.length} ranges count`;
   return [
@@ -228,6 +234,21 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
       `If it comes back, nothing has to be done. ${replaced}`,
     ),
   ];
+}
+
+/** Reports a lost store whose node has returned with a new one. `naming` are the ranges that still count on it. */
+function succeeded(name: string, forget: string, naming: readonly RangeRow[]): Finding {
+  const returned = `The node of ${name} has returned with an empty disk`;
+  if (naming.length === 0)
+    return note(
+      `${returned}, and no range needs its old store.`,
+      `${forget} removes the old store from the lists.`,
+    );
+  const counted = naming.length === 1 ? 'one range still counts' : `${naming.length} ranges still count`;
+  return wrong(
+    `${returned}, and ${counted} its old store as a member.`,
+    `Stop no other node yet. Each range that has a leader replaces the old store as soon as its data is copied. If nothing happens, check that the balancer replica-count runs; ranges that a node of release 0.2.0 leads need ${forget}.`,
+  );
 }
 
 /** Reports the range members whose store an operator has forgotten and that could not be replaced. */

@@ -1,11 +1,13 @@
 import {
   type ClusterView,
+  canVote,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
   type StoreStatus,
   serviceOf,
   statusOf,
+  storesOf,
 } from '../kv/balance/cluster-view.js';
 import { formatRange } from '../kv/balance/orders.js';
 import { KIND_CLIENT, KIND_TOPIC, SERVICE } from '../kv/keys.js';
@@ -50,9 +52,9 @@ export interface RangeRow {
 }
 
 /**
- * A range is `degraded` if a voter's store is lost but a majority is alive. It has `no-leader` if a majority is alive
- * but has not elected a leader yet. It has `no-quorum` if no majority is alive, and can then be neither read nor
- * written.
+ * A range is `degraded` if a voter's store is lost or restored but a majority is alive. It has `no-leader` if a
+ * majority is alive but has not elected a leader yet. It has `no-quorum` if no majority is alive, and can then be
+ * neither read nor written.
  */
 export const RANGE_STATES = ['well', 'changing', 'degraded', 'no-leader', 'no-quorum'] as const;
 export type RangeState = (typeof RANGE_STATES)[number];
@@ -144,18 +146,18 @@ function rowOf(view: ClusterView, replicas: readonly StoredReplica[]): RangeRow 
       return { ...storeName(view, store), role: role === MEMBER.VOTER ? 'voter' : 'learner', alive };
     })
     .sort((one, other) => (sortKeyOf(one) < sortKeyOf(other) ? -1 : 1));
-  const state = stateOf(replica, members, leadership !== undefined);
+  const state = stateOf(view, replica, leadership !== undefined);
   const leader = leadership === undefined ? null : storeName(view, leadership.status.store);
   return { ...partsOf(replica), state, leader, members };
 }
 
-function stateOf({ changing }: ReplicaStatus, members: readonly MemberRow[], isLed: boolean): RangeState {
-  const voters = members.filter(({ role }) => role === 'voter');
-  const aliveVoters = voters.filter(({ alive }) => alive).length;
+function stateOf(view: ClusterView, { range, changing, members }: ReplicaStatus, isLed: boolean): RangeState {
+  const voters = storesOf(members, MEMBER.VOTER).map(store => statusOf(view, store));
+  const aliveVoters = voters.filter(status => status?.alive).length;
   if (aliveVoters * 2 <= voters.length) return 'no-quorum';
   if (!isLed) return 'no-leader';
   if (changing) return 'changing';
-  return aliveVoters < voters.length ? 'degraded' : 'well';
+  return voters.every(status => canVote(status, range)) ? 'well' : 'degraded';
 }
 
 function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {
@@ -273,14 +275,21 @@ export type Named<T> =
   | { readonly kind: 'unknown'; readonly why: string };
 
 /**
- * Finds a store by id or name. A name is refused if several stores have it, as after a data directory was recreated.
+ * Finds a store by id or name. If several stores have the name, as after a disk was replaced, it selects the only one
+ * in the `preferred` state. Otherwise the name is refused.
  */
-export function namedStore(view: ClusterView, words: string): Named<StoreStatus> {
+export function namedStore(
+  view: ClusterView,
+  words: string,
+  preferred?: 'alive' | 'lost',
+): Named<StoreStatus> {
   const { stores } = view;
   const byId = stores.find(({ store }) => store.toString(36) === words);
   if (byId !== undefined) return { kind: 'found', value: byId };
   const named = stores.filter(({ name }) => name === words);
   if (named.length === 1) return { kind: 'found', value: named[0]! };
+  const fitting = named.filter(({ alive }) => preferred === (alive ? 'alive' : 'lost'));
+  if (fitting.length === 1) return { kind: 'found', value: fitting[0]! };
   if (named.length === 0)
     return { kind: 'unknown', why: `no store is called ${words}; "kv stores" lists them` };
   const ids = named.map(({ store, alive }) => `${store.toString(36)} (${alive ? 'alive' : 'lost'})`);
@@ -288,6 +297,13 @@ export function namedStore(view: ClusterView, words: string): Named<StoreStatus>
     kind: 'unknown',
     why: `${named.length} stores are called ${words}: name one by its id, ${ids.join(', ')}`,
   };
+}
+
+/** Returns the word by which commands find a store: its name, or its id if the name is ambiguous. */
+export function storeArgument(view: ClusterView, { store, alive }: StoreStatus): string {
+  const { id, name } = storeName(view, store);
+  const found = namedStore(view, name, alive ? 'alive' : 'lost');
+  return found.kind === 'found' && found.value.store === store ? name : id;
 }
 
 /** Finds a range by its id, and returns the status of one of its replicas, preferably the leader. */

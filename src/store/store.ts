@@ -252,6 +252,7 @@ export class StoreRanges {
   get isStored(): boolean {
     const { inbox, replicated, proposers } = this;
     return (
+      this.raft.restoredRanges.size === 0 &&
       (inbox.isComplete || !replicated.includes(proposers[0]!)) &&
       replicated.every(({ hasAllRanges }) => hasAllRanges)
     );

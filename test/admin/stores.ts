@@ -59,6 +59,8 @@ function replicaOf(range: RangeSpec, store: number): ReplicaStatus {
     genesis: 7,
     pristine: false,
     changing: false,
+    catchingUp: false,
+    restored: false,
     leads,
     level: 2,
     boundary: {

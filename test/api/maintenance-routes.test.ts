@@ -1,60 +1,17 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { Maintenance, type MaintenanceOrder } from '../../src/admin/maintenance.js';
-import type { MaintenanceSource } from '../../src/admin/maintenance-commands.js';
-import { type MaintenanceReport, maintenanceService } from '../../src/admin/maintenance-service.js';
+import { maintenanceService } from '../../src/admin/maintenance-service.js';
 import type { Route } from '../../src/api/api.js';
 import { maintenanceRoutes } from '../../src/api/routes/maintenance.js';
-import { type Departure, departure, MOVES_VOTES } from '../../src/kv/balance/departure.js';
-import { type RpcResult, rpcFailure } from '../../src/rpc/failure.js';
-import { pictureOf } from '../admin/stores.js';
+import { MOVES_VOTES } from '../../src/kv/balance/departure.js';
+import { Nodes } from '../admin/maintenance-nodes.js';
 import { call } from './calls.js';
-
-/** Nodes 1, 2, 3 called a, b, c, each with a store of its own, as the first one sees them. Orders go through the codec. */
-class Nodes implements MaintenanceSource {
-  self: number | undefined = 1;
-  readonly clients = [500, 500, 0];
-  readonly machines = [new Maintenance(), new Maintenance(), new Maintenance()];
-  /** Nodes of a release that cannot be drained, and those that are silent. */
-  readonly old = new Set<number>();
-  readonly mute = new Set<number>();
-  lost = 0;
-  /** Balancers that an operator has stopped. */
-  stopped: string[] = [];
-  /** The node that runs only the storage modules. */
-  storageOnly = 0;
-
-  nodes() {
-    return [1, 2, 3].map(id => ({ id, name: 'abc'[id - 1]! }));
-  }
-
-  departure(stores: readonly number[], isForGood: boolean): Departure {
-    const more = this.lost === 0 ? {} : { [this.lost]: { alive: false } };
-    return departure(pictureOf(3, [{ id: 1, stores: [1, 2, 3] }], more), this.stopped, stores, isForGood);
-  }
-
-  async ask(host: number, wanted: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
-    const { request, response } = maintenanceService.methods.order;
-    if (this.old.has(host)) return rpcFailure('server-not-found', 'none');
-    if (this.mute.has(host)) return rpcFailure('deadline', 'no answer within 1.5 s');
-    const machine = this.machines[host - 1]!;
-    machine.apply(request.decode(request.encode({ host, order: wanted }))!.order, 0);
-    const { phase, isForGood, isShedding } = machine;
-    const figures = {
-      takesClients: host !== this.storageOnly,
-      clients: this.clients[host - 1]!,
-      stores: [host],
-    };
-    const report = { phase, isForGood, isShedding, ...figures };
-    return { kind: 'ok', value: response.decode(response.encode(report))! };
-  }
-}
 
 let nodes: Nodes;
 let routes: Route[];
 
 beforeEach(() => {
-  nodes = new Nodes();
-  routes = maintenanceRoutes(nodes);
+  nodes = new Nodes(3);
+  routes = maintenanceRoutes(nodes.at(1));
 });
 
 async function post(path: string, body: object = {}) {
@@ -133,7 +90,7 @@ describe('a drain', () => {
     expect(await refused('/node/drain', { node: 'b', ...RATE })).toMatch(/stop it with SIGTERM instead/);
     nodes.mute.add(3);
     expect(await refused('/node/undrain', { node: 'c' })).toMatch(/^c did not answer/);
-    nodes.self = undefined;
+    nodes.at(1).self = undefined;
     expect(await refused('/node/drain', RATE)).toMatch(/in no cluster/);
   });
 });

@@ -19,6 +19,8 @@ class Access implements MapAccess {
   /** Overrides the outcome of the following calls. */
   end: ((sink: CallSink) => void) | undefined;
   isFull = false;
+  /** Changes are applied, but their results are lost. */
+  losesResults = false;
   readonly asked: number[] = [];
 
   call(ask: number, key: Uint8Array, body: Uint8Array, _timeoutMs: number, sink: CallSink): boolean {
@@ -28,7 +30,11 @@ class Access implements MapAccess {
     const { end, range } = this;
     queueMicrotask(() => {
       if (end !== undefined) end(sink);
-      else sink.done(ask === ASK.MUTATE ? range.tell(body) : range.ask(body));
+      else if (ask !== ASK.MUTATE) sink.done(range.ask(body));
+      else {
+        const result = range.tell(body);
+        sink.done(this.losesResults ? undefined : result);
+      }
     });
     return true;
   }
@@ -79,6 +85,21 @@ describe('the map, at the administration port', () => {
     expect(await keys({ prefix: 'a/', after: 'a/2' })).toEqual(['a/3', false]);
   });
 
+  it('reports a change whose result was lost as done only if it cannot have been refused', async () => {
+    const outcome = async (word: string, body: object) => (await ask(word, body))[1].outcome;
+    access.losesResults = true;
+    expect(await ask('put', { key: 'a', value })).toEqual([200, { outcome: 'done', revision: null }]);
+    expect(await outcome('put', { key: 'a', value, expected: 0 })).toBe('unknown');
+    expect(await outcome('delete', { key: 'a', expected: 7 })).toBe('unknown');
+    expect(await outcome('delete', { key: 'a' })).toBe('done');
+    // The put is not applied, as in a full map.
+    access.end = sink => {
+      access.end = undefined;
+      sink.done(undefined);
+    };
+    expect(await outcome('put', { key: 'a', value })).toBe('unknown');
+  });
+
   it('reports the outcome of a call that was not answered', async () => {
     access.end = sink => sink.notDone('deadline');
     expect(await ask('put', { key: 'a', value })).toMatchObject([
@@ -92,8 +113,6 @@ describe('the map, at the administration port', () => {
       200,
       { outcome: 'unknown', why: expect.stringContaining('may have been applied') },
     ]);
-    access.end = sink => sink.done(undefined);
-    expect(await ask('put', { key: 'a', value })).toEqual([200, { outcome: 'done', revision: null }]);
     access.end = sink => sink.done(Uint8Array.of(99, 99));
     expect(await ask('put', { key: 'a', value })).toMatchObject([
       200,

@@ -1,13 +1,29 @@
 /** An operator drains nodes of a cluster behind a load balancer. The last test leaves only one node. */
 import { expect, it } from 'vitest';
 import { connect, unique } from '../e2e/client/client.js';
-import { LARGE_QUEUES, useCluster } from '../e2e/cluster-host.js';
+import { type ClusterHost, LARGE_QUEUES, storageNodesOf, useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { CleanClients, drain, expectInRotation, useLoadBalancer } from './maintenance.js';
 import { RoamingClients } from './roaming-clients.js';
 
 const hosts = useCluster(LARGE_QUEUES);
 const balancer = useLoadBalancer(hosts);
+
+it('of two drains at the same moment one is refused, and it is allowed once the other is undone', async () => {
+  const [, second, third] = storageNodesOf(hosts);
+  const pair = [second!, third!];
+  const ask = (host: ClusterHost) =>
+    host.ask('POST', '/node/drain', { clientsPerSecond: 50, noticeSeconds: 600 });
+  const outcomes = await Promise.allSettled(pair.map(ask));
+  const refusals = outcomes.flatMap(outcome =>
+    outcome.status === 'rejected' ? [String(outcome.reason)] : [],
+  );
+  expect(refusals).toEqual([expect.stringMatching(/is needed: .* is being drained/)]);
+  if (outcomes[0]!.status === 'rejected') pair.reverse();
+  await pair[0]!.ask('POST', '/node/undrain', {});
+  await ask(pair[1]!);
+  await pair[1]!.ask('POST', '/node/undrain', {});
+});
 
 it('a drain moves the persistent clients of a node elsewhere, and no message is lost', async () => {
   const [a, , c] = hosts;

@@ -40,4 +40,23 @@ const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
   'pubrec-not-kept': { test: 'test/inbox/inbox.test.ts' },
 };
 
-export const ESCAPES = { ...MISSED, ...NOT_YET_CAUGHT };
+/** Unit tests hold the rules of these mutants. No scenario is known to catch them, and none simulates drains. */
+const UNIT_TESTED: Readonly<Record<string, Escape>> = {
+  'restore-unnoticed': { test: 'test/kv/replicated/restore.test.ts' },
+  'restored-votes': { test: 'test/kv/replicated/restore.test.ts' },
+  'restored-campaigns': { test: 'test/kv/replicated/restore.test.ts' },
+  'restored-never-count': { test: 'test/kv/replicated/restore.test.ts' },
+  'restore-forgotten': { test: 'test/kv/replicated/restore.test.ts' },
+  'match-never-lowered': { test: 'test/kv/replicated/restore.test.ts' },
+  'commit-unchecked': { test: 'test/kv/replicated/restore.test.ts' },
+  'restored-child-votes': { test: 'test/kv/replicated/restore.test.ts' },
+  'restored-merges': { test: 'test/kv/replicated/restore.test.ts' },
+  'fork-kept': { test: 'test/kv/replicated/restore.test.ts' },
+  'predecessor-kept': { test: 'test/kv/balance/arrival.test.ts' },
+  'ready-without-vote': { test: 'test/kv/balance/arrival.test.ts' },
+  'spare-store-leaves': { test: 'test/kv/balance/departure.test.ts' },
+  'drained-before-handover': { test: 'test/kv/balance/departure.test.ts' },
+  'drains-overlap': { test: 'test/admin/drain-decision.test.ts' },
+};
+
+export const ESCAPES = { ...MISSED, ...NOT_YET_CAUGHT, ...UNIT_TESTED };

@@ -200,7 +200,7 @@ async function recover(port: AdminPort, range: string, store: string, options: O
 async function forget(port: AdminPort, store: string, isSure: boolean): Promise<void> {
   const { ranges } = await askAdmin<RangesReport>(port, 'GET', '/kv/ranges');
   const held = ranges.filter(({ members }) =>
-    members.some(({ name, id }) => name === store || id === store),
+    members.some(({ name, id, alive }) => !alive && (name === store || id === store)),
   ).length;
   const replaced = held === 0 ? '' : ` It has replicas of ${held} ranges, which are replaced where possible.`;
   const question = `Forget ${clean(store)}? Its data is then given up.${replaced} [y/N] `;

@@ -21,7 +21,8 @@ import type { Rules } from './rules.js';
  *
  * store-statuses.ts builds the view from the statuses that stores publish (own-status.ts, status-codec.ts) and the
  * operators' overrides (rules-entry.ts). store-manager.ts executes commands for one store. order-codec.ts and orders.ts
- * handle an operator's orders, and departure.ts predicts the effect of draining a node.
+ * handle an operator's orders, departure.ts predicts the effect of draining a node, and arrival.ts tells when a node
+ * that has started has taken its place.
  *
  * ## Which store decides
  *
@@ -35,6 +36,7 @@ import type { Rules } from './rules.js';
  * old data can win over later writes. Here age decides nothing. A replica's data is deleted only in these cases:
  * - A log says so. Either the range's leader confirms a committed configuration without the replica, whose id is never
  *   reused, or the log of another range records that it absorbed this one.
+ * - The replica is a restored copy from the time when it was the only voter, and the range has a leader elsewhere.
  * - The range is empty. It is pristine, and a range of another genesis overlaps it. If both are pristine, the one with
  *   the lower genesis stays.
  *

@@ -52,6 +52,10 @@ export interface ReplicaStatus {
   readonly pristine: boolean;
   /** True while a membership change or a merge is in progress. */
   readonly changing: boolean;
+  /** True if the replica has not caught up with its leader since its store started or was restored. */
+  readonly catchingUp: boolean;
+  /** True if the replica is catching up after its store was put back to an older copy (raft/restore.ts). */
+  readonly restored: boolean;
   readonly load: RangeLoad;
   /** The followers that do not respond, and since when. Only the leader's own store knows them. */
   readonly silent: readonly Silence[];
@@ -139,6 +143,10 @@ export class Leaders {
     return this.byRange.get(range);
   }
 
+  get all(): Iterable<Leadership> {
+    return this.byRange.values();
+  }
+
   /** Returns the leaders of the ranges that start at `key`. */
   beginningAt(key: Uint8Array): readonly Leadership[] {
     return this.byStart.get(latin1(key)) ?? [];
@@ -179,6 +187,31 @@ export function eligible(view: ClusterView, service: number): readonly StoreStat
 /** Returns whether a store is leaving permanently: it is draining and accepts no service any more. */
 export function leavesForGood(status: StoreStatus | undefined): boolean {
   return status?.draining === true && status.services.length === 0;
+}
+
+/** A node that restarts quickly may be noticed this long before the loss of its previous process. */
+const OVERLAP_MS = 60_000;
+
+/**
+ * Returns the store that has taken the name of a lost one, as when a node returns with an empty disk. Nodes on one
+ * machine share their default name, so the store must be the only live one of that name, and must have come up later.
+ */
+export function successorOf({ stores }: ClusterView, lost: StoreStatus): StoreStatus | undefined {
+  if (lost.alive || lost.name === '') return undefined;
+  const [only, ...others] = stores.filter(({ alive, name }) => alive && name === lost.name);
+  return others.length === 0 && only !== undefined && only.sinceMs > lost.sinceMs - OVERLAP_MS
+    ? only
+    : undefined;
+}
+
+/** Returns whether a store is up and its replica of `range` has not lost its votes in a restore. */
+export function canVote(status: StoreStatus | undefined, range: number): boolean {
+  return status?.alive === true && replicaAt(status, range)?.restored !== true;
+}
+
+/** Returns whether a range is being changed and all stores that will vote are up, so that the change can end. */
+export function isChangeUnderWay(view: ClusterView, { changing, members }: ReplicaStatus): boolean {
+  return changing && storesOf(members, MEMBER.VOTER).every(store => statusOf(view, store)?.alive === true);
 }
 
 export function serviceOf({ boundary }: Pick<ReplicaStatus, 'boundary'>): number {

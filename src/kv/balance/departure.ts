@@ -1,6 +1,8 @@
 import {
   type ClusterView,
+  canVote,
   eligible,
+  isChangeUnderWay,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
@@ -52,20 +54,44 @@ export function departure(
     const free = candidates.filter(({ store }) => !voters.includes(store)).length;
     const movable = isForGood && candidates.length > 0 ? votes : Math.min(votes, free);
     const moving = areMoved ? movable : 0;
-    const living = staying.filter(store => {
-      const status = statusOf(view, store);
-      return status?.alive === true && !status.draining;
-    }).length;
+    const living = staying.filter(store => staysToVote(view, store, replica.range)).length;
     const isServed = isForGood && areMoved ? candidates.length > 0 : (living + moving) * 2 > voters.length;
     const leader = leadersOf(view).of(replica.range)?.status.store;
     if (votes > 0 && (leader === undefined || !isServed)) stranded.add(service);
     if (leader === undefined) continue;
     if (leaving.includes(leader) && living + moving > 0) sum.leads++;
-    sum.votes += moving;
+    // The members show a change from its start, but the old voters are needed until its end.
+    sum.votes += votes === 0 && isChangeUnderWay(view, replica) ? 1 : moving;
     sum.held += movable - moving;
     sum.kept += votes - movable;
   }
+  for (const { replica } of leadersOf(view).all)
+    if (areMoved && isAwaited(view, replica, leaving)) stranded.add(serviceOf(replica));
   return { ...sum, stranded };
+}
+
+function staysToVote(view: ClusterView, store: number, range: number): boolean {
+  const status = statusOf(view, store);
+  return canVote(status, range) && status?.draining === false;
+}
+
+/** Returns whether a range keeps its majority only if the `leaving` stores take the votes of draining ones. */
+function isAwaited(view: ClusterView, replica: ReplicaStatus, leaving: readonly number[]): boolean {
+  const voters = storesOf(replica.members, MEMBER.VOTER);
+  const living = voters.filter(store => staysToVote(view, store, replica.range)).length;
+  const draining = voters
+    .map(store => statusOf(view, store))
+    .filter(one => one?.alive && one.draining).length;
+  const free = eligible(view, serviceOf(replica)).filter(({ store }) => !voters.includes(store));
+  const isServed = (takers: number) => (living + Math.min(draining, takers)) * 2 > voters.length;
+  return isServed(free.length) && !isServed(free.filter(({ store }) => !leaving.includes(store)).length);
+}
+
+/** Returns the view as it would be if the given stores were draining. */
+export function withDraining({ stores }: ClusterView, isDraining: (store: number) => boolean): ClusterView {
+  return {
+    stores: stores.map(status => (isDraining(status.store) ? { ...status, draining: true } : status)),
+  };
 }
 
 /** Adds up several departures. */

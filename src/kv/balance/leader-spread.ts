@@ -1,5 +1,6 @@
 import { type Balancer, type BalancerInput, type Decision, NO_ACTION } from './balancer.js';
 import {
+  canVote,
   eligible,
   ledBy,
   MEMBER,
@@ -72,18 +73,18 @@ function spreadLeaders(
   return { kind: 'transfer', range, term, to: best.to };
 }
 
-/** Returns the eligible stores of the other voters that are responding. */
+/** Returns the eligible stores of the other voters that are responding and not restored. */
 function transferTargets(
   self: number,
   open: readonly StoreStatus[],
-  { members, silent }: ReplicaStatus,
+  { range, members, silent }: ReplicaStatus,
 ): readonly number[] {
   return members
     .filter(
       ({ replica, store, role }) =>
         role === MEMBER.VOTER &&
         store !== self &&
-        open.some(status => status.store === store) &&
+        open.some(status => status.store === store && canVote(status, range)) &&
         !silent.some(one => one.replica === replica),
     )
     .map(({ store }) => store)

@@ -4,6 +4,7 @@ import type { Replica } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import {
   type ClusterView,
+  canVote,
   leadersOf,
   MEMBER,
   type Member,
@@ -190,7 +191,7 @@ function recover(
 ): OrderAnswer {
   const name = formatRange(range);
   const voters = storesOf(members, MEMBER.VOTER);
-  const living = voters.filter(id => statusOf(view, id)?.alive === true);
+  const living = voters.filter(id => canVote(statusOf(view, id), range));
   if (!forced && leader !== undefined)
     return refused(
       `range ${name} has a live leader, ${formatStore(view, leader.store)}: nothing is to be recovered`,

@@ -78,6 +78,8 @@ export class OwnStatus {
         term: replica.raft.term,
         members: membersOf(descriptor),
         changing: changing || merging !== undefined,
+        catchingUp: replica.isCatchingUp,
+        restored: replica.raft.isRestored,
         load: { ...this.sources.loadOf(range), epochSinceMs },
         silent: NOBODY_SILENT,
       },
@@ -91,19 +93,31 @@ export class OwnStatus {
   private renew(known: Known, replica: Replica, nowMs: number): void {
     const { status } = known;
     const leads = replica.isLeader;
-    const { term } = replica.raft;
+    const { term, isRestored: restored } = replica.raft;
+    const catchingUp = replica.isCatchingUp;
     const load = this.sources.loadOf(status.range);
     const silent = silentOf(known, replica, nowMs);
     if (
       status.leads === leads &&
       status.term === term &&
+      status.catchingUp === catchingUp &&
+      status.restored === restored &&
       status.replica === replica.id &&
       sameLoad(status.load, load) &&
       sameSilence(status.silent, silent)
     )
       return;
     const { epochSinceMs } = known;
-    known.status = { ...status, replica: replica.id, leads, term, silent, load: { ...load, epochSinceMs } };
+    known.status = {
+      ...status,
+      replica: replica.id,
+      leads,
+      term,
+      catchingUp,
+      restored,
+      silent,
+      load: { ...load, epochSinceMs },
+    };
   }
 }
 

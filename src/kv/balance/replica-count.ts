@@ -10,13 +10,14 @@ import {
   serviceOf,
   statusOf,
   storesOf,
+  successorOf,
 } from './cluster-view.js';
 
 /**
  * Keeps a range's voters and learners at the numbers that the rules set. It replaces members on stores that are
- * draining or have been lost for `replaceAfterMs`. A voter is never removed without a replacement, however long its
- * store is gone, because that would not make the majority safer. The exception is a store that an operator has marked
- * as leaving for good: the remaining stores then keep as many voters as they can.
+ * draining, have been lost for `replaceAfterMs`, or whose node has returned with a new store. A voter is never removed
+ * without a replacement, however long its store is gone, because that would not make the majority safer. The exception
+ * is a store that an operator has marked as leaving for good: the remaining stores then keep as many voters as they can.
  *
  * For fully replicated services, a draining store keeps a learner, because it may be back shortly.
  *
@@ -53,16 +54,29 @@ export const replicaCount: Balancer = {
   },
 };
 
-/** Returns whether a member's store is unknown, or has been lost for long enough to be replaced. */
-function isStranded({ view, rules, nowMs }: BalancerInput, { members }: ReplicaStatus): boolean {
+type Situation = Pick<BalancerInput, 'self' | 'view' | 'rules' | 'nowMs'>;
+
+/** Returns whether a member's store is unknown or given up. */
+function isStranded(input: Situation, { members }: ReplicaStatus): boolean {
   return members.some(({ store }) => {
-    const status = statusOf(view, store);
-    return status === undefined || (!status.alive && nowMs - status.sinceMs >= rules.replaceAfterMs);
+    const status = statusOf(input.view, store);
+    return status === undefined || isGivenUp(input, status);
   });
 }
 
+/** Returns whether a store is lost and no longer expected back. */
+function isGivenUp({ view, rules, nowMs }: Situation, status: StoreStatus): boolean {
+  if (status.alive) return false;
+  return nowMs - status.sinceMs >= rules.replaceAfterMs || successorOf(view, status) !== undefined;
+}
+
+/** Returns the voters that this balancer wants for a range that the store `situation.self` leads. */
+export function plannedVoters(situation: Situation, replica: ReplicaStatus): readonly number[] {
+  return votersWanted(situation, replica, byCost(situation, serviceOf(replica)));
+}
+
 /** Returns the stores that may take a replica, with the least loaded first. */
-function byCost({ view }: BalancerInput, service: number): readonly number[] {
+function byCost({ view }: Situation, service: number): readonly number[] {
   const burden = costs(view);
   return eligible(view, service)
     .map(({ store }) => store)
@@ -70,7 +84,7 @@ function byCost({ view }: BalancerInput, service: number): readonly number[] {
 }
 
 function votersWanted(
-  input: BalancerInput,
+  input: Situation,
   replica: ReplicaStatus,
   candidates: readonly number[],
 ): readonly number[] {
@@ -104,7 +118,7 @@ function votersWanted(
 }
 
 function learnersWanted(
-  input: BalancerInput,
+  input: Situation,
   { members, boundary }: ReplicaStatus,
   voters: readonly number[],
   candidates: readonly number[],
@@ -126,21 +140,21 @@ function learnersWanted(
 }
 
 /** Rates a member's store: 2 if it is healthy, 1 if it was lost recently, and 0 if it must be replaced. */
-function fitness(input: BalancerInput, store: number, service: number): number {
+function fitness(input: Situation, store: number, service: number): number {
   return isDraining(input, store) ? 0 : presence(input, store, service);
 }
 
 /** Rates a store like {@link fitness}, but ignores whether it is draining. */
-function presence({ view, rules, nowMs }: BalancerInput, store: number, service: number): number {
-  const status: StoreStatus | undefined = statusOf(view, store);
+function presence(input: Situation, store: number, service: number): number {
+  const status: StoreStatus | undefined = statusOf(input.view, store);
   if (status === undefined) return 0;
   // The store accepts only other services. A store that accepts none is stopping, and may come back.
   if (status.services.length > 0 && !status.services.includes(service)) return 0;
   if (status.alive) return 2;
-  return nowMs - status.sinceMs < rules.replaceAfterMs ? 1 : 0;
+  return isGivenUp(input, status) ? 0 : 1;
 }
 
-function isDraining({ view }: BalancerInput, store: number): boolean {
+function isDraining({ view }: Situation, store: number): boolean {
   return statusOf(view, store)?.draining === true;
 }
 

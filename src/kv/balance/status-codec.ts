@@ -69,6 +69,8 @@ const replicas = table<PublishedReplica>({
       genesis: found.genesis(),
       pristine: found.pristine(),
       changing: found.changing(),
+      catchingUp: found.catchingUp(),
+      restored: found.restored(),
       level: found.level(),
       load: {
         bytes: found.bytes(),
@@ -113,6 +115,8 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
   ReplicaRecord.addSplitKey(builder, parts.splitKey);
   ReplicaRecord.addEpochSinceMs(builder, load.epochSinceMs);
   ReplicaRecord.addLevel(builder, status.level);
+  ReplicaRecord.addCatchingUp(builder, status.catchingUp);
+  ReplicaRecord.addRestored(builder, status.restored);
   return ReplicaRecord.endReplicaRecord(builder);
 }
 

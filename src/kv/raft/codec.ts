@@ -1,6 +1,6 @@
 import { VarintReader, type VarintWriter } from '../../base/varint.js';
 import { decodeConfiguration } from './configuration-codec.js';
-import { MESSAGE, type Message, type Proposal } from './message.js';
+import { MESSAGE, type Message, type Proposal, type VoteAnswer } from './message.js';
 import { ENTRY, type Entry, REFUSAL_REASONS } from './ready.js';
 
 /**
@@ -12,11 +12,14 @@ import { ENTRY, type Entry, REFUSAL_REASONS } from './ready.js';
 /** These are the minimum encoded sizes of an entry and a proposal. */
 const ENTRY_BYTES_MIN = 5;
 const PROPOSAL_BYTES_MIN = 3;
+/** This value takes the place of the flag `granted`. Older releases drop such an answer, so they do not count it. */
+const GRANTED_BY_RESTORED = 2;
 
 export function encodeMessage(writer: VarintWriter, message: Message): void {
   writer.byte(message.kind).number(message.from).number(message.to).number(message.term);
   switch (message.kind) {
     case MESSAGE.PRE_VOTE:
+    case MESSAGE.LOG_END:
       writer.number(message.lastIndex).number(message.lastTerm);
       break;
     case MESSAGE.VOTE:
@@ -24,7 +27,7 @@ export function encodeMessage(writer: VarintWriter, message: Message): void {
       break;
     case MESSAGE.PRE_VOTE_ANSWER:
     case MESSAGE.VOTE_ANSWER:
-      writer.byte(flag(message.granted));
+      writer.byte(message.isRestored ? GRANTED_BY_RESTORED : flag(message.granted));
       break;
     case MESSAGE.APPEND:
       writer.number(message.previousIndex).number(message.previousTerm).number(message.commit);
@@ -101,6 +104,7 @@ function readBody(
 ): Message | undefined {
   switch (kind) {
     case MESSAGE.PRE_VOTE:
+    case MESSAGE.LOG_END:
       return { kind, from, to, term, lastIndex: reader.number(), lastTerm: reader.number() };
     case MESSAGE.VOTE:
       return {
@@ -113,9 +117,8 @@ function readBody(
         force: reader.flag(),
       };
     case MESSAGE.PRE_VOTE_ANSWER:
-      return { kind, from, to, term, granted: reader.flag() };
     case MESSAGE.VOTE_ANSWER:
-      return { kind, from, to, term, granted: reader.flag() };
+      return { kind, from, to, term, ...readGrant(reader) };
     case MESSAGE.APPEND:
       return readAppend(reader, from, to, term);
     case MESSAGE.APPEND_ANSWER: {
@@ -149,6 +152,12 @@ function readBody(
       reader.broken = true;
       return undefined;
   }
+}
+
+function readGrant(reader: VarintReader): Pick<VoteAnswer, 'granted' | 'isRestored'> {
+  const value = reader.byte();
+  if (value > GRANTED_BY_RESTORED) reader.broken = true;
+  return value === GRANTED_BY_RESTORED ? { granted: true, isRestored: true } : { granted: value === 1 };
 }
 
 function readAppend(reader: VarintReader, from: number, to: number, term: number): Message {

@@ -85,7 +85,12 @@ export class Core {
   /** The time of the group's last activity, which delays quiescence. */
   busyMs: number;
 
+  /** True from the discovery of a restore until the replica has caught up (restore.ts). */
+  isRestored = false;
+
   readonly votes = new Map<ReplicaId, boolean>();
+  /** The restored voters that support the current campaign. They are not in `votes`. */
+  readonly restoredVotes = new Set<ReplicaId>();
 
   // The following fields are a leader's state.
   readonly progress = new Map<ReplicaId, Progress>();
@@ -121,6 +126,8 @@ export class Core {
   /** The highest match index that is to be acknowledged to `answerTo`. */
   answerMatch = 0;
   answerTo: ReplicaId = NOBODY;
+  /** The log is known to match that of this term's leader up to this index. */
+  confirmedIndex = 0;
 
   // The following fields are the output for the next `Ready`.
   messages: Message[] = [];
@@ -171,6 +178,10 @@ export class Core {
     const { configurations, commitIndex } = this.log;
     if (isVoter(configurations.current, this.id)) return true;
     return configurations.currentIndex > commitIndex && isVoter(configurations.at(commitIndex), this.id);
+  }
+
+  get mayCampaign(): boolean {
+    return this.isVoter && !this.isRestored;
   }
 
   get isSoleVoter(): boolean {
@@ -235,6 +246,7 @@ export class Core {
   confirm(leader: ReplicaId, match: number): void {
     this.answerMatch = this.answerTo === leader ? Math.max(this.answerMatch, match) : match;
     this.answerTo = leader;
+    if (match > this.confirmedIndex) this.confirmedIndex = match;
   }
 
   sendConfirmation(): void {
@@ -265,6 +277,7 @@ export class Core {
     this.term = term;
     this.vote = vote;
     this.answerTo = NOBODY;
+    this.confirmedIndex = 0;
   }
 
   becomeFollower(term: number, leader: ReplicaId, reason: RefusalReason = 'not-leader'): void {

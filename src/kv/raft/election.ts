@@ -1,5 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
-import { isVoter, NOBODY, type ReplicaId } from './configuration.js';
+import { isVoter, NOBODY } from './configuration.js';
 import { type Core, ROLE } from './core.js';
 import {
   MESSAGE,
@@ -20,7 +20,7 @@ export function campaign(core: Core): void {
   core.dropAskedReads('not-leader');
   core.timerStartMs = core.nowMs;
   core.drawTimeout();
-  if (!core.isVoter) return;
+  if (!core.mayCampaign) return;
   core.role = ROLE.PRE_CANDIDATE;
   startVoting(core, false);
 }
@@ -30,6 +30,7 @@ function startVoting(core: Core, force: boolean): void {
   const { id: from, log, votes } = core;
   const { lastIndex, lastTerm } = log;
   votes.clear();
+  core.restoredVotes.clear();
   votes.set(from, true);
   if (concludeIfDecided(core)) return;
   const { voters, outgoing } = log.configurations.current;
@@ -54,11 +55,17 @@ function startElection(core: Core, force: boolean): void {
 
 function concludeIfDecided(core: Core): boolean {
   const result = tally(core.log.configurations.current, core.votes);
-  if (result === 'pending') return false;
+  if (result === 'pending' && !isUnanimous(core)) return false;
   if (result === 'lost') core.becomeFollower(core.term, NOBODY);
   else if (core.role === ROLE.PRE_CANDIDATE) startElection(core, false);
   else becomeLeader(core);
   return true;
+}
+
+/** Returns whether every voter supports the campaign. Only then do the votes of restored replicas count. */
+function isUnanimous({ log, votes, restoredVotes }: Core): boolean {
+  const { voters, outgoing } = log.configurations.current;
+  return [...voters, ...outgoing].every(id => votes.get(id) === true || restoredVotes.has(id));
 }
 
 /** Becomes leader. If its own vote is not durable yet, it is the sole voter, and its messages wait for the disk. */
@@ -86,12 +93,17 @@ export function onPreVote(core: Core, message: PreVote): void {
     term > core.term ||
     (term === core.term && (core.vote === to || (core.vote === NOBODY && core.leader === NOBODY)));
   const granted = isFree && !standsByLeader(core) && log.isUpToDate(lastIndex, lastTerm);
-  core.send({ kind: MESSAGE.PRE_VOTE_ANSWER, from, to, term: granted ? term : core.term, granted }, true);
+  answer(core, { kind: MESSAGE.PRE_VOTE_ANSWER, from, to, term: granted ? term : core.term, granted });
 }
 
-export function onPreVoteAnswer(core: Core, { from, term, granted }: PreVoteAnswer): void {
+function answer(core: Core, message: PreVoteAnswer | VoteAnswer): void {
+  core.send(message.granted && core.isRestored ? { ...message, isRestored: true } : message, true);
+}
+
+export function onPreVoteAnswer(core: Core, message: PreVoteAnswer): void {
+  const { term, granted } = message;
   if (core.role !== ROLE.PRE_CANDIDATE || term !== (granted ? core.term + 1 : core.term)) return;
-  countVote(core, from, granted);
+  countVote(core, message);
 }
 
 /**
@@ -104,22 +116,23 @@ export function onVote(core: Core, { from: to, term, lastIndex, lastTerm }: Vote
     core.vote = to;
     core.timerStartMs = core.nowMs;
   }
-  core.send({ kind: MESSAGE.VOTE_ANSWER, from: core.id, to, term, granted }, true);
+  answer(core, { kind: MESSAGE.VOTE_ANSWER, from: core.id, to, term, granted });
 }
 
-export function onVoteAnswer(core: Core, { from, granted }: VoteAnswer): void {
-  if (core.role === ROLE.CANDIDATE) countVote(core, from, granted);
+export function onVoteAnswer(core: Core, message: VoteAnswer): void {
+  if (core.role === ROLE.CANDIDATE) countVote(core, message);
 }
 
-function countVote(core: Core, from: ReplicaId, granted: boolean): void {
+function countVote(core: Core, { from, granted, isRestored }: PreVoteAnswer | VoteAnswer): void {
   if (core.votes.has(from) || !isVoter(core.log.configurations.current, from)) return;
-  core.votes.set(from, granted);
+  if (isRestored) core.restoredVotes.add(from);
+  else core.votes.set(from, granted);
   concludeIfDecided(core);
 }
 
 /** Starts an election at the leader's request. It skips the pre-vote, and voters ignore the current leader. */
 export function onTimeoutNow(core: Core, { from }: TimeoutNow): void {
-  if (core.isLeader || core.leader !== from || !core.isVoter) return;
+  if (core.isLeader || core.leader !== from || !core.mayCampaign) return;
   core.dropAskedReads('not-leader');
   startElection(core, true);
 }

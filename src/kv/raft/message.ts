@@ -16,6 +16,7 @@ export const MESSAGE = {
   READ: 11,
   READ_ANSWER: 12,
   REFUSE: 13,
+  LOG_END: 14,
 } as const;
 
 /**
@@ -39,6 +40,8 @@ export interface PreVote extends Envelope {
 export interface PreVoteAnswer extends Envelope {
   readonly kind: typeof MESSAGE.PRE_VOTE_ANSWER;
   readonly granted: boolean;
+  /** Set if a restored replica grants the vote, which then counts only in a unanimous election (restore.ts). */
+  readonly isRestored?: true;
 }
 
 export interface Vote extends Envelope {
@@ -54,6 +57,7 @@ export interface Vote extends Envelope {
 export interface VoteAnswer extends Envelope {
   readonly kind: typeof MESSAGE.VOTE_ANSWER;
   readonly granted: boolean;
+  readonly isRestored?: true;
 }
 
 export interface Append extends Envelope {
@@ -91,6 +95,13 @@ export interface Heartbeat extends Envelope {
 export interface HeartbeatAnswer extends Envelope {
   readonly kind: typeof MESSAGE.HEARTBEAT_ANSWER;
   readonly round: number;
+}
+
+/** Tells the leader where the log of a follower ends that may have lost acknowledged entries (restore.ts). */
+export interface LogEnd extends Envelope {
+  readonly kind: typeof MESSAGE.LOG_END;
+  readonly lastIndex: number;
+  readonly lastTerm: number;
 }
 
 /** Tells the leader's chosen successor to campaign at once (thesis, 3.10). */
@@ -145,6 +156,7 @@ export type Message =
   | AppendAnswer
   | Heartbeat
   | HeartbeatAnswer
+  | LogEnd
   | TimeoutNow
   | Propose
   | Read

@@ -107,6 +107,13 @@ export class Progress {
     this.clearWindow();
   }
 
+  /** Forgets the match index of a follower that has lost entries, and probes backwards from there. */
+  forgetMatch(): void {
+    if (this.feed !== FEED.SNAPSHOT) this.probe();
+    this.match = this.sentCommit = 0;
+    this.mustPoke = true;
+  }
+
   replicate(): void {
     this.feed = FEED.REPLICATE;
     this.mustPoke = false;

@@ -12,6 +12,7 @@ import { askLeader, confirmReads, expireAskedReads, leaseUntilMs, takeRead } fro
 import { ENTRY, type HardState, type Ready, type SnapshotMeta } from './ready.js';
 import { receive } from './reception.js';
 import { appendOwn, commitByQuorum, replicate } from './replication.js';
+import { markRestored } from './restore.js';
 import { abortTransfer, beginTransfer, pursueTransfer } from './transfer.js';
 
 /** A forced recovery raises the term by this much, past any term that the lost majority may have reached. */
@@ -30,6 +31,7 @@ const RECOVERY_TERMS = 2 ** 20;
  * | replication.ts, progress.ts | appends, commit, and flow control per follower |
  * | quorum.ts | majorities, also of joint configurations |
  * | membership.ts, configuration.ts | membership changes |
+ * | restore.ts | replicas whose storage was put back to an older copy |
  * | reads.ts | read index and lease |
  * | forwarding.ts, transfer.ts, quiescence.ts | proposals, leadership transfer, quiescence |
  * | reception.ts, message.ts, codec.ts | term checks, message types, and their encoding |
@@ -67,7 +69,8 @@ const RECOVERY_TERMS = 2 ** 20;
  * A group with one voter commits by its own disk write: `Ready.committed` holds the entries that the same `Ready`
  * stores. Their effects must stay invisible until they are durable, and learners hear only of durable commits.
  *
- * Differences from etcd's library: configurations take effect when appended and are always joint. Time-outs use a clock
+ * Differences from etcd's library: a follower that has lost acknowledged entries gets them again, and does not end its
+ * process. Configurations take effect when appended and are always joint. Time-outs use a clock
  * and not ticks. Leases count from a round's send time, end with a transfer, and are honoured by restarted voters. A
  * turn's answers are processed together (`settle`), so a thousand proposals cost one pass. Snapshot data never passes
  * through Raft.
@@ -122,6 +125,15 @@ export class Raft {
   /** True if the group is quiescent, so that ticks do nothing until the next event. */
   get isQuiescent(): boolean {
     return this.core.isQuiescent;
+  }
+
+  /** True if the replica has lost state that it had made durable, and has not caught up since (restore.ts). */
+  get isRestored(): boolean {
+    return this.core.isRestored;
+  }
+
+  get isSoleVoter(): boolean {
+    return this.core.isSoleVoter;
   }
 
   get commitIndex(): number {
@@ -233,7 +245,7 @@ export class Raft {
   campaign(): boolean {
     const { core } = this;
     core.readClock();
-    if (core.isLeader || !core.isVoter || (standsByLeader(core) && !core.isSoleVoter)) return false;
+    if (core.isLeader || !core.mayCampaign || (standsByLeader(core) && !core.isSoleVoter)) return false;
     campaign(core);
     return true;
   }
@@ -253,12 +265,24 @@ export class Raft {
       'forced recovery: this replica is now the only voter of its range',
     );
     core.isQuiescent = false;
+    core.isRestored = false;
     core.setTerm(core.term + RECOVERY_TERMS, id);
     core.beginLeadership();
     core.termStartIndex = core.log.lastIndex + 1;
     const configuration = { voters: [id], outgoing: [], learners: [] };
     core.alignProgress(appendOwn(core, ENTRY.CONFIGURATION, 0, 0, encodeConfiguration(configuration)));
     return true;
+  }
+
+  /** Reports that the replica's storage is an older copy. Raft also finds that out by itself in some cases. */
+  restored(): void {
+    this.core.readClock();
+    markRestored(this.core);
+  }
+
+  /** Reports that the replica has durably applied the log up to a read index that was requested after the restore. */
+  caughtUp(): void {
+    this.core.isRestored = false;
   }
 
   private begin(): void {

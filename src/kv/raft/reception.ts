@@ -13,6 +13,7 @@ import { MESSAGE, type Message } from './message.js';
 import { isNoNews, wake } from './quiescence.js';
 import { onRead, onReadAnswer } from './reads.js';
 import { onAppend, onAppendAnswer, onHeartbeat, onHeartbeatAnswer } from './replication.js';
+import { onLogEnd } from './restore.js';
 
 function isCampaign(message: Message): boolean {
   return message.kind === MESSAGE.PRE_VOTE || (message.kind === MESSAGE.VOTE && !message.force);
@@ -75,6 +76,8 @@ function dispatch(core: Core, message: Message): void {
       return onHeartbeat(core, message);
     case MESSAGE.HEARTBEAT_ANSWER:
       return onHeartbeatAnswer(core, message);
+    case MESSAGE.LOG_END:
+      return onLogEnd(core, message);
     case MESSAGE.PROPOSE:
       return onPropose(core, message);
     case MESSAGE.PRE_VOTE:

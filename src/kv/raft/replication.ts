@@ -3,6 +3,7 @@ import { entryBytes } from './log.js';
 import { type Append, type AppendAnswer, type Heartbeat, type HeartbeatAnswer, MESSAGE } from './message.js';
 import { FEED, type Progress } from './progress.js';
 import type { Entry } from './ready.js';
+import { checkCommit } from './restore.js';
 
 /** Appends an entry on the leader and returns its index. The entry is sent with the next `Ready`. */
 export function appendOwn(
@@ -176,7 +177,7 @@ export function onAppendAnswer(core: Core, message: AppendAnswer): void {
 
 export function onHeartbeat(core: Core, { from, round, commit, quiesce }: Heartbeat): void {
   const { log, id, term } = core;
-  learnCommit(core, commit);
+  if (checkCommit(core, commit)) learnCommit(core, commit);
   if (quiesce && commit === log.lastIndex && commit === log.commitIndex) {
     core.isQuiescent = true;
     return;

@@ -41,6 +41,8 @@ export interface MessageDispatchHost {
   touched(replica: Replica): void;
   /** Destroys the replica in the next turn. `target` is the range that absorbed its range, or 0. */
   destroy(replica: Replica, target: number): void;
+  /** Handles the body of a RUNS item. */
+  runs(from: number, body: Uint8Array): void;
 }
 
 /**
@@ -102,6 +104,7 @@ export class MessageDispatch {
       this.sender.answered(replica, from, answer);
       this.host.touched(replica);
     } else if (kind === ITEM.INQUIRY) this.inquiry(from, range, body);
+    else if (kind === ITEM.RUNS) this.host.runs(from, body);
     else this.dropped++;
   }
 
@@ -109,6 +112,11 @@ export class MessageDispatch {
     let replica = this.table.byRange.get(range);
     if (replica !== undefined && replica.id < message.to && isFromLeader(message)) {
       // The leader addresses a newer replica id on this store, so the local replica has been removed.
+      this.host.destroy(replica, 0);
+      return;
+    }
+    if (replica?.isForked === true && isFromLeader(message)) {
+      // The range has a leader elsewhere, whose log may conflict with committed entries here. It replaces this replica.
       this.host.destroy(replica, 0);
       return;
     }

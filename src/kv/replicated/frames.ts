@@ -14,6 +14,8 @@ export const ITEM = {
   CHUNK_ANSWER: 4,
   /** Asks whether the named replica is still a member. It is answered, with GONE, only if the replica is not. */
   INQUIRY: 5,
+  /** The checkpoints of both stores (run-history.ts). Its range is 0, and older releases drop it. */
+  RUNS: 6,
 } as const;
 
 const FRAME_VERSION = 1;
@@ -23,10 +25,11 @@ const FRAME_BYTES_MAX = 1024 * 1024;
 /** Hands a frame to the transport, which may keep the bytes and may drop a frame that it cannot send. */
 export type StoreSender = (store: number, frame: Uint8Array) => void;
 
-/** Batches outgoing items into one frame per destination store. An empty frame serves as a heartbeat. */
+/** Batches outgoing items into one frame per destination store. */
 export class Frames {
   private readonly from: number;
-  private readonly starts: number;
+  /** A change of this number tells the receivers that this store has restarted. */
+  starts: number;
   private readonly send: StoreSender;
   private readonly byStore = new Map<number, VarintWriter>();
   private readonly body = new VarintWriter(1024);
@@ -50,8 +53,8 @@ export class Frames {
     if (frame.length > FRAME_BYTES_MAX) this.flushOne(store, frame);
   }
 
-  /** Returns the pending frame for `store`, and starts one if needed. The frame is sent even if it stays empty. */
-  open(store: number): VarintWriter {
+  /** Returns the pending frame for `store`, and starts one if needed. */
+  private open(store: number): VarintWriter {
     let frame = this.byStore.get(store);
     if (frame === undefined) {
       frame = new VarintWriter(512).byte(FRAME_VERSION).number(this.from).number(store).number(this.starts);

@@ -1,4 +1,3 @@
-import type { Frames } from './frames.js';
 import type { Replica } from './replica.js';
 
 interface Peer {
@@ -16,7 +15,7 @@ export interface LivenessTiming {
 
 /**
  * Tracks which stores are up, once for all Raft groups that two stores share. Every peer is sent a frame each
- * `heartbeatMs`, even an empty one. Quiescent groups have no other sign of their leader, so they are woken when the
+ * `heartbeatMs`. Quiescent groups have no other sign of their leader, so they are woken when the
  * leader's store falls silent or restarts.
  */
 export class Liveness {
@@ -56,8 +55,8 @@ export class Liveness {
     return tookMs;
   }
 
-  /** Sends heartbeats to `stores`, the peers that share a range with this store, and returns the newly silent ones. */
-  tick(stores: ReadonlySet<number>, nowMs: number, frames: Frames): number[] {
+  /** Calls `heartbeat` when due for `stores`, which share a range with this store, and returns the newly silent ones. */
+  tick(stores: ReadonlySet<number>, nowMs: number, heartbeat: (store: number) => void): number[] {
     const silent: number[] = [];
     for (const store of this.peers.keys()) if (!stores.has(store)) this.peers.delete(store);
     for (const store of stores) {
@@ -70,7 +69,7 @@ export class Liveness {
     }
     if (nowMs - this.sentMs >= this.timing.heartbeatMs) {
       this.sentMs = nowMs;
-      for (const store of stores) frames.open(store);
+      for (const store of stores) heartbeat(store);
     }
     return silent;
   }

@@ -6,7 +6,7 @@ import { isStorageFull } from '../../base/errors.js';
 import { VarintReader } from '../../base/varint.js';
 import type { KvWriter, SnapshotEngine } from '../engine/engine.js';
 import type { ReplicaId } from '../raft/configuration.js';
-import type { Message } from '../raft/message.js';
+import { MESSAGE, type Message } from '../raft/message.js';
 import { RAFT_LIMITS, RAFT_TIMING, type RaftLimits, type RaftTiming } from '../raft/settings.js';
 import {
   configureCommand,
@@ -18,13 +18,14 @@ import {
 } from './commands.js';
 import type { Descriptor } from './descriptor.js';
 import { MessageDispatch } from './dispatch.js';
-import { Frames, readFrameHead } from './frames.js';
+import { Frames, ITEM, readFrameHead } from './frames.js';
 import { openIdentity, randomU53, type StoreIdentity } from './identity.js';
 import { recoverAlone, transferTo } from './leadership.js';
 import { Liveness, PEER_CHANGE, peerStores, reportReachability } from './liveness.js';
 import { interceptSink, RECONFIGURER_TIMING, Reconfigurer } from './reconfigurer.js';
 import type { RangeSink, Replica, ReplicaHost, ReplicaLimits } from './replica.js';
 import { type Creation, type Destruction, ReplicaTable } from './replica-table.js';
+import { RunHistory } from './run-history.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
 import { APPLY_BYTES_MAX, FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
 import { mustWrite, Turn, type TurnBatch } from './turn.js';
@@ -58,6 +59,7 @@ import { Unflushed } from './unflushed.js';
  *   garbage.ts, spans.ts          deleting the keys of destroyed replicas
  *   dispatch.ts, frames.ts        messages between stores
  *   liveness.ts                   failure detection between stores
+ *   run-history.ts                detecting that the store was put back to an older copy
  *   turn.ts, unflushed.ts         a turn's transaction, and when its flush can be deferred
  *   descriptor.ts, commands.ts    the formats of a range's metadata and of its commands
  *   identity.ts, records.ts       the store's id, the kinds of records, and their versions
@@ -77,6 +79,7 @@ export class RaftStore implements ReplicaHost {
   private readonly sender: SnapshotSender;
   private readonly messageDispatch: MessageDispatch;
   private readonly liveness: Liveness;
+  private readonly history: RunHistory;
   private readonly reconfigurer: Reconfigurer;
   private readonly current = new Turn();
   /** The replicas that had an event since their last turn. */
@@ -108,6 +111,7 @@ export class RaftStore implements ReplicaHost {
     this.raftLimits = { ...RAFT_LIMITS, applyBytesMax: APPLY_BYTES_MAX, ...options.raftLimits };
     this.limits = { ...REPLICA_LIMITS, ...options.limits };
     this.identity = openIdentity(engine, env.random);
+    this.history = new RunHistory(engine, env.clock, this.timing.heartbeatMs);
     this.sink = interceptSink(
       sink,
       () => this.reconfigurer,
@@ -120,6 +124,9 @@ export class RaftStore implements ReplicaHost {
     this.messageDispatch = new MessageDispatch(this.id, this.table, this.frames, this.sender, {
       touched: replica => this.touch(replica),
       destroy: (replica, target) => this.toDestroy.push({ replica, target }),
+      runs: (from, body) => {
+        if (this.history.receive(from, body)) this.restored(from);
+      },
     });
     const { heartbeatMs, electionTimeoutMinMs: silenceMs } = this.timing;
     this.liveness = new Liveness({ heartbeatMs, silenceMs });
@@ -142,11 +149,20 @@ export class RaftStore implements ReplicaHost {
     return this.table.byRange.values();
   }
 
+  get restoredRanges(): ReadonlySet<number> {
+    return this.history.restoredRanges;
+  }
+
   /** True if `turn` has work to do. */
   get pending(): boolean {
     if (this.isCommitting || this.env.clock.monotonicMs() < this.pausedUntilMs) return false;
     if (this.dirty.size + this.toCreate.length + this.toDestroy.length > 0) return true;
-    return this.unflushed.isDue || !this.table.garbage.isEmpty;
+    return this.isWriteDue;
+  }
+
+  /** True if the store must write although no replica may have work. */
+  private get isWriteDue(): boolean {
+    return this.unflushed.isDue || this.history.isDue || !this.table.garbage.isEmpty;
   }
 
   /** True if the store needs ticks, for example because a replica is awake or a range is shared with other stores. */
@@ -314,7 +330,9 @@ export class RaftStore implements ReplicaHost {
     const stoodStillMs = this.liveness.stalledMs(nowMs);
     if (stoodStillMs > 0) for (const { raft } of this.awake) raft.stalled(stoodStillMs);
     this.peers ??= peerStores(this.id, this.replicas);
-    for (const store of this.liveness.tick(this.peers, nowMs, this.frames)) this.notifyReplicas(store, false);
+    this.history.retain(this.peers);
+    for (const store of this.liveness.tick(this.peers, nowMs, this.sendRuns))
+      this.notifyReplicas(store, false);
     for (const replica of this.awake) {
       replica.tick(nowMs);
       this.dirty.add(replica);
@@ -329,6 +347,23 @@ export class RaftStore implements ReplicaHost {
     this.messageDispatch.tick();
     this.unflushed.tick();
     this.frames.flush();
+  }
+
+  private readonly sendRuns = (store: number): void =>
+    this.frames.add(store, ITEM.RUNS, 0, this.history.reportTo(store));
+
+  /** Marks all replicas as restored, because the store `peer` knows a later state of this one. */
+  private restored(peer: number): void {
+    this.env.log.warn(
+      { store: this.id, peer },
+      'the data directory is older than the cluster knows it, as after a restore from a copy: its replicas catch up before they vote again; if this node does not become ready, run "shoalmq cluster doctor"',
+    );
+    // The copy may repeat the start count of a lost run, and quiescent leaders wake only if they notice a restart.
+    this.frames.starts = this.history.run;
+    for (const replica of this.replicas) {
+      replica.restored();
+      this.sink.changed(replica.rangeId);
+    }
   }
 
   private notifyReplicas(store: number, isReachable: boolean): void {
@@ -390,14 +425,14 @@ export class RaftStore implements ReplicaHost {
     for (const replica of active) this.post(replica, replica.ready?.messages);
     this.frames.flush();
     const batch: TurnBatch = { active, toDestroy: this.toDestroy, toCreate: this.toCreate };
-    if (!this.unflushed.isDue && this.table.garbage.isEmpty && !mustWrite(batch)) {
+    if (!this.isWriteDue && !mustWrite(batch)) {
       this.settle(active);
       return false;
     }
     this.toDestroy = [];
     this.toCreate = [];
     this.batch = batch;
-    if (!this.unflushed.hold(batch)) return true;
+    if (this.history.isDue || !this.unflushed.hold(batch)) return true;
     if (this.batch !== undefined) this.settleBatch();
     return false;
   }
@@ -413,6 +448,7 @@ export class RaftStore implements ReplicaHost {
     this.isCommitting = false;
     this.isOutOfSpace = false;
     this.commits++;
+    this.history.durable();
     this.settleBatch();
   }
 
@@ -430,12 +466,16 @@ export class RaftStore implements ReplicaHost {
       if (this.replica(range.descriptor.id) === undefined) this.start(table.bootstrap(current.writer, range));
     for (const replica of active) if (!replica.isDestroyed) replica.write(current);
     current.end();
+    this.history.write(current.writer, this.peers?.size !== 0);
   }
 
   private post(replica: Replica, messages: readonly Message[] | undefined): void {
     for (const message of messages ?? []) {
       const store = this.storeOf(replica, message.to);
-      if (store !== 0) this.frames.message(store, replica.rangeId, message);
+      if (store === 0) continue;
+      // A restored store must learn of its restore before it votes or counts votes.
+      if (message.kind <= MESSAGE.VOTE_ANSWER) this.sendRuns(store);
+      this.frames.message(store, replica.rangeId, message);
     }
   }
 
@@ -460,12 +500,19 @@ export class RaftStore implements ReplicaHost {
     for (const { replica, target } of removed) {
       this.awake.delete(replica);
       this.driven.delete(replica);
+      if (replica.raft.isRestored) this.reportEmptyLog(replica);
       replica.abandon(target);
     }
     for (const { replica, campaigns } of splitOff) {
       this.start(replica);
       if (campaigns) replica.raft.campaign();
     }
+  }
+
+  /** Makes the leader notice that a restored replica is gone even if the range is idle, so that it is replaced. */
+  private reportEmptyLog(replica: Replica): void {
+    const { id: from, leader: to, term } = replica.raft;
+    this.post(replica, [{ kind: MESSAGE.LOG_END, from, to, term, lastIndex: 0, lastTerm: 0 }]);
   }
 
   /**
@@ -481,6 +528,7 @@ export class RaftStore implements ReplicaHost {
     this.isOutOfSpace = true;
     this.toCreate = [...(batch?.toCreate ?? []), ...this.toCreate];
     this.failures++;
+    this.history.failed();
     this.pausedUntilMs = this.env.clock.monotonicMs() + FULL_PAUSE_MS;
     this.env.log.error(
       { store: this.id },
@@ -509,6 +557,7 @@ export class RaftStore implements ReplicaHost {
   private rangeChanged(range: number): void {
     this.peers = undefined;
     const replica = this.replica(range);
+    this.history.setRestored(range, replica?.raft.isRestored === true);
     if (replica === undefined) return;
     this.driven.add(replica);
     this.touch(replica);

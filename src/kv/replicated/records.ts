@@ -21,6 +21,8 @@ export const RECORD = {
   GARBAGE: 0x67,
   /** The store's identity, kept under range id 0. */
   IDENTITY: 0x69,
+  /** The store's recent runs and its restored ranges, kept under range id 0 (run-history.ts). */
+  RUNS: 0x68,
 } as const;
 
 /**

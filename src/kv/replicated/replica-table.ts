@@ -106,6 +106,7 @@ export class ReplicaTable implements TransitionHost {
       if (this.byRange.has(rangeId)) continue;
       const log = RangeLog.open(rangeId, engine, host.limits)!;
       const replica = new Replica(host, log.replica, log);
+      if (host.restoredRanges.has(rangeId)) replica.restored();
       replica.install = Install.open(rangeId, engine);
       const hasState = getDescriptor(engine, rangeId) !== undefined;
       if (hasState && replica.install?.isCommitted !== true) replica.state = this.openState(rangeId, log);
@@ -207,6 +208,8 @@ export class ReplicaTable implements TransitionHost {
       id,
       this.logOf(rangeId, id, 0, EMPTY_CONFIGURATION, NO_HARD_STATE),
     );
+    // The replica may have existed, and voted, after the copy was made.
+    if (this.host.restoredRanges.size > 0) replica.restored();
     this.byRange.set(rangeId, replica);
     return replica;
   }
@@ -314,7 +317,10 @@ export class ReplicaTable implements TransitionHost {
     putDescriptor(writer, child);
     const replica = this.begin(writer, child, configuration, own.replica, promised, true);
     replica.state!.sessions.merge(parent.sessions, writer);
-    const campaigns = this.byRange.get(parent.descriptor.id)?.isLeader === true;
+    const parentReplica = this.byRange.get(parent.descriptor.id);
+    if (parentReplica?.raft.isRestored || empty?.raft.isRestored) replica.raft.restored();
+    if (parentReplica?.isCatchingUp) replica.verify();
+    const campaigns = parentReplica?.isLeader === true;
     this.splitOff.push({ replica, campaigns });
   }
 
@@ -326,10 +332,11 @@ export class ReplicaTable implements TransitionHost {
 
   preparedSource(source: number, preparedAt: number, target: number, turn: Turn): RangeState | 'waits' {
     const replica = this.byRange.get(source);
-    if (replica?.state !== undefined && replica.catchUp(preparedAt, turn)) return replica.state;
-    // The source was destroyed as obsolete before the target's replica existed here. Destroy the target's replica too,
-    // and its leader will replace it.
-    if (!this.byRange.has(source)) this.destroy(this.byRange.get(target)!, turn.writer, 0);
+    const isLost = replica?.hasLost(preparedAt) === true;
+    if (!isLost && replica?.state !== undefined && replica.catchUp(preparedAt, turn)) return replica.state;
+    // The source was destroyed as obsolete before the target's replica existed here, or a restore has cut its log short.
+    // Destroy the target's replica too, and its leader will replace it.
+    if (isLost || !this.byRange.has(source)) this.destroy(this.byRange.get(target)!, turn.writer, 0);
     return 'waits';
   }
 

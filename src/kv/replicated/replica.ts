@@ -3,7 +3,7 @@ import { ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import type { Engine } from '../engine/engine.js';
 import type { Boundary } from '../kv.js';
-import type { ReplicaId } from '../raft/configuration.js';
+import { NOBODY, type ReplicaId } from '../raft/configuration.js';
 import { FEED } from '../raft/progress.js';
 import { Raft } from '../raft/raft.js';
 import type { Entry, HardState, Ready, Refusal, RefusalReason } from '../raft/ready.js';
@@ -41,7 +41,7 @@ export interface RangeSink extends OutcomeSink {
     reason: RefusalReason | 'wrong-range',
     leaderStore: number,
   ): void;
-  /** Reports that the range's descriptor, leader or term has changed, or that its replica is gone. */
+  /** Reports that the range's descriptor, leader or term has changed, or that its replica is restored, current or gone. */
   changed(range: number): void;
 }
 
@@ -54,6 +54,8 @@ export interface ReplicaHost {
   readonly limits: ReplicaLimits;
   readonly sink: RangeSink;
   readonly table: ReplicaTable;
+  /** The ranges whose replicas have not caught up since a restore. */
+  readonly restoredRanges: ReadonlySet<number>;
   storeOf(replica: Replica, id: ReplicaId): number;
 }
 
@@ -90,6 +92,8 @@ export class Replica {
   chunksFrom = 0;
   /** The time at which the replica noticed that it is no longer a member, or 0 while it is one. */
   private removedAtMs = 0;
+  private isVerifying = false;
+  private wasRestoredAlone = false;
   ready: Ready | undefined;
   private readonly host: ReplicaHost;
   private readonly pending = new Pending();
@@ -101,6 +105,8 @@ export class Replica {
   private appliedTo: number;
   private reportedTerm = -1;
   private reportedLeader = -1;
+  private reportedRestored = false;
+  private reportedCatchingUp = false;
   private reportedDescriptor: Descriptor | undefined;
 
   constructor(host: ReplicaHost, id: ReplicaId, log: RangeLog) {
@@ -178,6 +184,40 @@ export class Replica {
     return (
       this.isAlone() && ready === undefined && raft.lastIndex === appliedTo && log.lastIndex === appliedTo
     );
+  }
+
+  // -- Catching up ---------------------------------------------------------------------------------------------
+
+  /** Makes {@link isCatchingUp} true until the replica has applied everything that is committed by now. */
+  verify(): void {
+    this.isVerifying = true;
+  }
+
+  /** Reports that the store's data is an older copy. */
+  restored(): void {
+    this.raft.restored();
+    this.wasRestoredAlone = this.raft.isSoleVoter;
+  }
+
+  /** True until a linearizable read has shown that the replica is current, after `verify` or a restore. */
+  get isCatchingUp(): boolean {
+    return this.isVerifying || this.raft.isRestored;
+  }
+
+  /** True if the restored copy was its range's only voter, and may thus have committed entries of its own since. */
+  get isForked(): boolean {
+    return this.wasRestoredAlone && this.raft.isRestored;
+  }
+
+  /** Returns whether a restore may have taken an entry that this replica has acknowledged. */
+  hasLost(index: number): boolean {
+    const { raft, state } = this;
+    return raft.isRestored ? raft.commitIndex < index || state === undefined : raft.lastIndex < index;
+  }
+
+  private caughtUp(): void {
+    this.isVerifying = this.wasRestoredAlone = false;
+    this.raft.caughtUp();
   }
 
   // -- Turn ----------------------------------------------------------------------------------------------------
@@ -362,11 +402,15 @@ export class Replica {
     if (
       this.reportedTerm === raft.term &&
       this.reportedLeader === raft.leader &&
+      this.reportedRestored === raft.isRestored &&
+      this.reportedCatchingUp === this.isCatchingUp &&
       this.reportedDescriptor === this.descriptor
     )
       return;
     this.reportedTerm = raft.term;
     this.reportedLeader = raft.leader;
+    this.reportedRestored = raft.isRestored;
+    this.reportedCatchingUp = this.isCatchingUp;
     this.reportedDescriptor = this.descriptor;
     host.sink.changed(this.rangeId);
   }
@@ -377,7 +421,8 @@ export class Replica {
       if (index < 0 || index > this.appliedTo) continue;
       this.reads.delete(context);
       this.readsConfirmed--;
-      if (this.state.descriptor.merging !== undefined)
+      if (context === CATCH_UP_READ) this.caughtUp();
+      else if (this.state.descriptor.merging !== undefined)
         this.host.sink.readRefused(this.rangeId, context, 'wrong-range', 0);
       else this.host.sink.readable(this.rangeId, context);
     }
@@ -385,7 +430,7 @@ export class Replica {
 
   private refused({ what, session, sequence, reason, isCertain }: Refusal): void {
     const { sink } = this.host;
-    if (what === 'read' && this.reads.delete(sequence))
+    if (what === 'read' && this.reads.delete(sequence) && sequence !== CATCH_UP_READ)
       sink.readRefused(this.rangeId, sequence, reason, this.leaderStore);
     if (what !== 'proposal' || !this.pending.take(session, sequence)) return;
     const bytes = LEADER.reset().u53(this.leaderStore);
@@ -404,6 +449,8 @@ export class Replica {
   tick(nowMs: number): void {
     this.raft.tick();
     this.silentTicks++;
+    if (this.isCatchingUp && this.raft.leader !== NOBODY && !this.reads.has(CATCH_UP_READ))
+      this.read(CATCH_UP_READ, 'index');
     if (this.pending.count > 0) this.giveUpBefore(nowMs - this.host.limits.proposalTimeoutMs);
   }
 
@@ -430,6 +477,7 @@ export class Replica {
         this.report(session, sequence, OUTCOME.WRONG_RANGE, bytes),
       );
     }
+    this.reads.delete(CATCH_UP_READ);
     for (const context of this.reads.keys())
       this.host.sink.readRefused(this.rangeId, context, 'wrong-range', 0);
     this.reads.clear();
@@ -478,13 +526,15 @@ export class Replica {
   /** True if the replica needs no ticks until its next event. */
   get canSleep(): boolean {
     if (this.pending.count + this.reads.size > 0 || this.install !== undefined) return false;
-    if (this.state === undefined) return false;
+    if (this.state === undefined || this.isCatchingUp) return false;
     return this.raft.isQuiescent && !this.hasBacklog;
   }
 }
 
 /** An empty replica sends an inquiry after this many silent ticks, which is ten seconds by default. */
 const SILENT_TICKS_MAX = 100;
+/** The context of the replica's own read, which shows that it has caught up. No caller uses it. */
+const CATCH_UP_READ = Number.MAX_SAFE_INTEGER;
 const CATCH_UP_BYTES = 1024 * 1024;
 const NOTHING = new ByteWriter(0);
 const LEADER = new ByteWriter(16);

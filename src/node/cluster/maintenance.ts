@@ -1,11 +1,17 @@
-import { distribute, Maintenance, type MaintenanceOrder } from '../../admin/maintenance.js';
-import type { MaintenanceSource, NodeName } from '../../admin/maintenance-commands.js';
-import { type MaintenanceReport, maintenanceService } from '../../admin/maintenance-service.js';
+import { DrainDecider, type NodeName } from '../../admin/drain-decision.js';
+import { TIMERS } from '../../admin/io/timers.js';
+import { type Drain, distribute, Maintenance, type MaintenanceOrder } from '../../admin/maintenance.js';
+import type { MaintenanceSource } from '../../admin/maintenance-commands.js';
+import {
+  type DrainVerdict,
+  type MaintenanceReport,
+  maintenanceService,
+} from '../../admin/maintenance-service.js';
 import { serverIdOf } from '../../admin/node-service.js';
 import type { Env } from '../../base/env.js';
 import { SESSIONS, total } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
-import { type Departure, departure, sumDepartures } from '../../kv/balance/departure.js';
+import { type Departure, departure, sumDepartures, withDraining } from '../../kv/balance/departure.js';
 import { type DrainMode, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
 import { type RpcResult, rpcFailure } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
@@ -13,12 +19,15 @@ import type { HostId } from '../../underlay/message.js';
 import type { KvRelay } from '../relay/relay.js';
 import type { Thread } from '../threads/threads.js';
 import type { ClusterContext, ClusterPart } from './part.js';
+import { StoreReadiness } from './store-readiness.js';
 
 const ORDER_DESCRIPTIONS = {
   drain: 'moving clients and ranges to other nodes, so that this node can be stopped',
   undrain: 'this node serves again',
   shed: 'moving surplus clients to other nodes',
 } as const;
+
+const NO_CLUSTER = rpcFailure('server-not-found', 'this node is in no cluster');
 
 /** The number of kinds of connected sessions: transient and persistent. */
 const SESSION_KINDS = 2;
@@ -28,6 +37,8 @@ const STORES_EACH_MS = 1_000;
 
 /** Drains this node on an operator's order (admin/maintenance.ts), and forwards such orders to other nodes. */
 export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable {
+  readonly decider: DrainDecider;
+  private readonly readiness: StoreReadiness;
   private readonly machine = new Maintenance();
   private readonly env: Env;
   /** One relay for each store group. */
@@ -46,6 +57,8 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     this.env = env;
     this.relays = relays;
     this.threads = threads;
+    this.decider = new DrainDecider(this, env.clock, TIMERS.sleep);
+    this.readiness = new StoreReadiness(env, relays);
   }
 
   join(context: ClusterContext): void {
@@ -53,7 +66,12 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     const { rpc, self, own } = context;
     const order = (request: { readonly order: MaintenanceOrder }, reply: Reply<MaintenanceReport>) =>
       reply.done(this.execute(request.order));
-    own(rpc.serve(maintenanceService, { order }, { id: serverIdOf(self.id) }));
+    const drain = async (request: { readonly order: Drain }, reply: Reply<DrainVerdict>) => {
+      const answer = await this.decider.request(self.id, request.order);
+      reply.done(answer.kind === 'ok' ? answer.value : { refusal: answer.detail });
+    };
+    own(rpc.serve(maintenanceService, { order, drain }, { id: serverIdOf(self.id) }));
+    this.readiness.start(self.id);
   }
 
   onAgentOutput(): void {}
@@ -61,13 +79,14 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   /** Cancels a drain, because no other node can take the clients of a node that has left its cluster. */
   leftCluster(): void {
     this.context = undefined;
+    this.readiness.close();
     if (this.machine.isBusy && !this.isClosed) this.execute({ kind: 'undrain' });
   }
 
   /** The reason why this node is not ready for clients, or undefined while it is serving. */
   get reason(): string | undefined {
     return this.machine.phase === 'serving'
-      ? undefined
+      ? this.readiness.reason
       : 'the node is drained by an operator, until "shoalmq node undrain" or its next start';
   }
 
@@ -81,18 +100,24 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     return (this.context?.hosts() ?? []).map(({ id, name }) => ({ id, name }));
   }
 
-  departure(stores: readonly number[], isForGood: boolean): Departure {
-    const all = this.relays.map(({ statuses }) =>
-      departure(statuses.view(), statuses.overrides.stopped, stores, isForGood),
-    );
+  departure(stores: readonly number[], isForGood: boolean, absent: readonly HostId[] = []): Departure {
+    const all = this.relays.map(({ statuses }) => {
+      const view = withDraining(statuses.view(), store => absent.includes(statuses.hostOf(store)));
+      return departure(view, statuses.overrides.stopped, stores, isForGood);
+    });
     return sumDepartures(all);
   }
 
   async ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
     const { context } = this;
-    if (context === undefined) return rpcFailure('server-not-found', 'this node is in no cluster');
+    if (context === undefined) return NO_CLUSTER;
     if (host === context.self.id) return { kind: 'ok', value: this.execute(order) };
     return context.rpc.client(maintenanceService).order.ask({ host, order });
+  }
+
+  async forward(host: HostId, order: Drain): Promise<RpcResult<DrainVerdict>> {
+    const client = this.context?.rpc.client(maintenanceService);
+    return client?.drain.ask({ host, order }) ?? NO_CLUSTER;
   }
 
   // -- This node -----------------------------------------------------------------------------------------------
@@ -107,7 +132,8 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     const { phase, isForGood, isShedding } = machine;
     const { clients } = this;
     const figures = { takesClients: clients.length > 0, clients: sum(clients), stores: this.ownStores };
-    return { phase, isForGood, isShedding, ...figures };
+    const isUnready = this.isClosed || this.readiness.reason !== undefined;
+    return { phase, isForGood, isShedding, isDeciding: this.decider.isDeciding, isUnready, ...figures };
   }
 
   private tick(): void {
@@ -162,6 +188,7 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   /** Stops draining because the node shuts down. */
   close(): void {
     this.isClosed = true;
+    this.readiness.close();
     clearInterval(this.timer);
   }
 }

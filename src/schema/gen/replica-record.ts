@@ -158,8 +158,18 @@ level():number {
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 2;
 }
 
+catchingUp():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 44);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
+restored():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 46);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startReplicaRecord(builder:flatbuffers.Builder) {
-  builder.startObject(20);
+  builder.startObject(22);
 }
 
 static addEpoch(builder:flatbuffers.Builder, epoch:number) {
@@ -290,12 +300,20 @@ static addLevel(builder:flatbuffers.Builder, level:number) {
   builder.addFieldInt8(19, level, 2);
 }
 
+static addCatchingUp(builder:flatbuffers.Builder, catchingUp:boolean) {
+  builder.addFieldInt8(20, +catchingUp, +false);
+}
+
+static addRestored(builder:flatbuffers.Builder, restored:boolean) {
+  builder.addFieldInt8(21, +restored, +false);
+}
+
 static endReplicaRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, genesis:number, pristine:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, level:number):flatbuffers.Offset {
+static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, genesis:number, pristine:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, level:number, catchingUp:boolean, restored:boolean):flatbuffers.Offset {
   ReplicaRecord.startReplicaRecord(builder);
   ReplicaRecord.addEpoch(builder, epoch);
   ReplicaRecord.addStart(builder, startOffset);
@@ -317,6 +335,8 @@ static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffse
   ReplicaRecord.addEpochSinceMs(builder, epochSinceMs);
   ReplicaRecord.addSole(builder, sole);
   ReplicaRecord.addLevel(builder, level);
+  ReplicaRecord.addCatchingUp(builder, catchingUp);
+  ReplicaRecord.addRestored(builder, restored);
   return ReplicaRecord.endReplicaRecord(builder);
 }
 }

@@ -106,6 +106,8 @@ export class StoreDriver implements Closable, StoreHandler {
       outcome: (session, sequence, outcome) => this.manager.outcome(session, sequence, outcome),
       changed: () => this.scheduleManager(MANAGER_SOON_MS),
     });
+    // The node's readiness waits until the replicas found on disk have caught up (kv/balance/arrival.ts).
+    if (services.length > 0) for (const replica of store.replicas) replica.verify();
     this.wake();
   }
 

@@ -50,3 +50,21 @@ describe('a departing store', () => {
     expect(of(1, { id: 1, stores: [1] }, {}, true).stranded).toEqual([SERVICE.MAP]);
   });
 });
+
+describe('a departure beside other changes', () => {
+  it('does not count on a restored voter', () => {
+    expect(of(3, { ...RANGE, more: { restored: true } }).stranded).toEqual([SERVICE.MAP]);
+  });
+
+  it('strands a range whose draining voters have no other store to give their votes to', () => {
+    const range = { id: 1, stores: [2, 3, 4] };
+    expect(of(4, range, { 3: { draining: true }, 4: { draining: true } }).stranded).toEqual([SERVICE.MAP]);
+    expect(of(4, range, { 4: { draining: true } }).stranded).toEqual([]);
+  });
+
+  it('is not over until the successor has the vote', () => {
+    const range = { id: 1, stores: [2, 3, 4], learners: [1] };
+    expect(of(4, { ...range, more: { changing: true } }).votes).toBe(1);
+    expect(of(4, range).votes).toBe(0);
+  });
+});

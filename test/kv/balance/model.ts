@@ -150,6 +150,8 @@ export class Model {
       genesis,
       pristine,
       changing: false,
+      catchingUp: false,
+      restored: false,
 
       load: leads ? load : { ...IDLE, bytes: load.bytes },
       silent: leads

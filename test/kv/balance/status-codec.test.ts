@@ -37,6 +37,8 @@ const replica: fc.Arbitrary<PublishedReplica> = fc.record({
   genesis: id,
   pristine: fc.boolean(),
   changing: fc.boolean(),
+  catchingUp: fc.boolean(),
+  restored: fc.boolean(),
   level: fc.integer({ min: 2, max: 255 }),
   load: fc.record({
     bytes: figure,

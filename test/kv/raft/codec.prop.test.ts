@@ -50,6 +50,13 @@ const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constant(MESSAGE.PRE_VOTE_ANSWER), ...envelope, granted: flag }),
   fc.record({ kind: fc.constant(MESSAGE.VOTE), ...envelope, lastIndex: u53, lastTerm: u53, force: flag }),
   fc.record({ kind: fc.constant(MESSAGE.VOTE_ANSWER), ...envelope, granted: flag }),
+  fc.record({
+    kind: fc.constantFrom(MESSAGE.PRE_VOTE_ANSWER, MESSAGE.VOTE_ANSWER),
+    ...envelope,
+    granted: fc.constant(true),
+    isRestored: fc.constant(true as const),
+  }),
+  fc.record({ kind: fc.constant(MESSAGE.LOG_END), ...envelope, lastIndex: u53, lastTerm: u53 }),
   append,
   fc.record({
     kind: fc.constant(MESSAGE.APPEND_ANSWER),

@@ -63,6 +63,8 @@ function describeBody(message: Message): string {
     }
     case MESSAGE.HEARTBEAT_ANSWER:
       return message.round > 0 ? `heard ${message.round}` : 'no';
+    case MESSAGE.LOG_END:
+      return `log ends at ${message.lastIndex}/${message.lastTerm}`;
     case MESSAGE.TIMEOUT_NOW:
       return 'campaign now';
     case MESSAGE.PROPOSE:

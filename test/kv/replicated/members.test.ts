@@ -132,8 +132,8 @@ describe('members', () => {
       expect(host.store.replica(RANGE)).toBeUndefined();
       let records = 0;
       host.engine.scan(Uint8Array.of(0x4c), Uint8Array.of(0x4d), () => ++records > 0);
-      // Only the store's identity and the tombstone remain.
-      expect(records).toBe(2);
+      // Only the store's identity, its runs and the tombstone remain.
+      expect(records).toBe(3);
     }
     fill(cluster, 40, 1);
     cluster.run(1000);

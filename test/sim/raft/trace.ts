@@ -55,6 +55,8 @@ function contentWords(message: Message): string {
       return `heartbeat ${message.round}, commit ${message.commit}${message.quiesce ? ', be quiet' : ''}`;
     case MESSAGE.HEARTBEAT_ANSWER:
       return `heartbeat answer ${message.round}`;
+    case MESSAGE.LOG_END:
+      return `log ends at ${message.lastIndex} of t${message.lastTerm}`;
     case MESSAGE.TIMEOUT_NOW:
       return 'campaign now';
     case MESSAGE.PROPOSE:

@@ -2,6 +2,7 @@ import { ShoalError } from '../../../src/base/errors.js';
 import type {
   EngineSnapshot,
   EntryVisitor,
+  KvReader,
   KvWriter,
   SnapshotEngine,
 } from '../../../src/kv/engine/engine.js';
@@ -51,10 +52,30 @@ export class RangeDisk {
     return this.#engine;
   }
 
+  /** Returns a new disk with everything that is durable now. */
+  copy(): RangeDisk {
+    const copy = new RangeDisk(this.world, this.random.fork(`copy ${this.world.nowMs}`));
+    copyInto(copy.#durable, this.#durable);
+    for (const service of this.bootstrapped) copy.bootstrapped.add(service);
+    return copy;
+  }
+
   crash(): void {
     this.#engine?.crash();
     this.#engine = undefined;
   }
+}
+
+export function copyInto(target: MemoryEngine, source: KvReader): MemoryEngine {
+  const all: [Uint8Array, Uint8Array][] = [];
+  source.scan(Uint8Array.of(0), Uint8Array.of(255), (key, value) => all.push([key, value]) > 0);
+  target.write(
+    writer => {
+      for (const [key, value] of all) writer.put(key, value);
+    },
+    () => undefined,
+  );
+  return target;
 }
 
 class DiskEngine implements SnapshotEngine {
@@ -70,14 +91,7 @@ class DiskEngine implements SnapshotEngine {
     this.#disk = disk;
     this.#durable = durable;
     this.#run = run;
-    const all: [Uint8Array, Uint8Array][] = [];
-    durable.scan(Uint8Array.of(0), Uint8Array.of(255), (key, value) => all.push([key, value]) > 0);
-    this.#current.write(
-      writer => {
-        for (const [key, value] of all) writer.put(key, value);
-      },
-      () => undefined,
-    );
+    copyInto(this.#current, durable);
   }
 
   get(key: Uint8Array): Uint8Array | undefined {

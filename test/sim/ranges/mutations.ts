@@ -202,4 +202,102 @@ export const MUTATIONS: readonly Mutation[] = [
       edit('src/kv/replicated/dispatch', ': this.isGone(replica, id))', ': id < 0)'),
     ],
   },
+  {
+    name: 'restore-unnoticed',
+    about: 'a store ignores the checkpoints that its peers know and its disk lacks',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/replicated/run-history', 'return lost.length > 0;', 'return false;')],
+  },
+  {
+    name: 'restored-votes',
+    about: 'the vote of a restored replica counts like any other',
+    scenario: 'range-disks',
+    edits: [
+      edit('src/kv/raft/election', 'if (isRestored) core.restoredVotes', 'if (false) core.restoredVotes'),
+    ],
+  },
+  {
+    name: 'restored-campaigns',
+    about: 'a restored replica campaigns',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/raft/core', 'this.isVoter && !this.isRestored', 'this.isVoter')],
+  },
+  {
+    name: 'restored-never-count',
+    about: 'the votes of restored replicas do not count even in a unanimous election',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/raft/election', ' || restoredVotes.has(id)', '')],
+  },
+  {
+    name: 'restore-forgotten',
+    about: 'a restart ends the restored state of a replica',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/replicated/replica-table', 'if (host.restoredRanges.has(rangeId))', 'if (false)')],
+  },
+  {
+    name: 'match-never-lowered',
+    about: 'a leader does not send a follower the entries that it has lost',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/raft/progress', 'this.match = this.sentCommit = 0;', '')],
+  },
+  {
+    name: 'commit-unchecked',
+    about: "a follower commits its own entries up to a heartbeat's index without knowing that they match",
+    scenario: 'range-disks',
+    edits: [edit('src/kv/raft/restore', ' && lastTerm === term', '')],
+  },
+  {
+    name: 'restored-child-votes',
+    about: 'a range that a restored replica splits off again is not restored',
+    scenario: 'range-disks',
+    edits: [
+      edit(
+        'src/kv/replicated/replica-table',
+        'if (parentReplica?.raft.isRestored || empty?.raft.isRestored)',
+        'if (false)',
+      ),
+    ],
+  },
+  {
+    name: 'restored-merges',
+    about: 'a restored store repeats a merge although its source has lost entries',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/replicated/replica-table', 'replica?.hasLost(preparedAt) === true', 'false')],
+  },
+  {
+    name: 'fork-kept',
+    about: 'a restored sole voter keeps its replica although the range has a leader elsewhere',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/replicated/replica', 'this.wasRestoredAlone = this.raft.isSoleVoter;', '')],
+  },
+  {
+    name: 'predecessor-kept',
+    about: 'a voter whose node has returned with an empty disk is not replaced at once',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/balance/replica-count', ' || successorOf(view, status) !== undefined', '')],
+  },
+  {
+    name: 'ready-without-vote',
+    about: 'a store that has started is ready before it has its votes',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/balance/arrival', 'sum.votes++;', 'continue;')],
+  },
+  {
+    name: 'spare-store-leaves',
+    about: 'a store is drained although draining voters need it for their votes',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/balance/departure', 'areMoved && isAwaited(view, replica, leaving)', 'false')],
+  },
+  {
+    name: 'drained-before-handover',
+    about: 'a store counts as drained while its successor has no vote yet',
+    scenario: 'range-disks',
+    edits: [edit('src/kv/balance/departure', 'votes === 0 && isChangeUnderWay(view, replica)', 'false')],
+  },
+  {
+    name: 'drains-overlap',
+    about: 'a node decides on a drain while another one does',
+    scenario: 'range-disks',
+    edits: [edit('src/admin/drain-decision', 'this.isDeciding && rivals.length === 0', 'true')],
+  },
 ];

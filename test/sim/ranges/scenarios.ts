@@ -6,6 +6,7 @@ import { GOOD_DISK } from '../raft/disk.js';
 import { SeededRandom } from '../random.js';
 import { fail, percentile } from '../underlay/checkers.js';
 import { type Figure, MINUTE_MS } from '../underlay/story.js';
+import { changeDisks } from './disks.js';
 import { changeRules, order } from './operator.js';
 import { recoverAll } from './recovery.js';
 import type { RangeStoreNode } from './store.js';
@@ -171,6 +172,8 @@ export interface RangeScenario {
   readonly fromMs: number;
   /** Many ranges lose their majority, and an operator forces their recovery. */
   readonly hasDisasters?: true;
+  /** Starts a sequence of faults that depend on each other. It begins none after `untilMs`. */
+  readonly story?: (world: RangeWorld, untilMs: number) => void;
   /**
    * Faults end at this time, and clients start half a minute later. If it is undefined, clients work from the start.
    */
@@ -217,6 +220,14 @@ export const RANGE_SCENARIOS: readonly RangeScenario[] = [
     everyMs: 15_000,
     fromMs: STARTUP_MS,
     hasDisasters: true,
+  },
+  {
+    name: 'range-disks',
+    about: 'one store after the other returns with an older copy of its disk, or with an empty one',
+    faults: [lateMail],
+    everyMs: 60_000,
+    fromMs: STARTUP_MS,
+    story: changeDisks,
   },
   {
     name: 'range-parts',
@@ -354,6 +365,7 @@ function live(world: RangeWorld, scenario: RangeScenario, totalMs: number): read
     });
   }
   if (scenario.hasDisasters === true) for (const atMs of DISASTERS_MS) disaster(world, atMs);
+  scenario.story?.(world, faultsEndMs);
   for (let atMs = scenario.fromMs; atMs < faultsEndMs; atMs += random.between(0, 2 * scenario.everyMs)) {
     if (scenario.hasDisasters === true && DISASTERS_MS.some(ms => atMs > ms && atMs < ms + DISASTER_MS))
       continue;

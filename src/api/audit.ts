@@ -10,6 +10,8 @@ export interface AuditedRequest {
 
 /** The log never has the fields of a body whose names match, because they may hold secrets or users' data. */
 const HIDDEN = /payload|secret|password|token|hash|code|value|piece|data/i;
+const DEPTH_MAX = 3;
+const SUMMARY_LENGTH_MAX = 4_096;
 const FIELDS_MAX = 16;
 const TEXT_LENGTH_MAX = 256;
 
@@ -21,13 +23,21 @@ export function audit(log: Log, route: Route, request: AuditedRequest, status: n
   const what = {
     method: route.method,
     url: url.slice(0, TEXT_LENGTH_MAX * 4),
-    body: summaryOf(body, 2),
+    body: boundedSummaryOf(body),
     status,
   };
   log.info({ audit: true, caller: name, role, tenant, address, ...what }, `audit: ${route.summary}`);
 }
 
-/** Returns a bounded copy of a JSON value, down to `depth` levels of objects. */
+/** Returns the deepest summary that is short enough for a log line. */
+function boundedSummaryOf(body: unknown): unknown {
+  for (let depth = DEPTH_MAX; ; depth--) {
+    const summary = summaryOf(body, depth);
+    if (depth === 1 || (JSON.stringify(summary) ?? '').length <= SUMMARY_LENGTH_MAX) return summary;
+  }
+}
+
+/** Returns a shortened copy of a JSON value, down to `depth` levels of objects. */
 function summaryOf(value: unknown, depth: number): unknown {
   if (typeof value === 'string') return value.slice(0, TEXT_LENGTH_MAX);
   if (typeof value !== 'object' || value === null) return value;

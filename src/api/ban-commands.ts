@@ -1,6 +1,14 @@
 import { type Answer, ok, type Refusal, refusal } from '../admin/admin.js';
 import type { Env } from '../base/env.js';
-import { BAN, type Ban, type BanTarget, banId, canonicalRange, isInForce } from '../records/bans.js';
+import {
+  BAN,
+  type Ban,
+  type BanTarget,
+  banId,
+  banIdPrefix,
+  canonicalRange,
+  isInForce,
+} from '../records/bans.js';
 import type { Records } from '../records/records.js';
 
 /** Lists, adds and removes bans for the routes under /api/v1 and /api/v5. */
@@ -12,17 +20,15 @@ export interface BanSources {
 
 /** The limit applies to each tenant, and to the bans for all tenants, so that no tenant can use up the records. */
 export const BANS_MAX = 10_000;
-/** Each new ban removes up to this many expired ones. */
+/** Each new ban removes up to this many expired bans of its tenant. */
 const PURGED_MAX = 4;
 
 const NO_RANGE = refusal(400, 'an address has to be an IP address, or a range such as 10.0.0.0/8');
 
-/** Returns the bans in force. If `tenant` is defined, it returns only the bans that name this tenant. */
-export function listBans({ records, env }: BanSources, tenant: string | undefined): Ban[] {
+/** Yields the bans in force whose ids begin with `idPrefix` and come after `afterId`. */
+export function* listBans({ records, env }: BanSources, idPrefix: string, afterId = ''): Generator<Ban> {
   const nowMs = env.clock.wallMs();
-  return records
-    .list(BAN)
-    .filter(ban => isInForce(ban, nowMs) && (tenant === undefined || ban.tenant === tenant));
+  for (const ban of records.list(BAN, idPrefix, afterId)) if (isInForce(ban, nowMs)) yield ban;
 }
 
 /** Stores a ban, unless its target is banned already. @throws RecordsError. */
@@ -33,8 +39,8 @@ export async function addBan({ records, env }: BanSources, wanted: Ban): Promise
   if (!isInForce(ban, nowMs)) return refusal(400, 'the end of the ban is in the past');
   const unlessExpired = (one: Ban | undefined) =>
     one !== undefined && isInForce(one, nowMs) ? one : undefined;
-  const all = records.list(BAN);
-  if (all.filter(one => one.tenant === ban.tenant && isInForce(one, nowMs)).length >= BANS_MAX)
+  const all = [...records.list(BAN, banIdPrefix(ban.tenant))];
+  if (all.filter(one => isInForce(one, nowMs)).length >= BANS_MAX)
     return refusal(409, `there are ${BANS_MAX} bans already: remove some, or ban a range of addresses`);
   const expired = all.filter(one => !isInForce(one, nowMs)).slice(0, PURGED_MAX);
   await Promise.all(expired.map(one => records.update(BAN, banId(one), unlessExpired)));

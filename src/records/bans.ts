@@ -33,9 +33,13 @@ export const BAN: RecordKind<Ban> = {
   },
 };
 
-/** Returns the id of a ban's record. The tenant's length keeps ids apart, because names may contain any character. */
-export function banId({ kind, who, tenant = '' }: BanTarget): string {
-  return `${kind}/${tenant.length}/${tenant}/${who}`;
+export function banId({ kind, who, tenant }: BanTarget): string {
+  return `${banIdPrefix(tenant)}${kind}/${who}`;
+}
+
+/** Returns the beginning of the ids of a tenant's bans. It has the name's length, because a name may contain a slash. */
+export function banIdPrefix(tenant = ''): string {
+  return `${tenant.length}/${tenant}/`;
 }
 
 export function isInForce({ untilMs }: Ban, nowMs: number): boolean {
@@ -62,8 +66,8 @@ const PREFIX = prefixOf(BAN);
 export class BanList {
   private readonly byRecord = new Map<string, Ban>();
   private readonly byTarget = new Map<string, Ban>();
-  /** The number of address bans with each prefix length. */
-  private readonly prefixLengths = new Map<number, number>();
+  /** The number of address bans with each prefix length, by tenant, so that one tenant's bans slow down no other. */
+  private readonly prefixLengths = new Map<string | undefined, Map<number, number>>();
 
   get isEmpty(): boolean {
     return this.byRecord.size === 0;
@@ -88,26 +92,36 @@ export class BanList {
   private index(ban: Ban, step: number): string {
     if (ban.kind !== 'address') return banId(ban);
     const { first, prefixBits } = parseRange(ban.who)!;
-    const count = (this.prefixLengths.get(prefixBits) ?? 0) + step;
-    if (count === 0) this.prefixLengths.delete(prefixBits);
-    else this.prefixLengths.set(prefixBits, count);
+    const counts = this.prefixLengths.get(ban.tenant) ?? new Map<number, number>();
+    counts.set(prefixBits, (counts.get(prefixBits) ?? 0) + step);
+    if (counts.get(prefixBits) === 0) counts.delete(prefixBits);
+    if (counts.size === 0) this.prefixLengths.delete(ban.tenant);
+    else this.prefixLengths.set(ban.tenant, counts);
     return banId({ ...ban, who: `${first}/${prefixBits}` });
   }
 
   /** Returns a ban that is in force for the client, if there is one. */
-  find({ tenant, clientId, user, address }: BanCandidate, nowMs: number): Ban | undefined {
-    const inForce = (target: BanTarget) => {
-      const ban = this.byTarget.get(banId(target));
+  find(client: BanCandidate, nowMs: number): Ban | undefined {
+    const forAll = this.findAmong(undefined, client, nowMs);
+    return forAll ?? (client.tenant === undefined ? undefined : this.findAmong(client.tenant, client, nowMs));
+  }
+
+  /** Searches the bans of one tenant, or the bans for all tenants if `tenant` is undefined. */
+  private findAmong(tenant: string | undefined, client: BanCandidate, nowMs: number): Ban | undefined {
+    const inForce = (kind: BanKind, who: string) => {
+      const ban = this.byTarget.get(banId({ kind, who, tenant }));
       return ban !== undefined && isInForce(ban, nowMs) ? ban : undefined;
     };
-    const matching = (kind: BanKind, who: string) => inForce({ kind, who }) ?? inForce({ kind, who, tenant });
-    let ban = matching('clientId', clientId) ?? (user ? matching('user', user) : undefined);
+    let ban = inForce('clientId', client.clientId);
+    if (client.user) ban ??= inForce('user', client.user);
     // A password file names the user of a tenant in this way, so operators do too.
-    if (user && tenant !== undefined) ban ??= matching('user', `${tenant}/${user}`);
-    const bits = this.prefixLengths.size > 0 ? parseAddress(address) : undefined;
+    if (client.user && client.tenant !== undefined)
+      ban ??= inForce('user', `${client.tenant}/${client.user}`);
+    const lengths = this.prefixLengths.get(tenant);
+    const bits = lengths && parseAddress(client.address);
     if (bits !== undefined)
-      for (const length of this.prefixLengths.keys())
-        ban ??= matching('address', `${rangeAround(bits, length).first}/${length}`);
+      for (const length of lengths!.keys())
+        ban ??= inForce('address', `${rangeAround(bits, length).first}/${length}`);
     return ban;
   }
 }

@@ -106,11 +106,13 @@ export class Records {
     return readRecord(kind, this.copy.get(prefixOf(kind) + id)?.text);
   }
 
-  /** Returns the records of a kind, sorted by id. */
-  list<Value>(kind: RecordKind<Value>): Value[] {
-    const prefix = prefixOf(kind);
-    const keys = [...this.copy.keys()].filter(key => key.startsWith(prefix)).sort();
-    return keys.map(key => readRecord(kind, this.copy.get(key)!.text)).filter(value => value !== undefined);
+  /** Yields the records of a kind whose ids begin with `idPrefix` and come after `afterId`, sorted by id. */
+  *list<Value>(kind: RecordKind<Value>, idPrefix = '', afterId = ''): Generator<Value> {
+    const [start, after] = [prefixOf(kind) + idPrefix, prefixOf(kind) + afterId];
+    for (const key of [...this.copy.keys()].filter(one => one.startsWith(start) && one > after).sort()) {
+      const value = readRecord(kind, this.copy.get(key)?.text);
+      if (value !== undefined) yield value;
+    }
   }
 
   /**

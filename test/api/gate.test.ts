@@ -1,14 +1,21 @@
-import { beforeEach, describe, expect, it } from 'vitest';
+import { once } from 'node:events';
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { z } from 'zod';
+import { streamAdmin } from '../../src/admin/io/client.js';
+import { openHttp } from '../../src/admin/io/http.js';
+import { route } from '../../src/api/api.js';
 import { audit } from '../../src/api/audit.js';
 import {
   FAILURE_WINDOW_SECONDS,
   FAILURES_MAX,
   Gate,
   LINK_SECONDS,
+  LOGINS_PER_KEY_MAX,
   type Login,
   SESSION_SECONDS,
 } from '../../src/api/io/gate.js';
 import { ApiKeys, parseKeysFile } from '../../src/api/io/keys.js';
+import { createApiServer } from '../../src/api/io/server.js';
 import { Records } from '../../src/records/records.js';
 import { SILENT } from './calls.js';
 
@@ -123,6 +130,7 @@ describe('a session', () => {
 
   it.each<[string, (headers: ReturnType<typeof open>) => unknown]>([
     ['at its logout', headers => gate.closeSession(headers)],
+    ['when its key has opened too many others', () => Array.from({ length: LOGINS_PER_KEY_MAX }, open)],
     ['after its time', () => (nowMs += SESSION_SECONDS * 1_000)],
     ['when its key is deleted', () => (keys.ofFile = new Map())],
     ['when its key gets another role', () => (keys.ofFile = parseKeysFile('reader:weak:publisher', 'keys'))],
@@ -132,6 +140,38 @@ describe('a session', () => {
     expect(outcome(gate.authenticate(headers, HERE))).toBe(401);
   });
 });
+
+it('a stream ends when its key is deleted', { tags: 'long' }, async () => {
+  const endless = route({
+    method: 'GET',
+    path: '/stream',
+    summary: '',
+    role: 'viewer',
+    scope: 'cluster',
+    isStream: true,
+    response: z.number(),
+    handle: ({ signal }) => ({ status: 200, items: oneItemUntil(signal) }),
+  });
+  const serve = await createApiServer({ host: '127.0.0.1', gate, routes: [endless], log: SILENT });
+  const server = await openHttp('admin', '127.0.0.1', 0, async (request, response) =>
+    serve(request, response),
+  );
+  onTestFinished(() => server.close());
+  const read = async () => {
+    for await (const _ of streamAdmin(
+      { url: `http://127.0.0.1:${server.port}`, token: 'reader:weak' },
+      'GET',
+      '/stream',
+    ))
+      keys.ofFile = new Map();
+  };
+  await expect(read()).rejects.toMatchObject({ code: 'SHOAL_ADMIN_UNREACHABLE' });
+});
+
+async function* oneItemUntil(signal: AbortSignal) {
+  yield 1;
+  await once(signal, 'abort');
+}
 
 it('an audit line has the change but no secret or payload', () => {
   const lines: object[] = [];

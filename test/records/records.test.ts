@@ -28,7 +28,7 @@ describe('the records of a standalone node', () => {
     const records = await open();
     await Promise.all(['a', 'a', 'b', 'a', 'c\n'].map(id => records.update(COUNT, id, increment)));
     expect(await records.update(COUNT, 'b', () => undefined)).toBe(1);
-    expect((await open()).list(COUNT)).toEqual([3, 1]);
+    expect([...(await open()).list(COUNT)]).toEqual([3, 1]);
     expect(statSync(file).mode & 0o777).toBe(0o600);
   });
 
@@ -143,7 +143,7 @@ describe('the records of a cluster', () => {
       );
       await world.settled();
       const expected = [...world.entries].sort().map(([, { text }]) => Number(text));
-      for (const records of nodes) expect(records.list(COUNT)).toEqual(expected);
+      for (const records of nodes) expect([...records.list(COUNT)]).toEqual(expected);
     }
   });
 
@@ -157,7 +157,7 @@ describe('the records of a cluster', () => {
     newcomer.cache('$records/count/deleted', '4');
     world.join(newcomer);
     await world.settled();
-    expect([member.list(COUNT), newcomer.list(COUNT)]).toEqual([
+    expect([[...member.list(COUNT)], [...newcomer.list(COUNT)]]).toEqual([
       [1, 3],
       [1, 3],
     ]);

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { ok } from '../../admin/admin.js';
-import type { Ban } from '../../records/bans.js';
+import { type Ban, banIdPrefix } from '../../records/bans.js';
 import { NO_CONTENT, type Route, route } from '../api.js';
 import { addBan, type BanSources, listBans, removeBan } from '../ban-commands.js';
 import { timeIn, timeText } from '../io/rfc3339.js';
@@ -41,8 +41,7 @@ type Row = z.infer<typeof row>;
 
 export function emqxBanRoutes(sources: BanSources): Route[] {
   // A row has no tenant, so a request without one sees only the bans for all tenants.
-  const bansOf = (tenant: string | undefined) =>
-    listBans(sources, tenant).filter(ban => ban.tenant === tenant);
+  const bansOf = (tenant: string | undefined) => [...listBans(sources, banIdPrefix(tenant))];
   const all = { ...CHANGING, path: '/api/v5/banned' };
   return [
     route({

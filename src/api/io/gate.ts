@@ -12,7 +12,9 @@ export const CSRF_HEADER = 'x-csrf-token';
 export const FAILURES_MAX = 10;
 export const FAILURE_WINDOW_SECONDS = 60;
 
-const LOGINS_MAX = 10_000;
+/** A key's newest link or session replaces its oldest beyond this number, so that no key can displace those of others. */
+export const LOGINS_PER_KEY_MAX = 100;
+const LOGINS_MAX = 100_000;
 /** One machine can use all addresses of an IPv6 network of this size. */
 const IPV6_NETWORK_BITS = 64;
 
@@ -52,6 +54,8 @@ export class Gate {
   /** Links and sessions are found by the hashes of their secrets. */
   private readonly links: ExpiringMap<Login>;
   private readonly sessions: ExpiringMap<Login & { readonly csrfHash: string }>;
+  /** The hashes of each key's latest links and sessions, oldest first. */
+  private readonly hashesByKey: ExpiringMap<string[]>;
   private readonly failures: ExpiringMap<{ count: number }>;
 
   constructor(options: GateOptions) {
@@ -60,6 +64,7 @@ export class Gate {
     this.tokenHash = hashOf(options.token);
     this.links = new ExpiringMap(clock, LINK_SECONDS * 1_000, LOGINS_MAX);
     this.sessions = new ExpiringMap(clock, SESSION_SECONDS * 1_000, LOGINS_MAX);
+    this.hashesByKey = new ExpiringMap(clock, SESSION_SECONDS * 1_000, LOGINS_MAX);
     this.failures = new ExpiringMap(clock, FAILURE_WINDOW_SECONDS * 1_000, LOGINS_MAX);
   }
 
@@ -141,15 +146,26 @@ export class Gate {
   /** Returns the path of a link that logs in once. The code is in the fragment, which reaches no log and no Referer. */
   newLink(login: Login = { caller: TOKEN_HOLDER, secretHash: undefined }): string {
     const code = newSecret();
-    this.links.set(hashOf(code), login);
+    this.links.set(this.register(login, code), login);
     return `/#login=${code}`;
   }
 
   /** Opens a session, and returns its Set-Cookie header and its CSRF token. */
   openSession(login: Login): { readonly cookie: string; readonly csrfToken: string } {
     const [id, csrfToken] = [newSecret(), newSecret()];
-    this.sessions.set(hashOf(id), { ...login, csrfHash: hashOf(csrfToken) });
+    this.sessions.set(this.register(login, id), { ...login, csrfHash: hashOf(csrfToken) });
     return { cookie: this.cookie(id, SESSION_SECONDS), csrfToken };
+  }
+
+  /** Counts a new link or session against its key's limit, and returns the hash of its secret. */
+  private register({ caller }: Login, secret: string): string {
+    const hashes = [...(this.hashesByKey.get(caller.name) ?? []), hashOf(secret)];
+    for (const oldest of hashes.splice(0, hashes.length - LOGINS_PER_KEY_MAX)) {
+      this.links.delete(oldest);
+      this.sessions.delete(oldest);
+    }
+    this.hashesByKey.set(caller.name, hashes);
+    return hashes.at(-1)!;
   }
 
   /** Ends the request's session, and returns the Set-Cookie header that removes its cookie. */
@@ -172,7 +188,10 @@ export class Gate {
   }
 }
 
-/** The challenge does not offer Basic, because a browser would open its own dialog and then resend the key to any site's requests. */
+/**
+ * The challenge does not offer Basic. A browser would open its own dialog, and then add the key to the requests that
+ * other sites cause.
+ */
 function unauthorized(why: string): Denial {
   return { ...refusal(401, why), headers: { 'WWW-Authenticate': 'Bearer' } };
 }

@@ -39,7 +39,7 @@ export class ApiKeys {
   }
 
   stored(): readonly ApiKey[] {
-    return this.records.list(KEY);
+    return [...this.records.list(KEY)];
   }
 
   /** Stores a new key, and resolves to its secret, or to undefined if the name is taken. @throws RecordsError. */

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { ok } from '../../admin/admin.js';
-import { BAN_KINDS, banId } from '../../records/bans.js';
+import { BAN_KINDS, type Ban, banId, banIdPrefix } from '../../records/bans.js';
 import { NO_CONTENT, type Route, route } from '../api.js';
 import { addBan, type BanSources, listBans, removeBan } from '../ban-commands.js';
 
@@ -39,13 +39,13 @@ export function banRoutes(sources: BanSources): Route[] {
       response: z.object({ items: z.array(ban), cursor: z.string().optional() }),
       handle: ({ tenant, query }) => {
         const after = Buffer.from(query.cursor, 'base64url').toString();
-        const rest = listBans(sources, tenant).filter(one => banId(one) > after);
-        const items = rest.slice(0, query.limit);
-        const hasMore = rest.length > items.length;
-        return ok({
-          items,
-          cursor: hasMore ? Buffer.from(banId(items.at(-1)!)).toString('base64url') : undefined,
-        });
+        const items: Ban[] = [];
+        for (const one of listBans(sources, tenant === undefined ? '' : banIdPrefix(tenant), after)) {
+          if (items.length === query.limit)
+            return ok({ items, cursor: Buffer.from(banId(items.at(-1)!)).toString('base64url') });
+          items.push(one);
+        }
+        return ok({ items });
       },
     }),
     route({

@@ -36,6 +36,16 @@ export function apiSuite(broker: Broker): void {
       },
     );
 
+    it('is listed page by page', async () => {
+      const bans = `/api/v1/bans?tenant=${unique('t')}`;
+      for (const who of ['c', 'a', 'b']) await api.send(`POST ${bans}`, { kind: 'user', who });
+      const { items, cursor } = (await api.send(`GET ${bans}&limit=2`)).body;
+      expect(items).toMatchObject([{ who: 'a' }, { who: 'b' }]);
+      expect((await api.send(`GET ${bans}&limit=1&cursor=${cursor}`)).body).toEqual({
+        items: [expect.objectContaining({ who: 'c' })],
+      });
+    });
+
     it("by a tenant's key concerns only that tenant", async () => {
       const [tenant, who] = [unique('t'), unique('c')];
       const own = await api.newKey(unique('k'), 'administrator', tenant);

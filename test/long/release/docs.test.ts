@@ -90,6 +90,13 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(output).toMatch(/^on$/m);
   });
 
+  it('api: a key publishes, reads and bans', async () => {
+    const output = await paste(
+      `npm start >broker.log 2>&1 &\nup\n${blocks('docs/api.md')[0]}\nhead -c 20 openapi.json`,
+    );
+    expect(output).toMatch(/"topic":"demo\/state".*"who":"sensor-17".*^\{"openapi":"3\.1/ms);
+  });
+
   it('tenants: a tenant moves to a group of stores with its data', async () => {
     const output = await paste(blocks('docs/tenants.md')[0]!);
     expect(output).toMatch(/^default +gold +kept there\non$/m);

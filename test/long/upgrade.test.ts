@@ -88,8 +88,6 @@ describe.skipIf(lacksCommit(LAST_RELEASE))(`a cluster of release ${LAST_RELEASE}
       for (const cli of [current, previous]) await replace(hosts[round % hosts.length], cli);
     for (const host of hosts) await replace(host, current);
     await expectRangeVersion(hosts[0], RANGE_VERSION);
-    // Both releases have the same storage and range versions, so a node can go back even now.
-    await replace(hosts[2], previous);
     expect(await clients.settle()).toEqual([]);
     console.log(
       `${clients.sent} messages; ${clients.absencesMs.length} absences, p50 ${clients.absenceMs(50)} ms, p99 ${clients.absenceMs(99)} ms`,

@@ -329,7 +329,7 @@ export const configSchema = z.strictObject({
         'CPUs to plan for; auto is all that this process may use, within its limits of CPU and memory',
       ),
       mqtt: threadCount('threads that own connections'),
-      match: threadCount('threads that own the subscription index; only the first is used'),
+      match: threadCount('threads that match topics against subscriptions, each with a copy of the index'),
       apply: threadCount(
         'threads that keep sessions and retained messages; one is used, and one more for each of storage.groups',
       ),

@@ -150,6 +150,9 @@ class Node {
   private readonly block = new CounterBlock();
   private readonly deaths = new Map<Thread, number[]>();
   private readonly down = new Set<string>();
+  /** The incarnations of threads that a restart replaces, so that their end causes no further restart. */
+  private readonly replaced = new WeakSet<Promise<unknown>>();
+  private matchRestart: Promise<void> = Promise.resolve();
   private readonly watchdog = new Watchdog(
     () => this.threads,
     thread => this.die(thread),
@@ -301,7 +304,7 @@ class Node {
     const pool = this.openPool(role, count);
     this.pools.push(pool);
     for (let i = 0; i < count; i++) {
-      const working = role === 'match' ? 1 : role === 'apply' ? groupsOf(this.config).length : count;
+      const working = role === 'apply' ? groupsOf(this.config).length : this.plan.mqtt;
       const thread = new Thread(role, i, firstPeer + i, pool, this.log, i < working);
       this.threads.push(thread);
       const { linkedAs } = thread;
@@ -327,10 +330,9 @@ class Node {
     await thread.start(
       this.inputs.of(thread, { admission, origin, hosts: list, places: control.tenantMover.peers }),
     );
-    thread.ended.then(
-      end => this.onEnd(thread, end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'),
-      error => this.onEnd(thread, error),
-    );
+    const { ended } = thread;
+    const onEnd = (error: unknown) => this.replaced.has(ended) || this.onEnd(thread, error);
+    ended.then(end => onEnd(end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'), onEnd);
   }
 
   /** Waits for `settled`, but throws if a thread dies first, because `settled` would then never resolve. */
@@ -382,39 +384,53 @@ class Node {
     this.log.error({ thread: thread.name, err: error }, 'a thread died and is started again');
     this.block.values[THREAD_RESTARTS]! += 1;
     this.down.add(thread.name);
-    this.restart(thread).catch(failure => {
+    const restart = thread.role === 'match' ? this.restartMatchThreads(thread) : this.restart(thread, [thread]);
+    restart.catch(failure => {
       this.log.error({ thread: thread.name, err: failure }, 'the thread does not start');
       setTimeout(() => this.onEnd(thread, failure), RESTART_DELAY_MS).unref();
     });
   }
 
-  /** Restarts a dead thread with fresh rings. All other threads are told before the successor starts. */
-  private async restart(thread: Thread): Promise<void> {
-    this.watchdog.threadDied(thread);
-    thread.closePort();
-    this.control.groups.relayOfPeer(thread.peer)?.peerLost(thread.peer);
-    if (thread.role === 'apply' && this.stored !== undefined) forgetStoredClients(this.stored);
-    if (thread.linkedAs !== undefined) this.control.remote.setPort(thread.linkedAs, 0);
-    if (thread.role === 'mqtt') releaseThreadSlots(this.admission.memory, thread.index);
+  /** Restarts all match threads, because a replica cannot catch up with the primary (routes/replica.ts). */
+  private restartMatchThreads(dead: Thread): Promise<void> {
+    const threads = this.threadsOf('match').filter(({ hasWork }) => hasWork === dead.hasWork);
+    const retire = () => {
+      for (const { ended } of threads) this.replaced.add(ended);
+    };
+    const restart = async () => {
+      retire();
+      await Promise.all(threads.map(thread => thread.stop(this.config.shutdown.timeoutMs)));
+      await this.restart(dead, threads);
+    };
+    retire();
+    this.matchRestart = this.matchRestart.then(restart, restart);
+    return this.matchRestart;
+  }
+
+  /** Starts `threads`, which include `dead`, with fresh rings. All other threads are told before they start. */
+  private async restart(dead: Thread, threads: readonly Thread[]): Promise<void> {
+    this.watchdog.threadDied(dead);
+    dead.closePort();
+    this.control.groups.relayOfPeer(dead.peer)?.peerLost(dead.peer);
+    if (dead.role === 'apply' && this.stored !== undefined) forgetStoredClients(this.stored);
+    for (const { linkedAs } of threads) if (linkedAs !== undefined) this.control.remote.setPort(linkedAs, 0);
+    if (dead.role === 'mqtt') releaseThreadSlots(this.admission.memory, dead.index);
     const nowMs = performance.now();
-    const recent = (this.deaths.get(thread) ?? []).filter(atMs => nowMs - atMs < RESTART_WINDOW_MS);
-    this.deaths.set(thread, [...recent, nowMs]);
+    const recent = (this.deaths.get(dead) ?? []).filter(atMs => nowMs - atMs < RESTART_WINDOW_MS);
+    this.deaths.set(dead, [...recent, nowMs]);
     if (recent.length > 0) await new Promise(resolve => setTimeout(resolve, RESTART_DELAY_MS));
-    this.memory.renew(thread.peer);
-    this.control.replace(thread.peer, this.memory.link(MAIN, thread.peer));
-    for (const other of this.threads) {
-      if (other === thread) continue;
-      other.send({
-        kind: 'peer-replaced',
-        peer: thread.peer,
-        link: this.memory.link(other.peer, thread.peer),
-      });
+    for (const { peer } of threads) this.memory.renew(peer);
+    const others = this.threads.filter(other => !threads.includes(other));
+    for (const { peer } of threads) {
+      this.control.replace(peer, this.memory.link(MAIN, peer));
+      for (const other of others)
+        other.send({ kind: 'peer-replaced', peer, link: this.memory.link(other.peer, peer) });
     }
-    await this.launch(thread);
+    await Promise.all(threads.map(thread => this.launch(thread)));
     this.control.remote.resendList();
-    if (thread.role === 'mqtt') await this.listen(thread);
-    this.down.delete(thread.name);
-    this.log.info({ thread: thread.name }, 'the thread runs again');
+    if (dead.role === 'mqtt') await this.listen(dead);
+    this.down.delete(dead.name);
+    this.log.info({ thread: dead.name }, 'the thread runs again');
   }
 
   // -- watching ----------------------------------------------------------------------------------------------

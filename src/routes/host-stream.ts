@@ -1,8 +1,6 @@
 import { FRAME_VERSION, type RemoteHost } from '../contract/hosts.js';
-import type { Want } from '../contract/interest.js';
-import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import { HostFilters } from './host-filters.js';
+import { AnnouncedFilters } from './announced-filters.js';
 import type { Announced } from './origin.js';
 
 /** A frame from another node whose changes are in the index, but may not have reached all topic caches yet. */
@@ -30,11 +28,8 @@ export interface Laggard {
 export class HostStream {
   readonly peer: number;
   host: RemoteHost;
-  private readonly keys: HashKeys;
 
-  /** The host's filter set. While the host resends its set, both this one and `next` are matched. */
-  filters: HostFilters;
-  private next: HostFilters | null = null;
+  readonly filters: AnnouncedFilters;
   /** True once the host's whole filter set has arrived. */
   hasFullSet = false;
   private arrivals: Arrival[] = [];
@@ -76,15 +71,14 @@ export class HostStream {
   constructor(peer: number, host: RemoteHost, keys: HashKeys) {
     this.peer = peer;
     this.host = host;
-    this.keys = keys;
-    this.filters = new HostFilters(keys);
+    this.filters = new AnnouncedFilters(keys, host);
   }
 
   /**
    * Handles the replacement of the host's match thread. The old filter set stays in use until the new one is complete.
    */
   reset(): void {
-    this.next = null;
+    this.filters.abandon();
     this.hasFullSet = false;
     this.arrivals = [];
     this.hasSentFrame = this.isGreeted = false;
@@ -99,43 +93,15 @@ export class HostStream {
     return this.isSetSent && !this.isBehind;
   }
 
-  /** Starts receiving a new filter set from the host. */
-  begin(): void {
-    this.next = new HostFilters(this.keys);
-  }
-
-  /** Replaces the host's filter set with the one that has just been completed. */
-  complete(): void {
-    if (this.next !== null) this.filters = this.next;
-    this.next = null;
-    this.hasFullSet = true;
-  }
-
-  get isReceivingSet(): boolean {
-    return this.next !== null;
-  }
-
   /**
    * Must be called once per tick. Returns true once a second while the host is active but does not send its set. That
    * happens when a host that was declared dead rejoins: the two sides learn of it at different times, and frames that
    * arrive too early are discarded as those of the previous incarnation.
    */
   hasLostSet(): boolean {
-    if (this.hasFullSet || this.isReceivingSet || !this.hasSentFrame) this.lackingTicks = 0;
+    if (this.hasFullSet || this.filters.isReceivingSet || !this.hasSentFrame) this.lackingTicks = 0;
     else this.lackingTicks++;
     return this.lackingTicks > 0 && this.lackingTicks % LACKING_TICKS === 0;
-  }
-
-  /** Applies one announced filter. Returns true if the topics that it matches may have other receivers now. */
-  put(tenant: string, want: Want): boolean {
-    const { next, filters } = this;
-    if (next === null) return filters.put(tenant, want);
-    return next.put(tenant, want) && !filters.has(tenant, want);
-  }
-
-  match(tenant: string, topic: string, out: HostRoute[]): void {
-    this.filters.match(tenant, topic, this.host, out);
-    this.next?.match(tenant, topic, this.host, out);
   }
 
   arrived(seq: number, part: number): Arrival {

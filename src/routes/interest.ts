@@ -12,11 +12,11 @@ import {
   readHello,
   writeHello,
 } from '../contract/interest.js';
-import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import { isReserved } from '../topic/topic.js';
+import type { AnnouncedFilters } from './announced-filters.js';
 import { commonVersion, HostStream, type Laggard } from './host-stream.js';
 import type { Origin } from './origin.js';
+import type { ReplicaFeed } from './replica-feed.js';
 
 /**
  * Tracks which topics have subscribers on other nodes, and when a subscription is in effect on all of them. It is a
@@ -89,6 +89,8 @@ export class Interest {
   private readonly origin: Origin;
   private readonly wire: InterestWire;
   private readonly caches: InterestCaches;
+  private readonly index: Map<number, AnnouncedFilters>;
+  private readonly replicas: ReplicaFeed;
   /**
    * The SUBACKs that wait until all hosts have seen announcement `requiredSeq`, each with the tick at which it began to
    * wait.
@@ -98,12 +100,14 @@ export class Interest {
   private readonly changes = new ChangesWriter(this.frame);
   private readonly reader = new ByteReader();
 
-  constructor({ env, keys, origin, wire, caches }: InterestOptions) {
+  constructor({ env, keys, origin, wire, caches, index, replicas }: InterestOptions) {
     this.env = env;
     this.keys = keys;
     this.origin = origin;
     this.wire = wire;
     this.caches = caches;
+    this.index = index;
+    this.replicas = replicas;
     this.checkedMs = env.clock.monotonicMs();
   }
 
@@ -116,7 +120,12 @@ export class Interest {
   hosts({ hosts }: HostList): void {
     this.ids = new Set(hosts.map(({ id }) => id));
     const peers = new Set(hosts.map(({ number }) => HOST_PEER + number));
-    for (const peer of this.streams.keys()) if (!peers.has(peer)) this.streams.delete(peer);
+    for (const { peer, host } of this.streams.values()) {
+      if (peers.has(peer)) continue;
+      this.streams.delete(peer);
+      this.index.delete(host.number);
+      this.replicas.hostGone(host.number);
+    }
     for (const host of hosts) {
       const peer = HOST_PEER + host.number;
       const known = this.streams.get(peer);
@@ -126,6 +135,7 @@ export class Interest {
       }
       const stream = new HostStream(peer, host, this.keys);
       this.streams.set(peer, stream);
+      this.index.set(host.number, stream.filters);
       this.greet(stream);
     }
     if (!this.isListed) this.listedTick = this.ticks;
@@ -304,8 +314,9 @@ export class Interest {
         return this.onSet(stream, reader);
       case OP.INTEREST_CHANGE: {
         const seq = reader.u53();
-        if (stream.hasFullSet || stream.isReceivingSet)
-          this.apply(stream, reader, stream.hasFullSet ? seq : 0, 0);
+        if (!stream.hasFullSet && !stream.filters.isReceivingSet) return;
+        this.replicas.hostChanged(stream.host, 0, reader);
+        this.apply(stream, reader, stream.hasFullSet ? seq : 0, 0);
         return;
       }
       case OP.INTEREST_SEEN:
@@ -347,12 +358,14 @@ export class Interest {
     const place = reader.u8();
     if ((place & PLACE.FIRST) !== 0) {
       stream.hasFullSet = false;
-      stream.begin();
-    } else if (!stream.isReceivingSet) return;
+      stream.filters.begin();
+    } else if (!stream.filters.isReceivingSet) return;
+    this.replicas.hostChanged(stream.host, place, reader);
     const isLast = (place & PLACE.LAST) !== 0;
     this.apply(stream, reader, isLast ? seq : 0, part);
     if (!isLast) return;
-    stream.complete();
+    stream.filters.complete();
+    stream.hasFullSet = true;
     this.updateReadiness();
   }
 
@@ -360,7 +373,7 @@ export class Interest {
   private apply(stream: HostStream, reader: ByteReader, seq: number, part: number): void {
     const changed = new Map<string, string[]>();
     readChanges(reader, (tenant, want) => {
-      if (!stream.put(tenant, want)) return;
+      if (!stream.filters.put(tenant, want)) return;
       const filters = changed.get(tenant);
       if (filters === undefined) changed.set(tenant, [want.filter]);
       else filters.push(want.filter);
@@ -381,12 +394,6 @@ export class Interest {
     stream.behindSinceMs = stream.seen >= this.origin.seq ? -1 : this.checkedMs;
     this.pump(stream);
     this.release();
-  }
-
-  /** Appends the other nodes that are to get the messages of a topic. */
-  match(tenant: string, topic: string, out: HostRoute[]): void {
-    if (isReserved(topic)) return;
-    for (const stream of this.streams.values()) stream.match(tenant, topic, out);
   }
 
   // -- time --------------------------------------------------------------------------------------------------
@@ -502,6 +509,9 @@ export interface InterestOptions {
   readonly origin: Origin;
   readonly wire: InterestWire;
   readonly caches: InterestCaches;
+  /** The part of the index that holds the filters of each host, by host number. */
+  readonly index: Map<number, AnnouncedFilters>;
+  readonly replicas: ReplicaFeed;
 }
 
 /** Milliseconds between two ticks. */

@@ -14,18 +14,22 @@ import type { FilterState, Origin, OwnRoutes } from './origin.js';
 import { RouteTable } from './route-table.js';
 
 /**
- * Component `routes` knows who receives a topic. All its state is in the match thread's memory, and is sent again to a
- * replacement thread.
+ * Component `routes` knows who receives a topic. All its state is in the memory of the match threads, and is sent again
+ * when they are restarted. The first of them, the primary, applies all changes. The others are replicas that share the
+ * look-ups.
  *
  * | files | contents |
  * | --- | --- |
+ * | route-index.ts | everything that a topic is matched against |
  * | routes.ts, route-table.ts | the threads of this node that have live subscribers |
  * | interest.ts | the protocol by which nodes exchange their filters |
  * | origin.ts | the filters that this node announces |
- * | host-stream.ts, host-filters.ts | the protocol state and the filters of each other node |
+ * | host-stream.ts | the protocol state of each other node |
+ * | announced-filters.ts, host-filters.ts | the filters of each other node |
  * | stored.ts | the filters of the cluster's stored sessions |
  * | service.ts | queries and changes from the mqtt threads, and the barrier before a SUBACK |
  * | cache-rounds.ts | invalidation of the mqtt threads' topic caches |
+ * | replica.ts, replica-feed.ts | a replica, and the primary's side of it |
  *
  * This node's store has a replica of the stored sessions and reports their filters (inbox/service/stored-filters.ts).
  * Until that report is complete, every topic is assumed to have a stored subscriber.

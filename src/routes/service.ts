@@ -2,21 +2,15 @@ import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { SUBSCRIBE_SECONDS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import type { HostList } from '../contract/hosts.js';
-import { type HostRoute, readMatch, writeMatchedHosts } from '../contract/routes.js';
 import { FrameBatch, type FrameSender } from '../kv/coprocessor/frame-batch.js';
-import type { HashKeys } from '../topic/hash.js';
 import { CacheRounds, type ChangedFilters } from './cache-rounds.js';
 import { Interest, type InterestCaches, type InterestOptions } from './interest.js';
-import { Routes } from './routes.js';
-import { StoredSubscriptions } from './stored.js';
+import { ReplicaFeed } from './replica-feed.js';
+import { type IndexOptions, RouteIndex } from './route-index.js';
 
-export interface RoutesOptions {
-  readonly keys: HashKeys;
-  readonly groupMembersMax: number;
-  /** Mesh index of each mqtt shard, by shard number. */
-  readonly shardPeers: readonly number[];
-  /** The mesh peers of the store threads, which report the filters of stored sessions. */
-  readonly storePeers: readonly number[];
+export interface RoutesOptions extends IndexOptions {
+  /** The mesh peer of the replica (replica.ts) for each mqtt thread that this thread does not serve itself. */
+  readonly replicaOf?: ReadonlyMap<number, number>;
   readonly send: FrameSender;
   /**
    * A random unsigned 32-bit start for call ids, so that replies to this thread's previous incarnation match no round.
@@ -26,7 +20,7 @@ export interface RoutesOptions {
   readonly cluster?: RoutesCluster | undefined;
 }
 
-export type RoutesCluster = Omit<InterestOptions, 'caches' | 'keys'>;
+export type RoutesCluster = Omit<InterestOptions, 'caches' | 'keys' | 'index' | 'replicas'>;
 
 /** A ROUTES_MATCH or ROUTES_CONFIRM that cannot be answered yet. */
 interface Query {
@@ -37,7 +31,7 @@ interface Query {
 }
 
 /**
- * Handles the frames that this node's threads send to the match thread.
+ * Handles the frames that this node's threads send to the primary match thread.
  *
  * It enforces the SUBACK barrier. Every mqtt shard is sent the filters that changed in a turn, and the other nodes are
  * sent the new ones (interest.ts). The replies go out when all shards have confirmed that their caches are clean and
@@ -51,8 +45,9 @@ export class RoutesService implements InterestCaches {
   /** The exchange of filters with other nodes, or null without a cluster. */
   readonly interest: Interest | null;
   private readonly options: RoutesOptions;
-  private readonly routes: Routes;
-  private readonly stored: StoredSubscriptions;
+  private readonly index: RouteIndex;
+  private readonly replicas: ReplicaFeed;
+  private isOpen = false;
   private changes = new Map<string, string[]>();
   /** The change requests of the current turn, or null if there are none. */
   private adds: Adds | null = null;
@@ -60,23 +55,25 @@ export class RoutesService implements InterestCaches {
   /** The mqtt threads that have reported all their routes. */
   private readonly syncedShards = new Set<number>();
   private parked: Query[] = [];
-  private readonly matched: HostRoute[] = [];
   private readonly outcome = new ByteWriter(1024);
   private readonly reader = new ByteReader();
   private readonly out = new FrameBatch();
 
   constructor(options: RoutesOptions) {
-    const { keys, groupMembersMax, shardPeers, storePeers, send, callIdSeed, cluster } = options;
+    const { keys, shardPeers, replicaOf = new Map(), send, callIdSeed, cluster } = options;
+    const replicas = new ReplicaFeed(replicaOf, send);
     this.options = options;
-    this.routes = new Routes(keys, groupMembersMax, cluster?.origin ?? null);
-    this.stored = new StoredSubscriptions(keys, storePeers);
-    this.caches = new CacheRounds(shardPeers, send, callIdSeed);
-    this.interest = cluster === undefined ? null : new Interest({ ...cluster, keys, caches: this });
+    this.replicas = replicas;
+    this.index = new RouteIndex(options, cluster?.origin ?? null);
+    this.caches = new CacheRounds(shardPeers, replicas.send, callIdSeed);
+    const index = this.index.hosts;
+    this.interest = cluster === undefined ? null : new Interest({ ...cluster, keys, caches: this, index, replicas });
+    if (cluster === undefined) this.onCurrent();
   }
 
   /** The number of routes of this node's threads. */
   get size(): number {
-    return this.routes.size;
+    return this.index.routes.size;
   }
 
   /** Handles a frame from another thread of this node, and copies any bytes that it keeps. */
@@ -100,6 +97,8 @@ export class RoutesService implements InterestCaches {
         return this.onStored(peer, body);
       case OP.BACKEND_LOST:
         return this.storeLost(peer);
+      case OP.ROUTES_SHARD_LOST:
+        return this.shardLost(body.u16());
     }
   }
 
@@ -110,30 +109,24 @@ export class RoutesService implements InterestCaches {
       this.parked.push({ peer, op, callId, body: Buffer.from(body.raw(body.remaining)) });
     else {
       this.answer(peer, op, callId, body);
-      this.out.sendAll(this.options.send);
+      this.out.sendAll(this.replicas.send);
     }
   }
 
   private answer(peer: number, op: number, callId: number, body: ByteReader): void {
     const reply = this.out.begin(peer, OP.REPLY, callId).u8(STATUS.OK);
-    if (op === OP.ROUTES_MATCH) {
-      const { matched: hosts } = this;
-      const { tenant, topic } = readMatch(body);
-      this.routes.match(tenant, topic, reply);
-      this.stored.match(tenant, topic, hosts);
-      this.interest?.match(tenant, topic, hosts);
-      writeMatchedHosts(reply, hosts);
-      hosts.length = 0;
-    }
+    if (op === OP.ROUTES_MATCH) this.index.match(body, reply);
     this.out.end();
   }
 
   onCurrent(): void {
+    if (!this.isOpen) this.replicas.open();
+    this.isOpen = true;
     if (this.parked.length === 0) return;
     const { parked } = this;
     this.parked = [];
     for (const { peer, op, callId, body } of parked) this.answer(peer, op, callId, this.reader.over(body));
-    this.out.sendAll(this.options.send);
+    this.out.sendAll(this.replicas.send);
   }
 
   /** Invalidates the cached topics that match the filters. Until this thread has answered a query, no cache has any. */
@@ -147,8 +140,9 @@ export class RoutesService implements InterestCaches {
   private change(peer: number, isAdding: boolean, callId: number, body: ByteReader): void {
     const origin = this.options.cluster?.origin;
     if (origin !== undefined) origin.requiredSeq = 0;
-    const tenant = this.routes.change(isAdding, body, this.outcome.reset());
-    this.noteChanges(tenant, this.routes.changed);
+    this.replicas.routesChanged(isAdding, body);
+    const tenant = this.index.routes.change(isAdding, body, this.outcome.reset());
+    this.noteChanges(tenant, this.index.routes.changed);
     if (callId === 0) return;
     this.adds ??= new Adds(this.options.cluster?.env.clock.monotonicMs() ?? 0);
     const reply = this.outcome.copy();
@@ -167,7 +161,8 @@ export class RoutesService implements InterestCaches {
    * change.
    */
   private onStored(store: number, body: ByteReader): void {
-    const changed = this.stored.take(store, body);
+    this.replicas.storedChanged(store, body);
+    const changed = this.index.stored.take(store, body);
     if (changed === undefined) this.caches.invalidateAll();
     else for (const [tenant, filters] of changed) this.noteChanges(tenant, filters);
   }
@@ -194,7 +189,7 @@ export class RoutesService implements InterestCaches {
    */
   private settle(adds: Adds): void {
     const { interest, out } = this;
-    const { send } = this.options;
+    const { send } = this.replicas;
     const waiting: Add[] = [];
     for (const add of adds.requests) {
       if (interest === null || interest.hasSeen(add.requiredSeq)) out.reply(add.peer, add.callId, add.reply);
@@ -235,19 +230,24 @@ export class RoutesService implements InterestCaches {
 
   /** Marks the filters of a lost store as incomplete until its replacement has reported them all again. */
   private storeLost(store: number): void {
-    if (this.stored.lost(store)) this.caches.invalidateAll();
+    if (!this.index.stored.lost(store)) return;
+    this.replicas.peerLost(store);
+    this.caches.invalidateAll();
   }
 
-  /**
-   * Removes the routes of an mqtt thread that died, before its replacement reports any. Also handles a dead store
-   * thread.
-   */
+  /** Handles the death of another thread. A replica reports that of its own mqtt threads, behind their last frames. */
   peerLost(peer: number): void {
+    if (!this.options.shardPeers.includes(peer)) this.storeLost(peer);
+    else if (!this.replicas.serves(peer)) this.shardLost(peer);
+  }
+
+  /** Removes the routes of an mqtt thread that died, before its replacement reports any. */
+  private shardLost(peer: number): void {
     const shard = this.options.shardPeers.indexOf(peer);
-    if (shard < 0) return this.storeLost(peer);
+    this.replicas.peerLost(peer);
     this.caches.peerLost(peer);
     this.parked = this.parked.filter(query => query.peer !== peer);
-    for (const [tenant, filters] of this.routes.purge(shard)) this.noteChanges(tenant, filters);
+    for (const [tenant, filters] of this.index.routes.purge(shard)) this.noteChanges(tenant, filters);
     this.onShardSynced(peer);
   }
 }

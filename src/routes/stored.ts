@@ -3,7 +3,6 @@ import { readChanges, WANTS } from '../contract/interest.js';
 import { PLACEMENT_FILTER } from '../contract/placement.js';
 import { type HostRoute, STORE_HOST, STORED_PART } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import { isReserved } from '../topic/topic.js';
 import { HostFilters } from './host-filters.js';
 
 const STORE = { number: STORE_HOST, name: '' };
@@ -89,7 +88,6 @@ export class StoredSubscriptions {
   }
 
   match(tenant: string, topic: string, out: HostRoute[]): void {
-    if (isReserved(topic)) return;
     let isComplete = !this.isBeingMoved(tenant);
     for (const reported of this.byStore.values()) {
       reported.previous?.match(tenant, topic, STORE, out);

@@ -1,6 +1,6 @@
 import { assert } from '../base/assert.js';
 import { type Discarded, Port } from './port.js';
-import { createRing } from './ring.js';
+import { createRing, RING_HEADER_BYTES } from './ring.js';
 import {
   AWAKE,
   BACKLOG_BYTES_MAX,
@@ -8,11 +8,13 @@ import {
   type Bell,
   FRAME_BYTES_MAX,
   type LinkMemory,
+  MESH_BYTES_MAX,
   type MeshPart,
   type PeerFrameHandler,
   POLL_BYTES_MAX,
   POLL_FRAMES_MAX,
   RING_BYTES,
+  RING_BYTES_MIN,
   type RingMemory,
   RUNG,
   SLEEPING,
@@ -22,8 +24,7 @@ import {
  * All ports of one thread, and its bell. A turn of the thread is `poll`, its own work, `flush`; a thread that has
  * nothing to do calls `sleep` and goes back to its event loop, and is called by `onWake`.
  *
- * Memory of `createMesh(n, ringBytes)`: n·(n-1)·(ringBytes + 384) + 64·n bytes of address space, with the default
- * of 1 MiB: 2 MiB for 2 threads, 12 for 4, 56 for 8, 240 for 16.
+ * A mesh of n threads has n·(n-1) rings. `ringBytesFor` keeps their sum under `MESH_BYTES_MAX`.
  */
 
 export interface MeshOptions {
@@ -286,13 +287,21 @@ export class MeshMemory {
   }
 }
 
+/** Returns the capacity of each ring in a mesh of `shardCount` threads: 1 MiB up to 23 threads, and 128 KiB for 64. */
+function ringBytesFor(shardCount: number): number {
+  const rings = shardCount * (shardCount - 1);
+  let bytes = RING_BYTES;
+  while (bytes > RING_BYTES_MIN && rings * (bytes + RING_HEADER_BYTES) > MESH_BYTES_MAX) bytes /= 2;
+  return bytes;
+}
+
 /**
  * Makes the rings and bells of `shardCount` threads. `ringBytes` is the capacity of each ring in bytes (a power
  * of two), or a function that gives it for a writer and a reader.
  */
 export function createMesh(
   shardCount: number,
-  ringBytes: number | ((from: number, to: number) => number) = RING_BYTES,
+  ringBytes: number | ((from: number, to: number) => number) = ringBytesFor(shardCount),
   frameBytesMax = FRAME_BYTES_MAX,
 ): MeshMemory {
   const sizeOf = typeof ringBytes === 'number' ? () => ringBytes : ringBytes;

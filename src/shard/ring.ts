@@ -24,6 +24,7 @@ const HEAD = 0;
 const TAIL = 32;
 const STARVING = 64;
 const HEADER_WORDS = 96;
+export const RING_HEADER_BYTES = HEADER_WORDS * 4;
 const RECORD_HEADER_BYTES = 4;
 const MORE = 1 << 30;
 const CONTINUED = 1 << 29;
@@ -44,7 +45,7 @@ export function createRing(capacityBytes = RING_BYTES, frameBytesMax = FRAME_BYT
     'a ring has a power of two of bytes, from 64 to 2^30',
   );
   assert(frameBytesMax >= 0 && frameBytesMax < 2 ** 31, 'a frame has less than 2^31 bytes');
-  return { memory: new SharedArrayBuffer(HEADER_WORDS * 4 + capacityBytes), capacityBytes, frameBytesMax };
+  return { memory: new SharedArrayBuffer(RING_HEADER_BYTES + capacityBytes), capacityBytes, frameBytesMax };
 }
 
 /** Largest frame that crosses `ring` in one record. */

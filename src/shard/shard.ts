@@ -34,7 +34,7 @@
  * their `link`, which they put in place by `replace(peer, link)`.
  *
  * Memory: a mesh of n threads holds n·(n-1) rings, so 1 MiB rings take 2 MiB for 2 threads, 12 for 4, 56 for 8
- * and 240 for 16. It is address space: pages never written stay unallocated, and a ring that is drained each
+ * and 240 for 16. Above 23 threads the rings are smaller, so that all stay under 512 MiB. It is address space: pages never written stay unallocated, and a ring that is drained each
  * turn still touches all of its pages in time. Each ring adds a header of 384 bytes, each thread a bell of 64.
  *
  * Limits: `RING_BYTES` per direction and pair, `FRAME_BYTES_MAX`, `BACKLOG_BYTES_MAX`, and per turn
@@ -50,6 +50,9 @@
 
 /** Default capacity of a ring in bytes, each way, a power of two. */
 export const RING_BYTES = 1 << 20;
+/** In a mesh of many threads the rings shrink, down to this capacity, until they fit into `MESH_BYTES_MAX` together. */
+export const RING_BYTES_MIN = 1 << 14;
+export const MESH_BYTES_MAX = 512 * 1024 * 1024;
 /** Default largest frame in bytes: an MQTT packet may have 256 MiB, and its envelope comes on top. */
 export const FRAME_BYTES_MAX = 300 * 1024 * 1024;
 /** Default bound of a port's backlog in bytes: one frame may go over it, the next send asserts. */

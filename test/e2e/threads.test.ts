@@ -1,8 +1,10 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { lacks } from '../requirements.js';
-import { useBroker } from './broker.js';
+import { get, useBroker } from './broker.js';
 import { connect, unique } from './client/client.js';
+import { eventually } from './deadline.js';
+import { LONG } from './rotation.js';
 
 /** Returns the CPUs that each thread of a process may run on, in the kernel's list format. */
 function allowedCpus(pid: number | 'self'): string[] {
@@ -14,6 +16,24 @@ function allowedCpus(pid: number | 'self'): string[] {
 
 const [allowed] = allowedCpus('self');
 const cpu = allowed!.match(/^\d+/)![0];
+
+describe('threads.match', LONG, () => {
+  const broker = useBroker({ set: { 'threads.mqtt': 4, 'threads.match': 4, 'sys.intervalSeconds': 0 } });
+
+  it('gives each match thread exactly the look-ups of its mqtt thread', async () => {
+    const clients = await Promise.all(Array.from({ length: 200 }, () => connect(broker, { version: 5 })));
+    const byThread = async (name: string) => {
+      const { body } = await get(broker.metricsPort, '/metrics');
+      return [...body.matchAll(new RegExp(`^shoalmq_${name}-\\d"} (\\d+)$`, 'gm'))].map(([, value]) => Number(value));
+    };
+    await Promise.all(clients.map(client => client.publish(unique('t'), 'x', { qos: 1 })));
+    const lookUps = await byThread('match_seconds_count{thread="match');
+    expect(lookUps).toHaveLength(4);
+    await eventually(async () =>
+      expect(await byThread('connections{transport="tcp",thread="mqtt')).toEqual(lookUps),
+    );
+  });
+});
 
 describe.skipIf(lacks(allowed === cpu ? 'pinning needs two CPUs' : undefined))('threads.pin', () => {
   const broker = useBroker({ set: { 'threads.mqtt': 2, 'threads.pin': `[${cpu}]` } });

@@ -3,8 +3,10 @@ import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { CounterBlock } from '../../src/base/metrics.js';
 import { HOST_PEER, type HostList } from '../../src/contract/hosts.js';
 import { WANTS } from '../../src/contract/interest.js';
-import { type HostRoute, type Route, writeRouteChange } from '../../src/contract/routes.js';
+import { type HostRoute, type Route, readMatchedHosts, readMatchedRoutes, writeMatch, writeRouteChange } from '../../src/contract/routes.js';
 import { Interest } from '../../src/routes/interest.js';
+import { RouteIndex } from '../../src/routes/route-index.js';
+import { ReplicaFeed } from '../../src/routes/replica-feed.js';
 import { Origin } from '../../src/routes/origin.js';
 import { Routes } from '../../src/routes/routes.js';
 import { KEYS, shardRoute, TENANT } from './route-calls.js';
@@ -17,6 +19,7 @@ let nowMs = 0;
 
 /** The match thread of one node, with its routes; its mqtt threads drop topics at once, or when `clean` is called. */
 class Machine {
+  readonly index = new RouteIndex({ keys: KEYS, groupMembersMax: 1000, shardPeers: [], storePeers: [] }, null);
   readonly id: number;
   readonly origin: Origin;
   readonly routes: Routes;
@@ -53,6 +56,8 @@ class Machine {
         },
         onCurrent: () => undefined,
       },
+      index: this.index.hosts,
+      replicas: new ReplicaFeed(new Map(), () => false),
     });
     this.interest.onRoutesSynced();
   }
@@ -85,9 +90,12 @@ class Machine {
   remove = (...routes: Route[]) => this.change(false, routes);
 
   match(topic: string): HostRoute[] {
-    const out: HostRoute[] = [];
-    this.interest.match(TENANT, topic, out);
-    return out;
+    const [request, reply] = [new ByteWriter(), new ByteWriter()];
+    writeMatch(request, TENANT, topic);
+    this.index.match(new ByteReader(request.copy()), reply);
+    const reader = new ByteReader(reply.copy());
+    readMatchedRoutes(reader);
+    return readMatchedHosts(reader);
   }
 
   hosts = (topic: string) => this.match(topic).map(({ host, wants }) => [host, wants]);

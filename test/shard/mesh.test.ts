@@ -292,6 +292,17 @@ describe('a dead peer', () => {
 });
 
 describe('memory', () => {
+  it.each([
+    [23, 1024],
+    [24, 512],
+    [64, 128],
+    [65, 64],
+  ])('stays under 512 MiB for %i threads, with rings of %i KiB', (threads, kibibytes) => {
+    const { capacityBytes, memory } = createMesh(threads).link(0, 1).outgoing;
+    expect(capacityBytes).toBe(kibibytes * 1024);
+    expect(threads * (threads - 1) * memory.byteLength).toBeLessThan(512 * 2 ** 20);
+  });
+
   it('survives structured cloning and takes what the head comment says', () => {
     const memory = createMesh(4, (from, to) => (from === 0 || to === 0 ? 4096 : 65536));
     let bytes = 0;

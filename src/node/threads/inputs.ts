@@ -58,6 +58,7 @@ export class ThreadInputs {
     if (role === 'mqtt') return { ...common, admission, links: this.linksOf(index, places) };
     const mqttPeers = this.peersOf('mqtt');
     const matchPeer = this.peersOf('match')[0] ?? 0;
+    const served = mqttPeers.map((mqtt, shard) => [mqtt, this.matchPeerOf(shard)] as const);
     const storePeers = this.peersOf('apply').slice(0, stores.length);
     const own = role === 'apply' ? stores[index] : undefined;
     return {
@@ -68,6 +69,7 @@ export class ThreadInputs {
       hasWork: thread.hasWork,
       mqttPeers,
       matchPeer,
+      replicaOf: new Map(served.filter(([, match]) => match !== matchPeer)),
       storePeers,
     };
   }
@@ -88,8 +90,13 @@ export class ThreadInputs {
         thread.send(control.kind === 'hosts' ? this.hostsFor(thread, control) : control);
   }
 
+  /** Returns the match thread that serves an mqtt thread. */
+  private matchPeerOf(shard: number): number {
+    const peers = this.peersOf('match');
+    return peers[shard % peers.length]!;
+  }
+
   private linksOf(shard: number, places: StorePeers): Links {
-    const [routesPeer] = this.peersOf('match');
     const [store] = this.peersOf('apply');
     const { node } = this.options.config;
     return {
@@ -97,7 +104,7 @@ export class ThreadInputs {
       shard,
       shards: this.peersOf('mqtt'),
       main: 0,
-      routesPeer: routesPeer!,
+      routesPeer: this.matchPeerOf(shard),
       store: store!,
       places,
     };

@@ -5,6 +5,7 @@ import { CounterBlock, MATCH_SECONDS, ROUTES } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
 import { OP } from '../../contract/contract.js';
 import { type HostList, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
+import { RELAY_HEADER_BYTES } from '../../contract/match-replica.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { INTEREST_TICK_MS } from '../../routes/interest.js';
 import { Origin } from '../../routes/origin.js';
@@ -17,6 +18,7 @@ import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
+import { runMatchReplica } from './match-replica-worker.js';
 import {
   envOf,
   idle,
@@ -34,14 +36,15 @@ const POLL_FRAMES_MAX = 1024;
 const ALL = 0x7fff_ffff;
 
 /**
- * Runs the match thread, which finds the subscribers of topics, until it is told to stop. Rejects if an invariant is
- * violated. The thread must then be restarted, and receives all routes again.
+ * Runs a match thread, which finds the subscribers of topics, until it is told to stop. Rejects if an invariant is
+ * violated. The match threads must then be restarted, and receive all routes again.
  */
 export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
   await pinToCpu(input);
   if (!input.hasWork) return idle(input);
   const scope = new Scope();
   try {
+    if (input.index > 0) return await runMatchReplica(input, scope);
     const linkPort = input.remote && scope.own(await listenForLinks(input.config));
     await new MatchWorker(input, scope, linkPort).stopped;
   } finally {
@@ -49,6 +52,7 @@ export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
   }
 }
 
+/** The primary match thread. */
 class MatchWorker {
   readonly stopped: Promise<void>;
   private readonly port: MessagePort;
@@ -88,6 +92,7 @@ class MatchWorker {
       keys: hashKeys(input.hashSeed),
       shardPeers: mqttPeers,
       storePeers: input.storePeers,
+      replicaOf: input.replicaOf,
       callIdSeed: randomU32(),
       groupMembersMax: config.limits.sharedGroupMembersMax,
       send: (peer, bytes, start, end) => mesh.send(peer, bytes, start, end),
@@ -139,6 +144,10 @@ class MatchWorker {
   }
 
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
+    if (bytes[start] === OP.ROUTES_RELAY) {
+      const inner = start + RELAY_HEADER_BYTES;
+      return this.onFrame(bytes.readUInt16LE(inner - 2), bytes, inner, end);
+    }
     try {
       // A client that has just disconnected may have stored a subscription. Apply that before its live route is
       // removed.

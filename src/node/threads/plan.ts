@@ -11,8 +11,10 @@ export interface ThreadPlan {
   cpuOf(peer: number): number;
 }
 
-/** The number of CPUs that get no mqtt thread, so that the stores and the control plane are not starved. */
-const CPUS_RESERVED = 2;
+/** The number of CPUs that get no mqtt or match thread, so that the stores and the control plane are not starved. */
+const CPUS_RESERVED = 1;
+/** One thread in seven matches, because the look-up is about a seventh of the work for a topic that is not cached. */
+const THREADS_PER_MATCH = 7;
 /** Threads are not pinned on fewer CPUs, because the kernel must then move them out of the way of other work. */
 const PINNING_CPUS_MIN = 4;
 /** An idle thread takes about 42 MB. Twice that leaves half of a memory limit to the clients and their messages. */
@@ -46,8 +48,10 @@ export function planThreads(
   const serves = (modules & MODULE.MQTT) !== 0;
   const isBusy = (modules & (MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN)) !== 0;
   const count = (setting: number | 'auto', automatic: number) => (setting === 'auto' ? automatic : setting);
-  const mqtt = serves ? count(threads.mqtt, Math.max(1, whole - CPUS_RESERVED)) : 0;
-  const match = serves ? count(threads.match, 1) : 0;
+  const forClients = whole - CPUS_RESERVED;
+  const forMatching = Math.max(1, Math.floor(count(threads.mqtt, forClients) / THREADS_PER_MATCH));
+  const mqtt = serves ? count(threads.mqtt, Math.max(1, forClients - forMatching)) : 0;
+  const match = serves ? count(threads.match, forMatching) : 0;
   const apply = isBusy ? Math.max(count(threads.apply, 1), stores) : 0;
   const { pin } = threads;
   const enough = cpus >= numbers.length && whole >= Math.max(PINNING_CPUS_MIN, mqtt + match + apply);

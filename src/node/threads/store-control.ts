@@ -27,8 +27,10 @@ export interface StoreWorkerInput {
   readonly origin: TimeOrigin;
   /** CPU to bind the thread to; -1 for none. */
   readonly cpu: number;
-  /** Mesh index of the match thread; 0 where there is none. */
+  /** Mesh index of the primary match thread; 0 where there is none. */
   readonly matchPeer: number;
+  /** The mesh index of the match replica that serves each mqtt thread, except those that the primary serves. */
+  readonly replicaOf: ReadonlyMap<number, number>;
   /** The mesh indexes of the store threads that have work. */
   readonly storePeers: readonly number[];
   /** The memory from `storedClientsMemory`. Omitted in a cluster. */
@@ -105,8 +107,8 @@ export async function pinToCpu({ port, cpu }: StoreWorkerInput): Promise<void> {
 }
 
 /** Runs a thread that has no work. Resolves when the thread is told to stop. */
-export async function idle({ port, role, index, config, storePeers }: StoreWorkerInput): Promise<void> {
-  const working = role === 'match' ? 1 : storePeers.length;
+export async function idle({ port, role, index, config, mqttPeers, storePeers }: StoreWorkerInput): Promise<void> {
+  const working = role === 'match' ? mqttPeers.length : storePeers.length;
   const fields = { [`threads.${role}`]: config.threads[role] };
   const words = working === 1 ? `${role} thread has` : `${working} ${role} threads have`;
   if (index === working) report(port, 'warn', fields, `only the first ${words} work; the others stay idle`);

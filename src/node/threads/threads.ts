@@ -64,7 +64,8 @@ export class Thread {
   get linkedAs(): number | undefined {
     if (this.role === 'mqtt') return this.index;
     if (!this.hasWork) return undefined;
-    return this.role === 'match' ? SOLE_THREAD.MATCH : SOLE_THREAD.STORE - this.index;
+    if (this.role === 'apply') return SOLE_THREAD.STORE - this.index;
+    return this.index === 0 ? SOLE_THREAD.MATCH : undefined;
   }
 
   /**

@@ -16,13 +16,22 @@ const cpus = (found: ReturnType<typeof plan>) =>
 
 describe('the number of threads', () => {
   it.each([
-    [1, 1],
-    [2, 1],
-    [3, 1],
-    [4, 2],
-    [16, 14],
-  ])('on %i cores is %i for mqtt, by itself, and one for each store', (cores, mqtt) => {
-    expect(plan(cores)).toMatchObject({ mqtt, match: 1, apply: 1 });
+    [1, 1, 1],
+    [2, 1, 1],
+    [3, 1, 1],
+    [4, 2, 1],
+    [8, 6, 1],
+    [16, 13, 2],
+    [64, 54, 9],
+  ])('on %i cores is %i for mqtt and %i for matching, and one for each store', (cores, mqtt, match) => {
+    expect(plan(cores)).toMatchObject({ mqtt, match, apply: 1 });
+  });
+
+  it('leaves a CPU for each worker on any machine of four or more cores', () => {
+    for (let cores = 4; cores <= 256; cores++) {
+      const { mqtt, match, apply } = plan(cores);
+      expect(mqtt + match + apply, `${cores} cores`).toBeLessThanOrEqual(cores);
+    }
   });
 
   it.each([

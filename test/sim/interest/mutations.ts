@@ -1,6 +1,6 @@
 import { edit, type Mutation } from '../mutation.js';
 
-/** Mutants that each drop one rule of routes/interest.ts or mqtt/routing/cache-lease.ts. */
+/** Mutants that each drop one rule of routes/interest.ts, routes/replica.ts or mqtt/routing/cache-lease.ts. */
 export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'suback-unawaited',
@@ -106,7 +106,7 @@ export const MUTATIONS: readonly Mutation[] = [
     caught: { scenario: 'interest-restarts', seed: 1 },
     edits: [
       edit(
-        'src/routes/host-stream',
+        'src/routes/announced-filters',
         'this.filters.match(tenant, topic, this.host, out);',
         'if (this.next === null) this.filters.match(tenant, topic, this.host, out);',
       ),
@@ -207,5 +207,26 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'interest-returns',
     caught: { scenario: 'interest-returns', seed: 1 },
     edits: [edit('src/mqtt/publish/publisher', '!this.router.cacheLease.isCurrent', 'false')],
+  },
+  {
+    name: 'invalidation-overtakes',
+    about: 'the primary confirms changes without waiting for the mqtt threads of its replicas',
+    scenario: 'interest-replicas',
+    caught: { scenario: 'interest-replicas', seed: 1 },
+    edits: [edit('src/routes/replica-feed', 'return this.sendDirectly(replica, frame.bytes, 0, frame.length)', 'return !this.sendDirectly(replica, frame.bytes, 0, frame.length)')],
+  },
+  {
+    name: 'replica-answers-early',
+    about: 'a replica answers before the primary has the filter sets of all nodes',
+    scenario: 'interest-replica-restarts',
+    caught: { scenario: 'interest-replica-restarts', seed: 5 },
+    edits: [edit('src/routes/replica', 'this.isOpen && ', '')],
+  },
+  {
+    name: 'replica-old-renewal',
+    about: 'a replica passes on a renewal that arrived while it was paused',
+    scenario: 'interest-replicas',
+    caught: { scenario: 'interest-replicas', seed: 45 },
+    edits: [edit('src/routes/replica', 'requestedMs < this.resumedMs', 'false')],
   },
 ];

@@ -1,6 +1,6 @@
 import { HOST_PEER, type HostList } from '../../../src/contract/hosts.js';
 import type { SeededRandom } from '../random.js';
-import { SimMatch } from './match-thread.js';
+import { type MatchEndpoint, SimMatch } from './match-thread.js';
 import { SimMqtt } from './mqtt-thread.js';
 import { SimThread } from './thread.js';
 import type { InterestWorld } from './world.js';
@@ -15,7 +15,7 @@ const RING_MS = 0.02;
 const RESTART_MS = 200;
 
 /**
- * One incarnation of a node with a main thread, a match thread and two mqtt threads, which pause together or
+ * One incarnation of a node with a main thread, one or two match threads and two mqtt threads, which pause together or
  * separately.
  */
 export class SimNode {
@@ -54,7 +54,7 @@ export class SimNode {
     for (const peer of this.shardPeers) {
       const mqtt = this.startMqtt(peer);
       this.mqtt.push(mqtt);
-      this.match.attach(mqtt);
+      this.match.endpointOf(peer).attach(mqtt);
     }
   }
 
@@ -63,7 +63,7 @@ export class SimNode {
   }
 
   get threads(): readonly SimThread[] {
-    return [this.main, this.match.thread, ...this.mqtt.map(({ thread }) => thread)];
+    return [this.main, ...[...this.match.endpoints, ...this.mqtt].map(({ thread }) => thread)];
   }
 
   private thread(name: string): SimThread {
@@ -72,18 +72,20 @@ export class SimNode {
 
   private startMatch(): SimMatch {
     const thread = this.thread('match');
-    const match: SimMatch = new SimMatch(this, thread, {
-      send: (peer, bytes, start, end) => {
+    const wire = {
+      send: (peer: number, bytes: Uint8Array, start: number, end: number) => {
         this.sentBytes += end - start;
         return this.world.send(this, match, peer, bytes.subarray(start, end));
       },
-      congested: peer => this.world.congested(this, match, peer),
-    });
+      congested: (peer: number) => this.world.congested(this, match, peer),
+    };
+    const replica = this.world.hasReplicas ? this.thread('replica') : undefined;
+    const match: SimMatch = new SimMatch(this, thread, wire, replica);
     return match;
   }
 
   private startMqtt(peer: number): SimMqtt {
-    const mqtt = new SimMqtt(this, this.thread(`mqtt${peer}`), peer, this.match);
+    const mqtt = new SimMqtt(this, this.thread(`mqtt${peer}`), peer, this.match.endpointOf(peer));
     for (let n = 0; n < this.world.longFilters; n++) {
       const subscribe = () => mqtt.subscribe(`${this.label}/${peer}/${n}/${LONG_LEVEL}`, () => undefined);
       if (n % 2 === 0) subscribe();
@@ -95,12 +97,15 @@ export class SimNode {
   // -- rings -------------------------------------------------------------------------------------------------
 
   /** Delivers a frame to an mqtt thread. Other threads learn of a replaced thread only when they are notified. */
-  toMqtt(from: SimMatch, peer: number, frame: Buffer): void {
-    const to = this.mqtt[peer - 1];
+  toMqtt(from: MatchEndpoint, to: SimMqtt | undefined, frame: Buffer): void {
     this.world.time.after(RING_MS, () => to?.thread.run('ring', () => to.take(from, frame)));
   }
 
-  toMatch(to: SimMatch, from: SimMqtt, frame: Buffer): void {
+  betweenMatchThreads(to: MatchEndpoint, from: number, frame: Buffer): void {
+    this.world.time.after(RING_MS, () => to.thread.run('match ring', () => to.onFrame(from, frame)));
+  }
+
+  toMatch(to: MatchEndpoint, from: SimMqtt, frame: Buffer): void {
     this.world.time.after(RING_MS, () => to.thread.run('ring', () => to.take(from, frame)));
   }
 
@@ -190,13 +195,13 @@ export class SimNode {
   }
 
   crashMatch(): void {
-    this.match.thread.isDead = true;
+    for (const { thread } of this.match.endpoints) thread.isDead = true;
     this.whenMainRuns(() => {
       this.match = this.startMatch();
       this.beganMs = this.world.time.nowMs;
       this.disturb(0);
-      const { match } = this;
       for (const mqtt of this.mqtt) {
+        const match = this.match.endpointOf(mqtt.peer);
         match.attach(mqtt);
         mqtt.thread.run('port', () => mqtt.matchLost(match));
       }
@@ -213,10 +218,11 @@ export class SimNode {
       const { match } = this;
       const mqtt = this.startMqtt(former.peer);
       this.mqtt[shard] = mqtt;
-      match.thread.run('port', () => {
-        match.peerLost(former.peer);
-        match.attach(mqtt);
-      });
+      for (const endpoint of match.endpoints)
+        endpoint.thread.run('port', () => {
+          endpoint.peerLost(former.peer);
+          endpoint.attach(mqtt);
+        });
       this.disturb(0);
     });
   }

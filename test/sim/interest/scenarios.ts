@@ -103,6 +103,7 @@ interface InterestScenario {
    * The number of long filters of each mqtt thread. With few, a node sends its whole set before it receives anything.
    */
   readonly longFilters?: number;
+  readonly hasReplicas?: boolean;
 }
 
 export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
@@ -135,6 +136,18 @@ export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
     about: 'match threads are replaced, and some learn of the other nodes late',
     faults: [late, restartMatch, restartMatch],
     longFilters: 10,
+  },
+  {
+    name: 'interest-replicas',
+    about: 'nodes have two match threads, which pause together or independently',
+    faults: [freeze, freezeThread, stagger, stagger, hiccups],
+    hasReplicas: true,
+  },
+  {
+    name: 'interest-replica-restarts',
+    about: 'nodes have two match threads, and threads pause and restart',
+    faults: [freezeThread, join, kill, restartMatch, restartMqtt, restartMqtt],
+    hasReplicas: true,
   },
   {
     name: 'interest-chaos',
@@ -227,11 +240,11 @@ const EVERY_MS = 40;
 const AWAY_MS_MAX = 2_000;
 
 export function playInterest(
-  { faults, awayMsMax = AWAY_MS_MAX, longFilters }: InterestScenario,
+  { faults, awayMsMax = AWAY_MS_MAX, longFilters, hasReplicas }: InterestScenario,
   { seed, nodes, forMs = FOR_MS }: InterestSettings,
   follow?: (line: string) => void,
 ): Outcome {
-  const world = new InterestWorld(seed, longFilters);
+  const world = new InterestWorld(seed, longFilters, hasReplicas);
   const { time } = world;
   time.trace.follow = follow;
   const { random } = time;

@@ -44,6 +44,8 @@ export class InterestWorld {
    * starts with half of them and adds the rest gradually, so that the filters of the topics end up in all parts.
    */
   readonly longFilters: number;
+  /** True if each node has a second match thread. */
+  readonly hasReplicas: boolean;
   nodes: SimNode[] = [];
   readonly subscribed: Subscribed[] = [];
   checked = 0;
@@ -53,7 +55,8 @@ export class InterestWorld {
   slowestMs = 0;
   private lastId = 0;
 
-  constructor(seed: number, longFilters = LONG_FILTERS) {
+  constructor(seed: number, longFilters = LONG_FILTERS, hasReplicas = false) {
+    this.hasReplicas = hasReplicas;
     this.time = new World(seed);
     this.longFilters = longFilters;
     this.links = new SimLinks(this.time);

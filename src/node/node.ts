@@ -384,7 +384,8 @@ class Node {
     this.log.error({ thread: thread.name, err: error }, 'a thread died and is started again');
     this.block.values[THREAD_RESTARTS]! += 1;
     this.down.add(thread.name);
-    const restart = thread.role === 'match' ? this.restartMatchThreads(thread) : this.restart(thread, [thread]);
+    const restart =
+      thread.role === 'match' ? this.restartMatchThreads(thread) : this.restart(thread, [thread]);
     restart.catch(failure => {
       this.log.error({ thread: thread.name, err: failure }, 'the thread does not start');
       setTimeout(() => this.onEnd(thread, failure), RESTART_DELAY_MS).unref();

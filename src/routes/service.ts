@@ -67,7 +67,8 @@ export class RoutesService implements InterestCaches {
     this.index = new RouteIndex(options, cluster?.origin ?? null);
     this.caches = new CacheRounds(shardPeers, replicas.send, callIdSeed);
     const index = this.index.hosts;
-    this.interest = cluster === undefined ? null : new Interest({ ...cluster, keys, caches: this, index, replicas });
+    this.interest =
+      cluster === undefined ? null : new Interest({ ...cluster, keys, caches: this, index, replicas });
     if (cluster === undefined) this.onCurrent();
   }
 

@@ -24,7 +24,9 @@ describe('threads.match', LONG, () => {
     const clients = await Promise.all(Array.from({ length: 200 }, () => connect(broker, { version: 5 })));
     const byThread = async (name: string) => {
       const { body } = await get(broker.metricsPort, '/metrics');
-      return [...body.matchAll(new RegExp(`^shoalmq_${name}-\\d"} (\\d+)$`, 'gm'))].map(([, value]) => Number(value));
+      return [...body.matchAll(new RegExp(`^shoalmq_${name}-\\d"} (\\d+)$`, 'gm'))].map(([, value]) =>
+        Number(value),
+      );
     };
     await Promise.all(clients.map(client => client.publish(unique('t'), 'x', { qos: 1 })));
     const lookUps = await byThread('match_seconds_count{thread="match');

@@ -3,11 +3,18 @@ import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { CounterBlock } from '../../src/base/metrics.js';
 import { HOST_PEER, type HostList } from '../../src/contract/hosts.js';
 import { WANTS } from '../../src/contract/interest.js';
-import { type HostRoute, type Route, readMatchedHosts, readMatchedRoutes, writeMatch, writeRouteChange } from '../../src/contract/routes.js';
+import {
+  type HostRoute,
+  type Route,
+  readMatchedHosts,
+  readMatchedRoutes,
+  writeMatch,
+  writeRouteChange,
+} from '../../src/contract/routes.js';
 import { Interest } from '../../src/routes/interest.js';
-import { RouteIndex } from '../../src/routes/route-index.js';
-import { ReplicaFeed } from '../../src/routes/replica-feed.js';
 import { Origin } from '../../src/routes/origin.js';
+import { ReplicaFeed } from '../../src/routes/replica-feed.js';
+import { RouteIndex } from '../../src/routes/route-index.js';
 import { Routes } from '../../src/routes/routes.js';
 import { KEYS, shardRoute, TENANT } from './route-calls.js';
 
@@ -19,7 +26,10 @@ let nowMs = 0;
 
 /** The match thread of one node, with its routes; its mqtt threads drop topics at once, or when `clean` is called. */
 class Machine {
-  readonly index = new RouteIndex({ keys: KEYS, groupMembersMax: 1000, shardPeers: [], storePeers: [] }, null);
+  readonly index = new RouteIndex(
+    { keys: KEYS, groupMembersMax: 1000, shardPeers: [], storePeers: [] },
+    null,
+  );
   readonly id: number;
   readonly origin: Origin;
   readonly routes: Routes;

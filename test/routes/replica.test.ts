@@ -47,7 +47,8 @@ class MatchThreads {
 
   runPrimary(): void {
     for (const frame of this.toPrimary.splice(0)) {
-      if (frame[0] === OP.ROUTES_RELAY) this.primary.handleFrame(SERVED, frame, RELAY_HEADER_BYTES, frame.length);
+      if (frame[0] === OP.ROUTES_RELAY)
+        this.primary.handleFrame(SERVED, frame, RELAY_HEADER_BYTES, frame.length);
       else this.primary.handleFrame(REPLICA, frame, 0, frame.length);
     }
     this.primary.endTurn();
@@ -80,19 +81,26 @@ class MatchThreads {
 const filter = fc.constantFrom('a', 'a/b', 'a/+', '#', 'c');
 const step = fc.oneof(
   fc
-    .tuple(fc.constantFrom(DIRECT, SERVED), fc.constantFrom(OP.ROUTES_ADD, OP.ROUTES_REMOVE), filter, fc.nat(3))
+    .tuple(
+      fc.constantFrom(DIRECT, SERVED),
+      fc.constantFrom(OP.ROUTES_ADD, OP.ROUTES_REMOVE),
+      filter,
+      fc.nat(3),
+    )
     .map(([peer, op, name, members]) => (threads: MatchThreads) => {
       const route = shardRoute(name, peer - 1, members === 0 ? {} : { group: 'g', members });
       threads.send(peer, op, writer => writeRouteChange(writer, TENANT, [route]));
     }),
-  fc.tuple(fc.nat(3), filter, fc.constantFrom(0, WANTS.STORED)).map(([part, name, wants]) => (threads: MatchThreads) => {
-    threads.send(STORE_PEER, OP.ROUTES_STORED, writer => {
-      const changes = new ChangesWriter(writer.u8(part));
-      changes.begin();
-      changes.add(TENANT, Object.assign(new Want(), { filter: name, wants }));
-      changes.end();
-    });
-  }),
+  fc
+    .tuple(fc.nat(3), filter, fc.constantFrom(0, WANTS.STORED))
+    .map(([part, name, wants]) => (threads: MatchThreads) => {
+      threads.send(STORE_PEER, OP.ROUTES_STORED, writer => {
+        const changes = new ChangesWriter(writer.u8(part));
+        changes.begin();
+        changes.add(TENANT, Object.assign(new Want(), { filter: name, wants }));
+        changes.end();
+      });
+    }),
   fc.constantFrom(DIRECT, SERVED, STORE_PEER).map(peer => (threads: MatchThreads) => threads.lose(peer)),
   fc.constantFrom(
     (threads: MatchThreads) => threads.runPrimary(),

@@ -107,7 +107,14 @@ export async function pinToCpu({ port, cpu }: StoreWorkerInput): Promise<void> {
 }
 
 /** Runs a thread that has no work. Resolves when the thread is told to stop. */
-export async function idle({ port, role, index, config, mqttPeers, storePeers }: StoreWorkerInput): Promise<void> {
+export async function idle({
+  port,
+  role,
+  index,
+  config,
+  mqttPeers,
+  storePeers,
+}: StoreWorkerInput): Promise<void> {
   const working = role === 'match' ? mqttPeers.length : storePeers.length;
   const fields = { [`threads.${role}`]: config.threads[role] };
   const words = working === 1 ? `${role} thread has` : `${working} ${role} threads have`;

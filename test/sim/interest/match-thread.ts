@@ -33,7 +33,12 @@ const [PRIMARY_PEER, REPLICA_PEER] = [97, 98];
 /** The replica, where there is one, serves this mqtt thread. */
 const SERVED_PEER = 2;
 
-const indexOf = ({ shardPeers }: SimNode) => ({ keys: KEYS, groupMembersMax: 1000, shardPeers, storePeers: [STORE_PEER] });
+const indexOf = ({ shardPeers }: SimNode) => ({
+  keys: KEYS,
+  groupMembersMax: 1000,
+  shardPeers,
+  storePeers: [STORE_PEER],
+});
 
 /** One incarnation of a match thread, as its mqtt threads see it. */
 export abstract class MatchEndpoint {

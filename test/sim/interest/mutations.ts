@@ -213,7 +213,13 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the primary confirms changes without waiting for the mqtt threads of its replicas',
     scenario: 'interest-replicas',
     caught: { scenario: 'interest-replicas', seed: 1 },
-    edits: [edit('src/routes/replica-feed', 'return this.sendDirectly(replica, frame.bytes, 0, frame.length)', 'return !this.sendDirectly(replica, frame.bytes, 0, frame.length)')],
+    edits: [
+      edit(
+        'src/routes/replica-feed',
+        'return this.sendDirectly(replica, frame.bytes, 0, frame.length)',
+        'return !this.sendDirectly(replica, frame.bytes, 0, frame.length)',
+      ),
+    ],
   },
   {
     name: 'replica-answers-early',

@@ -41,6 +41,7 @@ const RANKS: Readonly<Record<string, number>> = {
   deliverer: 6,
   clients: 6,
   records: 6,
+  monitor: 6,
   routes: 7,
   inbox: 7,
   retain: 7,

@@ -1,12 +1,15 @@
+import { type HistoryWindow, isWindow, type Series } from '../monitor/history.js';
+import { FIGURE_NAMES } from '../monitor/meter.js';
+import type { Monitor, NodeAnswer, NodeState } from '../monitor/monitor.js';
 import { type Codec, defineService, unary } from '../rpc/service.js';
 import type { HostId } from '../underlay/message.js';
 import { serverIdOf } from './node-service.js';
 
 type Figures = Readonly<Record<string, number>>;
 
-/** The figures of one node, under the names that EMQX's API gives them. */
+/** The figures of one node. Apart from `state`, they have the names that EMQX's API gives them. */
 export interface NodeStats {
-  readonly version: string;
+  readonly state: NodeState;
   /** The uptime, load and memory of the node. */
   readonly resources: Figures;
   /** The present amounts (`.count`) and their peaks since the start (`.max`). */
@@ -15,12 +18,12 @@ export interface NodeStats {
   readonly metrics: Figures;
 }
 
-export interface StatsSource {
+export interface StatsSource extends Monitor {
   readonly name: string;
   /** Returns whether this node accepts clients, as `/readyz` does. */
   isReady(): boolean;
-  /** Returns all nodes, sorted by name. `stats` is undefined for a node that did not answer or runs an older release. */
-  all(): Promise<readonly { readonly name: string; readonly stats: NodeStats | undefined }[]>;
+  /** Returns all nodes, sorted by name. */
+  all(): Promise<readonly NodeAnswer<NodeStats>[]>;
 }
 
 const BYTES_MAX = 65_536;
@@ -40,10 +43,11 @@ function json<T>(isValid: (value: Partial<T>) => boolean): Codec<T> {
   };
 }
 
-function isStats({ version, resources, stats, metrics }: Partial<NodeStats>): boolean {
+function isStats({ state, resources, stats, metrics }: Partial<NodeStats>): boolean {
   const areFigures = (one: Figures | undefined) =>
     one !== undefined && Object.values(one).every(Number.isFinite);
-  return typeof version === 'string' && [resources, stats, metrics].every(areFigures);
+  const isState = typeof state?.figures === 'object' && [state.stores, state.alarms].every(Array.isArray);
+  return isState && [resources, stats, metrics].every(areFigures);
 }
 
 /** Every node of a cluster serves this, so that any node can report the figures of all. */
@@ -51,6 +55,15 @@ export const statsService = defineService('stats', {
   read: unary({
     request: json<{ readonly host: HostId }>(({ host }) => typeof host === 'number'),
     response: json<NodeStats>(isStats),
+    idempotent: true,
+    balance: 'direct',
+    key: ({ host }) => serverIdOf(host),
+    messageBytesMax: BYTES_MAX,
+    deadlineMs: ASK_MS,
+  }),
+  history: unary({
+    request: json<HistoryWindow & { readonly host: HostId }>(isWindow),
+    response: json<Series>(series => FIGURE_NAMES.every(name => Array.isArray(series[name]))),
     idempotent: true,
     balance: 'direct',
     key: ({ host }) => serverIdOf(host),

@@ -22,6 +22,7 @@ import { kvRoutes } from './routes/kv.js';
 import { maintenanceRoutes } from './routes/maintenance.js';
 import { clusterRoutes, type Membership } from './routes/members.js';
 import { messageRoutes } from './routes/messages.js';
+import { monitorRoutes } from './routes/monitor.js';
 import { placeRoutes } from './routes/places.js';
 import { recordRoutes } from './routes/records.js';
 import { type ServiceControl, serviceRoutes } from './routes/services.js';
@@ -57,6 +58,7 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...placeRoutes(sources.places),
     ...clientRoutes(sources.clients),
     ...messageRoutes(sources.clients),
+    ...monitorRoutes(sources.stats),
     ...sessionRoutes(sources.gate, sources.env),
     ...keyRoutes(sources.keys, sources.env),
     ...banRoutes(sources),

@@ -216,6 +216,10 @@ export const SUBSCRIBE_SECONDS = histogram(
   20,
 );
 export const RETAINED = gauge('retained_messages', 'Retained messages.');
+export const RETAINED_SYS = gauge(
+  'retained_sys_messages',
+  'Retained messages under $SYS, which are not stored.',
+);
 export const RETAINED_BYTES = gauge('retained_bytes', 'Bytes of retained messages.');
 export const QUEUED = gauge('queued_messages', 'Messages that wait in persistent sessions.');
 export const QUEUED_BYTES = gauge('queued_bytes', 'Bytes of messages that wait in persistent sessions.');
@@ -301,6 +305,11 @@ export const KERNEL_THREAD = gauge(
   'Number of this thread in top -H and /proc; 0: not known.',
 );
 export const THREAD_RESTARTS = counter('thread_restarts_total', 'Threads that died and were started again.');
+/** The order is that of `ALARM_NAMES` in monitor/alarms.ts. */
+export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 1 or 0.', {
+  name: 'name',
+  values: ['disk', 'memory', 'quorum', 'full-queues', 'certificate'],
+});
 
 /** Every family, in the order of declaration. */
 export const METRICS: readonly MetricFamily[] = families;

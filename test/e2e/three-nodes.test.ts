@@ -254,3 +254,21 @@ it('a ban that is made on one node is enforced on the others', async () => {
   await banned.expect('disconnect', { reasonCode: 0x98 });
   await eventually(() => expect(client(2, { clientId })).rejects.toThrow());
 });
+
+it('any node reports the figures, the history and the alarms of all', async () => {
+  const topic = unique('figures/');
+  const get = (path: string) => hosts[0].ask('GET', `/api/v1/${path}`);
+  const before = (await get('stats')).total;
+  await (await client(1)).publish(topic, 'x', { qos: 1, retain: true });
+  await eventually(async () => {
+    const { total, nodes, missing } = await get('stats');
+    expect(missing).toEqual([]);
+    expect(nodes.map(({ isSelf }) => isSelf)).toEqual([true, false, false]);
+    expect(nodes[1].listeners).toContainEqual({ kind: 'tcp', port: hosts[1].broker.ports.tcp });
+    expect(nodes[1].connections).toBeGreaterThan(0);
+    expect(total.dropped.no_receiver).toBeGreaterThan(before.dropped.no_receiver ?? 0);
+    expect(total.retainedMessages).toBe((await get('retained?filter=%23&limit=1000')).items.length);
+    expect((await get('history?seconds=60')).series.messagesReceivedRate.some(rate => rate > 0)).toBe(true);
+  });
+  expect(await get('alarms')).toMatchObject({ missing: [] });
+});

@@ -16,7 +16,7 @@ const node = z.object({
 const figures = z.record(z.string(), z.union([z.number(), z.string()]));
 
 export function emqxNodeRoutes(source: StatsSource): Route[] {
-  const nodes = async () => (await source.all()).map(({ name, stats }) => rowOf(name, stats));
+  const nodes = async () => (await source.all()).map(({ name, answer }) => rowOf(name, answer));
   return [
     route({
       ...VIEWING,
@@ -70,7 +70,7 @@ function rowOf(name: string, stats: NodeStats | undefined): z.infer<typeof node>
     ...stats?.resources,
     node: name,
     node_status: status,
-    version: stats?.version,
+    version: stats?.state.figures.version,
     edition: 'Opensource',
     role: 'core',
   };
@@ -84,8 +84,8 @@ function figuresRoute(source: StatsSource, kind: 'stats' | 'metrics', summary: s
     query: z.object({ aggregate: z.stringbool().default(false) }),
     response: z.union([figures, z.array(figures)]),
     handle: async ({ query }) => {
-      const answered = (await source.all()).flatMap(({ name, stats }) =>
-        stats ? [{ name, own: stats[kind] }] : [],
+      const answered = (await source.all()).flatMap(({ name, answer }) =>
+        answer ? [{ name, own: answer[kind] }] : [],
       );
       if (!query.aggregate) return ok(answered.map(({ name, own }) => ({ node: name, ...own })));
       const sums: Record<string, number> = {};

@@ -1,6 +1,7 @@
 import { loadavg, totalmem } from 'node:os';
 import { serverIdOf } from '../../admin/node-service.js';
 import { type NodeStats, type StatsSource, statsService } from '../../admin/stats-service.js';
+import type { Clock } from '../../base/env.js';
 import {
   ACL_DENIALS,
   AUTH_RESULT,
@@ -9,12 +10,10 @@ import {
   BYTES_SENT,
   CONNECTIONS_MAX,
   CONNECTS,
-  type CounterBlock,
   DELIVERIES,
   DISCONNECTS,
   DROP,
   DROPS,
-  METRICS,
   PACKETS_RECEIVED,
   PACKETS_SENT,
   PUBLISHES,
@@ -25,20 +24,21 @@ import {
   total,
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
+import { type HistoryWindow, type Series, windowOf } from '../../monitor/history.js';
+import { mergeAlarms, mergeHistory, mergeStats } from '../../monitor/merge.js';
+import type { NodeAnswer, NodeState } from '../../monitor/monitor.js';
+import type { AlarmsReport, HistoryReport, StatsReport } from '../../monitor/reports.js';
+import type { RpcResult } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
+import type { Rpc } from '../../rpc/rpc.js';
+import type { HostId } from '../../underlay/message.js';
 import type { ClusterContext, ClusterPart } from '../cluster/part.js';
-import { packageVersion } from '../process/version.js';
 import { everyTick } from '../threads/every-tick.js';
+import { all, CONNECTED_KINDS, type SampledNode, Sampler, type Span } from './sampler.js';
 
-const PEAK_SAMPLE_MS = 1_000;
+const SAMPLE_MS = 1_000;
 const PUBLISH = 3;
-/** The first two kinds of sessions, transient and persistent, have a connection. */
-const CONNECTED_KINDS = 2;
 
-/** A range of values in a counter block. */
-type Span = readonly [base: number, count: number];
-
-const all = (base: number): Span => [base, METRICS.find(family => family.base === base)!.size];
 const one = (index: number): Span => [index, 1];
 
 /** In EMQX, `connections` includes the sessions without a connection, and `live_connections` does not. */
@@ -77,32 +77,37 @@ const COUNTERS: Readonly<Record<string, Span>> = {
   'authorization.deny': all(ACL_DENIALS),
 };
 
-export interface StatsOptions {
-  readonly name: string;
-  /** Returns the counters of all threads of this node. */
-  readonly blocks: () => readonly CounterBlock[];
+export interface StatsOptions extends SampledNode {
   readonly isReady: () => boolean;
 }
 
-/** Reports this node's counters under EMQX's names, and collects those of the other nodes. */
+/** Reports this node's figures, also under EMQX's names, and collects those of the other nodes. */
 export class ClusterStats implements StatsSource, ClusterPart, Closable {
   readonly name: string;
   readonly isReady: () => boolean;
-  private readonly blocks: () => readonly CounterBlock[];
+  private readonly clock: Clock;
+  private readonly sampler: Sampler;
   private readonly amounts: Record<string, number> = {};
-  private readonly sampling = everyTick(PEAK_SAMPLE_MS, () => this.sample());
+  private readonly sampling = everyTick(SAMPLE_MS, () => {
+    this.sampleAmounts();
+    this.sampler.sample();
+  });
   private context: ClusterContext | undefined;
 
-  constructor({ name, blocks, isReady }: StatsOptions) {
-    this.name = name;
-    this.blocks = blocks;
-    this.isReady = isReady;
+  constructor(options: StatsOptions) {
+    this.name = options.config.node.name;
+    this.isReady = options.isReady;
+    this.clock = options.env.clock;
+    this.sampler = new Sampler(options);
   }
 
   join(context: ClusterContext): void {
     this.context = context;
-    const read = (_: unknown, reply: Reply<NodeStats>) => reply.done(this.own());
-    context.own(context.rpc.serve(statsService, { read }, { id: serverIdOf(context.self.id) }));
+    const handlers = {
+      read: (_: unknown, reply: Reply<NodeStats>) => reply.done(this.own()),
+      history: (window: HistoryWindow, reply: Reply<Series>) => reply.done(this.sampler.history.read(window)),
+    };
+    context.own(context.rpc.serve(statsService, handlers, { id: serverIdOf(context.self.id) }));
   }
 
   onAgentOutput(): void {}
@@ -111,20 +116,48 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
     this.context = undefined;
   }
 
-  async all(): ReturnType<StatsSource['all']> {
+  all(): Promise<NodeAnswer<NodeStats>[]> {
+    return this.collect(this.own(), (rpc, host) => rpc.client(statsService).read.ask({ host }));
+  }
+
+  async stats(): Promise<StatsReport> {
+    return mergeStats(await this.states(), this.clock.wallMs());
+  }
+
+  async alarms(): Promise<AlarmsReport> {
+    return mergeAlarms(await this.states());
+  }
+
+  async history(seconds: number): Promise<HistoryReport> {
+    const window = windowOf(seconds, this.clock.wallMs());
+    const nodes = await this.collect(this.sampler.history.read(window), (rpc, host) =>
+      rpc.client(statsService).history.ask({ ...window, host }),
+    );
+    return mergeHistory(nodes, window);
+  }
+
+  private async states(): Promise<NodeAnswer<NodeState>[]> {
+    return (await this.all()).map(node => ({ ...node, answer: node.answer?.state }));
+  }
+
+  /** Asks all other nodes at once, and returns their answers together with `own`, sorted by name. */
+  private async collect<T>(
+    own: T,
+    ask: (rpc: Rpc, host: HostId) => Promise<RpcResult<T>>,
+  ): Promise<NodeAnswer<T>[]> {
     const { context } = this;
     const others = (context?.hosts() ?? []).filter(({ id }) => id !== context!.self.id);
     const asked = others.map(async ({ id, name }) => {
-      const answer = await context!.rpc.client(statsService).read.ask({ host: id });
-      return { name, stats: answer.kind === 'ok' ? answer.value : undefined };
+      const result = await ask(context!.rpc, id);
+      return { name, isSelf: false, answer: result.kind === 'ok' ? result.value : undefined };
     });
-    const nodes = [{ name: this.name, stats: this.own() }, ...(await Promise.all(asked))];
+    const nodes = [{ name: this.name, isSelf: true, answer: own }, ...(await Promise.all(asked))];
     return nodes.sort((first, second) => (first.name < second.name ? -1 : 1));
   }
 
-  private sample(): void {
+  private sampleAmounts(): void {
     const { amounts } = this;
-    const blocks = this.blocks();
+    const { blocks } = this.sampler;
     for (const [name, span] of Object.entries(AMOUNTS)) {
       const count = total(blocks, ...span);
       amounts[`${name}.count`] = count;
@@ -133,8 +166,8 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
   }
 
   private own(): NodeStats {
-    this.sample();
-    const blocks = this.blocks();
+    this.sampleAmounts();
+    const { blocks } = this.sampler;
     const [load1 = 0, load5 = 0, load15 = 0] = loadavg();
     const resources = {
       uptime: Math.round(process.uptime() * 1_000),
@@ -149,7 +182,7 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
     };
     const metrics = Object.entries(COUNTERS).map(([name, span]) => [name, total(blocks, ...span)]);
     return {
-      version: packageVersion(),
+      state: this.sampler.state(),
       resources,
       stats: { ...this.amounts },
       metrics: Object.fromEntries(metrics),

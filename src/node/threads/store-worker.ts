@@ -12,6 +12,7 @@ import {
   RETAIN_SCANS,
   RETAINED,
   RETAINED_BYTES,
+  RETAINED_SYS,
 } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
 import { isClustered } from '../../config/cluster.js';
@@ -406,6 +407,7 @@ class StoreWorker {
     ranges.inbox.measure(counters);
     const { values } = counters;
     values[RETAINED] = ranges.retain.messages;
+    values[RETAINED_SYS] = ranges.retain.messages - ranges.retain.storedCount;
     values[RETAINED_BYTES] = ranges.retain.bytes;
     const replicas = [...ranges.raft.replicas];
     values[KV_REPLICAS] = replicas.length;

@@ -1,0 +1,85 @@
+import { eachFigure, FIGURE_NAMES, rounded } from './meter.js';
+import type { Figures, HistoryReport } from './reports.js';
+
+/** The resolutions cover a quarter of an hour, an hour, six hours and a day. */
+const RESOLUTIONS = [
+  { stepMs: 5_000, steps: 180 },
+  { stepMs: 20_000, steps: 180 },
+  { stepMs: 120_000, steps: 180 },
+  { stepMs: 300_000, steps: 288 },
+] as const;
+
+export const HISTORY_SECONDS_MAX = 86_400;
+
+/** The newest step is reported once it is this old. Before that, only some nodes have sampled it, and its sum would dip. */
+const SETTLE_MS = 2_000;
+
+/** Consecutive steps of one resolution. Step `n` begins at `n * stepMs` on the wall clock, so the steps of all nodes line up. */
+export interface HistoryWindow {
+  readonly stepMs: number;
+  readonly firstStep: number;
+  readonly steps: number;
+}
+
+export type Series = HistoryReport['series'];
+
+/** Returns the window of the last `seconds`, in the finest resolution that covers them. */
+export function windowOf(seconds: number, nowMs: number): HistoryWindow {
+  const spanMs = Math.min(seconds, HISTORY_SECONDS_MAX) * 1_000;
+  const { stepMs } = RESOLUTIONS.find(one => one.stepMs * one.steps >= spanMs)!;
+  const steps = Math.ceil(spanMs / stepMs);
+  return { stepMs, firstStep: Math.floor((nowMs - SETTLE_MS) / stepMs) - steps + 1, steps };
+}
+
+export function isWindow({ stepMs, firstStep, steps = 0 }: Partial<HistoryWindow>): boolean {
+  const stepsMax = RESOLUTIONS.find(one => one.stepMs === stepMs)?.steps ?? 0;
+  return Number.isSafeInteger(firstStep) && Number.isInteger(steps) && steps > 0 && steps <= stepsMax;
+}
+
+/** The means of one node's figures over the last day. It takes 60 kB, however long the node runs. */
+export class History {
+  private readonly rings = new Map<number, Ring>(
+    // The additional step is the one that has not settled yet.
+    RESOLUTIONS.map(({ stepMs, steps }) => [stepMs, new Ring(steps + 1)]),
+  );
+
+  add(figures: Figures, wallMs: number): void {
+    for (const [stepMs, ring] of this.rings) ring.add(Math.floor(wallMs / stepMs), figures);
+  }
+
+  read({ stepMs, firstStep, steps }: HistoryWindow): Series {
+    const ring = this.rings.get(stepMs)!;
+    return eachFigure((_, figure) =>
+      Array.from({ length: steps }, (_, at) => ring.mean(firstStep + at, figure)),
+    );
+  }
+}
+
+/** A row holds its step, its number of samples, and the sum of each figure. */
+const ROW = { STEP: 0, SAMPLES: 1, SUMS: 2, LENGTH: 2 + FIGURE_NAMES.length } as const;
+
+class Ring {
+  private readonly rows: number;
+  private readonly values: Float64Array;
+
+  constructor(rows: number) {
+    this.rows = rows;
+    this.values = new Float64Array(rows * ROW.LENGTH);
+  }
+
+  add(step: number, figures: Figures): void {
+    const { values } = this;
+    const row = (step % this.rows) * ROW.LENGTH;
+    if (values[row + ROW.STEP] !== step) values.fill(0, row, row + ROW.LENGTH);
+    values[row + ROW.STEP] = step;
+    values[row + ROW.SAMPLES]! += 1;
+    for (const [figure, name] of FIGURE_NAMES.entries()) values[row + ROW.SUMS + figure]! += figures[name];
+  }
+
+  mean(step: number, figure: number): number | null {
+    const { values } = this;
+    const row = (step % this.rows) * ROW.LENGTH;
+    const samples = values[row + ROW.STEP] === step ? values[row + ROW.SAMPLES]! : 0;
+    return samples === 0 ? null : rounded(values[row + ROW.SUMS + figure]! / samples);
+  }
+}

@@ -1,0 +1,58 @@
+import type { Figures } from './reports.js';
+
+const RATES = [
+  'messagesReceivedRate',
+  'messagesSentRate',
+  'messagesDroppedRate',
+  'bytesReceivedRate',
+  'bytesSentRate',
+] as const;
+
+export const FIGURE_NAMES = ['connections', 'subscriptions', ...RATES] as const satisfies (keyof Figures)[];
+
+/** The present rates are the means of this many samples. */
+const SAMPLES_KEPT = 3;
+
+/** Returns an object with one value for each figure. */
+export function eachFigure<T>(read: (name: keyof Figures, index: number) => T): Record<keyof Figures, T> {
+  const entries = FIGURE_NAMES.map((name, index) => [name, read(name, index)]);
+  return Object.fromEntries(entries);
+}
+
+/** Rounds a figure to two decimals, which keeps reports short. */
+export function rounded(value: number): number {
+  return Math.round(value * 100) / 100;
+}
+
+/** Turns readings of a node's counters into rates. In a reading, the field of a rate holds the total since the start. */
+export class Meter {
+  private last: Figures = eachFigure(() => 0);
+  private lastMs: number;
+  private recent: readonly Figures[] = [];
+
+  /** All times must come from a monotonic clock. */
+  constructor(nowMs: number) {
+    this.lastMs = nowMs;
+  }
+
+  /** Returns the figures for the time since the previous reading. */
+  sample(reading: Figures, nowMs: number): Figures {
+    const seconds = Math.max(1, nowMs - this.lastMs) / 1_000;
+    const figures = { ...reading };
+    // A total falls when a thread restarts and counts from 0 again.
+    for (const name of RATES) figures[name] = Math.max(0, reading[name] - this.last[name]) / seconds;
+    this.last = reading;
+    this.lastMs = nowMs;
+    this.recent = [...this.recent, figures].slice(-SAMPLES_KEPT);
+    return figures;
+  }
+
+  /** Returns the amounts of `reading` with the rates of the latest samples. */
+  present(reading: Figures): Figures {
+    const { recent } = this;
+    const figures = { ...reading };
+    for (const name of RATES)
+      figures[name] = rounded(recent.reduce((sum, sample) => sum + sample[name] / recent.length, 0));
+    return figures;
+  }
+}

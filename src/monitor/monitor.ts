@@ -1,0 +1,53 @@
+/**
+ * Component `monitor` shows operators what the cluster does: its figures, their history, and its alarms.
+ *
+ * | file | contents |
+ * | --- | --- |
+ * | reports.ts | the responses of the API, as plain data |
+ * | monitor.ts | the interface of the API's routes, and the state that each node reports |
+ * | meter.ts | turns a node's counters into rates |
+ * | history.ts | a day of one node's figures, in fixed memory |
+ * | alarms.ts | the conditions of the alarms, and the set of the raised ones |
+ * | merge.ts | joins the answers of all nodes into one report |
+ *
+ * The main thread of each node reads the counters of its threads once a second (node/metrics/sampler.ts). It keeps the
+ * history and checks the alarms. The node that an operator asks collects the state of all nodes by RPC
+ * (node/metrics/stats.ts), so nodes exchange nothing while nobody asks.
+ *
+ * Invariants
+ * - Figures add nothing to the path of a message, because they come from the counters in shared memory.
+ * - A report names each node that did not answer in `missing`, and its sums leave that node out.
+ * - The history is not stored. A node that restarts begins a new one.
+ */
+import type { Alarm, AlarmsReport, HistoryReport, NodeFigures, StatsReport } from './reports.js';
+
+export interface Monitor {
+  stats(): Promise<StatsReport>;
+  /** Returns the figures of the last `seconds`, summed over all nodes. */
+  history(seconds: number): Promise<HistoryReport>;
+  alarms(): Promise<AlarmsReport>;
+}
+
+/** The present state of one node, as it reports it to the others. */
+export interface NodeState {
+  readonly figures: Omit<NodeFigures, 'name' | 'isSelf'>;
+  /** Only the node that leads the first range of a group's sessions counts them. */
+  readonly offlineSessions: number;
+  /** The contents of the node's replicas, for each store group. */
+  readonly stores: readonly StoreContents[];
+  readonly dropped: Readonly<Record<string, number>>;
+  readonly alarms: readonly Alarm[];
+}
+
+export interface StoreContents {
+  readonly group: string;
+  readonly queuedMessages: number;
+  readonly retainedMessages: number;
+}
+
+/** The answer of one node. It is undefined if the node did not answer in time, or runs an older release. */
+export interface NodeAnswer<T> {
+  readonly name: string;
+  readonly isSelf: boolean;
+  readonly answer: T | undefined;
+}

@@ -1,0 +1,159 @@
+import { getHeapStatistics } from 'node:v8';
+import type { Env } from '../../base/env.js';
+import {
+  ALARMS,
+  BYTES_RECEIVED,
+  BYTES_SENT,
+  type CounterBlock,
+  DELIVERIES,
+  DROP,
+  DROPS,
+  HEAP_BYTES,
+  LINK_DROPS,
+  LOOP_UTILIZATION,
+  METRICS,
+  PUBLISHES,
+  QUEUED,
+  RETAINED,
+  RETAINED_SYS,
+  SESSIONS,
+  STORE_FULL,
+  SUBSCRIPTIONS,
+  total,
+} from '../../base/metrics.js';
+import type { Config } from '../../config/config.js';
+import {
+  ALARM_NAMES,
+  Alarms,
+  type CertificateReading,
+  type DiskReading,
+  type MemoryReading,
+} from '../../monitor/alarms.js';
+import { History } from '../../monitor/history.js';
+import { Meter, rounded } from '../../monitor/meter.js';
+import type { NodeState } from '../../monitor/monitor.js';
+import type { Figures } from '../../monitor/reports.js';
+import { groupsOf } from '../modules.js';
+import { packageVersion } from '../process/version.js';
+import type { OpenListener } from '../threads/mqtt-worker.js';
+import type { Thread } from '../threads/threads.js';
+import { probeCertificates, probeDisk, probeMemory } from './probes.js';
+
+/** The operating system is probed once in this many samples. */
+const SAMPLES_PER_PROBE = 5;
+/** The first two kinds of sessions, transient and persistent, have a connection. The third kind has none. */
+export const CONNECTED_KINDS = 2;
+
+/** A range of values in a counter block. */
+export type Span = readonly [base: number, count: number];
+
+/** Returns the span of all values of a metric. */
+export const all = (base: number): Span => [base, METRICS.find(family => family.base === base)!.size];
+
+/** The parts of a node that its figures describe. */
+export interface SampledNode {
+  readonly config: Config;
+  readonly env: Env;
+  /** The counters of the main thread. */
+  readonly block: CounterBlock;
+  readonly threads: readonly Pick<Thread, 'name' | 'role' | 'block'>[];
+  readonly listeners: () => readonly OpenListener[];
+  readonly hasQuorum: () => boolean;
+}
+
+/** Keeps the rates, the history and the alarms of this node. */
+export class Sampler {
+  readonly history = new History();
+  private readonly node: SampledNode;
+  private readonly meter: Meter;
+  private readonly alarms: Alarms;
+  private samplesUntilProbe = 0;
+  private disk: Omit<DiskReading, 'isFull'> | undefined;
+  private memory: readonly MemoryReading[] = [];
+  private certificates: readonly CertificateReading[] = [];
+
+  constructor(node: SampledNode) {
+    this.node = node;
+    this.meter = new Meter(node.env.clock.monotonicMs());
+    this.alarms = new Alarms(node.config.node.name, node.env);
+  }
+
+  /** The counters of all threads. */
+  get blocks(): CounterBlock[] {
+    return [this.node.block, ...this.node.threads.map(({ block }) => block)];
+  }
+
+  /** Takes a sample. Call it once a second. */
+  sample(): void {
+    const { node, blocks, alarms, disk, memory, certificates } = this;
+    const { clock } = node.env;
+    this.history.add(this.meter.sample(readingOf(blocks), clock.monotonicMs()), clock.wallMs());
+    if (this.samplesUntilProbe-- === 0) void this.probe();
+    alarms.update({
+      disk: disk && { ...disk, isFull: total(blocks, STORE_FULL) > 0 },
+      memory,
+      hasQuorum: node.hasQuorum(),
+      queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
+      certificates,
+    });
+    for (const [at, name] of ALARM_NAMES.entries())
+      node.block.values[ALARMS + at] = Number(alarms.list.some(alarm => alarm.name === name));
+  }
+
+  /** The next probe is scheduled only when this one has ended, so a hung disk blocks one thread of libuv's pool at most. */
+  private async probe(): Promise<void> {
+    const { config, block, threads } = this.node;
+    const limitBytes = getHeapStatistics().heap_size_limit;
+    const heaps = [{ name: 'main', block }, ...threads].map(({ name, block }) => ({
+      thread: name,
+      usedBytes: block.values[HEAP_BYTES]!,
+      limitBytes,
+    }));
+    this.memory = [await probeMemory(), ...heaps];
+    this.certificates = await probeCertificates(config);
+    if (config.storage.kind === 'disk') this.disk = await probeDisk(config.node.dataDir);
+    this.samplesUntilProbe = SAMPLES_PER_PROBE - 1;
+  }
+
+  state(): NodeState {
+    const { config, threads, listeners } = this.node;
+    const { blocks } = this;
+    const stores = threads.filter(({ role }) => role === 'apply').map(({ block }) => [block]);
+    const drops = Object.entries(DROP).map(([name, at]) => [name.toLowerCase(), total(blocks, DROPS + at)]);
+    return {
+      figures: {
+        ...this.meter.present(readingOf(blocks)),
+        version: packageVersion(),
+        uptimeMs: Math.round(process.uptime() * 1_000),
+        utilization: rounded(Math.max(...blocks.map(({ values }) => values[LOOP_UTILIZATION]!))),
+        residentBytes: process.memoryUsage.rss(),
+        listeners: listeners().map(({ kind, port }) => ({
+          kind,
+          port,
+          path: kind === 'ws' || kind === 'wss' ? config.listeners[kind].path : undefined,
+        })),
+      },
+      offlineSessions: total(blocks, SESSIONS + CONNECTED_KINDS),
+      stores: groupsOf(config).map((group, at) => {
+        const store = stores[at] ?? [];
+        const retainedMessages = total(store, RETAINED) - total(store, RETAINED_SYS);
+        return { group, queuedMessages: total(store, QUEUED), retainedMessages };
+      }),
+      dropped: { ...Object.fromEntries(drops), link_congested: total(blocks, LINK_DROPS) },
+      alarms: this.alarms.list,
+    };
+  }
+}
+
+function readingOf(blocks: readonly CounterBlock[]): Figures {
+  const sum = (base: number) => total(blocks, ...all(base));
+  return {
+    connections: total(blocks, SESSIONS, CONNECTED_KINDS),
+    subscriptions: sum(SUBSCRIPTIONS),
+    messagesReceivedRate: sum(PUBLISHES),
+    messagesSentRate: sum(DELIVERIES),
+    messagesDroppedRate: sum(DROPS) + sum(LINK_DROPS) - total(blocks, DROPS + DROP.NO_RECEIVER),
+    bytesReceivedRate: sum(BYTES_RECEIVED),
+    bytesSentRate: sum(BYTES_SENT),
+  };
+}

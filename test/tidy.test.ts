@@ -53,6 +53,7 @@ const RANKS: Readonly<Record<string, number>> = {
   node: 9,
   cli: 10,
   embed: 10,
+  dashboard: 10,
 };
 const ENTRY_RANK = 10;
 
@@ -112,7 +113,8 @@ const FUNCTION_LINES_MAX = 70;
 const HEAD_COMMENT_LINES_MIN = 20;
 
 /** Returns whether people, threads or programs start this file. */
-const isEntry = (path: string) => /^(src\/cli\/cli|src\/embed\/embed|workers\/\w+)\.ts$/.test(path);
+const isEntry = (path: string) =>
+  /^(src\/cli\/cli|src\/embed\/embed|src\/dashboard\/dashboard|workers\/\w+)\.tsx?$/.test(path);
 
 const product = readSources(['src', 'workers']);
 const everything = [...product, ...readSources(['perf', 'test'])];
@@ -123,8 +125,14 @@ const components = [
   ...new Set(product.map(({ path }) => component(path)).filter(name => name !== undefined)),
 ];
 
-/** These components deal with the process itself, so they need not be pure. */
-const IMPURE_COMPONENTS: ReadonlySet<string | undefined> = new Set(['config', 'node', 'cli', 'embed']);
+/** These components deal with the process itself or run in a browser, so they need not be pure. */
+const IMPURE_COMPONENTS: ReadonlySet<string | undefined> = new Set([
+  'config',
+  'node',
+  'cli',
+  'embed',
+  'dashboard',
+]);
 
 function isPure({ path }: SourceFile): boolean {
   return path.startsWith('src/') && !path.includes('/io/') && !IMPURE_COMPONENTS.has(component(path));
@@ -230,7 +238,13 @@ describe('files', () => {
   it('has an entry file with its design in every component', () => {
     const faults = components
       .filter(name => NO_ENTRY[name] === undefined)
-      .map(name => [`src/${name}/${name}.ts`, byPath.get(`src/${name}/${name}.ts`)] as const)
+      .map(
+        name =>
+          [
+            `src/${name}/${name}.ts`,
+            byPath.get(`src/${name}/${name}.ts`) ?? byPath.get(`src/${name}/${name}.tsx`),
+          ] as const,
+      )
       .filter(([, entry]) => !entry || headCommentLines(entry) < HEAD_COMMENT_LINES_MIN)
       .map(
         ([path, entry]) =>
@@ -245,7 +259,7 @@ describe('files', () => {
       .filter(path => {
         const name = path.slice(path.lastIndexOf('/') + 1);
         const isKebab =
-          /^[a-z][a-z\d]*(-[a-z\d]+)*(\.(fuzz|prop))?(\.(test|bench|contract|config))?\.ts$/.test(name);
+          /^[a-z][a-z\d]*(-[a-z\d]+)*(\.(fuzz|prop))?(\.(test|bench|contract|config))?\.tsx?$/.test(name);
         return !isKebab || /^(index|utils?|helpers?)\.ts$/.test(name);
       });
     expect(faults).toEqual([]);

@@ -17,6 +17,7 @@ import type { ApiKeys } from './io/keys.js';
 import { withOpenApi } from './openapi.js';
 import { banRoutes } from './routes/bans.js';
 import { clientRoutes } from './routes/clients.js';
+import { type DashboardSource, dashboardRoutes } from './routes/dashboard.js';
 import { keyRoutes } from './routes/keys.js';
 import { kvRoutes } from './routes/kv.js';
 import { maintenanceRoutes } from './routes/maintenance.js';
@@ -36,6 +37,7 @@ export interface ApiSources {
   readonly gate: Gate;
   readonly keys: ApiKeys;
   readonly records: Records;
+  readonly dashboard: DashboardSource;
   readonly stats: StatsSource;
   /** Undefined on a standalone node. */
   readonly cluster: (Membership & ServiceControl) | undefined;
@@ -60,6 +62,7 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...messageRoutes(sources.clients),
     ...monitorRoutes(sources.stats),
     ...sessionRoutes(sources.gate, sources.env),
+    ...dashboardRoutes(sources.dashboard),
     ...keyRoutes(sources.keys, sources.env),
     ...banRoutes(sources),
     ...recordRoutes(sources.records),

@@ -2,6 +2,7 @@ import { type Finding, note } from '../admin/finding.js';
 import { TIMERS } from '../admin/io/timers.js';
 import { findingOfGroup, placeFindings } from '../admin/places-doctor.js';
 import { examineKv } from '../admin/ranges-probe.js';
+import { dashboardFiles } from '../api/io/dashboard-files.js';
 import type { Gate } from '../api/io/gate.js';
 import type { ApiKeys } from '../api/io/keys.js';
 import { createApiServer, type RequestListener } from '../api/io/server.js';
@@ -41,6 +42,7 @@ export function serveApi(
     gate,
     keys,
     records: control.records,
+    dashboard: { files: dashboardFiles, webSocketListeners: () => webSocketListeners(config) },
     stats: control.stats,
     cluster: control.cluster,
     examine: async () => [...(await examine(env, control)), ...(isAdminExposed(config) ? [UNENCRYPTED] : [])],
@@ -50,6 +52,14 @@ export function serveApi(
     groups: control.groups.byName,
   };
   return createApiServer({ host: config.admin.host, gate, routes: routeTable(sources), log: env.log });
+}
+
+function webSocketListeners({
+  listeners,
+}: Config): ReturnType<ApiSources['dashboard']['webSocketListeners']> {
+  return (['ws', 'wss'] as const)
+    .filter(kind => listeners[kind].enabled)
+    .map(kind => ({ kind, port: listeners[kind].port, path: listeners[kind].path }));
 }
 
 async function examine({ clock }: Env, { groups, tenantMover }: ControlPlane): Promise<Finding[]> {

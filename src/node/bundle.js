@@ -6,8 +6,10 @@
  * Packages stay external, except zod, which has a file for each human language. The bundle keeps the folders of dist,
  * because pool.ts finds the workers by relative path. Each folder is bundled separately, because shared code would be
  * split into small files again.
+ *
+ * The dashboard is bundled for browsers, with its packages and their licences, into dist/bundle/dashboard.
  */
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { rolldown } from 'rolldown';
 
 const ENTRIES = { 'src/cli': ['cli'], 'src/embed': ['embed'], workers: ['mqtt', 'match', 'apply'] };
@@ -31,4 +33,25 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
     banner: ({ moduleIds }) => (moduleIds.some(id => /node_modules.zod/.test(id)) ? licence : ''),
   });
 }
+await bundleDashboard('dist/bundle/dashboard');
 writeFileSync('dist/cli.js', "#!/usr/bin/env node\nimport './bundle/src/cli/cli.js';\n", { mode: 0o755 });
+
+async function bundleDashboard(dir) {
+  const bundle = await rolldown({
+    input: 'src/dashboard/dashboard.tsx',
+    platform: 'browser',
+    // MQTT.js comes bundled for browsers, and is copied as it is.
+    external: ['mqtt'],
+  });
+  await bundle.write({ dir, minify: true, paths: { mqtt: './mqtt.js' } });
+  const text = path => readFileSync(path, 'utf8');
+  copyFileSync('node_modules/mqtt/dist/mqtt.esm.js', `${dir}/mqtt.js`);
+  for (const name of ['page.html', 'icon.svg']) copyFileSync(`src/dashboard/${name}`, `${dir}/${name}`);
+  const styles = ['node_modules/uplot/dist/uPlot.min.css', 'src/dashboard/style.css'];
+  writeFileSync(`${dir}/style.css`, styles.map(text).join('\n'));
+  const licences = ['preact/LICENSE', 'uplot/LICENSE', 'mqtt/LICENSE.md'];
+  writeFileSync(
+    `${dir}/licences.txt`,
+    licences.map(path => `${path}\n\n${text(`node_modules/${path}`)}`).join('\n\n'),
+  );
+}

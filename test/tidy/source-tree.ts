@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseAst } from 'rolldown/parseAst';
@@ -37,7 +37,7 @@ const GENERATED = /^src\/schema\/gen\//;
 export function readSources(folders: readonly string[]): SourceFile[] {
   const paths = folders.flatMap(folder =>
     readdirSync(posix.join(ROOT, folder), { recursive: true, encoding: 'utf8' })
-      .filter(name => name.endsWith('.ts'))
+      .filter(name => /\.tsx?$/.test(name))
       .map(name => posix.join(folder, name)),
   );
   return paths
@@ -46,8 +46,14 @@ export function readSources(folders: readonly string[]): SourceFile[] {
     .map(path => parseSource(path, readFileSync(posix.join(ROOT, path), 'utf8')));
 }
 
+/** Returns the source file that is compiled to `path`. */
+function sourceOf(path: string): string {
+  const source = path.replace(/\.js$/, '.ts');
+  return existsSync(posix.join(ROOT, `${source}x`)) ? `${source}x` : source;
+}
+
 export function parseSource(path: string, text: string): SourceFile {
-  const tree = parseAst(text, { lang: 'ts' }, path) as unknown as SyntaxNode;
+  const tree = parseAst(text, { lang: path.endsWith('.tsx') ? 'tsx' : 'ts' }, path) as unknown as SyntaxNode;
   const imports: Import[] = [];
   const nodes = new Map<string, SyntaxNode[]>();
   visit(tree, node => {
@@ -57,9 +63,7 @@ export function parseSource(path: string, text: string): SourceFile {
     const isImport = /^(Import|ExportNamed|ExportAll)(Declaration|Expression)$/.test(node.type);
     if (!isImport || typeof source?.value !== 'string') return;
     const from = source.value;
-    const file = from.startsWith('.')
-      ? posix.join(posix.dirname(path), from).replace(/\.js$/, '.ts')
-      : undefined;
+    const file = from.startsWith('.') ? sourceOf(posix.join(posix.dirname(path), from)) : undefined;
     imports.push({ from, file, isType: node.importKind === 'type' || node.exportKind === 'type' });
   });
   return { path, text, tree, nodes, imports };

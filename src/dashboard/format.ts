@@ -1,0 +1,51 @@
+const WHOLE = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
+const COMPACT = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
+
+export function count(value: number): string {
+  return WHOLE.format(value);
+}
+
+/** Returns a number with three digits at most, such as 0.4, 12 or 1.25M. */
+export function compact(value: number): string {
+  return COMPACT.format(value < 10 ? Math.round(value * 10) / 10 : Math.round(value));
+}
+
+export function plural(value: number, noun: string): string {
+  return `${count(value)} ${noun}${value === 1 ? '' : 's'}`;
+}
+
+const SIZE_UNITS = ['B', 'kB', 'MB', 'GB', 'TB'];
+
+export function size(bytes: number): string {
+  const power = Math.min(SIZE_UNITS.length - 1, Math.floor(Math.log10(Math.max(1, bytes)) / 3));
+  const value = bytes / 1000 ** power;
+  return `${power > 0 && value < 10 ? value.toFixed(1) : Math.round(value)} ${SIZE_UNITS[power]}`;
+}
+
+export function duration(ms: number): string {
+  const seconds = Math.max(0, Math.round(ms / 1000));
+  if (seconds < 100) return `${seconds} s`;
+  if (seconds < 6_000) return `${Math.round(seconds / 60)} min`;
+  return seconds < 48 * 3_600 ? `${Math.round(seconds / 3_600)} h` : `${Math.round(seconds / 86_400)} days`;
+}
+
+/** Returns the local time of day with milliseconds. */
+export function timeOfDay(atMs: number): string {
+  return new Date(atMs).toLocaleTimeString('en-GB', {
+    hour: '2-digit',
+    minute: '2-digit',
+    second: '2-digit',
+    fractionalSecondDigits: 3,
+  });
+}
+
+export function protocolName(version: number): string {
+  return `MQTT ${{ 3: '3.1', 4: '3.1.1' }[version] ?? version}`;
+}
+
+/** Replaces control and format characters by their escapes. Line breaks and tabs stay if `keepsLines` is true. */
+export function visible(text: string, keepsLines = false): string {
+  return text.replace(/[\p{Cc}\p{Cf}]/gu, character =>
+    keepsLines && '\n\r\t'.includes(character) ? character : `\\u{${character.codePointAt(0)!.toString(16)}}`,
+  );
+}

@@ -1,0 +1,209 @@
+import type { VNode } from 'preact';
+import type { Finding } from '../../admin/finding.js';
+import type { NodeRow } from '../../admin/maintenance-commands.js';
+import type { MemberRow, MembersReport } from '../../admin/members.js';
+import type { RangeRow, RangeState, RangesReport } from '../../admin/ranges.js';
+import { compact, count, duration, size, visible } from '../format.js';
+import { useLoad } from '../loading.js';
+import { request } from '../requests.js';
+import { useSession } from '../session.js';
+import { Confirm, Input, type Values } from '../widgets/forms.js';
+import { Await, Badge, Card, Empty, Facts, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
+import { type Column, Table } from '../widgets/table.js';
+
+/** The doctor probes the ports of all nodes, so it is asked less often than the other reports. */
+const DOCTOR_REFRESH_MS = 30_000;
+const NO_CLUSTER = 409;
+
+export function ClusterPage(): VNode {
+  const members = useLoad<MembersReport>('/cluster/members');
+  const isCluster = members.data !== undefined;
+  const maintenance = useLoad<{ nodes: NodeRow[] }>(isCluster ? '/node/maintenance' : undefined);
+  const doctor = useLoad<{ findings: Finding[] }>(
+    isCluster ? '/cluster/doctor' : undefined,
+    DOCTOR_REFRESH_MS,
+  );
+  const ranges = useLoad<RangesReport>('/kv/ranges');
+  return (
+    <>
+      <Heading title="Cluster" about="The nodes, and the ranges of stored data that they replicate." />
+      {members.error?.status === NO_CLUSTER ? (
+        <Card>
+          <Empty title="This node runs alone">
+            To form a cluster, start each node with <code>cluster.seeds</code> set to the address of another.
+          </Empty>
+        </Card>
+      ) : (
+        <Await loaded={members}>
+          {report => (
+            <div class="nodes">
+              {report.members.map(member => (
+                <NodeCard
+                  key={member.id}
+                  member={member}
+                  drain={maintenance.data?.nodes.find(({ id }) => id === member.id)}
+                  onChange={maintenance.reload}
+                />
+              ))}
+              {report.lost.map(({ id, name, address, sinceMs }) => (
+                <Card key={id} title={name} aside={<Badge tone="bad">lost</Badge>}>
+                  <Facts facts={{ Address: address, 'Lost for': duration(sinceMs) }} />
+                </Card>
+              ))}
+            </div>
+          )}
+        </Await>
+      )}
+      {isCluster && (
+        <Card
+          title="The doctor's findings"
+          aside={
+            <button type="button" onClick={doctor.reload}>
+              Check again
+            </button>
+          }
+        >
+          <Await loaded={doctor}>{({ findings }) => <Findings findings={findings} />}</Await>
+        </Card>
+      )}
+      <Card title="Ranges" aside={LEGEND}>
+        <Await loaded={ranges}>{report => <Ranges ranges={report.ranges} />}</Await>
+      </Card>
+    </>
+  );
+}
+
+function Findings({ findings }: { readonly findings: readonly Finding[] }): VNode {
+  return (
+    <>
+      {findings.every(({ severity }) => severity === 'note') && (
+        <Notice tone="good">Nothing looks wrong.</Notice>
+      )}
+      {findings.map(({ severity, what, remedy }) => (
+        <Notice key={what} tone={severity === 'wrong' ? 'bad' : 'plain'}>
+          <strong>{visible(what)}</strong> {visible(remedy)}
+        </Notice>
+      ))}
+    </>
+  );
+}
+
+interface NodeProps {
+  readonly member: MemberRow;
+  readonly drain: NodeRow | undefined;
+  readonly onChange: () => void;
+}
+
+function stateOf({ member, drain }: NodeProps): [Tone, string] {
+  if (member.state === 'suspect' || member.load === null) return ['bad', 'not answering'];
+  const phase = drain?.phase ?? 'serving';
+  return phase === 'serving' ? ['good', phase] : ['warn', phase === 'drained' ? phase : 'draining'];
+}
+
+function NodeCard(props: NodeProps): VNode {
+  const { member, drain, onChange } = props;
+  const { mayChange } = useSession();
+  const { load } = member;
+  const [tone, state] = stateOf(props);
+  const node = String(member.id);
+  const start = ({ rate }: Values) =>
+    request('POST', '/node/drain', { node, clientsPerSecond: Number(rate) }).then(onChange);
+  const undo = () => request('POST', '/node/undrain', { node }).then(onChange);
+  return (
+    <Card title={member.name} aside={<Badge tone={tone}>{state}</Badge>}>
+      <p class="muted">
+        {member.address} · {member.version}
+        {member.isSelf && ' · this node'}
+      </p>
+      {load && (
+        <label class="load">
+          Busiest thread <meter value={load.utilization} low={0.7} high={0.9} optimum={0} />{' '}
+          {Math.round(load.utilization * 100)} %
+        </label>
+      )}
+      <Facts
+        facts={{
+          Connections: load ? count(load.connections) : undefined,
+          Memory: load ? size(load.residentBytes) : undefined,
+          Up: load ? duration(load.uptimeMs) : undefined,
+          Ranges: drain && `leads ${drain.leads}, votes in ${drain.votes}`,
+        }}
+      />
+      {mayChange && state === 'serving' && (
+        <Confirm action="Drain" question={`Drain ${member.name}?`} onSubmit={start}>
+          <p>Its clients are sent to other nodes, and its leaderships move, so that it can be stopped.</p>
+          <Input label="Clients a second" name="rate" type="number" value="500" required />
+        </Confirm>
+      )}
+      {mayChange && tone === 'warn' && (
+        <Confirm action="Undrain" question={`Let ${member.name} serve again?`} onSubmit={undo} />
+      )}
+    </Card>
+  );
+}
+
+const RANGE_TONES: Readonly<Record<RangeState, Tone>> = {
+  well: 'good',
+  changing: 'accent',
+  degraded: 'warn',
+  'no-leader': 'bad',
+  'no-quorum': 'bad',
+};
+
+function Replica({ part }: { readonly part: string }): VNode {
+  return <span class={`replica ${part}`} role="img" aria-label={part} title={part} />;
+}
+
+const LEGEND = (
+  <span class="row legend muted">
+    {['leader', 'voter', 'learner', 'lost'].map(part => (
+      <span key={part}>
+        <Replica part={part} /> {part}
+      </span>
+    ))}
+  </span>
+);
+
+/** Renders a row for each range and a column for each store, with the replicas where they cross. */
+function Ranges({ ranges }: RangesReport): VNode {
+  const stores = [...new Set(ranges.flatMap(({ members }) => members.map(({ name }) => name)))].sort();
+  const columnOf = (store: string): Column<RangeRow> => ({
+    title: store.replace(/^apply-0@/, ''),
+    cell: ({ members, leader }) => {
+      const member = members.find(({ name }) => name === store);
+      if (member === undefined) return null;
+      return <Replica part={!member.alive ? 'lost' : member.id === leader?.id ? 'leader' : member.role} />;
+    },
+  });
+  return (
+    <Table
+      rows={ranges}
+      keyOf={({ id }) => id}
+      columns={[
+        { title: 'Holds', cell: ({ service }) => <strong>{service}</strong> },
+        {
+          title: 'Keys',
+          cell: ({ from, to }) => (from || to ? <Name text={`${from} … ${to}`} /> : 'all'),
+          isOptional: true,
+        },
+        {
+          title: 'State',
+          cell: ({ state }) => <Badge tone={RANGE_TONES[state]}>{state.replace('-', ' ')}</Badge>,
+        },
+        ...stores.map(columnOf),
+        { title: 'Size', cell: ({ bytes }) => size(bytes), isNumber: true, isOptional: true },
+        {
+          title: 'Writes/s',
+          cell: range => compact(range.writesPerSecond),
+          isNumber: true,
+          isOptional: true,
+        },
+      ]}
+      empty={
+        <Empty title="There are no ranges yet">
+          They appear when the first stores have found each other.
+        </Empty>
+      }
+    />
+  );
+}

@@ -1,0 +1,189 @@
+import type { MqttClient } from 'mqtt';
+import type { VNode } from 'preact';
+import { useEffect, useRef, useState } from 'preact/hooks';
+import { timeOfDay } from '../format.js';
+import { useLoad } from '../loading.js';
+import { messageOf } from '../requests.js';
+import { Checkbox, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
+import { Badge, Card, Empty, Heading, Name, Notice } from '../widgets/layout.js';
+import { type PayloadBytes, PayloadPreview } from '../widgets/payload.js';
+import { Table } from '../widgets/table.js';
+
+const MESSAGES_MAX = 200;
+const PREVIEW_BYTES = 256;
+const CONNECT_MS_MAX = 10_000;
+
+interface Received {
+  readonly number: number;
+  readonly atMs: number;
+  readonly topic: string;
+  readonly qos: number;
+  readonly retain: boolean;
+  readonly payload: PayloadBytes;
+}
+
+interface WebSocketListener {
+  readonly kind: string;
+  readonly port: number;
+  readonly path: string;
+}
+
+const qosOf = ({ qos }: Values) => Number(qos) as 0 | 1 | 2;
+
+/** Connects with MQTT.js, which is loaded only now because it is larger than the rest of the dashboard. */
+async function connect(
+  { url, clientId, username, password }: Values,
+  onMessage: (message: Received) => void,
+): Promise<MqttClient> {
+  if (!URL.canParse(url!) || new URL(url!).hostname !== location.hostname)
+    throw new Error(`this page may connect only to its own host, as in ws://${location.hostname}:8080/mqtt`);
+  const { default: mqtt } = await import('mqtt');
+  const client = mqtt.connect(url!, {
+    clientId: clientId!,
+    ...(username ? { username, password: password! } : undefined),
+    protocolVersion: 5,
+    reconnectPeriod: 0,
+    connectTimeout: CONNECT_MS_MAX,
+    // The other variant starts a worker from a blob, which the content security policy forbids.
+    timerVariant: 'native',
+  });
+  let number = 0;
+  client.on('message', (topic, bytes, { qos, retain }) => {
+    const payload = { bytes: Uint8Array.from(bytes.subarray(0, PREVIEW_BYTES)), length: bytes.length };
+    onMessage({ number: ++number, atMs: Date.now(), topic, qos, retain, payload });
+  });
+  return new Promise((resolve, reject) => {
+    client.once('connect', () => resolve(client));
+    client.on('error', reject);
+    client.once('close', () => reject(new Error('no WebSocket listener answers at this address')));
+  });
+}
+
+export function MqttClientPage(): VNode {
+  const [client, setClient] = useState<MqttClient | undefined>(undefined);
+  const [ending, setEnding] = useState<string | undefined>(undefined);
+  const [messages, setMessages] = useState<readonly Received[]>([]);
+  const [clientId] = useState(() => `dashboard-${crypto.getRandomValues(new Uint16Array(1))[0]}`);
+  const isShown = useRef(true);
+  useEffect(() => () => void (isShown.current = false), []);
+  useEffect(() => () => void client?.end(), [client]);
+  const listeners = useLoad<{ items: WebSocketListener[] }>(
+    '/api/v1/websocket-listeners',
+    Number.POSITIVE_INFINITY,
+  );
+  const listener = listeners.data?.items[0];
+  const url = listener && `${listener.kind}://${location.hostname}:${listener.port}${listener.path}`;
+  const open = async (values: Values) => {
+    setEnding(undefined);
+    setMessages([]);
+    const opened = await connect(values, message =>
+      setMessages(old => [message, ...old].slice(0, MESSAGES_MAX)),
+    );
+    if (!isShown.current) return void opened.end();
+    opened.on('disconnect', ({ reasonCode = 0, properties }) =>
+      setEnding(
+        messageOf(
+          `the broker ended the connection with reason code 0x${reasonCode.toString(16)} ${properties?.reasonString ?? ''}`.trim(),
+        ),
+      ),
+    );
+    opened.on('close', () => setClient(current => (current === opened ? undefined : current)));
+    setClient(opened);
+  };
+  return (
+    <>
+      <Heading
+        title="MQTT client"
+        about="A real MQTT 5 client over WebSocket, with the logins and rights of any other. It disconnects when you leave this page."
+      >
+        {client && <Badge tone="good">connected as {client.options.clientId}</Badge>}
+        {client && (
+          <button type="button" onClick={() => setClient(undefined)}>
+            Disconnect
+          </button>
+        )}
+      </Heading>
+      {ending && <Notice tone="warn">{ending}</Notice>}
+      {listeners.data && !listener && (
+        <Notice tone="warn">This node has no WebSocket listener. Set listeners.ws.enabled to true.</Notice>
+      )}
+      {client ? (
+        <Commands client={client} />
+      ) : (
+        <Card title="Connection">
+          <Form action="Connect" onSubmit={open}>
+            <Input label="Address" name="url" value={url} required />
+            <Input label="Client id" name="clientId" value={clientId} required />
+            <Input label="User (optional)" name="username" />
+            <Input label="Password" name="password" type="password" />
+          </Form>
+        </Card>
+      )}
+      <Messages messages={messages} />
+    </>
+  );
+}
+
+function Commands({ client }: { readonly client: MqttClient }): VNode {
+  const [filters, setFilters] = useState<readonly string[]>([]);
+  const subscribe = async (values: Values) => {
+    await client.subscribeAsync(values.filter!, { qos: qosOf(values) });
+    setFilters(old => [...new Set([...old, values.filter!])]);
+  };
+  const unsubscribe = (filter: string) =>
+    client.unsubscribe(filter, () => setFilters(old => old.filter(one => one !== filter)));
+  const publish = (values: Values) =>
+    client.publishAsync(values.topic!, values.payload!, { qos: qosOf(values), retain: 'retain' in values });
+  return (
+    <div class="columns">
+      <Card title="Subscribe">
+        <Form action="Subscribe" onSubmit={subscribe}>
+          <Input label="Filter" name="filter" value="demo/#" required />
+          <QosSelect />
+        </Form>
+        <div class="row">
+          {filters.map(filter => (
+            <button
+              key={filter}
+              type="button"
+              aria-label={`Unsubscribe from ${filter}`}
+              onClick={() => unsubscribe(filter)}
+            >
+              <Name text={filter} /> ×
+            </button>
+          ))}
+        </div>
+      </Card>
+      <Card title="Publish">
+        <Form action="Publish" onSubmit={publish}>
+          <Input label="Topic" name="topic" value="demo/hello" required />
+          <Input label="Payload" name="payload" value="it works" />
+          <QosSelect />
+          <Checkbox label="Retain" name="retain" />
+        </Form>
+      </Card>
+    </div>
+  );
+}
+
+function Messages({ messages }: { readonly messages: readonly Received[] }): VNode {
+  return (
+    <Card title="Received messages">
+      <Table
+        rows={messages}
+        keyOf={({ number }) => number}
+        columns={[
+          { title: 'Time', cell: ({ atMs }) => <time>{timeOfDay(atMs)}</time>, isOptional: true },
+          { title: 'Topic', cell: ({ topic }) => <Name text={topic} /> },
+          { title: 'Payload', cell: ({ payload }) => <PayloadPreview payload={payload} /> },
+          { title: 'QoS', cell: ({ qos, retain }) => (retain ? `${qos}, retained` : qos), isOptional: true },
+        ]}
+        empty={
+          <Empty title="No message has arrived">
+            Connect, subscribe to a filter, and publish to a topic that it matches.
+          </Empty>
+        }
+      />
+    </Card>
+  );
+}

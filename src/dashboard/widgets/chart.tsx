@@ -1,0 +1,91 @@
+import type { VNode } from 'preact';
+import { useEffect, useRef } from 'preact/hooks';
+import uPlot from 'uplot';
+
+export interface Line {
+  readonly label: string;
+  readonly values: readonly (number | null)[];
+  /** A colour that is legible on a light and on a dark background, as `#rrggbb`. */
+  readonly colour: string;
+}
+
+interface ChartProps {
+  readonly label: string;
+  readonly atMs: readonly number[];
+  readonly lines: readonly Line[];
+  readonly format: (value: number) => string;
+}
+
+const HEIGHT = 190;
+const POINTS_MIN = 12;
+const AXIS = {
+  stroke: '#7d8b99',
+  font: '12px system-ui, sans-serif',
+  grid: { stroke: '#7d8b9922', width: 1 },
+  ticks: { show: false },
+};
+
+function optionsOf({ lines, format }: ChartProps, width: number): uPlot.Options {
+  const time = (seconds: number, hasSeconds: boolean) =>
+    new Date(seconds * 1000).toLocaleTimeString('en-GB', { timeStyle: hasSeconds ? 'medium' : 'short' });
+  return {
+    width,
+    height: HEIGHT,
+    padding: [10, 24, 0, 0],
+    cursor: { y: false, drag: { x: false }, sync: { key: 'time' } },
+    scales: { y: { range: (_, _min, max) => [0, Math.max(4, (max ?? 0) * 1.1)] } },
+    axes: [
+      {
+        ...AXIS,
+        size: 30,
+        space: 90,
+        values: (_, ticks, _axis, _space, step) => ticks.map(at => time(at, step < 60)),
+      },
+      { ...AXIS, size: 64, values: (_, ticks) => ticks.map(format) },
+    ],
+    series: [
+      { label: 'Time', value: (_, at) => (at === null ? '' : time(at, true)) },
+      ...lines.map(({ label, colour }) => ({
+        label,
+        stroke: colour,
+        fill: `${colour}1a`,
+        width: 2,
+        points: { show: false },
+        // Without a cursor, the legend shows the latest values.
+        value: ({ data }: uPlot, value: number | null, line: number, cursor: number | null) => {
+          const shown = cursor === null ? data[line]?.at(-1) : value;
+          return typeof shown === 'number' ? format(shown) : '–';
+        },
+      })),
+    ],
+  };
+}
+
+/** Renders lines over time. The labels and colours of the lines must not change. */
+export function Chart(props: ChartProps): VNode {
+  const holder = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot | null>(null);
+  useEffect(() => {
+    const element = holder.current!;
+    const chart = new uPlot(optionsOf(props, element.clientWidth), [], element);
+    plot.current = chart;
+    const resizing = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: HEIGHT }));
+    resizing.observe(element);
+    return () => {
+      resizing.disconnect();
+      chart.destroy();
+    };
+  }, []);
+  useEffect(() => {
+    const { atMs, lines } = props;
+    // The time before the first sample is left out, so that the chart of a young cluster fills its width.
+    const first = Math.min(
+      lines[0]!.values.findIndex(value => value !== null),
+      atMs.length - POINTS_MIN,
+    );
+    const shown = <T,>(values: readonly T[]) => values.slice(Math.max(0, first));
+    plot.current!.setData([shown(atMs).map(ms => ms / 1000), ...lines.map(({ values }) => shown(values))]);
+    plot.current!.setLegend({});
+  }, [props.atMs]);
+  return <div class="chart" ref={holder} role="img" aria-label={props.label} />;
+}

@@ -1,0 +1,121 @@
+import type { ComponentChildren, VNode } from 'preact';
+import { duration, visible } from '../format.js';
+import type { Loaded } from '../loading.js';
+import { linkTo } from '../location.js';
+import { messageOf } from '../requests.js';
+
+interface Parent {
+  readonly children?: ComponentChildren;
+}
+
+export type Tone = 'good' | 'warn' | 'bad' | 'plain' | 'accent';
+
+/** Renders a page's title and purpose, with its controls beside them. */
+export function Heading(
+  props: Parent & { readonly title: ComponentChildren; readonly about?: ComponentChildren },
+): VNode {
+  return (
+    <header class="heading">
+      <div>
+        <h1>{props.title}</h1>
+        {props.about && <p class="muted">{props.about}</p>}
+      </div>
+      <div class="row">{props.children}</div>
+    </header>
+  );
+}
+
+export function Card(props: Parent & { readonly title?: string; readonly aside?: ComponentChildren }): VNode {
+  return (
+    <section class="card" aria-label={props.title}>
+      {props.title && (
+        <header>
+          <h2>{props.title}</h2>
+          {props.aside}
+        </header>
+      )}
+      {props.children}
+    </section>
+  );
+}
+
+export function Empty({ title, children }: Parent & { readonly title: string }): VNode {
+  return (
+    <div class="empty">
+      <strong>{title}</strong>
+      <p>{children}</p>
+    </div>
+  );
+}
+
+export function Notice({ tone, children }: Parent & { readonly tone: Tone }): VNode {
+  return (
+    <div class={`notice ${tone}`} role={tone === 'bad' ? 'alert' : 'status'}>
+      {children}
+    </div>
+  );
+}
+
+export function Badge({ tone, children }: Parent & { readonly tone: Tone }): VNode {
+  return <span class={`badge ${tone}`}>{children}</span>;
+}
+
+/** Renders text that a client has chosen, such as its id or a topic. */
+export function Name({ text }: { readonly text: string }): VNode {
+  return <bdi class="name">{visible(text)}</bdi>;
+}
+
+export function ClientLink(props: {
+  readonly clientId: string;
+  readonly tenant?: string | undefined;
+}): VNode {
+  return (
+    <a href={linkTo('client', { id: props.clientId, tenant: props.tenant })}>
+      <Name text={props.clientId} />
+    </a>
+  );
+}
+
+/** Renders a time relative to now, with the exact time as its tooltip. */
+export function When({ atMs }: { readonly atMs: number }): VNode {
+  const agoMs = Date.now() - atMs;
+  const date = new Date(atMs);
+  return (
+    <time dateTime={date.toISOString()} title={date.toLocaleString()}>
+      {agoMs > -2_000 ? `${duration(agoMs)} ago` : `in ${duration(-agoMs)}`}
+    </time>
+  );
+}
+
+/** Renders labelled values, and leaves out those that are undefined. */
+export function Facts({ facts }: { readonly facts: Readonly<Record<string, ComponentChildren>> }): VNode {
+  const given = Object.entries(facts).filter(([, value]) => value !== undefined);
+  return (
+    <dl class="facts">
+      {given.map(([label, value]) => (
+        <div key={label}>
+          <dt>{label}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+/** Renders loaded data, below its latest error and the nodes that did not answer. */
+export function Await<T extends object>(props: {
+  readonly loaded: Loaded<T>;
+  readonly children: (data: T) => ComponentChildren;
+}): VNode {
+  const { data, error } = props.loaded;
+  const { missing = [] } = (data ?? {}) as { readonly missing?: readonly string[] };
+  return (
+    <>
+      {error && <Notice tone="bad">{visible(messageOf(error))}</Notice>}
+      {missing.length > 0 && (
+        <Notice tone="warn">This is incomplete, because {missing.join(', ')} did not answer.</Notice>
+      )}
+      {data === undefined ? !error && <p class="empty muted">Loading…</p> : props.children(data)}
+    </>
+  );
+}

@@ -96,10 +96,11 @@ export function writeTargetPart(
   qos: number,
   retain: boolean,
   ids: readonly number[],
+  isShared = false,
 ): ByteWriter {
   writer
     .u8(qos)
-    .u8(retain ? 1 : 0)
+    .u8((retain ? 1 : 0) | (isShared ? 2 : 0))
     .u8(ids.length);
   for (let i = 0; i < ids.length; i++) writer.u32(ids[i]!);
   return writer;
@@ -294,6 +295,8 @@ export class PushReader {
   seq = 0;
   qos = 0;
   retain = 0;
+  /** True if the session gets the message as a member of a shared group. */
+  isShared = false;
   /** The subscription identifiers, in a new array for each message, or null if there are none. */
   ids: number[] | null = null;
   readonly message = new Message();
@@ -307,7 +310,9 @@ export class PushReader {
   next(reader: ByteReader): void {
     this.seq = reader.u53();
     this.qos = reader.u8();
-    this.retain = reader.u8() & 1;
+    const flags = reader.u8();
+    this.retain = flags & 1;
+    this.isShared = (flags & 2) !== 0;
     const ids = reader.u8();
     this.ids = null;
     for (let i = 0; i < ids; i++) (this.ids ??= []).push(reader.u32());

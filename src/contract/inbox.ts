@@ -84,7 +84,7 @@
  * | --- | --- |
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
  * | Will | u32 delaySeconds, Message |
- * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
+ * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery; bit 1, in queue entries only: for a shared group), u8 s, s × u32 subscription id |
  * | Queued | u53 seq, u8 effective QoS, u8 flags (bit 0: RETAIN), u8 s, s × u32 subscription id, Message |
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.js';

@@ -13,7 +13,9 @@ export const CASES: Readonly<Record<string, Program>> = {
     [
       { client: 'a', do: 'connect', session: 'persistent' },
       { client: 'a', do: 'subscribe', filter: 'a/x' },
-      { client: 'b', do: 'connect', node: 0 },
+      { client: 'b', do: 'connect' },
+      { client: 'c', do: 'connect', node: 0 },
+      { client: 'c', do: 'subscribe', filter: 'a/x' },
     ],
     [
       { client: 'b', do: 'publish', topic: 'a/x', qos: 1, count: 16, pace: 'stream' },
@@ -25,6 +27,18 @@ export const CASES: Readonly<Record<string, Program>> = {
     ],
     [
       { client: 'b', do: 'publish', topic: 'a/x', qos: 1, count: 16, pace: 'stream' },
+      { client: 'a', do: 'subscribe', filter: 'a/+', qos: 1, afterMs: 3 },
+    ],
+  ],
+  'a change of QoS does not cost a shared group its copy': [
+    [
+      { client: 'a', do: 'connect', session: 'persistent' },
+      { client: 'a', do: 'subscribe', filter: 'a/x' },
+      { client: 'a', do: 'subscribe', filter: 'a/x', group: 'g', qos: 1 },
+      { client: 'b', do: 'connect' },
+    ],
+    [
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 2, count: 16, pace: 'stream' },
       { client: 'a', do: 'subscribe', filter: 'a/+', qos: 1, afterMs: 3 },
     ],
   ],

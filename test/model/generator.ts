@@ -61,8 +61,9 @@ class Generator {
     ]);
     const rest = this.times(2 + this.random.below(ROUNDS_MAX - 1), () => {
       const draw = this.random.fraction();
-      if (draw < 0.6) return this.race();
-      return draw < 0.8 ? this.move() : this.solo();
+      if (draw < 0.5) return this.race();
+      if (draw < 0.7) return this.resubscription();
+      return draw < 0.87 ? this.move() : this.solo();
     });
     return [first, ...rest];
   }
@@ -83,6 +84,18 @@ class Generator {
       else if (this.random.chance(0.7)) steps.push(...this.changing(client));
     }
     return steps;
+  }
+
+  /** Returns a round in which a client changes its subscriptions twice while messages flow. */
+  private resubscription(): Round {
+    const { random } = this;
+    const [publisher, other] = random.sample(this.clients, 2);
+    const stream = { ...this.publish(publisher!), count: STREAM_MAX, pace: 'stream' } as const;
+    const steps = [...this.ensureOnline(publisher!), stream, ...this.ensureOnline(other!)];
+    const changes = this.times(2, () =>
+      compact({ ...this.subscribe(other!), afterMs: random.below(DELAY_MS_MAX) }),
+    );
+    return [...steps, ...changes];
   }
 
   /** Returns a round in which a subscriber's node is paused, while a publisher moves between the other nodes. */

@@ -14,6 +14,7 @@
  * | mosquitto.ts, split.ts | two further deployments: mosquitto, and a cluster whose tenant is split |
  */
 import { timingsAt } from '../../src/base/timings.js';
+import { REPLY_TIMEOUT_MS } from '../../src/mqtt/peers/egress.js';
 import type { Target } from '../e2e/client/wire.js';
 import type { ClusterHost } from '../e2e/cluster-host.js';
 import { randomFor } from '../seed.js';
@@ -24,7 +25,7 @@ import { type Deployment, type Result, runProgram } from './runner.js';
 import type { Profile } from './server.js';
 import { shrink } from './shrink.js';
 
-export const SHOALMQ: Profile = { mergesOverlaps: true };
+const SHOALMQ: Profile = { mergesOverlaps: true };
 /** The departures from the standard are those of mosquitto 2.0.11. */
 export const MOSQUITTO: Profile = {
   mergesOverlaps: false,
@@ -33,15 +34,13 @@ export const MOSQUITTO: Profile = {
   dropsWillOnTakeover: true,
 };
 
-/** The time for which a node awaits another node's reply to a message (mqtt/peers/egress.ts). */
-const REPLY_TIMEOUT_MS = 750;
-const PROGRAMS_AT_ONCE = 4;
+const PROGRAMS_AT_ONCE = 3;
 /** A candidate for a smaller program is given up when it has passed this often. */
 const SHRINK_RUNS = 12;
 const SHRINK_MS = 60_000;
 
 export function brokerOf(broker: Target, profile = SHOALMQ): Deployment {
-  return { nodes: [broker], profile };
+  return { nodes: [broker], profile, timeoutMs: REPLY_TIMEOUT_MS };
 }
 
 /** Returns the deployment whose clients connect to `hosts`. With `mayPause`, programs stop these nodes for moments. */
@@ -78,7 +77,7 @@ export function expectCases(deployment: Deployment, times: number): Promise<void
   return expectAllowed(deployment, Array(times).fill(Object.values(CASES)).flat());
 }
 
-export async function expectAllowed(deployment: Deployment, programs: readonly Program[]): Promise<void> {
+async function expectAllowed(deployment: Deployment, programs: readonly Program[]): Promise<void> {
   const first = await findFailure(deployment, programs, () => true);
   if (first === undefined) return;
   const { rule, text } = first.violations[0]!;

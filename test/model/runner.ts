@@ -11,8 +11,8 @@ export interface Deployment {
   /** The places where clients connect. */
   readonly nodes: readonly Target[];
   readonly profile: Profile;
-  /** The shortest time after which a node stops waiting for another. The messages of a round that takes longer are not judged. */
-  readonly timeoutMs?: number;
+  /** The shortest time after which a node or a thread stops waiting for another. The messages of a round that takes longer are not judged. */
+  readonly timeoutMs: number;
   /** Stops a node, and returns the function that continues it. Without this, `pause` steps do nothing. */
   readonly pause?: (node: number) => () => void;
 }
@@ -83,9 +83,7 @@ class Runner {
     if (resume !== undefined)
       await Promise.race([steps.then(() => sleep(LINGER_MS)), sleep(PAUSE_MS)]).finally(resume);
     await steps;
-    await this.settle();
-    if (performance.now() - startMs >= (deployment.timeoutMs ?? Infinity))
-      history.slowRounds.add(history.round);
+    await this.settle(startMs);
     history.round++;
   }
 
@@ -97,12 +95,12 @@ class Runner {
    * 2. Each client subscribes to a retained marker, which follows the retained messages of its earlier subscriptions.
    * 3. Each client publishes a marker of QoS 1 and one of QoS 0. They follow its messages on their ways to all other clients.
    */
-  private async settle(): Promise<void> {
+  private async settle(startMs: number): Promise<void> {
     const visitors = this.clients.filter(({ isUnsettled }) => isUnsettled);
     await this.each(visitors, client => client.connect(resumption(client)));
     const online = this.clients.filter(({ connection }) => connection !== undefined);
     await this.each(online, client => client.untilAcknowledged());
-    if (online.length === 0) return;
+    if (online.length === 0) return this.noteDuration(startMs);
     if (!this.hasRetainedMarker) {
       online[0]!.post(this.markerTopic('retained'), 'retained', 1, true);
       await online[0]!.untilAcknowledged();
@@ -115,6 +113,7 @@ class Runner {
       await client.subscribeToMarkers([topic, this.markerTopic('retained')]);
       await client.until('the retained marker', () => client.markers.has('retained'));
     });
+    this.noteDuration(startMs);
     const markers = online.flatMap(({ name }) => [1, 0].map(qos => `${round} ${name} ${qos}`));
     await this.each(online, async client => {
       client.post(topic, `${round} ${client.name} 1`, 1, false);
@@ -125,6 +124,12 @@ class Runner {
     });
     await this.each(visitors, client => client.leave());
     for (const client of visitors) client.isUnsettled = false;
+  }
+
+  /** Ends the part of a round in which a node may have stopped waiting for another. */
+  private noteDuration(startMs: number): void {
+    const { history, deployment } = this;
+    if (performance.now() - startMs >= deployment.timeoutMs) history.slowRounds.add(history.round);
   }
 
   /** Removes the sessions and retained messages of the run from the broker, which other tests share. */

@@ -144,8 +144,10 @@ export class Insertion {
   }
 
   private toAddressees(tenant: string, all: readonly Addressee[], writer: KvWriter): void {
-    for (const one of all)
-      this.outcome.add(one.clientId, this.queue.enqueue(tenant, one, this.request, writer));
+    for (const one of all) {
+      const isShared = one.group !== '' && this.meta.version >= COPIES_VERSION;
+      this.outcome.add(one.clientId, this.queue.enqueue(tenant, one, this.request, writer, isShared));
+    }
   }
 
   /** Returns the set of clients to which the current request has delivered the message. */

@@ -70,10 +70,15 @@ export class Queue {
     { clientId, qos, retain, ids }: Omit<Addressee, 'group' | 'draw'>,
     { messageAt, messageEnd, bytes }: InsertReader,
     writer: KvWriter,
+    isShared = false,
   ): number {
     const session = this.sessions.load(tenant, clientId, writer);
     if (session === undefined) return INSERT_RESULT.GONE;
-    writeTargetPart(this.sessions.value.reset(), qos, retain, ids).raw(bytes, messageAt, messageEnd);
+    writeTargetPart(this.sessions.value.reset(), qos, retain, ids, isShared).raw(
+      bytes,
+      messageAt,
+      messageEnd,
+    );
     return this.appendValue(session, writer);
   }
 

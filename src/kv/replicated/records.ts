@@ -45,7 +45,8 @@ export const RECORDS_VERSION = 2;
  *   4  tenants move between groups of stores (coprocessor/placements.ts)
  *   5  sessions are keyed by client, and ranges of sessions and retained messages split (propose/range-proposer.ts)
  *   6  ranges deduplicate wills, and record who has received a chunked QoS 2 message (inbox/state/delivered-set.ts)
- *   7  a subscription can get its own copy of a message (OPTION.OWN_COPY in contract/subscription.ts)
+ *   7  a subscription can get its own copy of a message (OPTION.OWN_COPY in contract/subscription.ts), and a queue entry
+ *      says whether it is for a shared group
  */
 export const RANGE_VERSION = 7;
 export const COPIES_VERSION = 7;

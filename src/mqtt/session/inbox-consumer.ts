@@ -25,20 +25,16 @@ class Waiting {
   readonly qos: number;
   readonly retain: number;
   readonly ids: readonly number[] | null;
+  readonly isShared: boolean;
   readonly publication: Publication;
 
-  constructor(
-    seq: number,
-    qos: number,
-    retain: number,
-    ids: readonly number[] | null,
-    publication: Publication,
-  ) {
+  constructor({ seq, qos, retain, ids, isShared, message }: PushReader) {
     this.seq = seq;
     this.qos = qos;
     this.retain = retain;
     this.ids = ids;
-    this.publication = publication;
+    this.isShared = isShared;
+    this.publication = Publication.of(message);
   }
 }
 
@@ -138,9 +134,8 @@ export class InboxConsumer {
     if (this.pendingNamed > 0) this.pendingNamed = Math.max(0, this.pendingNamed - push.count);
     for (let left = push.count; left > 0; left--) {
       push.next(body);
-      const { seq, qos, retain, ids, message } = push;
       this.credit--;
-      this.waiting.push(new Waiting(seq, qos, retain, ids, Publication.of(message)));
+      this.waiting.push(new Waiting(push));
     }
     this.pump();
   }
@@ -175,8 +170,9 @@ export class InboxConsumer {
   }
 
   /** Returns false if the client already has this message, or a newer one in place of a retained message. */
-  private isNews({ publication, retain, ids, seq }: Waiting): boolean {
-    if (this.copyBalance?.admitsStored(publication, ids) === false) return false;
+  private isNews({ publication, retain, ids, seq, isShared }: Waiting): boolean {
+    // A shared group's copy has no live counterpart.
+    if (!isShared && this.copyBalance?.admitsStored(publication, ids) === false) return false;
     return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
   }
 

@@ -85,6 +85,17 @@ describe('a persistent session that changes its subscriptions while messages flo
     }
   });
 
+  it('gets the copy for its shared group as well', () => {
+    broker = new Broker({ shards: 2, pollFramesMax: 1 });
+    const shared: Action = (client, topic) => client.sendSubscribe(`$share/g/${topic}`, { qos: 1 });
+    for (let seed = SEED; seed < SEED + cases(6); seed++) {
+      const [from, to] = seed % 2 === 0 ? [0, 1] : [1, 0];
+      const { sent, received } = race(seed, [[exact(from), shared], [exact(to)], [to, 1]], String);
+      const payloads = received.map(({ payload }) => `${payload}`);
+      expect(payloads.sort(), `seed ${seed}`).toEqual([...sent, ...sent].sort());
+    }
+  });
+
   it('stores a change whose connection ends before it is acknowledged', () => {
     broker = new Broker({ shards: 2 });
     const client = broker.connect({ clientId: 'c', expiry: 100 });

@@ -10,7 +10,7 @@ import type { Authorizer, Identity } from './plugin.js';
  * deliveries need no check of their own. mosquitto instead allows a subscription to `#` and filters the deliveries, as
  * `takesWider` does. Unlike in mosquitto, a name that contains `/`, `+` or `#` cannot reach other topics through `%u`
  * or `%c`: for such a client an allowing pattern that uses the name is ignored, and a denying pattern is widened to
- * everything from that level on.
+ * everything from that level on. As in mosquitto, a client with `+` or `#` in either name gets no allowing pattern.
  */
 
 /** The rules of one client: literal topics by look-up, the rest one by one. */
@@ -115,6 +115,7 @@ function compile(acl: Acl, identity: Identity): RuleSet {
 }
 
 function substitute(pattern: Rule, { user, clientId }: Identity): Rule | undefined {
+  if ((pattern.access & DENY) === 0 && /[+#]/.test(user + clientId)) return undefined;
   const levels: string[] = [];
   for (const level of pattern.levels) {
     const used = [level.includes('%u') ? user : undefined, level.includes('%c') ? clientId : undefined];

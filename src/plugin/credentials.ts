@@ -41,10 +41,14 @@ const REMEDY = 'Delete the line, and set the password anew by "shoalmq passwd FI
 const SCRAM_ITERATIONS_MAX = 10_000_000;
 const SHA256_BYTES = 32;
 
-/** The login `tenant/user`, or `user` alone in the default tenant. */
+/**
+ * Splits the login `tenant/user`. Any other text, also `default/user` and `tenant/`, is the whole name of a user of the
+ * default tenant, so that no two logins name the same user.
+ */
 export function splitLogin(login: string): { tenant: string; user: string } {
   const at = login.indexOf('/');
-  if (at <= 0) return { tenant: DEFAULT_TENANT, user: login };
+  if (at <= 0 || at === login.length - 1 || login.startsWith(`${DEFAULT_TENANT}/`))
+    return { tenant: DEFAULT_TENANT, user: login };
   return { tenant: login.slice(0, at), user: login.slice(at + 1) };
 }
 

@@ -89,6 +89,18 @@ describe('AclAuthorizer', () => {
     expect(denying.mayPublish(client('a/b'), 'x/a/b/y')).toBe(false);
   });
 
+  it('gives a client with a wildcard in either name no pattern, but its own rules', () => {
+    const text = 'pattern open\npattern u/%u\npattern c/%c\npattern deny own/x\nuser bob\ntopic own/#';
+    const rules = new AclAuthorizer(parseAcl(text, 'acl'));
+    const allowed = (user: string, clientId: string) =>
+      ['open', 'u/bob', 'c/id', 'own/x', 'own/y'].filter(topic =>
+        rules.mayPublish(client(user, clientId), topic),
+      );
+    expect(allowed('bob', 'id')).toEqual(['open', 'u/bob', 'c/id', 'own/y']);
+    expect(allowed('bob', 'i+d')).toEqual(['own/y']);
+    expect(allowed('b#b', 'id')).toEqual([]);
+  });
+
   it('reports whose permissions a new file changes', () => {
     const changing = new AclAuthorizer(parseAcl('topic x\nuser a\ntopic x\nuser b\ntopic x', 'acl'));
     const [anonymous, a, b, c] = ['', 'a', 'b', 'c'].map(user => client(user)) as [Identity, ...Identity[]];

@@ -93,6 +93,14 @@ describe('openAuth', () => {
     });
   });
 
+  it.each(['default/alice', 'acme/'])('takes the common name %s for no other user', async commonName => {
+    const certificate = { commonName, fingerprint256: '', serialNumber: '' };
+    await using({ passwordFile: write('empty', '') }, ({ authenticator }) => {
+      const decision = authenticator.authenticate(requestOf({ certificate }));
+      expect(decision).toMatchObject({ tenant: 'default', user: commonName });
+    });
+  });
+
   it('refuses files that are missing or wrong', async () => {
     const code = expect.objectContaining({ code: 'SHOAL_AUTH_FILE' });
     await expect(openAuth({ auth: { passwordFile: join(directory, 'none') }, limits }, env)).rejects.toThrow(

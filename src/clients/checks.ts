@@ -92,7 +92,7 @@ export function checkSubscription({ filter, qos, retainHandling, noLocal }: NewS
 export function checkMessage(message: NewMessage, limits: ClientLimits): void {
   const { topic, payloadBase64, qos = 0, retain = false, properties = {} } = message;
   checkTopic(topic, limits);
-  demand(!isReserved(topic), 'only the broker publishes to topics below $SYS/');
+  demand(!isReserved(topic), 'topics below $SYS/ and $share/ cannot be published to');
   checkWhole('qos', qos, 0, limits.qosMax);
   demand(limits.retain || !retain, 'retained messages are switched off by features.retain');
   const payload = decodeBase64('the payload', payloadBase64);

@@ -256,11 +256,12 @@ export function overlaps(one: string, other: string): boolean {
 }
 
 /**
- * Returns whether only the broker may publish to a topic, which holds for a node's own status topics. The exception is
- * the topic on which a mosquitto bridge reports its connection state, by a message and by its will, because monitoring
- * tools expect it there.
+ * Returns whether clients may not publish to a topic. That holds for a node's own status topics, and below `$share/`, where
+ * mosquitto refuses it too. The exception is the topic on which a mosquitto bridge reports its connection state, by a
+ * message and by its will, because monitoring tools expect it there.
  */
 export function isReserved(topic: string): boolean {
+  if (topic.startsWith('$share/')) return true;
   return (
     topic.startsWith('$SYS/') && !(topic.startsWith('$SYS/broker/connection/') && topic.endsWith('/state'))
   );

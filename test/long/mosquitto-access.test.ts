@@ -239,9 +239,7 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
       );
       if (code === 0) await survey(ports);
       const after = await survey(ports);
-      // Without an ACL file a client may publish below $share here, as docs/from-mosquitto.md says.
-      const isKnown = (right: string) => right.includes('write $share/') && !yaml.includes('aclFile');
-      const gained = [...after].filter(right => !before.has(right) && !isKnown(right));
+      const gained = [...after].filter(right => !before.has(right));
       expect(gained, `gained with ${context}`).toEqual([]);
       // With libwebsockets, mosquitto ignores the address of a WebSocket listener, so only that address counts.
       const isDue = (right: string) =>

@@ -17,7 +17,8 @@ import {
  * Keeps a range's voters and learners at the numbers that the rules set. It replaces members on stores that are
  * draining, have been lost for `replaceAfterMs`, or whose node has returned with a new store. A voter is never removed
  * without a replacement, however long its store is gone, because that would not make the majority safer. The exception
- * is a store that an operator has marked as leaving for good: the remaining stores then keep as many voters as they can.
+ * is a store that an operator has marked as leaving for good: the remaining stores then keep as many voters as they
+ * can.
  *
  * For fully replicated services, a draining store keeps a learner, because it may be back shortly.
  *

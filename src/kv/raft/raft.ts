@@ -70,10 +70,9 @@ const RECOVERY_TERMS = 2 ** 20;
  * stores. Their effects must stay invisible until they are durable, and learners hear only of durable commits.
  *
  * Differences from etcd's library: a follower that has lost acknowledged entries gets them again, and does not end its
- * process. Configurations take effect when appended and are always joint. Time-outs use a clock
- * and not ticks. Leases count from a round's send time, end with a transfer, and are honoured by restarted voters. A
- * turn's answers are processed together (`settle`), so a thousand proposals cost one pass. Snapshot data never passes
- * through Raft.
+ * process. Configurations take effect when appended and are always joint. Time-outs use a clock and not ticks. Leases
+ * count from a round's send time, end with a transfer, and are honoured by restarted voters. A turn's answers are
+ * processed together (`settle`), so a thousand proposals cost one pass. Snapshot data never passes through Raft.
  *
  * Differences from BifroMQ's: pre-vote, check-quorum and quiescence are always on. Flow control uses a window of
  * messages and bytes, not only a count of appends. Recovery makes one replica the sole voter and leaves the election

@@ -55,7 +55,7 @@ export class Liveness {
     return tookMs;
   }
 
-  /** Calls `heartbeat` when due for `stores`, which share a range with this store, and returns the newly silent ones. */
+  /** Calls `heartbeat` when due for the `stores` that share a range with this one, and returns newly silent ones. */
   tick(stores: ReadonlySet<number>, nowMs: number, heartbeat: (store: number) => void): number[] {
     const silent: number[] = [];
     for (const store of this.peers.keys()) if (!stores.has(store)) this.peers.delete(store);

@@ -334,8 +334,8 @@ export class ReplicaTable implements TransitionHost {
     const replica = this.byRange.get(source);
     const isLost = replica?.hasLost(preparedAt) === true;
     if (!isLost && replica?.state !== undefined && replica.catchUp(preparedAt, turn)) return replica.state;
-    // The source was destroyed as obsolete before the target's replica existed here, or a restore has cut its log short.
-    // Destroy the target's replica too, and its leader will replace it.
+    // The source was destroyed as obsolete before the target's replica existed here, or a restore has cut its log
+    // short. Destroy the target's replica too, and its leader will replace it.
     if (isLost || !this.byRange.has(source)) this.destroy(this.byRange.get(target)!, turn.writer, 0);
     return 'waits';
   }

@@ -41,7 +41,7 @@ export interface RangeSink extends OutcomeSink {
     reason: RefusalReason | 'wrong-range',
     leaderStore: number,
   ): void;
-  /** Reports that the range's descriptor, leader or term has changed, or that its replica is restored, current or gone. */
+  /** Reports a change of the range's descriptor, leader or term, or that its replica is restored, current or gone. */
   changed(range: number): void;
 }
 

@@ -43,11 +43,9 @@ const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
 /** Unit tests hold the rules of these mutants. No scenario is known to catch them, and none simulates drains. */
 const UNIT_TESTED: Readonly<Record<string, Escape>> = {
   'restore-unnoticed': { test: 'test/kv/replicated/restore.test.ts' },
-  'restored-votes': { test: 'test/kv/replicated/restore.test.ts' },
   'restored-campaigns': { test: 'test/kv/replicated/restore.test.ts' },
   'restored-never-count': { test: 'test/kv/replicated/restore.test.ts' },
   'restore-forgotten': { test: 'test/kv/replicated/restore.test.ts' },
-  'match-never-lowered': { test: 'test/kv/replicated/restore.test.ts' },
   'commit-unchecked': { test: 'test/kv/replicated/restore.test.ts' },
   'restored-child-votes': { test: 'test/kv/replicated/restore.test.ts' },
   'restored-merges': { test: 'test/kv/replicated/restore.test.ts' },

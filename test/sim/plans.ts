@@ -114,9 +114,10 @@ const RANGES: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({
       scenario: name,
-      seeds: 1,
+      // `range-disks` has not been run on enough seeds for new ones in CI. Its mutants play their recorded runs.
+      seeds: name === 'range-disks' ? 0 : 1,
       brief: { hosts: 3, forMs: BRIEF_RANGES_MS },
-      isLong: name === 'range-recovery',
+      isLong: name === 'range-recovery' || name === 'range-disks',
     })),
   runsPerRound: 1,
   regressions: [

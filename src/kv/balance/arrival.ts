@@ -85,7 +85,8 @@ function awaitsVotes(
   predecessors: readonly number[],
   { status, replica }: Leadership,
 ): boolean {
-  if (isChangeUnderWay(input.view, replica)) return true;
+  // The members omit a predecessor from the start of a change, but it votes until the end, however late.
+  if (predecessors.length > 0 ? replica.changing : isChangeUnderWay(input.view, replica)) return true;
   const voters = storesOf(replica.members, MEMBER.VOTER);
   if (voters.includes(store) && !voters.some(voter => predecessors.includes(voter))) return false;
   if (input.stopped.includes(replicaCount.name)) return false;

@@ -55,6 +55,11 @@ describe('a store that has started', () => {
     expect(waits(pictureOf(4, [{ id: 1, stores: [1, 2, 4] }], RETURNED), 4)).toBe('');
   });
 
+  it('waits for a change that removes its predecessor, even if a new voter is lost', () => {
+    const stuck = { id: 1, stores: [1, 4, 5], more: { changing: true } };
+    expect(waits(pictureOf(5, [stuck], { ...RETURNED, 5: { alive: false } }), 4)).toBe('votes');
+  });
+
   it('does not wait for the voters of a new cluster, or for other nodes that are down', () => {
     expect(waits(pictureOf(3, [{ id: 1, stores: [1], more: { pristine: true } }]), 3)).toBe('');
     expect(waits(pictureOf(3, [{ ...RANGE, more: { changing: true } }], { 2: { alive: false } }), 3)).toBe(

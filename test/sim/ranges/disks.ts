@@ -10,6 +10,8 @@ type Story = Generator<number, void>;
 
 /** By this time every range has all its voters. */
 const GROWN_MS = 40_000;
+/** A store that has just started takes every host in the simulated gossip for alive, until this time has passed. */
+const GOSSIP_MS = 10_000;
 const POLL_MS = 500;
 const READY_MS_MAX = 120_000;
 /** One step takes at most this long before its store has to catch up. */
@@ -30,6 +32,7 @@ function* steps(world: RangeWorld, untilMs: number): Story {
     const store = random.pick(stores);
     yield* random.chance(0.6) ? restore(world, store) : replace(world, store);
     for (const replica of store.replicas) replica.verify();
+    yield GOSSIP_MS;
     const endMs = time.nowMs + READY_MS_MAX;
     do {
       if (time.nowMs > endMs) fail(`liveness: ${store.node.label} does not become ready`);

@@ -212,6 +212,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'restored-votes',
     about: 'the vote of a restored replica counts like any other',
     scenario: 'range-disks',
+    caught: { scenario: 'range-disks', seed: 2, hosts: 3, forMs: 240_000 },
     edits: [
       edit('src/kv/raft/election', 'if (isRestored) core.restoredVotes', 'if (false) core.restoredVotes'),
     ],
@@ -238,6 +239,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'match-never-lowered',
     about: 'a leader does not send a follower the entries that it has lost',
     scenario: 'range-disks',
+    caught: { scenario: 'range-disks', seed: 1, hosts: 3, forMs: 240_000 },
     edits: [edit('src/kv/raft/progress', 'this.match = this.sentCommit = 0;', '')],
   },
   {

@@ -5,6 +5,7 @@ import type { KvSource, Timers } from '../admin/ranges-commands.js';
 import type { StatsSource } from '../admin/stats-service.js';
 import type { Env } from '../base/env.js';
 import type { Clients } from '../clients/clients.js';
+import type { Traces } from '../monitor/trace.js';
 import type { Records } from '../records/records.js';
 import type { Route } from './api.js';
 import { emqxBanRoutes } from './emqx/banned.js';
@@ -28,6 +29,7 @@ import { placeRoutes } from './routes/places.js';
 import { recordRoutes } from './routes/records.js';
 import { type ServiceControl, serviceRoutes } from './routes/services.js';
 import { sessionRoutes } from './routes/session.js';
+import { traceRoutes } from './routes/trace.js';
 
 /** The interfaces through which the routes reach the node. node/api-sources.ts provides them. */
 export interface ApiSources {
@@ -39,6 +41,7 @@ export interface ApiSources {
   readonly records: Records;
   readonly dashboard: DashboardSource;
   readonly stats: StatsSource;
+  readonly traces: Traces;
   /** Undefined on a standalone node. */
   readonly cluster: (Membership & ServiceControl) | undefined;
   /** Returns the doctor's findings about everything but the membership. */
@@ -61,6 +64,7 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...clientRoutes(sources.clients),
     ...messageRoutes(sources.clients),
     ...monitorRoutes(sources.stats),
+    ...traceRoutes(sources.traces),
     ...sessionRoutes(sources.gate, sources.env),
     ...dashboardRoutes(sources.dashboard),
     ...keyRoutes(sources.keys, sources.env),

@@ -24,6 +24,7 @@ import { addKvCommands } from './commands/kv.js';
 import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
 import { addServiceCommands } from './commands/services.js';
+import { addTraceCommand } from './commands/trace.js';
 import { promptHidden, readLine } from './prompt.js';
 import { stopOnSignal } from './signals.js';
 import { suggestionFor } from './suggestions.js';
@@ -207,6 +208,7 @@ export function commandLine(): Command {
     .action(configKeys);
   addClientCommands(program, { withConfig, configOf });
   addMessageCommands(program, { withConfig, configOf });
+  addTraceCommand(program, { withConfig, configOf });
   addClusterCommands(program, { withConfig, configOf });
   addServiceCommands(program, { withConfig, configOf });
   addKvCommands(program, { withConfig, configOf });

@@ -45,7 +45,7 @@ export function encodeProperties(properties: MessageProperties): Buffer {
 }
 
 /** Decodes a property block, which the broker checked when the message arrived. */
-function decodeProperties(block: Buffer): MessageProperties {
+export function decodeProperties(block: Buffer): MessageProperties {
   const found: { -readonly [K in keyof MessageProperties]: MessageProperties[K] } = {};
   const userProperties: [string, string][] = [];
   let at = 0;

@@ -1,5 +1,5 @@
 /**
- * Component `monitor` shows operators what the cluster does: its figures, their history, and its alarms.
+ * Component `monitor` shows operators what the cluster does: its figures, their history, its alarms, and traces.
  *
  * | file | contents |
  * | --- | --- |
@@ -9,14 +9,22 @@
  * | history.ts | a day of one node's figures, in fixed memory |
  * | alarms.ts | the conditions of the alarms, and the set of the raised ones |
  * | merge.ts | joins the answers of all nodes into one report |
+ * | trace.ts | the interface of traces, and their form between threads |
+ * | trace-hub.ts | starts a trace on all nodes, and collects its events |
+ * | trace-stream.ts | the bounded buffer in front of a trace's caller |
  *
  * The main thread of each node reads the counters of its threads once a second (node/metrics/sampler.ts). It keeps the
  * history and checks the alarms. The node that an operator asks collects the state of all nodes by RPC
  * (node/metrics/stats.ts), so nodes exchange nothing while nobody asks.
  *
+ * A trace reaches the other nodes by reliable overlay messages, and their mqtt threads over the control ports. The
+ * threads select and describe the events (mqtt/monitor/), and report them ten times a second on the same way back.
+ *
  * Invariants
  * - Figures add nothing to the path of a message, because they come from the counters in shared memory.
  * - A report names each node that did not answer in `missing`, and its sums leave that node out.
+ * - While no trace runs, the path of a message only tests one field for null.
+ * - A trace never slows a client down or holds memory without a bound: it skips events instead, and says so.
  * - The history is not stored. A node that restarts begins a new one.
  */
 import type { Alarm, AlarmsReport, HistoryReport, NodeFigures, StatsReport } from './reports.js';

@@ -14,6 +14,7 @@
  * | publish/ | a message inside the shard, and the order of one source's messages |
  * | routing/ | the receivers of a topic, their cache, and shared groups |
  * | peers/ | calls and messages to and from other threads and nodes |
+ * | monitor/ | traces, and the events of clients (monitor/monitor.ts) |
  * | operator/ | the answers to an operator's questions about clients and messages (clients/questions.ts) |
  *
  * **The path of a PUBLISH.** `receivePublish` fills the shard's reusable `Publication` and submits it. If the publisher

@@ -13,7 +13,8 @@ import { ConnectionTable, TICKS_PER_ROUND } from './connection/connection-table.
 import { Outbox } from './connection/outbox.js';
 import { PausedConnections } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
-import type { Gatherer, Peer, PeerHandler } from './connection/transport.js';
+import type { Gatherer, OnRejected, Peer, PeerHandler } from './connection/transport.js';
+import type { ShardMonitor } from './monitor/shard-monitor.js';
 import type { Features, Limits, ShardOptions } from './mqtt.js';
 import { DisconnectLog } from './operator/disconnect-log.js';
 import { SessionIndex } from './operator/session-index.js';
@@ -54,6 +55,8 @@ export class Shard {
   readonly authenticator: Authenticator;
   readonly authorizer: Authorizer;
   readonly observer: Observer | null;
+  /** Null while nothing is traced. */
+  monitor: ShardMonitor | null = null;
   readonly takeConnect: () => boolean;
   readonly stored: StoredClients | undefined;
   /** True if the authorizer allows everything, so that ACL checks can be skipped. */
@@ -149,6 +152,11 @@ export class Shard {
     const connection = this.connections.add(peer);
     if (this.draining) connection.close(); // its TLS or WebSocket handshake ended after the listener had closed
     return connection;
+  };
+
+  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) => {
+    this.clientLog.notAdmitted(remoteAddress, remotePort, why);
+    this.monitor?.notAdmitted(remoteAddress ?? '', why);
   };
 
   assignClientId(): string {

@@ -44,6 +44,7 @@ export function serveApi(
     records: control.records,
     dashboard: { files: dashboardFiles, webSocketListeners: () => webSocketListeners(config) },
     stats: control.stats,
+    traces: control.traces.hub,
     cluster: control.cluster,
     examine: async () => [...(await examine(env, control)), ...(isAdminExposed(config) ? [UNENCRYPTED] : [])],
     clients: control.clients,

@@ -24,6 +24,7 @@ import { RulesFile } from './cluster/rules-file.js';
 import { StoreGroups } from './cluster/store-groups.js';
 import { StoredData } from './cluster/stored-data.js';
 import { TenantMover } from './cluster/tenant-mover.js';
+import { TraceAccess } from './cluster/trace-access.js';
 import { ClusterStats, type StatsOptions } from './metrics/stats.js';
 import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
@@ -67,6 +68,7 @@ export class ControlPlane implements Closable {
   readonly tenantMover: TenantMover;
   readonly remote: RemoteHosts;
   readonly stats: ClusterStats;
+  readonly traces: TraceAccess;
   readonly questions = new ThreadQuestions();
   private readonly clientAccess: ClientAccess;
   /** Undefined on a standalone node. */
@@ -111,6 +113,7 @@ export class ControlPlane implements Closable {
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads);
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
     const lost = () => this.cluster?.view().lost.map(({ name }) => name) ?? [];
+    this.traces = scope.own(new TraceAccess(env, self, mqttThreads, mqtt));
     this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost);
   }
 
@@ -167,7 +170,16 @@ export class ControlPlane implements Closable {
         stores: groups,
         links: () => ({ links: remote.broken(), laggards: remote.laggards }),
         modules: () => remote.modulesByHost(),
-        parts: [clientIds, remote, maintenance, tenantMover, this.clientAccess, replicator, this.stats],
+        parts: [
+          clientIds,
+          remote,
+          maintenance,
+          tenantMover,
+          this.clientAccess,
+          replicator,
+          this.stats,
+          this.traces,
+        ],
         data: this.data,
         fullDisk: this.options.fullDisk,
         evicted: this.options.evicted,

@@ -318,6 +318,7 @@ class Node {
         else if (report.kind === 'link-states') this.control.remote.setLinkStates(linkedAs, report.states);
         else if (report.kind === 'laggards') this.control.remote.setLaggards(report.laggards);
         else if (report.kind === 'answer') this.control.questions.onAnswer(report);
+        else if (report.kind === 'traced') this.control.traces.hub.onBatch(report);
         else if (report.kind === 'opened') this.control.data.opened(i, report);
       };
     }
@@ -374,6 +375,7 @@ class Node {
     const answer = thread.next('listening', 'listen-failed');
     const others = this.opened.filter(({ kind }) => !this.shared.has(kind));
     this.control.sendRecords(thread);
+    thread.send({ kind: 'traces', traces: this.control.traces.hub.threadTraces });
     thread.send({ kind: 'listen', opened: [...(await this.descriptors()), ...others] });
     const died = thread.ended.then(() => {
       throw new Error(`thread ${thread.name} ended before it listened`);

@@ -2,6 +2,7 @@
 import { request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
+import { streamAdmin } from '../../src/admin/io/client.js';
 import { announcedUrl, readToken, tokenFile } from '../../src/admin/io/token.js';
 import { type Broker, runCli } from './broker.js';
 
@@ -61,6 +62,12 @@ export class ApiClient {
       });
       outgoing.on('error', reject).end(sent);
     });
+  }
+
+  /** Opens a stream, such as that of a trace. */
+  stream<T>(path: string): AsyncIterator<T> {
+    const port = { url: this.url, token: readToken(tokenFile(this.dataDir)) };
+    return streamAdmin<T>(port, 'GET', path)[Symbol.asyncIterator]();
   }
 
   async status(line: string, body?: unknown): Promise<number> {

@@ -1,6 +1,7 @@
 /** Three nodes behave as one broker. No test here causes a fault, so all share one cluster. */
 import { describe, expect, it } from 'vitest';
 import { cases } from '../seed.js';
+import { ApiClient } from './api-client.js';
 import { type ConnectOptions, connect, sleep, type TestClient, unique, VERSIONS } from './client/client.js';
 import { clientsSuite } from './clients-suite.js';
 import { PRODUCTION_TIMING, useCluster } from './cluster-host.js';
@@ -271,4 +272,25 @@ it('any node reports the figures, the history and the alarms of all', async () =
     expect((await get('history?seconds=60')).series.messagesReceivedRate.some(rate => rate > 0)).toBe(true);
   });
   expect(await get('alarms')).toMatchObject({ missing: [] });
+});
+
+it('a trace follows a message from its publisher to its subscriber, on other nodes than the asked one', async () => {
+  const topic = unique('traced/');
+  const [reader, writer] = [await client(1), await client(2)];
+  await reader.subscribe(topic);
+  const trace = new ApiClient(hosts[0].broker).stream(`/api/v1/trace?topic=${topic}`);
+  const next = async () => (await trace.next()).value;
+  // A busy node may confirm the trace late, with a notice of its own.
+  const running = new Set();
+  while (running.size < hosts.length)
+    for (const name of /^the trace runs on (.*?)( too)?$/.exec((await next()).detail)?.[1].split(', ') ?? [])
+      running.add(name);
+  await writer.publish(topic, 'on');
+  const events = [];
+  while (events.length < 2) events.push(...[await next()].filter(({ kind }) => kind !== 'notice'));
+  await trace.return();
+  expect(events.sort((one, other) => one.kind.localeCompare(other.kind))).toMatchObject([
+    { kind: 'in', node: hosts[2].name, topic, payloadBase64: btoa('on'), address: '127.0.0.1' },
+    { kind: 'out', node: hosts[1].name, topic, payloadBase64: btoa('on') },
+  ]);
 });

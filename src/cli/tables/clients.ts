@@ -173,7 +173,10 @@ export function explanationText({ summary, facts, remedy }: Explanation): string
 }
 
 /** Returns a payload as text, or undefined if it is binary. A payload that was cut may end within a character. */
-function textOf({ payloadBase64, payloadBytes }: MessageView): string | undefined {
+export function textOf({
+  payloadBase64,
+  payloadBytes,
+}: Pick<MessageView, 'payloadBase64' | 'payloadBytes'>): string | undefined {
   const bytes = Buffer.from(payloadBase64, 'base64');
   const cuts = bytes.length < payloadBytes ? [0, 1, 2, 3] : [0];
   const whole = cuts.map(cut => bytes.subarray(0, bytes.length - cut)).find(isUtf8);

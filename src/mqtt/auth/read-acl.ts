@@ -18,7 +18,12 @@ export class ReadAcl {
   }
 
   includes(topicBytes: Buffer): boolean {
-    const topic = topicBytes.toString('utf8');
+    const includes = this.mayRead(topicBytes.toString('utf8'));
+    if (!includes) this.session.shard.monitor?.readDenied(this.session, topicBytes);
+    return includes;
+  }
+
+  private mayRead(topic: string): boolean {
     const known = this.known.get(topic);
     if (known !== undefined) return known;
     const { shard, identity } = this.session;

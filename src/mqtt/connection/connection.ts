@@ -148,6 +148,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   onAck(type: number, packetId: number, reasonCode: number): void {
     this.countReceived(type);
+    this.shard.monitor?.ack(this, 'in', type, packetId, reasonCode);
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
     if (type === PUBREL) receivePubrel(this.session, packetId);
@@ -158,6 +159,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.countReceived(PINGREQ);
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
+    this.shard.monitor?.ping(this);
     this.countSent(PINGRESP, PINGRESP_BYTES.length);
     this.shard.outbox.append(this, PINGRESP_BYTES, 0, PINGRESP_BYTES.length);
   }
@@ -165,6 +167,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   onPacket(packet: ControlPacket): void {
     const { session } = this;
     this.countReceived(typeOf(packet));
+    this.shard.monitor?.packetReceived(this, packet);
     if (packet.kind === 'connect' || packet.kind === 'unsupported-version') {
       this.connect = new Connect(this);
       this.pause(PAUSE.CONNECTING);
@@ -343,6 +346,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.shard.outbox.append(this, acks.buffer, at, at + length);
     acks.giveBack(ACK_BYTES_MAX - length);
     this.countSent(type, length);
+    this.shard.monitor?.ack(this, 'out', type, packetId, version === 5 ? reasonCode : 0);
   }
 
   /** Sends an encoded packet. Null, which stands for a packet too large for the client, sends nothing. */
@@ -350,6 +354,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     if (bytes === null || this.peer === null) return;
     this.shard.outbox.append(this, bytes, 0, bytes.length);
     this.countSent(type, bytes.length);
+    this.shard.monitor?.packetSent(this, type, bytes);
   }
 
   /** Sends AUTH, or closes the connection if the packet exceeds the client's Maximum Packet Size [MQTT-3.1.2-24]. */
@@ -429,7 +434,9 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */
   onConnectTimeout(): void {
     this.shard.counters.values[VIOLATIONS + VIOLATION.CONNECT_TIMEOUT]! += 1;
-    this.shard.clientLog.rejected(this, {}, 'no session was opened within limits.connectTimeoutMs');
+    const why = 'no session was opened within limits.connectTimeoutMs';
+    this.shard.clientLog.rejected(this, {}, why);
+    this.shard.disconnects.ended(this, 'server', undefined, why);
     this.close();
   }
 
@@ -451,6 +458,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.peer = null;
     this.stopped = true;
     this.decoder.close();
+    this.shard.monitor?.closed(this);
     const { session, connect } = this;
     if (session !== null) this.shard.clientLog.lifecycle(this, 'a client is disconnected');
     this.session = null;

@@ -10,6 +10,7 @@ import {
 } from '../../base/metrics.js';
 import { type ProtocolVersion, PUBLISH } from '../codec/packet.js';
 import { OutgoingPublish, publishLength, writePublish } from '../codec/publish-encoder.js';
+import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Publication } from '../publish/publication.js';
 import type { ConnectionStats } from './connection-stats.js';
 import type { Outbox, Writer } from './outbox.js';
@@ -51,6 +52,7 @@ export class Sender {
   readonly acks = new Slab(ACK_SLAB_BYTES);
   /** Wall clock of this turn, milliseconds. */
   nowMs = 0;
+  monitor: ShardMonitor | null = null;
 
   constructor(outbox: Outbox, counters: CounterBlock) {
     this.outbox = outbox;
@@ -75,6 +77,7 @@ export class Sender {
     // A redelivery is sent even if the message has expired [MQTT-4.3.3-7].
     if (dup === 0 && publication.expirySeconds >= 0 && publication.remainingSeconds(this.nowMs) === 0) {
       this.counters.values[DROPS + DROP.EXPIRED]! += 1;
+      this.monitor?.droppedFor(receiver, publication, 'expired');
       receiver.sentDropped++;
       return false;
     }
@@ -103,6 +106,7 @@ export class Sender {
     const { memoStart, memoEnd } = publication;
     if (memoEnd - memoStart > receiver.packetBytesMax) {
       this.counters.values[DROPS + DROP.TOO_LARGE]! += 1;
+      this.monitor?.droppedFor(receiver, publication, 'too_large');
       receiver.sentDropped++;
       return false;
     }
@@ -111,6 +115,7 @@ export class Sender {
     this.outbox.append(receiver, publication.memoBuffer, memoStart, memoEnd);
     this.count(receiver, qos, memoEnd - memoStart, publication);
     this.counters.values[REDELIVERIES]! += dup;
+    this.monitor?.publishSent(receiver, publication, qos, packetId, dup, retain);
     return true;
   }
 
@@ -128,6 +133,7 @@ export class Sender {
     if (passEnd - passStart > receiver.packetBytesMax) return false;
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
     this.count(receiver, publication.qos, passEnd - passStart, publication);
+    this.monitor?.publishSent(receiver, publication, publication.qos, 0, 0, retain);
     return true;
   }
 

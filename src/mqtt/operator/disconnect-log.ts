@@ -27,6 +27,7 @@ export class DisconnectLog {
 
   /** Records the end of a connection, if it has a session. */
   ended(connection: Connection, by: Disconnect['by'], reasonCode: number | undefined, reason: string): void {
+    connection.shard.monitor?.ending(connection, { by, reasonCode, reason });
     if (connection.session === null) return;
     const { identity } = connection.session;
     const { remoteAddress: address } = connection.remote;
@@ -47,6 +48,7 @@ export class DisconnectLog {
 
   refused(connection: Connection, tenant: string | undefined, reasonCode: number, reason: string): void {
     const { shard, client, remote } = connection;
+    shard.monitor?.refused(connection, reasonCode, reason);
     const { clientId = '', user = '' } = client;
     if (clientId === '' || clientId.length > shard.limits.clientIdBytesMax) return;
     this.refusals.set(

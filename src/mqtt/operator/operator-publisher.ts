@@ -20,7 +20,9 @@ export function publish(shard: Shard, request: RequestOf<'publish'>): Promise<Ou
       const message = messageOf(input, shard.wallMs());
       counters.values[PUBLISHES + message.qos]! += 1;
       counters.values[PUBLISH_BYTES]! += message.payload.length;
-      publisher.publish(router.tenant(request.tenant), Publication.of(message));
+      const publication = Publication.of(message);
+      shard.monitor?.published(request.tenant, undefined, publication, 'api');
+      publisher.publish(router.tenant(request.tenant), publication);
     }
   });
 }

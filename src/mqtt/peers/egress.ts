@@ -11,6 +11,7 @@ import {
   STATUSES_VERSION,
   writeHostPublish,
 } from '../../contract/remote.js';
+import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { failureOf } from '../publish/store-calls.js';
@@ -79,6 +80,7 @@ interface Waiting {
 export class Egress {
   /** True if the current input went to a full link, so that its source must be paused. */
   hitFullLink = false;
+  monitor: ShardMonitor | null = null;
   private readonly remote: Remote;
   private readonly caller: Caller;
   private readonly counters: CounterBlock;
@@ -122,7 +124,10 @@ export class Egress {
         this.wait(publication, source, target);
         continue;
       }
-      if (isFull && !this.admitsQos0(peer, publication.count)) continue;
+      if (isFull && !this.admitsQos0(peer, publication.count)) {
+        this.monitor?.droppedFrom(source, publication, 'link_congested');
+        continue;
+      }
       if (needsReply) publication.waits++;
       if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
       const call = needsReply ? this.callFor(publication, source, target) : null;

@@ -65,7 +65,12 @@ class WillPublisher extends BrokerPublisher {
  * Handles INBOX_WILL from a store, or from the main thread for a clean session of a dead node. Each will gets its own
  * publisher, so that wills do not wait for each other.
  */
-export function publishStoredWill({ router, flusher }: Shard, peer: number, callId: number, reader: ByteReader): void {
+export function publishStoredWill(
+  { router, flusher }: Shard,
+  peer: number,
+  callId: number,
+  reader: ByteReader,
+): void {
   const tenant = router.tenant(readPublishTenant(reader));
   const publication = Publication.of(readMessage(reader, new Message()));
   if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);
@@ -74,5 +79,6 @@ export function publishStoredWill({ router, flusher }: Shard, peer: number, call
   publication.replyIncarnation = router.caller.incarnationOf(peer);
   publication.replyCall = callId;
   router.counters.values[WILLS]! += 1;
+  router.monitor?.published(tenant.name, undefined, publication, 'will');
   new WillPublisher(router, flusher).publish(tenant, publication);
 }

@@ -4,6 +4,7 @@ import { DISK_FULL, STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import { readInserted } from '../../contract/inbox-messages.js';
 import { REASON } from '../codec/packet.js';
+import type { DropReason } from '../monitor/drop-reasons.js';
 import type { Call } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import type { InboxTarget, Tenant } from '../tenant.js';
@@ -67,8 +68,18 @@ export abstract class AckCall implements Call {
     this.publisher.settle(this.publication);
   }
 
+  protected countRefusal(status: number): void {
+    const { router, publisher, publication } = this;
+    countRefusal(router.counters, status);
+    router.monitor?.droppedFrom(
+      publisher,
+      publication,
+      status === STATUS.LIMIT ? 'retain_limit' : 'store_unavailable',
+    );
+  }
+
   private refuse(status: number): void {
-    countRefusal(this.router.counters, status);
+    this.countRefusal(status);
     const { publication } = this;
     // The thread that sent a will or an offer retries after NO_QUORUM, and must not mistake it for a full queue.
     const isPassedOn = status === STATUS.NO_QUORUM && (publication.willNumber !== 0 || publication.take >= 0);
@@ -88,7 +99,7 @@ export abstract class AckCall implements Call {
 export class RetainCall extends AckCall {
   /** Treats LIMIT as success: the message is not retained, but it is still delivered (MQTT 5, 3.3.1.3). */
   override onReply(status: number, body: ByteReader): void {
-    if (status === STATUS.LIMIT) countRefusal(this.router.counters, status);
+    if (status === STATUS.LIMIT) this.countRefusal(status);
     super.onReply(status === STATUS.LIMIT ? STATUS.OK : status, body);
   }
 
@@ -116,6 +127,11 @@ export class Qos0RetainCall implements Call {
 
 export function countRefusal({ values }: CounterBlock, status: number): void {
   values[DROPS + (status === STATUS.LIMIT ? DROP.LIMIT : DROP.STORE_UNAVAILABLE)]! += 1;
+}
+
+function dropReasonOf(insertResult: number): DropReason {
+  if (insertResult === INSERT_RESULT.GONE) return 'session_gone';
+  return insertResult === INSERT_RESULT.DROPPED_NEWEST ? 'queue_full' : 'displaced';
 }
 
 const NO_TARGETS: readonly never[] = [];
@@ -197,6 +213,7 @@ export class InsertCall extends AckCall {
     const { values } = router.counters;
     let gone = 0;
     for (const { clientId, result } of named) {
+      router.monitor?.droppedForStored(clientId, publication, dropReasonOf(result));
       if (result === INSERT_RESULT.GONE) {
         gone++;
         continue;

@@ -26,6 +26,7 @@ import {
 import { writePackets, writePublish } from '../../contract/shard.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { groupKey } from '../../topic/topic.js';
+import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Limits } from '../mqtt.js';
 import { type Call, type Caller, callback } from '../peers/caller.js';
 import type { Egress } from '../peers/egress.js';
@@ -64,6 +65,7 @@ export class Router {
   private readonly cacheEntriesMax: number;
   /** Logs the sessions that lose messages. */
   dropLog: DropLog | null = null;
+  monitor: ShardMonitor | null = null;
   private readonly cacheBytesMax: number;
   /** The memory that the cached topics of all tenants take. */
   private readonly cacheCost = { bytes: 0 };
@@ -360,8 +362,10 @@ export class Router {
     // it.
     const isDeferred = publication.isBehind || (publication.markAttachment !== 0 && publication.waits > 0);
     if (publication.qos > 0 && !topic.isReserved) this.insertAll(publication, topic, publisher, isDeferred);
-    if (publication.receivers === 0 && !topic.isReserved && !topic.isStored)
+    if (publication.receivers === 0 && !topic.isReserved && !topic.isStored) {
       this.counters.values[DROPS + DROP.NO_RECEIVER]! += publication.count;
+      this.monitor?.droppedFrom(publisher, publication, 'no_receiver');
+    }
   }
 
   /** Delivers a message to the sessions of this shard. */

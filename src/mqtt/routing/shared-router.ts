@@ -167,7 +167,10 @@ export class SharedRouter {
       const source = sourceOf(publication, group, publisher);
       const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
       this.router.insertShared(publication, publisher, addressee({ group: group.key, draw }));
-    } else this.router.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
+    } else {
+      this.router.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
+      this.router.monitor?.droppedFrom(publisher, publication, 'no_receiver');
+    }
   }
 
   /**

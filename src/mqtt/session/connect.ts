@@ -62,6 +62,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     const { connection } = this;
     const { shard } = connection;
     if (packet.kind === 'unsupported-version') {
+      shard.monitor?.refused(connection, REASON.unsupportedProtocolVersion, 'the protocol is not supported');
       connection.sendPacket(CONNACK, encodeUnsupportedVersion(packet.protocolLevel));
       shard.counters.values[CONNECT_REFUSALS + CONNECT_REFUSAL.PROTOCOL]! += 1;
       const fields = { reasonCode: REASON.unsupportedProtocolVersion, protocolLevel: packet.protocolLevel };
@@ -92,6 +93,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     const { tenant, user, attributes } = accepted;
     const identity = { tenant, user, clientId: this.clientId, attributes: attributes ?? NO_ATTRIBUTES };
     this.accepted = accepted;
+    this.connection.shard.monitor?.authenticated(this.connection, this.packet!);
     if (this.connection.shard.bans.closeIfBanned(this.connection)) return;
     this.opener = new SessionOpener(this, this.packet!, identity);
     this.opener.open();

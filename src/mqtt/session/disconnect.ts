@@ -92,6 +92,7 @@ function removeSession(session: Session, willPolicy: WillPolicy, done: () => voi
   }
   shard.counters.values[WILLS]! += 1;
   const publication = willToPublication(will, shard.wallMs());
+  shard.monitor?.published(tenant.name, session.clientId, publication, 'will');
   // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
   session.publishWill(publication, () =>
     detachInbox(session, publication.failure === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),

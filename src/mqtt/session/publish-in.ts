@@ -24,9 +24,12 @@ export function receivePublish(session: Session, view: PublishView): void {
   const topic = session.topics.of(view);
   if (topic === null && !session.topics.beyondLimits) return;
   count(view, shard.counters);
+  const isTraced =
+    shard.monitor !== null && topic !== null && shard.monitor.publishReceived(session, view, topic);
   if (view.qos > 0 && !admit(session, view, topic)) return;
   if (topic === null) {
     shard.counters.values[DROPS + DROP.LIMIT]! += 1;
+    shard.monitor?.publishRefused(session, view, topic, 'topic_limit');
     return refusePublish(session, view, REASON.topicNameInvalid);
   }
   if (topic.isReserved) return deny(session, view, topic);
@@ -34,12 +37,13 @@ export function receivePublish(session: Session, view: PublishView): void {
     return deny(session, view, topic);
   if (view.payloadFormat === 1 && !isUtf8Payload(view)) {
     shard.counters.values[DROPS + DROP.PAYLOAD_FORMAT]! += 1;
+    shard.monitor?.publishRefused(session, view, topic, 'payload_format');
     return refusePublish(session, view, REASON.payloadFormatInvalid);
   }
   if (shard.observer !== null) notifyPublished(session, view, topic);
   const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
-  if (view.packetEnd < view.burstLimit && allowsBursts(topic, view.qos))
+  if (view.packetEnd < view.burstLimit && !isTraced && allowsBursts(topic, view.qos))
     beginBurst(session, publication, view);
   if (view.qos === 2 && session.inboxConsumer !== null)
     publication.markAttachment = session.inboxConsumer.attachment;
@@ -133,6 +137,7 @@ function deny(session: Session, view: PublishView, topic: Topic): void {
   session.shard.clientLog.denied(session.connection, session.tenant.name, 'publish', topic.name);
   session.shard.counters.values[ACL_DENIALS]! += 1;
   session.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
+  session.shard.monitor?.publishDenied(session, view, topic);
   refusePublish(session, view, REASON.notAuthorized);
 }
 

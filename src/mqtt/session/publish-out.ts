@@ -24,6 +24,7 @@ export function deliverQos0(session: Session, publication: Publication, subscrip
   if (session.connection.isFull) {
     session.shard.counters.values[DROPS + DROP.SLOW_CONSUMER]! += 1;
     session.connection.sentDropped++;
+    session.shard.monitor?.droppedFor(session.connection, publication, 'slow_consumer');
     return;
   }
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
@@ -133,8 +134,9 @@ function enqueue(session: Session, queued: QueuedMessage): boolean {
     counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
     session.connection.queueDropped++;
     session.router.dropLog?.queueFull(session.tenant.name, session.clientId);
-    if (limits.queueDropPolicy === 'newest' || sendQueue.count === 0) return false;
-    sendQueue.shift();
+    const dropped = limits.queueDropPolicy === 'newest' || sendQueue.count === 0 ? queued : sendQueue.shift();
+    session.shard.monitor?.droppedFor(session.connection, dropped.publication, 'queue_full');
+    if (dropped === queued) return false;
   }
   sendQueue.push(queued);
   return true;

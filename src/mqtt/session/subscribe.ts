@@ -156,6 +156,7 @@ export class Subscribing extends Control {
         attach(session, request.filter, filter, options, subscriptionId);
       }
       codes.push(code);
+      if (code >= 0x80) session.shard.monitor?.filterRefused(session, request.filter, code);
       if (code >= 0x80 && this.onFinished === null)
         session.connection.refusedFilter = { filter: request.filter, reasonCode: code };
     }
@@ -201,6 +202,7 @@ export class Subscribing extends Control {
         continue;
       }
       this.codes[index] = REASON.quotaExceeded;
+      session.shard.monitor?.filterRefused(session, request.filter, REASON.quotaExceeded);
       drop(session, request.filter);
     }
     this.proceed();

@@ -10,9 +10,11 @@ import type { Config } from '../../config/config.js';
 import type { ListenerKind } from '../../config/security.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
+import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
 import type { Listener } from '../../mqtt/connection/transport.js';
+import { ShardMonitor } from '../../mqtt/monitor/shard-monitor.js';
 import { shardResponder } from '../../mqtt/operator/responder.js';
 import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
@@ -87,6 +89,8 @@ export type MqttControl =
   | { readonly kind: 'places'; readonly places: StorePeers }
   /** Stored records, such as bans, have changed. A new thread gets all of them before it listens. */
   | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
+  /** Replaces the traces that the thread runs. */
+  | { readonly kind: 'traces'; readonly traces: readonly ThreadTrace[] }
   /** This node was evicted. Disconnect the clients so that they notice. */
   | { readonly kind: 'evicted' }
   /**
@@ -105,6 +109,7 @@ export type MqttControl =
 export type MqttReport =
   | LinksReport
   | AnswerReport
+  | ({ readonly kind: 'traced' } & TraceBatch)
   | { readonly kind: 'ready' }
   | { readonly kind: 'listening'; readonly opened: readonly OpenListener[] }
   | { readonly kind: 'listen-failed'; readonly code: ErrorCode; readonly message: string }
@@ -163,6 +168,7 @@ class MqttWorker {
   private readonly links: ThreadLinks | undefined;
   private readonly ownClients: OwnClients | undefined;
   private readonly shard: Shard;
+  private readonly monitor: ShardMonitor;
   private readonly loop: TurnLoop;
   private readonly timer: NodeJS.Timeout;
   private readonly vitals: Closable;
@@ -224,6 +230,7 @@ class MqttWorker {
       takeConnect: this.admission.takeConnect,
       schedule: () => this.loop.schedule(),
     });
+    this.monitor = new ShardMonitor(this.shard, batch => this.post({ kind: 'traced', ...batch }));
     this.mesh.onDrained = () => this.shard.onDrained();
     this.loop = new TurnLoop(this.mesh, () => {
       this.ownClients?.turn();
@@ -275,6 +282,7 @@ class MqttWorker {
 
   private readonly tick = (): void => {
     this.shard.tick();
+    this.shard.monitor?.tick();
     sampleRings(this.mesh, this.counters);
     this.watch.sample(this.listeners, this.counters, performance.now());
   };
@@ -297,6 +305,9 @@ class MqttWorker {
       case 'records':
         this.shard.bans.apply(control.changes);
         return;
+      case 'traces':
+        this.monitor.setTraces(control.traces);
+        return;
       case 'evicted':
         this.shard.sendAway(REASON.serverShuttingDown, 'this node was evicted from its cluster', 'keep-will');
         return;
@@ -318,13 +329,7 @@ class MqttWorker {
   };
 
   private listen(opened: readonly OpenListener[]): void {
-    openListeners(
-      this.config,
-      this.shard.accept,
-      this.admission,
-      opened,
-      this.shard.clientLog.notAdmitted,
-    ).then(
+    openListeners(this.config, this.shard.accept, this.admission, opened, this.shard.notAdmitted).then(
       listeners => {
         this.listeners = listeners;
         this.renewals = renewCertificates(this.config, listeners, this.env.log);

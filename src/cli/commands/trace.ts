@@ -1,0 +1,57 @@
+import type { Command } from 'commander';
+import { streamAdmin, withQuery } from '../../admin/io/client.js';
+import type { TraceEvent } from '../../monitor/reports.js';
+import { TRACE_SECONDS_DEFAULT } from '../../monitor/trace.js';
+import { durationSeconds } from '../arguments.js';
+import { type ConfigReader, portOf, print } from '../asking.js';
+import { traceLine } from '../tables/trace.js';
+import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
+
+/** Defines the command `shoalmq trace`. */
+
+const HELP = `
+The trace runs on all nodes until its time is over or you press Ctrl-C. An event has to meet all given conditions.
+"in" is a packet from the client, and "out" one to the client. With --json, each event is one line.
+
+  $ shoalmq trace sensor-17
+  $ shoalmq trace --topic 'home/+/temperature' --for 30s
+  $ shoalmq trace --address 10.1.0.0/16 --json
+  $ shoalmq trace --topic '#' --published                 # only the messages that enter the broker`;
+
+interface TraceOptions extends TenantOptions {
+  readonly topic?: string;
+  readonly address?: string;
+  readonly published?: true;
+  readonly for?: number;
+}
+
+export function addTraceCommand(program: Command, reader: ConfigReader): void {
+  new TenantRequests(reader, HELP, '"shoalmq trace --help" has examples.')
+    .command(
+      program,
+      'trace [client-id]',
+      'follow the packets, denials and drops of a client, a topic or an address',
+    )
+    .option('--topic <filter>', 'only messages and subscriptions that match this filter')
+    .option('--address <address>', 'only connections from this IP address or range')
+    .option('--published', 'only the messages that enter the broker')
+    .option(
+      '--for <duration>',
+      `how long, up to 1h (default: ${TRACE_SECONDS_DEFAULT / 60}m)`,
+      durationSeconds,
+    )
+    .action(async (clientId: string | undefined, options: TraceOptions) => {
+      const { tenant, topic, address, published, json } = options;
+      const query = {
+        tenant,
+        clientId,
+        topic,
+        address,
+        packets: published && 'published',
+        seconds: options.for,
+      };
+      const path = withQuery('/api/v1/trace', query);
+      for await (const event of streamAdmin<TraceEvent>(portOf(options, reader), 'GET', path))
+        print(json ? JSON.stringify(event) : traceLine(event));
+    });
+}

@@ -1,0 +1,46 @@
+import type { TraceEvent } from './reports.js';
+
+export const TRACE_SECONDS_DEFAULT = 600;
+export const TRACE_SECONDS_MAX = 3_600;
+
+/** Selects the events of a trace. An event has to meet all conditions that are defined. */
+export interface TraceFilter {
+  readonly tenant: string | undefined;
+  /**
+   * True if the caller is bound to no tenant. Only such a caller sees connections before their authentication, because
+   * their tenant is unknown until then.
+   */
+  readonly seesAllTenants: boolean;
+  readonly clientId: string | undefined;
+  /** A topic filter. */
+  readonly topic: string | undefined;
+  /** An IP address, or a range in CIDR notation. */
+  readonly address: string | undefined;
+  /** `published` selects only the messages that enter the broker. */
+  readonly packets: 'all' | 'published';
+}
+
+/** A trace as an mqtt thread runs it. */
+export interface ThreadTrace extends TraceFilter {
+  /** The id is unique in the cluster. */
+  readonly id: string;
+  readonly eventsPerSecondMax: number;
+}
+
+/** An event as a thread reports it. The asked node adds the name of the node. */
+export type ThreadEvent = Omit<TraceEvent, 'node'>;
+
+/** A thread confirms the start of a trace with one batch without events. */
+export interface TraceBatch {
+  readonly id: string;
+  readonly events: readonly ThreadEvent[];
+}
+
+export interface Traces {
+  /**
+   * Begins a trace on all nodes. It ends after `seconds`, or when `signal` is aborted.
+   *
+   * @returns the events, or the reason why no further trace can begin now.
+   */
+  open(filter: TraceFilter, seconds: number, signal: AbortSignal): AsyncIterable<TraceEvent> | string;
+}

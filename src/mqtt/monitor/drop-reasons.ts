@@ -1,0 +1,18 @@
+/** The reasons why a message is dropped, with the sentences that a trace shows for them. */
+export const DROP_TEXTS = {
+  queue_full: "the session's queue is full (limits.queueMessagesMax, limits.queueBytesMax)",
+  displaced: "the session's queue is full, so its oldest message was dropped to make room for this one",
+  slow_consumer:
+    'the client reads too slowly, and its output buffer is full (limits.connectionBufferBytesMax)',
+  expired: 'the Message Expiry Interval has passed',
+  too_large: "the packet exceeds the client's Maximum Packet Size",
+  session_gone: 'the session that was chosen for the message has ended',
+  no_receiver: 'no subscription matches the topic',
+  topic_limit: 'the topic is longer or deeper than limits.topic* allows',
+  payload_format: 'the payload is declared as UTF-8, and is not',
+  retain_limit: 'the message is not retained, because a limit of retained messages is reached',
+  store_unavailable: 'the store did not take the message: it has no quorum, its disk is full, or it restarts',
+  link_congested: 'the link to another node is congested, so the subscribers there miss the message',
+} as const;
+
+export type DropReason = keyof typeof DROP_TEXTS;

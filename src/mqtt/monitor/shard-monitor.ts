@@ -1,0 +1,223 @@
+import type { Disconnect } from '../../clients/clients.js';
+import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
+import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP } from '../codec/packet.js';
+import type { PublishView } from '../codec/publish-view.js';
+import type { Connection } from '../connection/connection.js';
+import type { Receiver } from '../connection/sender.js';
+import type { Publication } from '../publish/publication.js';
+import type { Source } from '../publish/publisher.js';
+import { explainRefusals } from '../session/reason-string.js';
+import { Session } from '../session/session.js';
+import type { Shard } from '../shard.js';
+import type { Topic } from '../tenant.js';
+import { DROP_TEXTS, type DropReason } from './drop-reasons.js';
+import { ackText, PACKET_NAMES, reasonText, sentText } from './packet-text.js';
+import type { Client, EventFields } from './trace.js';
+import { messageFields, Tracer } from './tracer.js';
+
+/** The reason why a connection ends. */
+export type Ending = Pick<Disconnect, 'by' | 'reasonCode' | 'reason'>;
+
+const UNEXPLAINED: Ending = {
+  by: 'server',
+  reasonCode: undefined,
+  reason: 'the server closed the connection',
+};
+const STRANGER: Client = { tenant: undefined, clientId: undefined };
+
+/**
+ * Receives the packets, denials and drops of a shard, and passes them to its traces. The shard and its parts
+ * refer to it as `monitor` only while a trace runs. Otherwise that field is null, and nothing here is called.
+ */
+export class ShardMonitor {
+  private readonly shard: Shard;
+  private readonly tracer: Tracer;
+  private readonly endings = new WeakMap<Connection, Ending>();
+
+  constructor(shard: Shard, report: (batch: TraceBatch) => void) {
+    this.shard = shard;
+    this.tracer = new Tracer(shard, report);
+  }
+
+  setTraces(traces: readonly ThreadTrace[]): void {
+    const { shard } = this;
+    this.tracer.set(traces);
+    for (const part of [shard, shard.router, shard.router.egress, shard.sender])
+      if (part !== null) part.monitor = traces.length > 0 ? this : null;
+  }
+
+  tick(): void {
+    this.tracer.tick();
+  }
+
+  // -- Connections -------------------------------------------------------------------------------------------
+
+  packetReceived(connection: Connection, packet: ControlPacket): void {
+    this.tracer.packetReceived(connection, clientOf(connection), packet);
+  }
+
+  packetSent(connection: Connection, type: number, bytes: Buffer): void {
+    this.trace(connection, () => ({
+      kind: 'out',
+      packet: PACKET_NAMES[type],
+      detail: sentText(type, bytes, connection.version),
+    }));
+  }
+
+  ack(connection: Connection, kind: 'in' | 'out', type: number, packetId: number, reasonCode: number): void {
+    this.trace(connection, () => ({
+      kind,
+      packet: PACKET_NAMES[type],
+      detail: ackText(packetId, reasonCode),
+    }));
+  }
+
+  ping(connection: Connection): void {
+    this.trace(connection, () => ({ kind: 'in', packet: PACKET_NAMES[PINGREQ], detail: '' }));
+    this.trace(connection, () => ({ kind: 'out', packet: PACKET_NAMES[PINGRESP], detail: '' }));
+  }
+
+  /** Reports a socket that a listener rejected before any MQTT packet was read. */
+  notAdmitted(remoteAddress: string, detail: string): void {
+    this.tracer.event(STRANGER, { remoteAddress }, undefined, () => ({ kind: 'denied', detail }));
+  }
+
+  authenticated(connection: Connection, packet: ConnectPacket): void {
+    this.tracer.authenticated(clientOf(connection), connection.remote, packet);
+  }
+
+  refused(connection: Connection, reasonCode: number, reason: string): void {
+    this.ending(connection, { by: 'refusal', reasonCode: undefined, reason: 'the client was refused' });
+    this.trace(connection, () => ({
+      kind: 'denied',
+      packet: 'CONNECT',
+      detail: `${reason}: ${reasonText(reasonCode)}`,
+    }));
+  }
+
+  /** Notes the reason for the `closed` that follows. */
+  ending(connection: Connection, ending: Ending): void {
+    this.endings.set(connection, ending);
+  }
+
+  closed(connection: Connection): void {
+    const { reason, reasonCode } = this.endings.get(connection) ?? UNEXPLAINED;
+    this.trace(connection, () => ({
+      kind: 'closed',
+      detail: reasonCode ? `${reason}: ${reasonText(reasonCode)}` : reason,
+    }));
+  }
+
+  private trace(connection: Connection, fieldsOf: () => EventFields): void {
+    this.tracer.event(clientOf(connection), connection.remote, undefined, fieldsOf);
+  }
+
+  // -- Subscriptions -----------------------------------------------------------------------------------------
+
+  filterRefused({ identity, connection }: Session, topic: string, reasonCode: number): void {
+    const detail = explainRefusals([reasonCode])!;
+    this.tracer.filterEvent(identity, connection.remote, {
+      kind: 'denied',
+      packet: 'SUBSCRIBE',
+      topic,
+      detail,
+    });
+  }
+
+  /** Reports that a subscription matches a topic which its client may not read. */
+  readDenied({ identity, connection }: Session, topic: Buffer): void {
+    this.tracer.event(identity, connection.remote, topic, () => ({
+      kind: 'denied',
+      topic: topic.toString(),
+      detail: 'the client may not read this topic, so it gets none of its messages',
+    }));
+  }
+
+  // -- Messages ----------------------------------------------------------------------------------------------
+
+  /** Returns whether the packet was traced. It must not begin a burst then, because the next packet may be traced too. */
+  publishReceived(session: Session, view: PublishView, topic: Topic): boolean {
+    return this.tracer.publishReceived(session, view, topic);
+  }
+
+  /** Reports a will, or a message of the API. `clientId` is undefined if it is unknown or there is no client. */
+  published(
+    tenant: string,
+    clientId: string | undefined,
+    message: Publication,
+    origin: 'api' | 'will',
+  ): void {
+    this.tracer.published(
+      { tenant, clientId },
+      message,
+      origin === 'api' ? 'published through the API' : 'a will',
+    );
+  }
+
+  publishSent(
+    receiver: Receiver,
+    message: Publication,
+    qos: number,
+    packetId: number,
+    dup: number,
+    retain: number,
+  ): void {
+    this.tracer.publishSent(receiver as Connection, message, qos, packetId, dup, retain);
+  }
+
+  publishDenied(
+    { identity, connection }: Session,
+    view: PublishView,
+    { topicBytes, isReserved }: Topic,
+  ): void {
+    const detail = isReserved
+      ? 'only the broker publishes to this topic'
+      : 'the client may not publish to this topic';
+    this.tracer.event(identity, connection.remote, topicBytes, () =>
+      messageFields('denied', topicBytes, view, detail),
+    );
+  }
+
+  /** Reports a PUBLISH that is dropped before it is routed. `topic` is null if it exceeds the limits. */
+  publishRefused(
+    { identity, connection }: Session,
+    view: PublishView,
+    topic: Topic | null,
+    reason: DropReason,
+  ): void {
+    const name = topic?.topicBytes ?? view.buffer.subarray(view.topicStart, view.topicEnd);
+    this.tracer.event(identity, connection.remote, name, () =>
+      messageFields('dropped', name, view, DROP_TEXTS[reason]),
+    );
+  }
+
+  /** Reports a drop before any receiver is chosen, under the name of the publisher. */
+  droppedFrom(publisher: Source, message: Publication, reason: DropReason): void {
+    if (publisher instanceof Session)
+      this.droppedFor(publisher.connection, message, reason, publisher.identity);
+    else this.droppedForStored(publisher.clientId || undefined, message, reason);
+  }
+
+  /** Reports that a connected client does not get a message. */
+  droppedFor(receiver: Receiver, message: Publication, reason: DropReason, client?: Client): void {
+    const connection = receiver as Connection;
+    this.tracer.dropped(client ?? clientOf(connection), connection.remote, message, DROP_TEXTS[reason]);
+  }
+
+  /** Reports a drop that concerns a stored session, whose client may be connected anywhere. */
+  droppedForStored(clientId: string | undefined, message: Publication, reason: DropReason): void {
+    this.tracer.dropped(
+      { tenant: message.topic!.tenant.name, clientId },
+      undefined,
+      message,
+      DROP_TEXTS[reason],
+    );
+  }
+}
+
+function clientOf({ session, connect }: Connection): Client {
+  if (session !== null) return session.identity;
+  return connect === null
+    ? STRANGER
+    : { tenant: connect.banCandidate.tenant, clientId: connect.client.clientId };
+}

@@ -1,0 +1,151 @@
+import type { ThreadEvent, ThreadTrace } from '../../monitor/trace.js';
+import { type AddressRange, parseAddress, parseRange, rangeAround } from '../../records/address.js';
+import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+
+/** The client that an event concerns. Either name is undefined until the handshake has established it. */
+export interface Client {
+  readonly tenant: string | undefined;
+  readonly clientId: string | undefined;
+}
+
+/** The client's end of its connection. */
+export interface Remote {
+  readonly remoteAddress: string;
+}
+
+export type EventFields = Omit<ThreadEvent, 'atMs' | 'tenant' | 'clientId' | 'address'>;
+
+/** Longer texts are cut off, which bounds the size of an event. */
+const TEXT_LENGTH_MAX = 1_024;
+const SKIPPED = 'events were skipped, because the trace has reached its rate limit';
+
+/** One trace on one mqtt thread: its conditions, its rate limit, and the events that are not reported yet. */
+export class Trace {
+  readonly spec: ThreadTrace;
+  private readonly filterBytes: Buffer | undefined;
+  private readonly range: AddressRange | undefined;
+  private readonly inRange = new WeakMap<Remote, boolean>();
+  private events: ThreadEvent[] = [];
+  /** The tokens of the rate limit. The bucket holds those of one second. */
+  private tokens: number;
+  private refilledMs: number;
+  /** True from a skipped event until the next refill. The conditions are not even tested meanwhile. */
+  private isThrottled = false;
+  private hasSkipped = false;
+  /** The topics of the messages that were reported in the second that began at `secondMs`. */
+  private readonly recentTopics = new Set<string>();
+  private secondMs: number;
+
+  constructor(spec: ThreadTrace, nowMs: number) {
+    this.spec = spec;
+    this.filterBytes = spec.topic === undefined ? undefined : Buffer.from(spec.topic);
+    this.range = spec.address === undefined ? undefined : parseRange(spec.address);
+    this.tokens = spec.eventsPerSecondMax;
+    this.refilledMs = this.secondMs = nowMs;
+  }
+
+  /** Returns whether the trace selects an event. `topic` is undefined if the event concerns no message. */
+  selects(client: Client, remote: Remote | undefined, topic: Buffer | undefined): boolean {
+    const { filterBytes } = this;
+    if (!this.selectsClient(client, remote)) return false;
+    return filterBytes === undefined || (topic !== undefined && matchesBytes(filterBytes, topic));
+  }
+
+  /** Returns whether the trace selects an event about a subscription, whose filter may be invalid. */
+  selectsFilter(client: Client, remote: Remote, filter: string): boolean {
+    const { topic } = this.spec;
+    if (!this.selectsClient(client, remote)) return false;
+    if (topic === undefined) return true;
+    const parsed = parseFilter(filter, PROTOCOL_TOPIC_LIMITS);
+    return parsed.kind !== 'invalid' && overlaps(topic, parsed.filter);
+  }
+
+  private selectsClient({ tenant, clientId }: Client, remote: Remote | undefined): boolean {
+    const { spec } = this;
+    if (this.isThrottled || (spec.clientId !== undefined && spec.clientId !== clientId)) return false;
+    const isVisible = tenant === undefined ? spec.seesAllTenants : (spec.tenant ?? tenant) === tenant;
+    return isVisible && (this.range === undefined || (remote !== undefined && this.isInRange(remote)));
+  }
+
+  private isInRange(remote: Remote): boolean {
+    let isIn = this.inRange.get(remote);
+    if (isIn === undefined) {
+      const { first, prefixBits } = this.range!;
+      const address = parseAddress(remote.remoteAddress);
+      isIn = address !== undefined && rangeAround(address, prefixBits).first === first;
+      this.inRange.set(remote, isIn);
+    }
+    return isIn;
+  }
+
+  /** Takes the token for one event. Returns false if the event has to be skipped. */
+  take(): boolean {
+    if (this.tokens < 1) {
+      this.isThrottled = this.hasSkipped = true;
+      return false;
+    }
+    this.tokens--;
+    return true;
+  }
+
+  /**
+   * Takes the token for a message that enters the broker. A trace of only such messages keeps half of its tokens for
+   * topics that it has not reported in this second, so that a busy topic does not hide the quiet ones.
+   */
+  takeFor(topic: string): boolean {
+    const { spec, recentTopics } = this;
+    if (spec.packets === 'all') return this.take();
+    if (this.tokens < spec.eventsPerSecondMax / 2 && recentTopics.has(topic)) {
+      this.hasSkipped = true;
+      return false;
+    }
+    if (!this.take()) return false;
+    recentTopics.add(topic);
+    return true;
+  }
+
+  add(atMs: number, { tenant, clientId }: Client, remote: Remote | undefined, fields: EventFields): void {
+    this.events.push({
+      atMs: Math.floor(atMs),
+      tenant,
+      clientId: clientId?.slice(0, TEXT_LENGTH_MAX),
+      address: remote?.remoteAddress,
+      ...fields,
+      topic: fields.topic?.slice(0, TEXT_LENGTH_MAX),
+      detail: fields.detail.slice(0, TEXT_LENGTH_MAX),
+    });
+  }
+
+  /** Refills the tokens, and returns the events since the last call. Skipped events get one notice a second. */
+  drain(nowMs: number, wallMs: number): readonly ThreadEvent[] {
+    const { events } = this;
+    const rate = this.spec.eventsPerSecondMax;
+    this.events = [];
+    this.tokens = Math.min(rate, this.tokens + ((nowMs - this.refilledMs) / 1_000) * rate);
+    this.refilledMs = nowMs;
+    this.isThrottled = false;
+    if (nowMs - this.secondMs < 1_000) return events;
+    if (this.hasSkipped) events.push({ atMs: Math.floor(wallMs), kind: 'notice', detail: SKIPPED });
+    this.hasSkipped = false;
+    this.recentTopics.clear();
+    this.secondMs = nowMs;
+    return events;
+  }
+}
+
+const [HASH, DOLLAR, PLUS, SLASH] = Buffer.from('#$+/');
+
+/** Returns whether a valid filter matches a topic name. Unlike `matches` of topic/topic.ts, it allocates nothing. */
+export function matchesBytes(filter: Buffer, topic: Buffer): boolean {
+  if (topic[0] === DOLLAR && filter[0] !== DOLLAR) return false;
+  let at = 0;
+  for (let i = 0; i < filter.length; i++) {
+    const byte = filter[i];
+    if (byte === HASH) return true;
+    if (byte === PLUS) while (at < topic.length && topic[at] !== SLASH) at++;
+    // The filter `a/#` matches the topic `a` too.
+    else if (at === topic.length) return byte === SLASH && filter[i + 1] === HASH;
+    else if (topic[at++] !== byte) return false;
+  }
+  return at === topic.length;
+}

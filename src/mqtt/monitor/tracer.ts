@@ -1,0 +1,184 @@
+import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
+import { CONNECT, type ConnectPacket, type ControlPacket } from '../codec/packet.js';
+import type { PublishView } from '../codec/publish-view.js';
+import type { Connection } from '../connection/connection.js';
+import { BurstParts } from '../publish/burst.js';
+import type { Publication } from '../publish/publication.js';
+import type { Session } from '../session/session.js';
+import type { Shard } from '../shard.js';
+import type { Topic } from '../tenant.js';
+import { PACKET_NAMES, publishText, receivedText, subscriptionText } from './packet-text.js';
+import { type Client, type EventFields, type Remote, Trace } from './trace.js';
+
+const PAYLOAD_BYTES_MAX = 1_024;
+
+/** The fields that a received packet and a message inside the shard have in common. */
+export type MessageBytes = Pick<Publication, 'qos' | 'buffer' | 'payloadStart' | 'payloadEnd'> & {
+  readonly retain: boolean | number;
+};
+
+/** Runs the traces of one mqtt thread. It builds an event only if a trace selects it and has a token for it. */
+export class Tracer {
+  private readonly shard: Shard;
+  private readonly report: (batch: TraceBatch) => void;
+  private readonly parts = new BurstParts();
+  private traces: readonly Trace[] = [];
+  /** The traces that select more than the messages that enter the broker. */
+  private whole: readonly Trace[] = [];
+
+  constructor(shard: Shard, report: (batch: TraceBatch) => void) {
+    this.shard = shard;
+    this.report = report;
+  }
+
+  /** Replaces the traces. Those that ran before keep their state. */
+  set(specs: readonly ThreadTrace[]): void {
+    const before = this.traces;
+    this.traces = specs.map(
+      spec => before.find(trace => trace.spec.id === spec.id) ?? new Trace(spec, this.shard.monotonicMs()),
+    );
+    this.whole = this.traces.filter(({ spec }) => spec.packets === 'all');
+    for (const trace of this.traces)
+      if (!before.includes(trace)) this.report({ id: trace.spec.id, events: [] });
+  }
+
+  tick(): void {
+    const { shard } = this;
+    for (const trace of this.traces) {
+      const events = trace.drain(shard.monotonicMs(), shard.wallMs());
+      if (events.length > 0) this.report({ id: trace.spec.id, events });
+    }
+  }
+
+  /** Traces a client's PUBLISH. Returns whether any trace took it. */
+  publishReceived({ identity, connection: { remote } }: Session, view: PublishView, topic: Topic): boolean {
+    let isTraced = false;
+    for (const trace of this.traces) {
+      if (!trace.selects(identity, remote, topic.topicBytes) || !trace.takeFor(topic.name)) continue;
+      const properties = view.forwardedBuffer.subarray(view.forwardedStart, view.forwardedEnd);
+      const detail = publishText(view.packetId, view.dup, view.messageExpirySeconds, properties);
+      this.add(trace, identity, remote, messageFields('in', topic.topicBytes, view, detail));
+      isTraced = true;
+    }
+    return isTraced;
+  }
+
+  /** Traces a message that enters the broker without a PUBLISH packet. */
+  published(client: Client, message: Publication, detail: string): void {
+    const { topicBytes } = message;
+    for (const trace of this.traces)
+      if (trace.selects(client, undefined, topicBytes) && trace.takeFor(topicBytes.toString()))
+        this.add(trace, client, undefined, messageFields('in', topicBytes, message, detail));
+  }
+
+  publishSent(
+    { session, remote }: Connection,
+    message: Publication,
+    qos: number,
+    packetId: number,
+    dup: number,
+    retain: number,
+  ): void {
+    if (session === null) return;
+    for (const trace of this.whole) {
+      if (!trace.selects(session.identity, remote, message.topicBytes)) continue;
+      for (const part of this.partsOf(message)) {
+        if (!trace.take()) break;
+        const properties = part.properties.subarray(part.propertiesStart, part.propertiesEnd);
+        const expiry = part.remainingSeconds(this.shard.wallMs());
+        const detail = publishText(part === message ? packetId : part.packetId, dup, expiry, properties);
+        const fields = messageFields('out', part.topicBytes, part, detail);
+        this.add(trace, session.identity, remote, { ...fields, qos, retain: retain === 1 });
+      }
+    }
+  }
+
+  dropped(client: Client, remote: Remote | undefined, message: Publication, detail: string): void {
+    for (const trace of this.whole) {
+      if (!trace.selects(client, remote, message.topicBytes)) continue;
+      for (const part of this.partsOf(message)) {
+        if (!trace.take()) break;
+        this.add(trace, client, remote, messageFields('dropped', part.topicBytes, part, detail));
+      }
+    }
+  }
+
+  private *partsOf(message: Publication): Iterable<Publication> {
+    if (message.count === 1) yield message;
+    else for (let part = this.parts.first(message); part !== null; part = this.parts.next()) yield part;
+  }
+
+  packetReceived(connection: Connection, client: Client, packet: ControlPacket): void {
+    const { remote } = connection;
+    if (packet.kind === 'subscribe')
+      for (const request of packet.subscriptions) {
+        const detail = subscriptionText(packet.packetId, packet.subscriptionId, request);
+        const { filter: topic, qos } = request;
+        this.filterEvent(client, remote, { kind: 'in', packet: 'SUBSCRIBE', topic, qos, detail });
+      }
+    else if (packet.kind === 'unsubscribe')
+      for (const topic of packet.filters) {
+        const detail = `packet id ${packet.packetId}`;
+        this.filterEvent(client, remote, { kind: 'in', packet: 'UNSUBSCRIBE', topic, detail });
+      }
+    else {
+      const name = packet.kind === 'unsupported-version' ? 'CONNECT' : packet.kind.toUpperCase();
+      const sender = packet.kind === 'connect' ? { tenant: undefined, clientId: packet.clientId } : client;
+      this.event(sender, remote, undefined, () => ({
+        kind: 'in',
+        packet: name,
+        detail: receivedText(packet),
+      }));
+    }
+  }
+
+  /** Shows the CONNECT to the traces that could not see it while its tenant was unknown. */
+  authenticated(client: Client, remote: Remote, packet: ConnectPacket): void {
+    for (const trace of this.whole)
+      if (!trace.spec.seesAllTenants && trace.selects(client, remote, undefined) && trace.take())
+        this.add(trace, client, remote, {
+          kind: 'in',
+          packet: PACKET_NAMES[CONNECT],
+          detail: receivedText(packet),
+        });
+  }
+
+  /** Traces any other event. `topic` is undefined if it concerns no message. */
+  event(client: Client, remote: Remote, topic: Buffer | undefined, fieldsOf: () => EventFields): void {
+    for (const trace of this.whole)
+      if (trace.selects(client, remote, topic) && trace.take()) this.add(trace, client, remote, fieldsOf());
+  }
+
+  /** Traces an event whose `topic` is the filter of a subscription. */
+  filterEvent(client: Client, remote: Remote, fields: EventFields & { readonly topic: string }): void {
+    for (const trace of this.whole)
+      if (trace.selectsFilter(client, remote, fields.topic) && trace.take())
+        this.add(trace, client, remote, fields);
+  }
+
+  private add(trace: Trace, client: Client, remote: Remote | undefined, fields: EventFields): void {
+    trace.add(this.shard.wallMs(), client, remote, fields);
+  }
+}
+
+export function messageFields(
+  kind: EventFields['kind'],
+  topic: Buffer,
+  { qos, retain, buffer, payloadStart, payloadEnd }: MessageBytes,
+  detail: string,
+): EventFields {
+  return {
+    kind,
+    packet: 'PUBLISH',
+    topic: topic.toString(),
+    qos,
+    retain: Boolean(retain),
+    payloadBytes: payloadEnd - payloadStart,
+    payloadBase64: buffer.toString(
+      'base64',
+      payloadStart,
+      Math.min(payloadEnd, payloadStart + PAYLOAD_BYTES_MAX),
+    ),
+    detail,
+  };
+}

@@ -14,6 +14,7 @@ export interface ConnectOptions {
   readonly will?: object;
   readonly properties?: object;
   readonly username?: string;
+  readonly password?: string;
 }
 
 export interface PublishOptions {
@@ -66,6 +67,7 @@ export class TestClient {
       will,
       properties,
       username,
+      password,
     } = options;
     this.peer.version = version;
     this.clientId = clientId;
@@ -77,6 +79,7 @@ export class TestClient {
       clean,
       keepalive,
       username,
+      password,
       will,
       properties: version === 5 ? { sessionExpiryInterval: expiry, ...properties } : undefined,
     });

@@ -39,7 +39,7 @@ export interface Clients {
   queue(query: ClientName & Paging & Preview): Promise<Page<MessageView>>;
   /** Lists subscriptions, ordered by tenant, client id and filter. */
   subscriptions(query: SubscriptionFilter & Paging): Promise<Page<Subscription>>;
-  /** Returns the clients with the most queued messages. Unlike a page, this reads all sessions. */
+  /** Returns the clients with the most queued messages. Unlike a page, this visits all connections and queues. */
   largestQueues(query: Ranking): Promise<Page<Client>>;
   /** Returns the connected clients with the highest `delayMs`. Unlike a page, this reads all connections. */
   slowestSubscribers(query: Ranking): Promise<Page<Client>>;

@@ -89,9 +89,11 @@ export function readSlice<C extends ClientKey, Item extends Ordered>(
   const [tenant = '', clientId = '', filter = ''] = from.split('\0');
   const first = { tenant, clientId };
   const lowestFrom = lowestWanted(bounds);
+  let key = lowestFrom(first);
+  // The time begins after the first candidates are found, so that finding them does not use up every slice.
   const isSpent = sliceTimer(clock);
   const items: Item[] = [];
-  for (let key = lowestFrom(first); key !== undefined; ) {
+  while (key !== undefined) {
     const clients = source(key);
     key = undefined;
     for (const client of clients) {

@@ -43,6 +43,7 @@ import { estimateHints } from './state/tenant-state.js';
  * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
  * | state/client-walk.ts | scans that skip queued messages |
  * | state/queue.ts | queued messages and QoS 2 state |
+ * | state/queue-lengths.ts | the index of the queues that are not empty |
  * | state/subscribers.ts | the index of subscriptions |
  * | state/deadlines.ts | the index of expiries, will delays and pending deletions |
  * | state/insertion.ts | putting a message into the queues of its receivers |

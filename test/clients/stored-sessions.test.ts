@@ -3,9 +3,9 @@ import { SessionReader } from '../../src/inbox/service/session-reader.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { raiseCommand } from '../../src/kv/replicated/commands.js';
 import { SPLIT_VERSION } from '../../src/kv/replicated/records.js';
-import { attach, detach, subscribe, to } from '../inbox/inbox-calls.js';
+import { attach, detach, insert, subscribe, to } from '../inbox/inbox-calls.js';
 import { StoreCluster } from '../kv/store-cluster.js';
-import { StoreHarness, TENANT } from '../kv/store-harness.js';
+import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 
 function add(store, ...clientIds: string[]) {
   for (const clientId of clientIds) {
@@ -37,6 +37,22 @@ describe("a store's answers about sessions", () => {
     expect(idsOf(reader.findSubscriptions({ ...all, filter: { topic: 'a/b' } }))).toEqual(['ann', 'zoe']);
     const clients = ['max', 'zoe'].map(clientId => ({ tenant: TENANT, clientId }));
     expect(idsOf(reader.describe({ clients, seesAllTenants: false }))).toEqual(['zoe']);
+  });
+
+  it('name the longest queues, also after a session has ended and after a restart', () => {
+    const store = new StoreHarness();
+    for (const clientId of ['m', 'b', 'x', 'a', 'y', 'c']) {
+      add(store, clientId);
+      insert(store, message('a/b', 'text', { qos: 1 }));
+    }
+    const longest = ({ ranges }) =>
+      ranges.sessionReader.findClients({ ...all, limit: 2, measure: { of: 'queuedMessages', min: 1 } }).items;
+    expect(longest(store)).toMatchObject([
+      { clientId: 'b', measure: 5 },
+      { clientId: 'm', measure: 6 },
+    ]);
+    attach(store, { clientId: 'm', cleanStart: true });
+    for (const one of [store, store.restarted()]) expect(idsOf({ items: longest(one) })).toEqual(['b', 'x']);
   });
 
   it('join the key layouts of two releases in one order, and leave out expired sessions', () => {

@@ -23,12 +23,12 @@ export class Operator {
     return { status: response.status, body: text === '' ? undefined : JSON.parse(text) };
   }
 
-  /** Waits for an answer in which all nodes took part. On a busy machine a node may miss its two seconds. */
+  /** Waits for an answer in which all nodes took part. On a busy machine a node may miss its two seconds, or lag behind. */
   send(request: string, query: Query = {}, body?: object) {
     return eventually(async () => {
       const answer = await this.once(request, query, body);
       const isRead = request.startsWith('GET');
-      expect(answer.body?.error ?? '').not.toContain('did not answer or run');
+      expect(answer.body?.error ?? '').not.toMatch(/did not answer or run|just connecting/);
       if (isRead) expect(answer.body.missing ?? []).toEqual([]);
       return answer;
     });

@@ -204,11 +204,11 @@ function kickRoutes(clients: Clients): Route[] {
 async function kickOne(clients: Clients, name: ClientName, options: KickOptions) {
   const result = await clients.kick({ tenant: tenantIn(name), clientIds: [name.clientId] }, options);
   if (result.kicked > 0) return ok(result);
-  const { connected, connection, missing } = await clients.get(name);
+  const { connected } = await clients.get(name);
   if (!connected)
     return refusal(404, `the client ${quote(name.clientId)} has a stored session, but is not connected`);
-  if (connection !== undefined) return refusal(409, 'the client has only just connected; try again');
-  return refusal(503, `the client is connected, but ${silenceOf(missing)}`);
+  if (result.missing.length === 0) return refusal(409, 'the client is just connecting; try again');
+  return refusal(503, `the client is connected, but ${silenceOf(result.missing)}`);
 }
 
 const newSubscription = z.strictObject({

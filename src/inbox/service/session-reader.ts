@@ -80,12 +80,13 @@ export class SessionReader implements Responder<StoreKind> {
     const { filter, measure: wanted } = scan;
     const { clock, nowMs, memory } = this.options;
     if (filter.persistent === false || needsConnection(filter)) return { items: [] };
-    const hasNoQueue = (tenant: string) =>
-      (memory()?.tenantStates.get(tenant)?.messages ?? wanted!.min) < wanted!.min;
-    const bounds =
-      wanted === undefined
-        ? boundsOfClients(filter)
-        : { tenant: filter.tenant, candidates: (tenant: string) => (hasNoQueue(tenant) ? [] : undefined) };
+    const longestOf = (tenant: string, min: number) => {
+      const sessions = memory();
+      const lengths = sessions?.tenantStates.get(tenant)?.queueLengths;
+      return lengths === undefined ? sessions && [] : lengths.longest(scan.limit, min);
+    };
+    const bounds = boundsOfClients(filter);
+    const ranked = wanted && { ...bounds, candidates: (tenant: string) => longestOf(tenant, wanted.min) };
     const startMs = nowMs();
     const itemsOf = (session: Session): Found[] => {
       const { tenant, clientId, queueMessages, isAttached } = session;
@@ -95,7 +96,7 @@ export class SessionReader implements Responder<StoreKind> {
       return queueMessages < wanted.min ? [] : [{ tenant, clientId, measure: queueMessages }];
     };
     return mergeFound(
-      this.sources().map(source => readSlice(source, bounds, scan, clock, itemsOf)),
+      this.sources().map(source => readSlice(source, ranked ?? bounds, scan, clock, itemsOf)),
       scan.limit,
     );
   }

@@ -136,6 +136,7 @@ export class Sessions {
   ): void {
     const tenantState = this.tenantStateOf(tenant);
     this.add(tenantState, sign, sign * queueMessages, sign * queueBytes);
+    tenantState.queueLengths.set(clientId, sign > 0 ? queueMessages : 0);
     if (!isByClient) tenantState.byInstance += sign;
     if (sign > 0) this.stored?.add(clientId);
     else this.stored?.remove(clientId);
@@ -146,7 +147,9 @@ export class Sessions {
     session.queueMessages += messages;
     session.queueBytes += bytes;
     assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'the totals of a queue are never negative');
-    this.add(this.tenantStateOf(session.tenant), 0, messages, bytes);
+    const tenantState = this.tenantStateOf(session.tenant);
+    this.add(tenantState, 0, messages, bytes);
+    tenantState.queueLengths.set(session.clientId, session.queueMessages);
     this.touch(session);
   }
 

@@ -2,6 +2,7 @@ import { compareKeys } from '../../kv/keys.js';
 import { type Boundary, covers, NO_HINTS, overlap, type RangeHints } from '../../kv/kv.js';
 import { Deadlines } from './deadlines.js';
 import { DUE_BYTES } from './keys.js';
+import { QueueLengths } from './queue-lengths.js';
 import type { Session } from './session.js';
 import type { Subscribers } from './subscribers.js';
 
@@ -14,6 +15,7 @@ export class TenantState {
   readonly byClient = new Map<string, Session>();
   /** The tenant's deadlines, by kind of entry: EXPIRY, WILL_DUE or GARBAGE. */
   readonly deadlines = new Map<number, Deadlines>();
+  readonly queueLengths = new QueueLengths();
   subscribers: Subscribers | undefined;
   /** The number of the tenant's sessions, and of those that are still keyed by instance. */
   count = 0;

@@ -57,6 +57,17 @@ export const CASES: Readonly<Record<string, Program>> = {
       { client: 'b', do: 'publish', topic: 'a/x', qos: 1 },
     ],
   ],
+  'a retained message arrives once although an older one is still queued': [
+    [
+      { client: 'a', do: 'connect', session: 'persistent', receiveMaximum: 1 },
+      { client: 'b', do: 'connect' },
+    ],
+    [
+      { client: 'a', do: 'subscribe', filter: 'a/x', qos: 1 },
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 1, retain: true, count: 8, pace: 'stream' },
+      { client: 'b', do: 'publish', topic: 'a/x', retain: true, afterMs: 1 },
+    ],
+  ],
   'a retained message that races with a SUBSCRIBE arrives once': [
     [
       { client: 'a', do: 'connect' },

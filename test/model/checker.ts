@@ -144,7 +144,7 @@ class Checker {
       const retained = placed
         .flatMap(({ found }) => found)
         .map(each => this.retainedDue(timeline, each, message));
-      return this.liveDue(message, placed).map(live => [...live, ...retained, ...repeats]);
+      return this.liveDue(timeline, message, placed).map(live => [...live, ...retained, ...repeats]);
     });
   }
 
@@ -168,11 +168,13 @@ class Checker {
     return product(choices);
   }
 
-  private liveDue(message: Sent, placed: readonly Placed[]): Due[][] {
+  private liveDue(timeline: Timeline, message: Sent, placed: readonly Placed[]): Due[][] {
     const subscriptions = placed.flatMap(({ subscription }) => subscription ?? []);
     const isOptional = ({ qos }: Copy) =>
       !message.isCertain || placed.some(each => each.subscription && each.mayLose[Math.min(qos, 1)]);
-    return liveOutcomes(subscriptions, message, this.profile).map(copies =>
+    const during = timeline.statesDuring(message).flatMap(state => plainOf(timeline, state, message));
+    const mustMerge = this.profile.mergesOverlaps && during.every(({ id }) => id === undefined);
+    return liveOutcomes(subscriptions, message, mustMerge).map(copies =>
       copies.map(copy => ({ ...copy, isOptional: isOptional(copy) })),
     );
   }
@@ -188,7 +190,9 @@ class Checker {
         kind === 'unsubscribe' && changes.slice(at).some(({ request }) => request.kind === 'subscribe');
       if (kind !== 'close' && !isRenewed) return [];
       const before = this.placements(timeline, message, states.slice(0, at + 1), []);
-      const copies = before.flatMap(placed => this.liveDue({ ...message, isCertain: true }, placed).flat());
+      const copies = before.flatMap(placed =>
+        this.liveDue(timeline, { ...message, isCertain: true }, placed).flat(),
+      );
       return distinct(
         copies.filter(copy => isRenewed || copy.isOptional).map(copy => ({ ...copy, isOptional: true })),
       );

@@ -144,15 +144,14 @@ export function matching(session: Session, client: string, message: Message): Su
 
 /**
  * Returns each list of copies that a server may send for a session's matching subscriptions. It may send a copy for each, or
- * merge any of them [MQTT-3.3.4-2..5]. The standard does not say which Retain As Published a merged copy follows.
+ * merge any of them [MQTT-3.3.4-2..5], unless it `mustMerge` all. The standard does not say which Retain As Published a merged copy follows.
  */
 export function liveOutcomes(
   subscriptions: readonly Subscription[],
   message: Message,
-  profile: Profile,
+  mustMerge: boolean,
 ): Copy[][] {
   if (subscriptions.length === 0) return [[]];
-  const mustMerge = profile.mergesOverlaps && subscriptions.every(({ id }) => id === undefined);
   return (mustMerge ? [[subscriptions]] : partitions(subscriptions)).flatMap(parts =>
     product(
       parts.map(part => {

@@ -35,14 +35,15 @@ interface Start {
 
 /** A copy of a live message. It has a position either on the live path or in the inbox, and 0 as the other. */
 interface LiveCopy {
+  readonly hash: number;
   readonly ids: readonly number[] | null;
   readonly count: number;
   readonly seq: number;
 }
 
+/** The copies of a topic's live messages of one millisecond, in the order in which the session received them. */
 interface LiveMessage {
   readonly atMs: number;
-  readonly hash: number;
   readonly copies: LiveCopy[];
 }
 
@@ -132,12 +133,14 @@ export class RetainedFeed implements Source {
     const { seen } = this;
     const topic = publication.topicBytes.toString('utf8');
     const { publishedAtMs: atMs } = publication;
-    const hash = hashOfPayload(publication);
     const last = seen.get(topic);
-    const copies = last?.atMs === atMs && last.hash === hash ? last.copies : [];
-    if (copies.push({ ids, seq, count: seq === 0 ? ++this.liveCount : 0 }) > COPIES_MAX) copies.shift();
+    // The inbox lags behind the live path, so its message may be older than the one that is noted.
+    if (last !== undefined && atMs < last.atMs) return;
+    const copies = last?.atMs === atMs ? last.copies : [];
+    const count = seq === 0 ? ++this.liveCount : 0;
+    if (copies.push({ hash: hashOfPayload(publication), ids, seq, count }) > COPIES_MAX) copies.shift();
     seen.delete(topic);
-    seen.set(topic, { atMs, hash, copies });
+    seen.set(topic, { atMs, copies });
     if (seen.size > SEEN_MAX) for (const oldest of seen.keys()) return void seen.delete(oldest);
   }
 
@@ -146,13 +149,16 @@ export class RetainedFeed implements Source {
     if (this.seen.size === 0) return false;
     const seen = this.seen.get(publication.topicBytes.toString('utf8'));
     if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
-    if (publication.publishedAtMs < seen.atMs || hashOfPayload(publication) !== seen.hash) return true;
+    const own = hashOfPayload(publication);
+    if (publication.publishedAtMs < seen.atMs || own !== seen.copies.at(-1)!.hash) return true;
     const start = subscription && this.starts.get(subscription);
     if (start === undefined) return false;
     const id = subscription!.ids?.[0];
     return seen.copies.some(
-      ({ ids, count, seq }) =>
-        (id === undefined || ids?.includes(id)) && (count > start.liveCount || seq >= start.firstSeq),
+      ({ hash, ids, count, seq }) =>
+        hash === own &&
+        (id === undefined || ids?.includes(id)) &&
+        (count > start.liveCount || seq >= start.firstSeq),
     );
   }
 

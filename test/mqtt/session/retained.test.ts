@@ -237,6 +237,18 @@ describe('retained messages', () => {
     expect(client.receive().slice(1)).toEqual(['twice', 'twice']);
   });
 
+  it('come once if an older message of their topic leaves the queue after their live copy', () => {
+    const publisher = open().connect();
+    const client = broker.connect({ expiry: 100, properties: { receiveMaximum: 1 } });
+    client.subscribe('busy', { qos: 1 });
+    publisher.publish('busy', 'takes the only in-flight slot', { qos: 1 });
+    client.subscribe('r', { qos: 1 });
+    publisher.publish('r', 'queued', { qos: 1, retain: true });
+    broker.wallMs++;
+    publisher.publish('r', 'live', { retain: true });
+    expect(client.receive().slice(1)).toEqual(['live', 'queued']);
+  });
+
   it('are sent again for a SUBSCRIBE that follows their live delivery [MQTT-3.8.4-4]', () => {
     const publisher = open().connect();
     const client = broker.connect({ properties: { receiveMaximum: 1 } });

@@ -31,7 +31,7 @@ export interface Yielded {
   readonly isFinal: boolean;
 }
 
-/** A host's precedence in a conflict. A host that is alone yields to a higher rank, and at equal ranks the later start. */
+/** A host's precedence in a conflict. The lower rank yields, and at equal ranks the host that started later. */
 export const RANK = {
   YIELDED: 0,
   /** The host is alone, and has the other one as a seed. */

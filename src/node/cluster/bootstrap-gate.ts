@@ -38,11 +38,13 @@ export function settledAtMs({ hasPeers, hasSeeds, sinceMs }: DiscoveryState): nu
  * stores must not bootstrap a key space or issue any other balancer command.
  *
  * A node settles after it has seen another host for a while, or has been alone for as long as `settledAtMs` requires.
- * It does not settle while other hosts tell of data whose stores it has not seen yet. It stays settled until it leaves or is evicted. A lone node must settle eventually, because the first node of a
- * cluster lists the others as seeds and still has to bootstrap. So a node with an empty data directory behind a
- * partition can bootstrap a second key space. If nothing was written to that key space, it is discarded when the nodes
- * meet (kv/balance/redundant.ts); otherwise the node is refused (underlay/conflicts.ts). A node that has ever seen a key space never bootstraps another, alone or with new
- * nodes (bootstrap-marker.ts), because after a power failure the nodes that hold the data may be the last to return.
+ * It does not settle while other hosts tell of data whose stores it has not seen yet. It stays settled until it leaves
+ * or is evicted. A lone node must settle eventually, because the first node of a cluster lists the others as seeds and
+ * still has to bootstrap. So a node with an empty data directory behind a partition can bootstrap a second key space.
+ * If nothing was written to that key space, it is discarded when the nodes meet (kv/balance/redundant.ts); otherwise
+ * the node is refused (underlay/conflicts.ts). A node that has ever seen a key space never bootstraps another, alone or
+ * with new nodes (bootstrap-marker.ts), because after a power failure the nodes that hold the data may be the last to
+ * return.
  */
 export class BootstrapGate implements Closable {
   private readonly machine: UnderlayMachine;

@@ -330,9 +330,9 @@ function keyOf({ passIsV5 }: Publication, { sourceKey }: Source): number {
   return sourceKey * 2 + (passIsV5 ? 1 : 0);
 }
 
-/** Returns the time of a message's arrival if stored sessions may get another copy of it, and otherwise 0. */
-function stampOf({ qos, topic, publishedAtMs }: Publication, offer: Offer | null): number {
-  return qos > 0 && offer === null && topic!.isStored ? publishedAtMs : 0;
+/** Returns the time of a message's arrival if a session may get another copy of it, stored or retained, and otherwise 0. */
+function stampOf({ qos, retain, topic, publishedAtMs }: Publication, offer: Offer | null): number {
+  return offer === null && (retain || (qos > 0 && topic!.isStored)) ? publishedAtMs : 0;
 }
 
 /** Awaits another node's reply that its connected sessions have the messages of one frame. */

@@ -68,6 +68,22 @@ describe('a message for another node', () => {
     }
   });
 
+  it('is recognized there as the retained message that a lookup finds, although the clocks differ', () => {
+    const { a, b, publisher, carry } = open(QOS_0);
+    // This stands for the replica of the retained message.
+    b.wallMs = a.wallMs;
+    const local = b.connect();
+    local.publish('t', 'once', { retain: true });
+    b.wallMs -= 5;
+    const subscriber = b.connect({ properties: { receiveMaximum: 1 } });
+    subscriber.subscribe('busy', { qos: 1 });
+    local.publish('busy', 'holds up the lookup', { qos: 1 });
+    subscriber.subscribe('t', { qos: 1 });
+    publisher.publish('t', 'once', { retain: true });
+    carry();
+    expect(subscriber.receive().slice(1)).toEqual(['once']);
+  });
+
   it('goes out there as it came here, whatever version, QoS and flags its receivers want', () => {
     const { b, publisher, carry, a } = open(QUEUED);
     const old = a.connect({ version: 4 });

@@ -4,7 +4,7 @@
  *
  * | file | purpose |
  * | --- | --- |
- * | questions.ts | the questions that the threads of a node answer, and the RPC service that carries them to other nodes |
+ * | questions.ts | the questions that threads answer, and the RPC services that carry them to other nodes |
  * | scan.ts | the order of clients, one thread's bounded slice of that order, and the merging of slices |
  * | filters.ts | the conditions of a search that all threads apply alike |
  * | inquiry.ts | the rounds of questions for one request, and the nodes that did not answer |
@@ -114,7 +114,7 @@ export interface Paging {
 
 export interface Page<Item> {
   readonly items: readonly Item[];
-  /** Continues the list, and is absent at its end. A search that finds little may return a short or empty page with it. */
+  /** Continues the list, and is absent at its end. A search that finds little may return a short or empty page. */
   readonly cursor?: string | undefined;
   /** The names of the nodes that did not answer. Their connections are not in the result. */
   readonly missing: readonly string[];

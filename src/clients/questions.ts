@@ -67,7 +67,7 @@ export type Outcome<T> =
 
 export interface ClientScan extends Scan {
   readonly filter: ClientFilter;
-  /** Restricts the scan to the clients whose measure is at least `min`. A thread may leave out all but its `limit` highest. */
+  /** Wants only the clients whose measure is at least `min`. A thread may leave out all but its `limit` highest. */
   readonly measure?: { readonly of: 'queuedMessages' | 'delayMs'; readonly min: number } | undefined;
 }
 

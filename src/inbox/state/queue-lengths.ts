@@ -1,7 +1,7 @@
 /** One pass over more queues than this would make a turn too long. */
 const RANKED_QUEUES_MAX = 500_000;
 
-/** The lengths of a tenant's queues that are not empty, so that an operator finds the longest without reading all sessions. */
+/** The lengths of a tenant's queues that are not empty, by which an operator finds the longest. */
 export class QueueLengths {
   private readonly lengths = new Map<string, number>();
 
@@ -10,7 +10,7 @@ export class QueueLengths {
     else this.lengths.set(clientId, length);
   }
 
-  /** Returns the clients with the `count` longest queues of at least `min`, or undefined if there are too many queues. */
+  /** Returns the clients with the `count` longest queues of at least `min`, or undefined if there are too many. */
   longest(count: number, min: number): string[] | undefined {
     if (this.lengths.size > RANKED_QUEUES_MAX) return undefined;
     const top: (readonly [clientId: string, length: number])[] = [];

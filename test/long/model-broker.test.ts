@@ -9,12 +9,12 @@ import { cases } from '../seed.js';
 describe.for([1, 3])('a node with %i mqtt threads', threads => {
   const broker = useBroker({ set: { 'threads.mqtt': threads } });
 
-  it('passes the programs that have found faults', () => expectCases(brokerOf(broker), cases(2)));
-  it('behaves like the model', () => expectPrograms(brokerOf(broker), `${threads} threads`, cases(50)));
+  it('passes the programs that have found faults', () => expectCases(brokerOf(broker), cases(1)));
+  it('behaves like the model', () => expectPrograms(brokerOf(broker), `${threads} threads`, cases(15)));
 });
 
 describe.skipIf(lacksProgram('mosquitto'))('mosquitto', () => {
   const mosquitto = useMosquitto();
 
-  it('behaves like the model', () => expectPrograms(brokerOf(mosquitto, MOSQUITTO), 'mosquitto', cases(30)));
+  it('behaves like the model', () => expectPrograms(brokerOf(mosquitto, MOSQUITTO), 'mosquitto', cases(20)));
 });

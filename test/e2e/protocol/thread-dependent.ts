@@ -1,4 +1,6 @@
-import { describe } from 'vitest';
+import { describe, it } from 'vitest';
+import { brokerOf, expectPrograms } from '../../model/model.js';
+import { cases } from '../../seed.js';
 import type { Broker } from '../broker.js';
 import { rotate } from '../rotation.js';
 import { expirySuite } from './expiry-suite.js';
@@ -17,6 +19,8 @@ export function threadDependentSuites(threads: 1 | 3): Record<string, (broker: B
     ordering: broker => describe('of long streams', tierOf('ordering'), () => orderingSuite(broker)),
     session: sessionSuite,
     'shared subscriptions': sharedSubscriptionSuite,
+    'generated programs': broker =>
+      it('behave like the model', () => expectPrograms(brokerOf(broker), `shared ${threads}`, cases(4))),
     expiry: broker => describe.concurrent('in real time', tierOf('expiry'), () => expirySuite(broker)),
     restart: broker => restartSuite(broker, test => restarts.get(`${test} ${threads}`)!),
   };

@@ -305,6 +305,20 @@ export const KERNEL_THREAD = gauge(
   'Number of this thread in top -H and /proc; 0: not known.',
 );
 export const THREAD_RESTARTS = counter('thread_restarts_total', 'Threads that died and were started again.');
+// -- Monitoring --------------------------------------------------------------------------------------------
+/** The reasons why an event of a client is lost: the offsets within {@link EVENTS_LOST}. */
+export const EVENT_LOSS = { SYS_BACKLOG: 0, WEBHOOK: 1, TOO_MANY_DROPS: 2 } as const;
+export const EVENTS_LOST = counter(
+  'events_lost_total',
+  'Events of clients that were lost.',
+  reasons(EVENT_LOSS),
+);
+export const WEBHOOK_EVENTS = counter('webhook_events_total', 'Events that the webhook has taken.');
+export const WEBHOOK_FAILURES = counter('webhook_failures_total', 'Requests to the webhook that failed.');
+export const WEBHOOK_PENDING_BYTES = gauge(
+  'webhook_pending_bytes',
+  'Bytes of events that wait for the webhook.',
+);
 /** The order is that of `ALARM_NAMES` in monitor/alarms.ts. */
 export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 1 or 0.', {
   name: 'name',

@@ -55,14 +55,18 @@ export interface ConfigInput {
 
 const FILE_BYTES_MAX = 1024 * 1024;
 
+type Section = Record<string, unknown>;
+
 /** Returns the configuration for printing, with `(not shown)` in place of each secret. */
 export function withoutSecrets(config: Config): Config {
-  const { key, previousKey, ...cluster } = config.cluster;
-  const hidden = {
-    ...(key === undefined ? {} : { key: '(not shown)' }),
-    ...(previousKey === undefined ? {} : { previousKey: '(not shown)' }),
-  };
-  return { ...config, cluster: { ...cluster, ...hidden } };
+  const shown = structuredClone(config);
+  for (const key of SECRET_KEYS) {
+    const path = key.split('.');
+    const name = path.pop()!;
+    const section = path.reduce((within, part) => within[part] as Section, shown as Section);
+    if (section[name] !== undefined) section[name] = '(not shown)';
+  }
+  return shown;
 }
 
 /** Returns the default configuration, in which `auto` values are not resolved yet. */

@@ -32,7 +32,12 @@ const groupNames = z
   .default([]);
 
 /** The keys whose values no message or command may show. */
-export const SECRET_KEYS: ReadonlySet<string> = new Set(['cluster.key', 'cluster.previousKey']);
+export const SECRET_KEYS: ReadonlySet<string> = new Set([
+  'cluster.key',
+  'cluster.previousKey',
+  'events.webhook.url',
+  'events.webhook.token',
+]);
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const GIB = 1024 * MIB;
@@ -316,6 +321,39 @@ const features = z.strictObject({
   ),
 });
 
+const EVENT_NAMES = [
+  'connected',
+  'disconnected',
+  'subscribed',
+  'unsubscribed',
+  'session_ended',
+  'dropped',
+] as const;
+
+const events = z.strictObject({
+  sys: flag(false, 'publish the events of clients as JSON on $SYS/brokers/NODE/clients/ID/EVENT'),
+  names: z
+    .array(z.enum(EVENT_NAMES))
+    .default([...EVENT_NAMES])
+    .describe('the events to produce, for $SYS and for the webhook'),
+  webhook: z
+    .strictObject({
+      url: text
+        .regex(/^https?:\/\/\S+$/, 'begins with http:// or https://')
+        .refine(url => URL.canParse(url))
+        .optional()
+        .describe('post the events of clients to this URL, as JSON arrays'),
+      token: text
+        .regex(/^[!-~]+$/, 'has only visible ASCII characters')
+        .optional()
+        .describe('sent with each request as "Authorization: Bearer"'),
+      batchEventsMax: whole(500, 1, 10_000, 'events in one request'),
+      bufferBytesMax: whole(16 * MIB, KIB, GIB, 'events that may wait; beyond it the oldest are dropped'),
+      timeoutMs: whole(10_000, 100, 600_000, 'time for one request; then it is repeated'),
+    })
+    .prefault({}),
+});
+
 export const configSchema = z.strictObject({
   node: z
     .strictObject({
@@ -420,6 +458,7 @@ export const configSchema = z.strictObject({
       intervalSeconds: whole(10, 0, 3600, 'time between two rounds of $SYS topics; 0 for none'),
     })
     .prefault({}),
+  events: events.prefault({}),
   shutdown: z
     .strictObject({
       timeoutMs: whole(

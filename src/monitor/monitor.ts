@@ -1,5 +1,5 @@
 /**
- * Component `monitor` shows operators what the cluster does: its figures, their history, its alarms, and traces.
+ * Component `monitor` shows operators what the cluster does: its figures, their history, its alarms, traces and events.
  *
  * | file | contents |
  * | --- | --- |
@@ -12,6 +12,8 @@
  * | trace.ts | the interface of traces, and their form between threads |
  * | trace-hub.ts | starts a trace on all nodes, and collects its events |
  * | trace-stream.ts | the bounded buffer in front of a trace's caller |
+ * | events.ts | the form of a client's events, and their topics |
+ * | io/webhook.ts | posts events in batches, with retries and a bounded buffer |
  *
  * The main thread of each node reads the counters of its threads once a second (node/metrics/sampler.ts). It keeps the
  * history and checks the alarms. The node that an operator asks collects the state of all nodes by RPC
@@ -20,10 +22,13 @@
  * A trace reaches the other nodes by reliable overlay messages, and their mqtt threads over the control ports. The
  * threads select and describe the events (mqtt/monitor/), and report them ten times a second on the same way back.
  *
+ * An mqtt thread publishes the events of its clients on `$SYS` itself, and the main thread posts them to the webhook
+ * (node/metrics/event-relay.ts). The end of a stored session is reported by the store that leads the sessions.
+ *
  * Invariants
  * - Figures add nothing to the path of a message, because they come from the counters in shared memory.
  * - A report names each node that did not answer in `missing`, and its sums leave that node out.
- * - While no trace runs, the path of a message only tests one field for null.
+ * - While no trace runs and events are off, the path of a message only tests one field for null.
  * - A trace never slows a client down or holds memory without a bound: it skips events instead, and says so.
  * - The history is not stored. A node that restarts begins a new one.
  */

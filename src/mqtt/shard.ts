@@ -55,7 +55,7 @@ export class Shard {
   readonly authenticator: Authenticator;
   readonly authorizer: Authorizer;
   readonly observer: Observer | null;
-  /** Null while nothing is traced. */
+  /** Null while no trace runs and events are off. */
   monitor: ShardMonitor | null = null;
   readonly takeConnect: () => boolean;
   readonly stored: StoredClients | undefined;

@@ -2,7 +2,7 @@ import type { Addressee } from '../contract/inbox-messages.js';
 import { OPTION } from '../contract/subscription.js';
 import { TopicEntry, TopicTable } from '../topic/cache.js';
 import type { HashKeys } from '../topic/hash.js';
-import { isReserved } from '../topic/topic.js';
+import { isLocal, isReserved } from '../topic/topic.js';
 import { TopicTrie } from '../topic/trie.js';
 import type { Publisher } from './publish/publisher.js';
 import type { LocalRoute } from './routing/local-routes.js';
@@ -94,6 +94,8 @@ export class Topic extends TopicEntry {
   readonly name: string;
   /** True if only the broker itself may publish to the topic. */
   readonly isReserved: boolean;
+  /** True if the topic's messages stay on this node. */
+  readonly isLocal: boolean;
   /** True while the match thread's reply is still valid. */
   routed = false;
   /** True while a request to the match thread is unanswered. */
@@ -128,6 +130,7 @@ export class Topic extends TopicEntry {
     this.tenant = tenant;
     this.name = name;
     this.isReserved = isReserved(name);
+    this.isLocal = isLocal(name);
   }
 }
 

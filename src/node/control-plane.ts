@@ -25,6 +25,7 @@ import { StoreGroups } from './cluster/store-groups.js';
 import { StoredData } from './cluster/stored-data.js';
 import { TenantMover } from './cluster/tenant-mover.js';
 import { TraceAccess } from './cluster/trace-access.js';
+import { EventRelay } from './metrics/event-relay.js';
 import { ClusterStats, type StatsOptions } from './metrics/stats.js';
 import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
@@ -68,6 +69,7 @@ export class ControlPlane implements Closable {
   readonly tenantMover: TenantMover;
   readonly remote: RemoteHosts;
   readonly stats: ClusterStats;
+  readonly events: EventRelay;
   readonly traces: TraceAccess;
   readonly questions = new ThreadQuestions();
   private readonly clientAccess: ClientAccess;
@@ -94,7 +96,9 @@ export class ControlPlane implements Closable {
     this.env = env;
     this.options = options;
     this.mqtt = mqtt;
-    this.stats = scope.own(new ClusterStats(options.stats));
+    const lost = () => this.cluster?.view().lost.map(({ name }) => name) ?? [];
+    this.stats = scope.own(new ClusterStats(options.stats, lost));
+    this.events = scope.own(new EventRelay(config.events, mqtt));
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);
       else this.groups.relayOfPeer(peer)?.onFrame(peer, bytes, start, end);
@@ -112,7 +116,6 @@ export class ControlPlane implements Closable {
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads);
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
-    const lost = () => this.cluster?.view().lost.map(({ name }) => name) ?? [];
     this.traces = scope.own(new TraceAccess(env, self, mqttThreads, mqtt));
     this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost);
   }
@@ -157,6 +160,7 @@ export class ControlPlane implements Closable {
     const { config, env, scope, groups, remote, clientIds, maintenance, tenantMover } = this;
     for (const [at, relay] of groups.all.entries()) this.attachFiles(relay, this.stores[at]!);
     await this.openRecords();
+    await this.events.open(env.log, this.options.stats.block);
     if (!isClustered(config)) return;
     const { RecordReplicator } = await import('./cluster/record-replicator.js');
     const replicator = scope.own(new RecordReplicator(this.records, groups.all[0]!, env));

@@ -11,7 +11,7 @@
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, draining, the tenant mover |
  * | relay/ | traffic between local store threads and remote stores, which passes through the main thread |
  * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
- * | metrics/ | Prometheus, `/healthz` and `/readyz`, `$SYS`, the vitals of each thread |
+ * | metrics/ | Prometheus, `/healthz` and `/readyz`, `$SYS`, the vitals of each thread, the sampler of figures and alarms |
  * | process/ | logging, systemd, the limit of open files, the disk watch, the persistent clock |
  * | bundle.js, prepare.js | scripts that build and pack the npm package |
  *
@@ -319,6 +319,7 @@ class Node {
         else if (report.kind === 'laggards') this.control.remote.setLaggards(report.laggards);
         else if (report.kind === 'answer') this.control.questions.onAnswer(report);
         else if (report.kind === 'traced') this.control.traces.hub.onBatch(report);
+        else if (report.kind === 'events') this.control.events.onBatch(thread, report);
         else if (report.kind === 'opened') this.control.data.opened(i, report);
       };
     }

@@ -1,7 +1,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type HostRoute, readMatch, writeMatchedHosts } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import { isReserved } from '../topic/topic.js';
+import { isLocal, isReserved } from '../topic/topic.js';
 import type { AnnouncedFilters } from './announced-filters.js';
 import type { Origin } from './origin.js';
 import { Routes } from './routes.js';
@@ -34,10 +34,8 @@ export class RouteIndex {
     const { matched } = this;
     const { tenant, topic } = readMatch(request);
     this.routes.match(tenant, topic, reply);
-    if (!isReserved(topic)) {
-      this.stored.match(tenant, topic, matched);
-      for (const filters of this.hosts.values()) filters.match(tenant, topic, matched);
-    }
+    if (!isReserved(topic)) this.stored.match(tenant, topic, matched);
+    if (!isLocal(topic)) for (const filters of this.hosts.values()) filters.match(tenant, topic, matched);
     writeMatchedHosts(reply, matched);
     matched.length = 0;
   }

@@ -6,7 +6,7 @@ import { BACKEND_STATE } from '../contract/store-proxy.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Marks } from '../contract/stores.js';
 import { InboxCoprocessor } from '../inbox/inbox.js';
-import { InboxService } from '../inbox/service/service.js';
+import { InboxService, type InboxServiceOptions } from '../inbox/service/service.js';
 import { SessionReader } from '../inbox/service/session-reader.js';
 import type { InboxLimits } from '../inbox/state/queue.js';
 import { Attempts } from '../kv/client/attempts.js';
@@ -74,6 +74,7 @@ export interface StoreRangesOptions {
   readonly nowMs: () => number;
   readonly limits: { readonly inbox: InboxLimits; readonly retain: RetainLimits };
   readonly hashKeys: HashKeys;
+  readonly onSessionEnded?: InboxServiceOptions['onSessionEnded'];
   /** The shared filter of the clients that have stored state. It is omitted in a cluster. */
   readonly stored?: StoredClients | undefined;
   readonly mqttPeers: readonly number[];
@@ -145,6 +146,7 @@ export class StoreRanges {
       log: env.log,
       limits: limits.inbox,
       isGone: options.isGone,
+      onSessionEnded: options.onSessionEnded,
       nowMs: options.nowMs,
       store: () => self.id,
       chunkSessions: tuning?.chunkSessions,

@@ -266,3 +266,10 @@ export function isReserved(topic: string): boolean {
     topic.startsWith('$SYS/') && !(topic.startsWith('$SYS/broker/connection/') && topic.endsWith('/state'))
   );
 }
+
+export const EVENT_TOPICS = '$SYS/brokers/';
+
+/** Returns whether a topic's messages stay on their node. That holds for all reserved topics but the events of clients. */
+export function isLocal(topic: string): boolean {
+  return isReserved(topic) && !topic.startsWith(EVENT_TOPICS);
+}

@@ -163,6 +163,7 @@ describe('filters of other nodes', () => {
     a.add(shardRoute('$SYS/#', 0));
     join();
     expect(b.hosts('$SYS/version')).toEqual([]);
+    expect(b.hosts('$SYS/brokers/b/clients/c/connected')).toHaveLength(1);
   });
 
   it('are announced once for any number of sessions, and withdrawn 30 s after the last one', () => {

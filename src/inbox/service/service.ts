@@ -32,7 +32,7 @@ import { ONCE_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
 import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
-import { ATTACH } from '../state/lifecycle.js';
+import { ATTACH, type SessionEnd } from '../state/lifecycle.js';
 import type { InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import { nameOf, Sessions } from '../state/sessions.js';
@@ -50,6 +50,8 @@ export interface InboxServiceOptions {
   readonly limits: InboxLimits;
   readonly hashKeys: HashKeys;
   readonly log: Log;
+  /** Called on one replica when a session ends. */
+  readonly onSessionEnded?: ((session: Session, reason: SessionEnd) => void) | undefined;
   /** The peers that publish wills: mqtt threads, or other nodes' stores if this node has none. The list may change. */
   readonly mqttPeers: readonly number[];
   /** A random number that is new each time this thread starts. */
@@ -384,9 +386,12 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.lost.push(attachment);
   }
 
-  /** Logs the messages that are lost with a session. Every replica sees the expiry, so only the leader reports it. */
-  sessionExpired({ tenant, clientId, queueMessages: messages, expirySeconds }: Session): void {
-    if (messages === 0 || !this.proposer.leadsFirst) return;
+  /** Also logs the messages that expire with a session. Every replica sees the end, so only the leader reports it. */
+  sessionEnded(session: Session, reason: SessionEnd): void {
+    if (!this.proposer.leadsFirst) return;
+    this.options.onSessionEnded?.(session, reason);
+    const { tenant, clientId, queueMessages: messages, expirySeconds } = session;
+    if (reason !== 'expired' || messages === 0) return;
     this.expiryLog.write(
       () => ({ tenant, clientId, messages, expirySeconds }),
       'a session has expired with messages in its queue; the client chooses the expiry in MQTT 5, and limits.sessionExpirySecondsMax bounds it in all versions',

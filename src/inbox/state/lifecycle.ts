@@ -42,12 +42,15 @@ export const ATTACH = {
   SUPERSEDED: 2,
 } as const;
 
+/** A session is `discarded` by a clean start or an operator, and `disconnected` if its expiry interval was 0. */
+export type SessionEnd = 'expired' | 'discarded' | 'disconnected';
+
 /** Receives the events of sessions that no reply reports. */
 export interface LifecycleListener {
   /** Reports that a connection has lost its session through a command that the connection did not send. */
   sessionLost(attachment: number): void;
-  /** Reports that a session ends because its expiry interval has passed. Its queue has not been deleted yet. */
-  sessionExpired(session: Session): void;
+  /** Reports that a session ends. Its queue has not been deleted yet. */
+  sessionEnded(session: Session, reason: SessionEnd): void;
 }
 
 /** Applies the commands that attach, detach and end sessions, and manages their wills. */
@@ -85,8 +88,8 @@ export class SessionLifecycle {
       return;
     }
     if (session?.isAttached) this.listener.sessionLost(session.attachment);
-    if (session?.isExpired(nowMs)) this.listener.sessionExpired(session);
     if (session !== undefined && (cleanStart || session.isExpired(nowMs))) {
+      this.listener.sessionEnded(session, session.isExpired(nowMs) ? 'expired' : 'discarded');
       this.end(session, writer);
       session = undefined;
     }
@@ -222,7 +225,10 @@ export class SessionLifecycle {
     this.sessions.touch(session);
     const { expirySeconds } = session;
     const delayMs = Math.min(session.willDelaySeconds, expirySeconds) * 1000;
-    if (expirySeconds === 0 && graceMs === 0) return this.end(session, writer);
+    if (expirySeconds === 0 && graceMs === 0) {
+      this.listener.sessionEnded(session, 'disconnected');
+      return this.end(session, writer);
+    }
     this.schedule(session, writer);
     if (!session.hasWill) return;
     if (delayMs + graceMs === 0) this.fireWill(session, writer);
@@ -381,7 +387,7 @@ export class SessionLifecycle {
       const session = this.sessions.load(tenant, readUtf8(clientId, 0), writer);
       const isSameInstance = session?.instance === readOrdered53(key, key.length - 7);
       if (!isSameInstance || !session.isExpired(nowMs)) continue;
-      this.listener.sessionExpired(session);
+      this.listener.sessionEnded(session, 'expired');
       this.end(session, writer);
     }
   }

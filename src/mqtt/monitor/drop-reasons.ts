@@ -1,4 +1,4 @@
-/** The reasons why a message is dropped, with the sentences that a trace shows for them. */
+/** The reasons why a message is dropped: the names in events, with the sentences in traces. */
 export const DROP_TEXTS = {
   queue_full: "the session's queue is full (limits.queueMessagesMax, limits.queueBytesMax)",
   displaced: "the session's queue is full, so its oldest message was dropped to make room for this one",
@@ -7,6 +7,7 @@ export const DROP_TEXTS = {
   expired: 'the Message Expiry Interval has passed',
   too_large: "the packet exceeds the client's Maximum Packet Size",
   session_gone: 'the session that was chosen for the message has ended',
+  not_authorized: 'the client may not publish to this topic',
   no_receiver: 'no subscription matches the topic',
   topic_limit: 'the topic is longer or deeper than limits.topic* allows',
   payload_format: 'the payload is declared as UTF-8, and is not',

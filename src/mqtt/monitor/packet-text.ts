@@ -38,8 +38,12 @@ const REASON_NAMES = new Map<number, string>(
 
 const listed = (...parts: (string | false)[]) => parts.filter(Boolean).join(', ');
 
+export function reasonName(code: number): string {
+  return REASON_NAMES.get(code) ?? 'unknown reason';
+}
+
 export function reasonText(code: number): string {
-  return `${REASON_NAMES.get(code) ?? 'unknown reason'} (0x${code.toString(16).padStart(2, '0').toUpperCase()})`;
+  return `${reasonName(code)} (0x${code.toString(16).padStart(2, '0').toUpperCase()})`;
 }
 
 export function ackText(packetId: number, reasonCode: number): string {

@@ -1,4 +1,4 @@
-import type { Disconnect } from '../../clients/clients.js';
+import { wantedEvents } from '../../monitor/events.js';
 import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
 import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
@@ -10,13 +10,11 @@ import { explainRefusals } from '../session/reason-string.js';
 import { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import type { Topic } from '../tenant.js';
+import { type ClientEventOptions, ClientEvents, type Ending } from './client-events.js';
 import { DROP_TEXTS, type DropReason } from './drop-reasons.js';
 import { ackText, PACKET_NAMES, reasonText, sentText } from './packet-text.js';
-import type { Client, EventFields } from './trace.js';
+import type { Client, EventFields, Remote } from './trace.js';
 import { messageFields, Tracer } from './tracer.js';
-
-/** The reason why a connection ends. */
-export type Ending = Pick<Disconnect, 'by' | 'reasonCode' | 'reason'>;
 
 const UNEXPLAINED: Ending = {
   by: 'server',
@@ -26,28 +24,33 @@ const UNEXPLAINED: Ending = {
 const STRANGER: Client = { tenant: undefined, clientId: undefined };
 
 /**
- * Receives the packets, denials and drops of a shard, and passes them to its traces. The shard and its parts
- * refer to it as `monitor` only while a trace runs. Otherwise that field is null, and nothing here is called.
+ * Receives the packets, denials and drops of a shard, and passes them to its traces and its events. The shard and its
+ * parts refer to it as `monitor` only while a trace runs or events are on. Otherwise that field is null.
  */
 export class ShardMonitor {
+  /** Null if no events are wanted. */
+  readonly events: ClientEvents | null;
   private readonly shard: Shard;
   private readonly tracer: Tracer;
   private readonly endings = new WeakMap<Connection, Ending>();
 
-  constructor(shard: Shard, report: (batch: TraceBatch) => void) {
+  constructor(shard: Shard, report: (batch: TraceBatch) => void, events?: ClientEventOptions) {
     this.shard = shard;
     this.tracer = new Tracer(shard, report);
+    this.events = events && wantedEvents(events.settings).size > 0 ? new ClientEvents(shard, events) : null;
+    this.setTraces([]);
   }
 
   setTraces(traces: readonly ThreadTrace[]): void {
     const { shard } = this;
     this.tracer.set(traces);
     for (const part of [shard, shard.router, shard.router.egress, shard.sender])
-      if (part !== null) part.monitor = traces.length > 0 ? this : null;
+      if (part !== null) part.monitor = traces.length > 0 || this.events !== null ? this : null;
   }
 
   tick(): void {
     this.tracer.tick();
+    this.events?.tick();
   }
 
   // -- Connections -------------------------------------------------------------------------------------------
@@ -101,7 +104,9 @@ export class ShardMonitor {
   }
 
   closed(connection: Connection): void {
-    const { reason, reasonCode } = this.endings.get(connection) ?? UNEXPLAINED;
+    const ending = this.endings.get(connection) ?? UNEXPLAINED;
+    const { reason, reasonCode } = ending;
+    if (connection.session?.opened) this.events?.disconnected(connection.session, ending);
     this.trace(connection, () => ({
       kind: 'closed',
       detail: reasonCode ? `${reason}: ${reasonText(reasonCode)}` : reason,
@@ -165,20 +170,7 @@ export class ShardMonitor {
     this.tracer.publishSent(receiver as Connection, message, qos, packetId, dup, retain);
   }
 
-  publishDenied(
-    { identity, connection }: Session,
-    view: PublishView,
-    { topicBytes, isReserved }: Topic,
-  ): void {
-    const detail = isReserved
-      ? 'only the broker publishes to this topic'
-      : 'the client may not publish to this topic';
-    this.tracer.event(identity, connection.remote, topicBytes, () =>
-      messageFields('denied', topicBytes, view, detail),
-    );
-  }
-
-  /** Reports a PUBLISH that is dropped before it is routed. `topic` is null if it exceeds the limits. */
+  /** Reports a PUBLISH that is denied or dropped before it is routed. `topic` is null if it exceeds the limits. */
   publishRefused(
     { identity, connection }: Session,
     view: PublishView,
@@ -186,32 +178,38 @@ export class ShardMonitor {
     reason: DropReason,
   ): void {
     const name = topic?.topicBytes ?? view.buffer.subarray(view.topicStart, view.topicEnd);
-    this.tracer.event(identity, connection.remote, name, () =>
-      messageFields('dropped', name, view, DROP_TEXTS[reason]),
-    );
+    const kind = reason === 'not_authorized' ? 'denied' : 'dropped';
+    const detail = topic?.isReserved ? 'the topic is reserved for the broker' : DROP_TEXTS[reason];
+    this.tracer.event(identity, connection.remote, name, () => messageFields(kind, name, view, detail));
+    this.events?.dropped(identity, name, 1, reason);
   }
 
-  /** Reports a drop before any receiver is chosen, under the name of the publisher. */
+  /** Reports a drop that concerns no single receiver, under the name of the publisher. */
   droppedFrom(publisher: Source, message: Publication, reason: DropReason): void {
     if (publisher instanceof Session)
-      this.droppedFor(publisher.connection, message, reason, publisher.identity);
+      this.dropped(publisher.identity, publisher.connection.remote, message, reason);
     else this.droppedForStored(publisher.clientId || undefined, message, reason);
   }
 
   /** Reports that a connected client does not get a message. */
-  droppedFor(receiver: Receiver, message: Publication, reason: DropReason, client?: Client): void {
+  droppedFor(receiver: Receiver, message: Publication, reason: DropReason): void {
     const connection = receiver as Connection;
-    this.tracer.dropped(client ?? clientOf(connection), connection.remote, message, DROP_TEXTS[reason]);
+    this.dropped(clientOf(connection), connection.remote, message, reason);
   }
 
   /** Reports a drop that concerns a stored session, whose client may be connected anywhere. */
   droppedForStored(clientId: string | undefined, message: Publication, reason: DropReason): void {
-    this.tracer.dropped(
-      { tenant: message.topic!.tenant.name, clientId },
-      undefined,
-      message,
-      DROP_TEXTS[reason],
-    );
+    this.dropped({ tenant: message.topic!.tenant.name, clientId }, undefined, message, reason);
+  }
+
+  private dropped(
+    client: Client,
+    remote: Remote | undefined,
+    message: Publication,
+    reason: DropReason,
+  ): void {
+    this.tracer.dropped(client, remote, message, DROP_TEXTS[reason]);
+    this.events?.dropped(client, message.topicBytes, message.count, reason);
   }
 }
 

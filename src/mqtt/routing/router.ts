@@ -353,7 +353,7 @@ export class Router {
       publication.dispatched = true;
       return;
     }
-    if (topic.hosts.length > 0 && !topic.isReserved) this.egress!.forward(publication, publisher);
+    if (topic.hosts.length > 0 && !topic.isLocal) this.egress!.forward(publication, publisher);
     // The groups choose first: a QoS 2 message is inserted everywhere, and marked received, in one transaction.
     for (const group of topic.groups) this.shared.deliver(publication, group, publisher);
     publication.dispatched = true;

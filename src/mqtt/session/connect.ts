@@ -124,6 +124,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     if (session.inboxConsumer !== null) shard.inboxConsumers.add(session.inboxConsumer);
     shard.clientLog.lifecycle(connection, 'a client is connected');
     shard.observer?.connected?.(session.identity);
+    shard.monitor?.events?.connected(session);
     const fields = successConnack(session, packet!, this.accepted!, present, agreed);
     const connack = encodeConnack(version, fields, connection.packetBytesMax);
     // Null means that the CONNACK exceeds the client's Maximum Packet Size [MQTT-3.1.2-24].

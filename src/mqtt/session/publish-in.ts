@@ -137,7 +137,7 @@ function deny(session: Session, view: PublishView, topic: Topic): void {
   session.shard.clientLog.denied(session.connection, session.tenant.name, 'publish', topic.name);
   session.shard.counters.values[ACL_DENIALS]! += 1;
   session.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
-  session.shard.monitor?.publishDenied(session, view, topic);
+  session.shard.monitor?.publishRefused(session, view, topic, 'not_authorized');
   refusePublish(session, view, REASON.notAuthorized);
 }
 

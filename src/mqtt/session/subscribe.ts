@@ -222,6 +222,8 @@ export class Subscribing extends Control {
     if (session.ended) return;
     const filters = this.granted.map(({ request }) => request.filter);
     if (filters.length > 0) session.shard.observer?.subscribed?.(session.identity, filters);
+    for (const { request, options } of this.granted)
+      session.shard.monitor?.events?.subscribed(session, request, options & OPTION.QOS);
     sendRetained(session, this.granted);
   }
 }
@@ -452,7 +454,9 @@ export class Unsubscribing extends Control {
     if (this.onFinished === null)
       answer(session, UNSUBACK, encodeUnsuback(version, this.packet.packetId, codes, packetBytesMax, why));
     const gone = this.packet.filters.filter((_, i) => codes[i] === REASON.success);
-    if (gone.length > 0 && !session.ended) session.shard.observer?.unsubscribed?.(session.identity, gone);
+    if (gone.length === 0 || session.ended) return;
+    session.shard.observer?.unsubscribed?.(session.identity, gone);
+    for (const filter of gone) session.shard.monitor?.events?.unsubscribed(session, filter);
   }
 }
 

@@ -85,6 +85,7 @@ export interface StatsOptions extends SampledNode {
 export class ClusterStats implements StatsSource, ClusterPart, Closable {
   readonly name: string;
   readonly isReady: () => boolean;
+  private readonly lost: () => readonly string[];
   private readonly clock: Clock;
   private readonly sampler: Sampler;
   private readonly amounts: Record<string, number> = {};
@@ -94,7 +95,9 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
   });
   private context: ClusterContext | undefined;
 
-  constructor(options: StatsOptions) {
+  /** `lost` returns the names of the nodes that have failed and not returned. */
+  constructor(options: StatsOptions, lost: () => readonly string[]) {
+    this.lost = lost;
     this.name = options.config.node.name;
     this.isReady = options.isReady;
     this.clock = options.env.clock;
@@ -152,6 +155,8 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
       return { name, isSelf: false, answer: result.kind === 'ok' ? result.value : undefined };
     });
     const nodes = [{ name: this.name, isSelf: true, answer: own }, ...(await Promise.all(asked))];
+    const lost = [...new Set(this.lost())].filter(name => !nodes.some(node => node.name === name));
+    nodes.push(...lost.map(name => ({ name, isSelf: false, answer: undefined })));
     return nodes.sort((first, second) => (first.name < second.name ? -1 : 1));
   }
 

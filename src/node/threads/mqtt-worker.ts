@@ -10,6 +10,7 @@ import type { Config } from '../../config/config.js';
 import type { ListenerKind } from '../../config/security.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
+import type { EventBatch } from '../../monitor/events.js';
 import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
@@ -81,6 +82,8 @@ export interface OpenListener {
 export type MqttControl =
   | LinksControl
   | QuestionControl
+  /** Publish these events of the stores on `$SYS`. */
+  | EventBatch
   /** Open the listeners, and reuse the descriptors and ports in `opened`. */
   | { readonly kind: 'listen'; readonly opened: readonly OpenListener[] }
   | { readonly kind: 'peer-replaced'; readonly peer: number; readonly link: LinkMemory }
@@ -109,6 +112,7 @@ export type MqttControl =
 export type MqttReport =
   | LinksReport
   | AnswerReport
+  | EventBatch
   | ({ readonly kind: 'traced' } & TraceBatch)
   | { readonly kind: 'ready' }
   | { readonly kind: 'listening'; readonly opened: readonly OpenListener[] }
@@ -230,10 +234,11 @@ class MqttWorker {
       takeConnect: this.admission.takeConnect,
       schedule: () => this.loop.schedule(),
     });
-    this.monitor = new ShardMonitor(this.shard, batch => this.post({ kind: 'traced', ...batch }));
+    this.monitor = this.openMonitor();
     this.mesh.onDrained = () => this.shard.onDrained();
     this.loop = new TurnLoop(this.mesh, () => {
       this.ownClients?.turn();
+      this.monitor.events?.flush();
       this.shard.flushTurn();
       this.links?.deliverer.flush();
     });
@@ -245,6 +250,15 @@ class MqttWorker {
     if (embedder === undefined) process.on('uncaughtException', this.onUncaught);
     embedder?.opened(this.shard);
     this.post({ kind: 'ready' });
+  }
+
+  private openMonitor(): ShardMonitor {
+    return new ShardMonitor(this.shard, batch => this.post({ kind: 'traced', ...batch }), {
+      node: this.config.node.name,
+      settings: this.config.events,
+      portOf: kind => this.listeners.find(({ transport }) => transport === kind)?.port,
+      post: events => this.post({ kind: 'events', events }),
+    });
   }
 
   private openOwn({ main }: Links): OwnClients {
@@ -307,6 +321,11 @@ class MqttWorker {
         return;
       case 'traces':
         this.monitor.setTraces(control.traces);
+        return;
+      case 'events':
+        this.shard.beginTurn();
+        this.monitor.events?.publish(control.events);
+        this.shard.endTurn();
         return;
       case 'evicted':
         this.shard.sendAway(REASON.serverShuttingDown, 'this node was evicted from its cluster', 'keep-will');

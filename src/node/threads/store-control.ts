@@ -3,6 +3,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
 import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
+import type { EventBatch } from '../../monitor/events.js';
 import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
 import type { OpenedStore } from '../cluster/stored-data.js';
@@ -53,6 +54,7 @@ export type StoreControl =
 export type StoreReport =
   | LinksReport
   | AnswerReport
+  | EventBatch
   /** The match thread has learned the subscriptions of other nodes and answers requests. */
   | { readonly kind: 'open' }
   /** A store sends this before `ready`, unless it neither holds nor accepts any range. */

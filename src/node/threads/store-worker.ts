@@ -43,6 +43,7 @@ import { listenForLinks, ThreadLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
 import { type QuestionControl, QuestionServer } from './questions.js';
+import { sessionEndReporter } from './session-events.js';
 import { envOf, idle, pinToCpu, post, type StoreControl, type StoreWorkerInput } from './store-control.js';
 import { StoreMesh } from './store-mesh.js';
 
@@ -264,6 +265,7 @@ class StoreWorker {
       },
       isGone: store => this.host.statuses.isGone(store),
       isLone: !isClustered(input.config),
+      onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.port),
     });
   }
 

@@ -1,0 +1,92 @@
+# Alert rules for ShoalMQ. Add this file to rule_files, and scrape each node's /metrics in a job named shoalmq.
+groups:
+  - name: shoalmq
+    rules:
+      - alert: ShoalmqNodeDown
+        expr: up{job="shoalmq"} == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+          description: Read the node's log, and run "shoalmq cluster doctor" on another node.
+      - alert: ShoalmqNoQuorum
+        expr: max by (job, instance) (shoalmq_alarms{name="quorum"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reaches no majority of the stores, and serves only live messages."
+          description: Start the missing nodes or repair the network; "shoalmq cluster doctor" names them.
+      - alert: ShoalmqDiskFull
+        expr: max by (job, instance) (shoalmq_store_full) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} stores no new messages, because its disk is full."
+          description: Enlarge the disk or free space on it, end unused sessions, or delete retained messages.
+      - alert: ShoalmqDiskLow
+        expr: max by (job, instance) (shoalmq_alarms{name="disk"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full."
+          description: Enlarge the disk or free space on it, end unused sessions, or delete retained messages.
+      - alert: ShoalmqMemoryHigh
+        expr: max by (job, instance) (shoalmq_alarms{name="memory"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90 % of its memory, or of the heap of a thread."
+          description: GET /api/v1/alarms says which of the two, and what to do.
+      - alert: ShoalmqQueuesFull
+        expr: max by (job, instance) (shoalmq_alarms{name="full-queues"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Sessions with full queues lose messages on {{ $labels.instance }}."
+          description: Find them with "shoalmq clients list --largest-queues".
+      - alert: ShoalmqCertificateExpires
+        expr: max by (job, instance) (shoalmq_alarms{name="certificate"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires soon, or has expired."
+          description: GET /api/v1/alarms names the file. The node reads a new one without a restart.
+      - alert: ShoalmqKeySpacesDiverged
+        expr: max by (job, service) (shoalmq_kv_key_spaces) > 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The data of {{ $labels.service }} was begun in two places."
+          description: Run "shoalmq cluster doctor".
+      - alert: ShoalmqNodeLost
+        expr: max by (job) (shoalmq_cluster_hosts{state="lost"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A node has failed or is cut off from the others.
+          description: Run "shoalmq cluster doctor".
+      - alert: ShoalmqConnectionsNearLimit
+        expr: sum by (job, instance) (shoalmq_connections) / sum by (job, instance) (shoalmq_connections_max) > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has over 90 % of the connections that it accepts."
+          description: Add nodes, or raise limits.connectionsMax and the limit of open files.
+      - alert: ShoalmqThreadSaturated
+        expr: avg_over_time(shoalmq_event_loop_utilization[5m]) > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Thread {{ $labels.thread }} of {{ $labels.instance }} is busy over 90 % of the time."
+          description: Add threads or nodes; docs/sizing.md says which.
+      - alert: ShoalmqThreadRestarted
+        expr: sum by (job, instance) (increase(shoalmq_thread_restarts_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A thread of {{ $labels.instance }} died and was started again."
+          description: The node's log has the error.
+      - alert: ShoalmqEventsLost
+        expr: sum by (job, instance, reason) (increase(shoalmq_events_lost_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} loses events of clients ({{ $labels.reason }})."
+          description: docs/monitoring.md explains the reasons.

@@ -1,0 +1,174 @@
+import { EVENT_LOSS, EVENTS_LOST } from '../../base/metrics.js';
+import type { Disconnect } from '../../clients/clients.js';
+import { Message } from '../../contract/message.js';
+import {
+  type ClientEvent,
+  type EventName,
+  type EventSettings,
+  topicOf,
+  wantedEvents,
+} from '../../monitor/events.js';
+import { REASON, type SubscriptionRequest } from '../codec/packet.js';
+import type { TransportName } from '../connection/transport.js';
+import { Publication } from '../publish/publication.js';
+import type { Session } from '../session/session.js';
+import type { Shard } from '../shard.js';
+import type { DropReason } from './drop-reasons.js';
+import { reasonName } from './packet-text.js';
+import type { Client } from './trace.js';
+
+/** The reason why a connection ends. */
+export type Ending = Pick<Disconnect, 'by' | 'reasonCode' | 'reason'>;
+
+export interface ClientEventOptions {
+  readonly node: string;
+  readonly settings: EventSettings;
+  /** Returns the port of a listener. */
+  readonly portOf: (transport: TransportName) => number | undefined;
+  /** Hands events to the main thread, which has the webhook. */
+  readonly post: (events: readonly ClientEvent[]) => void;
+}
+
+/** Further `$SYS` events are lost while this many of the broker's messages wait for their receivers to be found. */
+const PENDING_MAX = 50_000;
+/** The drops of one client for one reason become one event per period. */
+const DROP_PERIOD_MS = 1_000;
+const DROPS_PER_PERIOD_MAX = 1_000;
+
+/** These reasons have the names that EMQX gives them. Any other is the name of its reason code. */
+const REASON_BY_ORIGIN: Partial<Record<Ending['by'], string>> = {
+  client: 'normal',
+  network: 'tcp_closed',
+  takeover: 'takenover',
+};
+const REASON_BY_CODE = new Map<number, string>([
+  [REASON.keepAliveTimeout, 'keepalive_timeout'],
+  [REASON.administrativeAction, 'kicked'],
+]);
+
+/**
+ * Produces the events of a shard's clients. They wait for the end of the turn, because publishing one in the middle of
+ * the work that causes it would enter the router twice.
+ */
+export class ClientEvents {
+  private readonly shard: Shard;
+  private readonly options: ClientEventOptions;
+  private readonly wanted: ReadonlySet<EventName>;
+  private readonly message = new Message();
+  private waiting: ClientEvent[] = [];
+  private readonly drops = new Map<string, { readonly first: ClientEvent; count: number }>();
+  private dropPeriodMs = 0;
+
+  constructor(shard: Shard, options: ClientEventOptions) {
+    this.shard = shard;
+    this.options = options;
+    this.wanted = wantedEvents(options.settings);
+  }
+
+  connected(session: Session): void {
+    const { cleanStart, silenceMsMax } = session.connection;
+    this.add('connected', session, () => ({
+      ...this.connectionFields(session),
+      keepalive: silenceMsMax / 1_500,
+      clean_start: cleanStart,
+      expiry_interval: session.expirySeconds,
+    }));
+  }
+
+  disconnected(session: Session, { by, reasonCode = REASON.unspecifiedError, reason }: Ending): void {
+    this.add('disconnected', session, () => ({
+      ...this.connectionFields(session),
+      reason:
+        REASON_BY_ORIGIN[by] ?? REASON_BY_CODE.get(reasonCode) ?? reasonName(reasonCode).replaceAll(' ', '_'),
+      detail: reason,
+      disconnected_at: Math.floor(this.shard.wallMs()),
+    }));
+  }
+
+  private connectionFields({ connection: { remote, version, connectedAtMs } }: Session): object {
+    return {
+      ipaddress: remote.remoteAddress,
+      sockport: this.options.portOf(remote.transport),
+      proto_name: version === 3 ? 'MQIsdp' : 'MQTT',
+      proto_ver: version,
+      connected_at: Math.floor(connectedAtMs),
+    };
+  }
+
+  subscribed(session: Session, request: SubscriptionRequest, qos: number): void {
+    const { filter: topic, noLocal, retainAsPublished, retainHandling: rh } = request;
+    this.add('subscribed', session, () => ({
+      topic,
+      subopts: { qos, nl: +noLocal, rap: +retainAsPublished, rh },
+    }));
+  }
+
+  unsubscribed(session: Session, topic: string): void {
+    this.add('unsubscribed', session, () => ({ topic }));
+  }
+
+  private add(event: EventName, { identity }: Session, fieldsOf: () => object): void {
+    if (!this.wanted.has(event)) return;
+    const base = this.eventOf(event, identity.tenant, identity.clientId);
+    this.waiting.push({ ...base, username: identity.user, protocol: 'mqtt', ...fieldsOf() });
+    this.shard.endTurn();
+  }
+
+  private eventOf(event: EventName, tenant: string, clientid: string): ClientEvent {
+    return { event, node: this.options.node, tenant, clientid, ts: Math.floor(this.shard.wallMs()) };
+  }
+
+  dropped({ tenant, clientId }: Client, topic: Buffer, count: number, reason: DropReason): void {
+    if (
+      reason === 'no_receiver' ||
+      tenant === undefined ||
+      clientId === undefined ||
+      !this.wanted.has('dropped')
+    )
+      return;
+    const { drops } = this;
+    const key = `${tenant}\0${clientId}\0${reason}`;
+    const known = drops.get(key);
+    if (known !== undefined) known.count += count;
+    else if (drops.size >= DROPS_PER_PERIOD_MAX)
+      this.shard.counters.values[EVENTS_LOST + EVENT_LOSS.TOO_MANY_DROPS]! += 1;
+    else
+      drops.set(key, {
+        first: { ...this.eventOf('dropped', tenant, clientId), reason, topic: topic.toString() },
+        count,
+      });
+  }
+
+  tick(): void {
+    const nowMs = this.shard.monotonicMs();
+    if (nowMs - this.dropPeriodMs < DROP_PERIOD_MS) return;
+    this.dropPeriodMs = nowMs;
+    for (const { first, count } of this.drops.values()) this.waiting.push({ ...first, count });
+    this.drops.clear();
+  }
+
+  /** Hands the waiting events on. Call it before the turn's output is written. */
+  flush(): void {
+    const { waiting, options } = this;
+    if (waiting.length === 0) return;
+    this.waiting = [];
+    if (options.settings.webhook.url !== undefined) options.post(waiting);
+    if (options.settings.sys) this.publish(waiting);
+  }
+
+  /** Publishes events at QoS 0, each in the tenant of its client. */
+  publish(events: readonly ClientEvent[]): void {
+    const { message } = this;
+    const { broker, router, counters } = this.shard;
+    for (const event of events) {
+      if (broker.pendingCount >= PENDING_MAX) {
+        counters.values[EVENTS_LOST + EVENT_LOSS.SYS_BACKLOG]! += 1;
+        continue;
+      }
+      message.topic = Buffer.from(topicOf(event));
+      message.payload = Buffer.from(JSON.stringify(event));
+      message.publishedAtMs = event.ts;
+      broker.publish(router.tenant(event.tenant), Publication.of(message));
+    }
+  }
+}

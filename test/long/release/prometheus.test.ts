@@ -1,0 +1,61 @@
+/** Lets promtool check the alert rules of docs/deploy, and parse the queries of the Grafana board. */
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { afterAll, describe, expect, it } from 'vitest';
+import { lacks } from '../../requirements.js';
+import { findPrograms } from './programs.js';
+
+const RULES = resolve('docs/deploy/prometheus-alerts.yaml');
+const programs = findPrograms('prometheus', ['promtool'], ['prometheus']);
+
+describe.skipIf(lacks(typeof programs === 'string' ? programs : undefined))('promtool', () => {
+  let directory: string | undefined;
+  afterAll(() => directory && rmSync(directory, { recursive: true }));
+
+  /** Writes JSON, which is YAML too. */
+  function fileOf(contents: object): string {
+    directory ??= mkdtempSync(join(tmpdir(), 'shoalmq-rules-'));
+    const file = join(directory, 'input.yaml');
+    writeFileSync(file, JSON.stringify(contents));
+    return file;
+  }
+
+  function expectAccepted(...args: string[]): void {
+    const { status, stdout, stderr } = spawnSync(programs.get('promtool'), args, { encoding: 'utf8' });
+    expect(status, stdout + stderr).toBe(0);
+  }
+
+  it('accepts the rules', () => expectAccepted('check', 'rules', RULES));
+
+  it("accepts the board's queries", () => {
+    const { panels } = JSON.parse(readFileSync('docs/deploy/grafana-dashboard.json', 'utf8'));
+    const rules = panels
+      .flatMap(({ targets = [] }) => targets)
+      .map(({ expr }, at) => ({ record: `query_${at}`, expr: expr.replaceAll('$__rate_interval', '1m') }));
+    expectAccepted('check', 'rules', fileOf({ groups: [{ name: 'board', rules }] }));
+  });
+
+  it('fires the rules whose conditions hold, once for each node', () => {
+    const constant = (series: string, value: number) => ({ series, values: `${value}+0x10` });
+    const input_series = [
+      constant('shoalmq_alarms{instance="a",name="disk",thread="main"}', 1),
+      constant('shoalmq_alarms{instance="a",name="disk",thread="mqtt-0"}', 0),
+      constant('shoalmq_alarms{instance="a",name="quorum",thread="main"}', 0),
+      constant('shoalmq_connections{instance="b",thread="mqtt-0"}', 50),
+      constant('shoalmq_connections{instance="b",thread="mqtt-1"}', 45),
+      constant('shoalmq_connections_max{instance="b",thread="main"}', 100),
+      constant('shoalmq_connections_max{instance="b",thread="mqtt-0"}', 0),
+    ];
+    const exp_samples = [
+      { labels: '{alertname="ShoalmqDiskLow",instance="a"}', value: 1 },
+      { labels: '{alertname="ShoalmqConnectionsNearLimit",instance="b"}', value: 1 },
+    ];
+    const expr = 'count by (alertname, instance) (ALERTS{alertstate="firing"})';
+    const tests = [
+      { interval: '1m', input_series, promql_expr_test: [{ expr, eval_time: '8m', exp_samples }] },
+    ];
+    expectAccepted('test', 'rules', fileOf({ rule_files: [RULES], tests }));
+  });
+});

@@ -45,7 +45,7 @@ export class RoutesService implements InterestCaches {
   /** The exchange of filters with other nodes, or null without a cluster. */
   readonly interest: Interest | null;
   private readonly options: RoutesOptions;
-  private readonly index: RouteIndex;
+  readonly index: RouteIndex;
   private readonly replicas: ReplicaFeed;
   private isOpen = false;
   private changes = new Map<string, string[]>();

@@ -12,7 +12,7 @@ import { KvRelay } from '../../src/node/relay/relay.js';
 import { GrpcTransport } from '../../src/rpc/io/grpc-transport.js';
 import { DIRECTIVES_MAX } from '../../src/rpc/traffic.js';
 import { freePort } from '../e2e/broker.js';
-import { NO_THREADS, noClients } from '../node/cluster-nodes.js';
+import { NO_THREADS, noClients, noData } from '../node/cluster-nodes.js';
 import { randomFor } from '../seed.js';
 import { call } from './calls.js';
 
@@ -43,6 +43,7 @@ beforeAll(async () => {
     id: 7,
     load,
     stores: new KvRelay(env, NO_THREADS),
+    ...noData(),
     links: () => ({ links: [], laggards: [] }),
     modules: () => new Map(),
     parts: [noClients(env)],

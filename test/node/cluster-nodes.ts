@@ -2,6 +2,7 @@ import type { Env } from '../../src/base/env.js';
 import { loadConfig } from '../../src/config/config.js';
 import { ClientIds } from '../../src/node/cluster/client-ids.js';
 import { type Cluster, makeCluster } from '../../src/node/cluster/cluster.js';
+import { StoredData } from '../../src/node/cluster/stored-data.js';
 import type { RelayWire } from '../../src/node/relay/main-side.js';
 import { KvRelay } from '../../src/node/relay/relay.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
@@ -12,6 +13,13 @@ const random = randomFor('cluster nodes');
 
 /** For a cluster without stores. */
 export const NO_THREADS: RelayWire = { send: nothing, congested: () => false, depthBytes: () => 0 };
+
+/** For a cluster that holds no data. */
+export const noData = () => ({
+  data: new StoredData(new Map([['', new KvRelay(envAhead(0), NO_THREADS)]])),
+  fullDisk: nothing,
+  setRefusing: nothing,
+});
 
 /** For a cluster without clients. */
 export function noClients(env: Env): ClientIds {
@@ -42,6 +50,7 @@ export async function startCluster(
     id: 1 + random.below(2 ** 52),
     load,
     stores,
+    ...noData(),
     links: () => ({ links: [], laggards: [] }),
     modules: () => new Map(),
     parts: [noClients(env)],

@@ -50,7 +50,11 @@ export function deliverBurst(
   for (let i = 0; i < localSubscribers.length; i++) {
     const subscription = localSubscribers[i]!;
     const { session, ids } = subscription;
-    if (session === publisher || !session.connection.sendBurst(burst, ids))
+    // A session with several copies gets all copies of one message before the next message.
+    const hasCopies =
+      (i > 0 && localSubscribers[i - 1]!.session === session) ||
+      (i + 1 < localSubscribers.length && localSubscribers[i + 1]!.session === session);
+    if (hasCopies || session === publisher || !session.connection.sendBurst(burst, ids))
       (others ??= []).push(subscription);
   }
   if (others === null) return;
@@ -59,19 +63,24 @@ export function deliverBurst(
 
 /**
  * Merges the subscriptions of each session, so that it receives a message once however many of its filters match.
- * Subscriptions that get their own copies stay separate [MQTT-3.3.4-5].
+ * Subscriptions that get their own copies stay separate [MQTT-3.3.4-5], next to the session's other copies.
  */
 export function onePerCopy(matched: readonly Subscription[]): readonly Subscription[] {
   if (matched.length < 2) return matched;
-  const byReceiver = new Map<object, Subscription[]>();
+  const bySession = new Map<object, Subscription[]>();
   for (const subscription of matched) {
-    const receiver = subscription.hasOwnCopy ? subscription : subscription.session;
-    const parts = byReceiver.get(receiver);
-    if (parts === undefined) byReceiver.set(receiver, [subscription]);
+    const parts = bySession.get(subscription.session);
+    if (parts === undefined) bySession.set(subscription.session, [subscription]);
     else parts.push(subscription);
   }
-  if (byReceiver.size === matched.length) return matched;
-  return Array.from(byReceiver.values(), parts => (parts.length === 1 ? parts[0]! : merge(parts)));
+  return bySession.size === matched.length ? matched : [...bySession.values()].flatMap(copiesOf);
+}
+
+function copiesOf(subscriptions: readonly Subscription[]): Subscription[] {
+  const copies = subscriptions.filter(({ hasOwnCopy }) => hasOwnCopy);
+  const parts = subscriptions.filter(({ hasOwnCopy }) => !hasOwnCopy);
+  if (parts.length > 0) copies.push(parts.length === 1 ? parts[0]! : merge(parts));
+  return copies;
 }
 
 function withoutNoLocal(subscription: Subscription): Subscription {

@@ -105,6 +105,11 @@ it('clients and counters cannot tell a burst from single packets', () => {
   fc.assert(same, { numRuns: cases(5) });
 });
 
+it('a client with two copies of each message gets them in the order of the messages', () => {
+  const packets = packetsOf(5, 'all/b', 0, [3, 3, 3]);
+  expect(effectsOf(5, [Buffer.concat(packets)], {})).toEqual(effectsOf(5, packets, {}));
+});
+
 it.each([0, 1] as const)('a burst of QoS %i for another node is routed once, and arrives whole', qos => {
   const { a, publisher, clients, router, carry } = open(5);
   const far = clients.filter(({ broker }) => broker !== a);

@@ -1,17 +1,12 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import { OP } from '../../../src/contract/contract.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { readMatchedRoutes, writeMatch } from '../../../src/contract/routes.js';
-import type { FrameSender } from '../../../src/kv/coprocessor/frame-batch.js';
 import { wantsOf as wantsOfSubscription } from '../../../src/mqtt/routing/local-routes.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import { B, openPair } from '../two-nodes.js';
-
-/** The size of a reply's header: op, call id and status. */
-const HEAD_BYTES = 6;
 
 let broker: Broker;
 beforeEach(() => {
@@ -21,19 +16,10 @@ afterEach(() => broker.close());
 
 /** Returns this shard's WANTS bits for a topic as the match thread knows them and announces them to other nodes. */
 function wantsOf(topic: string): number[] {
-  const question = new ByteWriter().u8(OP.ROUTES_MATCH).u32(1);
+  const [question, answer] = [new ByteWriter(), new ByteWriter()];
   writeMatch(question, DEFAULT_TENANT, topic);
-  const asked: ByteReader[] = [];
-  const { routesService } = broker;
-  const options = (routesService as unknown as { options: { send: FrameSender } }).options;
-  const { send } = options;
-  options.send = (_peer, bytes, start, end) => {
-    asked.push(new ByteReader(Buffer.from(bytes.subarray(start, end)), HEAD_BYTES));
-    return true;
-  };
-  routesService.handleFrame(1, question.bytes, 0, question.length);
-  options.send = send;
-  return readMatchedRoutes(asked[0]!).map(({ wants }) => wants);
+  broker.routesService.index.match(new ByteReader(question.copy()), answer);
+  return readMatchedRoutes(new ByteReader(answer.copy())).map(({ wants }) => wants);
 }
 
 const { LIVE, QUEUED, ONLINE, STORED } = WANTS;

@@ -267,8 +267,8 @@ describe('one session', () => {
           else for (const socket of sockets) read(socket);
           for (const pick of turns) {
             broker.turn(broker.peers[pick % broker.peers.length]!);
-            const live = broker.shards.flatMap(shard => [...shard.router.tenant('default').sessions.keys()]);
-            expect(live.filter(id => id === 'same').length).toBeLessThanOrEqual(1);
+            const key = { tenant: 'default', clientId: 'same' };
+            expect(broker.shards.filter(({ sessions }) => sessions.get(key)).length).toBeLessThanOrEqual(1);
           }
         }
         broker.pump();

@@ -25,7 +25,7 @@ export interface Slice<Item> {
 /** The most items of one slice. */
 export const SLICE_ITEMS_MAX = 200;
 /** A thread ends a slice after this time, and leaves the rest to the next question. */
-const SLICE_MS_MAX = 3;
+const SLICE_MS_MAX = 5;
 
 /** Returns an item's position in its list. No name contains U+0000, so positions sort like their parts. */
 export function positionOf({ tenant, clientId, filter = '' }: Ordered): string {

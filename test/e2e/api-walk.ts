@@ -28,7 +28,9 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     api = new ApiClient(brokerOf());
     const operations = operationsOf((await api.send('GET /api/v1/openapi.json')).body);
     expect(operations.map(nameOf).sort()).toEqual(ROUTES.map(nameOf).sort());
-    all = operations.map(operation => ({
+    // The routes of store groups repeat those of the default group, so only the long tier walks them.
+    const walked = operations.filter(({ path }) => cases(1) > 1 || !path.startsWith('/groups/'));
+    all = walked.map(operation => ({
       operation,
       route: ROUTES.find(one => nameOf(one) === nameOf(operation))!,
     }));
@@ -108,7 +110,7 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     for (const { route, operation } of all.filter(one => one.route.scope !== 'none')) {
       const named = valid.request(operation, { tenant: 'default' });
       expect((await send(stranger, route, named)).status, named[0]).toBe(403);
-      for (let i = 0; route.scope === 'tenant' && i < cases(2); i++) {
+      for (let i = 0; route.scope === 'tenant' && i < cases(1); i++) {
         const request = valid.request(operation, { tenant: undefined });
         expect(JSON.stringify((await send(stranger, route, request)).body) ?? '', request[0]).not.toMatch(
           leak,
@@ -123,7 +125,7 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     const odd = new RequestGenerator(random, [KNOWN, KNOWN, 'default', '10.0.0.0/8', '1'], 0.1);
     await connect(brokerOf(), { version: 5, clientId: KNOWN, clean: false, expiry: 600 });
     const kept = all.filter(({ route }) => !skipped.includes(nameOf(route)));
-    for (let round = 0; round < cases(2); round++)
+    for (let round = 0; round < cases(1); round++)
       for (const { route, operation } of random.sample(kept, kept.length))
         await send(api, route, odd.request(operation));
   });

@@ -60,6 +60,7 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
       'DELETE /api/v1/session',
       'GET /api/v1/openapi.json',
       'GET /api/v1/session',
+      'GET /api/v1/websocket-listeners',
       'POST /api/v1/login-links',
     ]);
     expect(

@@ -16,6 +16,7 @@ import { emqxSubscriptionRoutes } from './emqx/subscriptions.js';
 import type { Gate } from './io/gate.js';
 import type { ApiKeys } from './io/keys.js';
 import { withOpenApi } from './openapi.js';
+import { ruleRoutes, userRoutes } from './routes/access.js';
 import { banRoutes } from './routes/bans.js';
 import { clientRoutes } from './routes/clients.js';
 import { type DashboardSource, dashboardRoutes } from './routes/dashboard.js';
@@ -69,6 +70,8 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...dashboardRoutes(sources.dashboard),
     ...keyRoutes(sources.keys, sources.env),
     ...banRoutes(sources),
+    ...userRoutes(sources),
+    ...ruleRoutes(sources),
     ...recordRoutes(sources.records),
     ...emqxClientRoutes(sources.clients),
     ...emqxSubscriptionRoutes(sources.clients),

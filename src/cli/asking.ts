@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';
 import type { Command } from 'commander';
 import type { AdminPort } from '../admin/io/client.js';
-import { findAdmin } from '../admin/io/client.js';
+import { askAdmin, findAdmin, withQuery } from '../admin/io/client.js';
 import type { Config } from '../config/config.js';
 import { DEFAULT_GROUP } from '../config/services.js';
 
@@ -66,4 +66,23 @@ export async function agrees(question: string): Promise<boolean> {
   } finally {
     terminal.close();
   }
+}
+
+/** Returns the items of all pages of a list. */
+export async function allPages<Item>(
+  port: AdminPort,
+  path: string,
+  tenant: string | undefined,
+): Promise<Item[]> {
+  const items: Item[] = [];
+  for (let cursor: string | undefined = ''; cursor !== undefined; ) {
+    const page: { items: Item[]; cursor?: string } = await askAdmin(
+      port,
+      'GET',
+      withQuery(path, { tenant, cursor, limit: 1_000 }),
+    );
+    items.push(...page.items);
+    cursor = page.cursor;
+  }
+  return items;
 }

@@ -25,7 +25,8 @@ import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
 import { addServiceCommands } from './commands/services.js';
 import { addTraceCommand } from './commands/trace.js';
-import { promptHidden, readLine } from './prompt.js';
+import { addUserCommands } from './commands/users.js';
+import { askTwice, readLine } from './prompt.js';
 import { stopOnSignal } from './signals.js';
 import { suggestionFor } from './suggestions.js';
 
@@ -162,23 +163,6 @@ async function passwd(file: string, user: string, options: PasswdOptions): Promi
   await setPassword(file, user, password, options.scram ? 'scram' : 'argon2');
 }
 
-async function askTwice(user: string): Promise<string> {
-  if (!process.stdin.isTTY) {
-    throw new ShoalError('SHOAL_AUTH_FILE', 'standard input is not a terminal', {
-      remedy: 'To pipe a password in, use --stdin.',
-    });
-  }
-  const first = await promptHidden(`Password for ${user}: `, process.stdin, process.stderr);
-  if (first === undefined) process.exit(130);
-  const second = await promptHidden('Repeat the password: ', process.stdin, process.stderr);
-  if (second === undefined) process.exit(130);
-  if (first !== second)
-    throw new ShoalError('SHOAL_AUTH_FILE', 'the two passwords are not the same', {
-      remedy: 'Run the command again; nothing was changed.',
-    });
-  return first;
-}
-
 // -- the command -------------------------------------------------------------------------------------------
 
 /** Builds the `shoalmq` command with all its subcommands. */
@@ -216,6 +200,7 @@ export function commandLine(): Command {
   addBackupCommands(program, { withConfig, configOf });
   addImportCommand(program, { withConfig, configOf });
   addBanCommands(program, { withConfig, configOf });
+  addUserCommands(program, { withConfig, configOf });
   addAccessCommands(program, { withConfig, configOf });
   addCompletionCommands(program);
   program

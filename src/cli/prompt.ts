@@ -63,3 +63,21 @@ export async function readLine(input: NodeJS.ReadableStream): Promise<string> {
   }
   return Buffer.concat(chunks).toString('utf8').replace(/\r$/, '');
 }
+
+/** Asks on the terminal for a new password and its repetition. @throws ShoalError SHOAL_AUTH_FILE. */
+export async function askTwice(user: string): Promise<string> {
+  if (!process.stdin.isTTY) {
+    throw new ShoalError('SHOAL_AUTH_FILE', 'standard input is not a terminal', {
+      remedy: 'To pipe a password in, use --stdin.',
+    });
+  }
+  const first = await promptHidden(`Password for ${user}: `, process.stdin, process.stderr);
+  if (first === undefined) process.exit(130);
+  const second = await promptHidden('Repeat the password: ', process.stdin, process.stderr);
+  if (second === undefined) process.exit(130);
+  if (first !== second)
+    throw new ShoalError('SHOAL_AUTH_FILE', 'the two passwords are not the same', {
+      remedy: 'Run the command again; nothing was changed.',
+    });
+  return first;
+}

@@ -4,11 +4,12 @@ import type { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
+import { linkFaults, withoutLinkSecrets } from './auth-links.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, configLeaves, unknownKeyText } from './keys.js';
 import { configSchema, SECRET_KEYS } from './schema.js';
-import { resolveHosts } from './security.js';
+import { isAuthenticated, resolveHosts } from './security.js';
 import { resolveServices } from './services.js';
 import { type Given, readAssignments, readEnvironment, readValues, readYaml } from './sources.js';
 
@@ -18,6 +19,7 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * | file | contents |
  * | --- | --- |
  * | schema.ts | every key with its type, default and meaning; the only place where a key is added |
+ * | auth-links.ts | the keys inside the lists `auth.login` and `auth.rights` |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
  * | security.ts | the listeners' addresses, and the check that none is opened to other machines by accident |
@@ -64,7 +66,10 @@ export function withoutSecrets(config: Config): Config {
     const path = key.split('.');
     const name = path.pop()!;
     const section = path.reduce((within, part) => within[part] as Section, shown as Section);
-    if (section[name] !== undefined) section[name] = '(not shown)';
+    const value = section[name];
+    // The only secret lists are the chains of `auth`.
+    if (value !== undefined)
+      section[name] = Array.isArray(value) ? value.map(withoutLinkSecrets) : '(not shown)';
   }
   return shown;
 }
@@ -155,6 +160,9 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
       return { kind: 'fault', text: `${leaf.key} (from ${source}) ${UNREADABLE_FAULT}` };
     return { kind: 'value', value: isPath(leaf.key) ? pathOf(String(parsed.data)) : parsed.data };
   }
+  const links = SECRET_KEYS.has(leaf.key) && leaf.key.startsWith('auth.') && readings.find(Array.isArray);
+  if (links)
+    return { kind: 'fault', text: linkFaults(leaf.key, source, leaf.schema.safeParse(links).error!) };
   const shown = SECRET_KEYS.has(leaf.key) ? '(not shown)' : JSON.stringify(value)?.slice(0, 200);
   return { kind: 'fault', text: `${leaf.key} is ${shown} (from ${source}), allowed is ${allowedText(leaf)}` };
 }
@@ -205,7 +213,7 @@ function crossCheck(config: Config, sourceOf: (key: string) => string, faults: s
     );
   }
   const certificates = certified.length > 0 && auth.certificateLogin !== 'never';
-  if (auth.anonymous === false && !auth.passwordFile && !auth.plugin && !certificates) {
+  if (auth.anonymous === false && !isAuthenticated(config) && !certificates) {
     faults.push(
       `auth.anonymous is false (from ${sourceOf('auth.anonymous')}) while neither auth.passwordFile nor auth.plugin is set, so nobody could connect`,
     );

@@ -27,6 +27,8 @@ interface JsonType {
   const?: unknown;
   enum?: unknown[];
   anyOf?: JsonType[];
+  oneOf?: JsonType[];
+  properties?: Record<string, unknown>;
   items?: JsonType;
   minimum?: number;
   maximum?: number;
@@ -75,6 +77,8 @@ function jsonType(leaf: ConfigLeaf): JsonType {
 
 function typeText(json: JsonType): string {
   if (json.anyOf) return json.anyOf.map(typeText).join(', or ');
+  if (json.oneOf)
+    return `a link with the kind ${json.oneOf.map(link => typeText(link.properties!.kind as JsonType)).join(' | ')}`;
   if (json.const !== undefined) return plain(json.const);
   if (json.enum) return json.enum.map(plain).join(' | ');
   if (json.type === 'boolean') return 'true | false';

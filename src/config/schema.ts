@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { TIMINGS } from '../base/timings.js';
+import { loginLinks, rightsLinks } from './auth-links.js';
 
 /**
  * Declares every configuration key with its type, default and meaning. The `Config` type, the validation, the table in
@@ -37,6 +38,8 @@ export const SECRET_KEYS: ReadonlySet<string> = new Set([
   'cluster.previousKey',
   'events.webhook.url',
   'events.webhook.token',
+  'auth.login',
+  'auth.rights',
 ]);
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -397,6 +400,12 @@ export const configSchema = z.strictObject({
         'if a filter covers topics that the client may not read: refuse the subscription, or deliver only the allowed topics, as mosquitto does',
       ),
       plugin: text.optional().describe('JavaScript module with an authenticator or authorizer of your own'),
+      login: loginLinks.describe(
+        'sources of logins, tried in order; the first that knows the client decides (docs/logins.md)',
+      ),
+      rights: rightsLinks.describe(
+        'sources of access rules, tried in order; an action that none allows is denied (docs/logins.md)',
+      ),
     })
     .prefault({}),
   storage: z

@@ -11,9 +11,9 @@ export type ListenerKind = keyof Config['listeners'];
 export const LISTENER_KINDS: readonly ListenerKind[] = ['tcp', 'tls', 'ws', 'wss'];
 
 /** True when clients have to prove who they are on every listener. */
-function isAuthenticated(config: Config): boolean {
-  const { passwordFile, plugin } = config.auth;
-  return passwordFile !== undefined || plugin !== undefined;
+export function isAuthenticated(config: Config): boolean {
+  const { passwordFile, plugin, login } = config.auth;
+  return passwordFile !== undefined || plugin !== undefined || login.length > 0;
 }
 
 /** Replaces the host `auto` of each listener, in place. */

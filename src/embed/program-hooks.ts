@@ -131,11 +131,16 @@ export class ProgramHooks implements Embedder {
         isProgram(identity) || configured.maySubscribe(identity, ...filter),
       changedFor: (identity, since) =>
         !isProgram(identity) && (configured.changedFor?.(identity, since) ?? true),
-      decide: (identity, action, topic, qos) => {
+      decide: (identity, action, topic, qos, retain) => {
         if (isProgram(identity)) return true;
-        if (authorize === undefined) return configured.decide?.(identity, action, topic, qos) ?? true;
-        return checkedVerdict(authorize(this.infoOf(identity)!, action, topic));
+        const answer = configured.decide?.(identity, action, topic, qos, retain) ?? true;
+        if (authorize === undefined) return answer;
+        const ask = (isAllowed: boolean) =>
+          isAllowed && checkedVerdict(authorize(this.infoOf(identity)!, action, topic));
+        return typeof answer === 'boolean' ? ask(answer) : answer.then(ask);
       },
+      ...(configured.prune && { prune: configured.prune.bind(configured) }),
+      ...(configured.explain && authorize === undefined && { explain: configured.explain.bind(configured) }),
     };
   }
 

@@ -199,7 +199,7 @@ function rulesOf(access: number, text: string): Rule[] | string {
   return rules;
 }
 
-function filterFault(levels: readonly string[]): string | undefined {
+export function filterFault(levels: readonly string[]): string | undefined {
   for (let at = 0; at < levels.length; at += 1) {
     const level = levels[at]!;
     const isWild = level.includes('+') || level.includes('#');

@@ -1,6 +1,6 @@
 import { type Acl, DENY, READ, type Rule, WRITE } from './acl-file.js';
 import { joinLogin } from './credentials.js';
-import type { Authorizer, Identity } from './plugin.js';
+import type { Action, Authorizer, Identity } from './plugin.js';
 
 /**
  * Authorizes by an ACL file (`acl-file.ts`). Anything that no line allows is forbidden, and `deny` overrides
@@ -71,14 +71,20 @@ export class AclAuthorizer implements Authorizer {
     return allowed;
   }
 
-  explain(identity: Identity, filter: string): string {
+  /** Returns a `deny` line that overlaps a topic or filter. */
+  denyingRule(identity: Identity, filter: string): Rule | undefined {
     const levels = filter.split('/');
-    const { rules } = this.rulesOf(identity);
-    const denying = rules.find(rule => (rule.access & DENY) !== 0 && intersects(rule.levels, levels));
+    return this.rulesOf(identity).rules.find(
+      rule => (rule.access & DENY) !== 0 && intersects(rule.levels, levels),
+    );
+  }
+
+  explain(identity: Identity, filter: string, action: Action = 'subscribe'): string {
+    const denying = this.denyingRule(identity, filter);
     if (denying !== undefined)
       return `the rule ${JSON.stringify(`deny ${denying.filter}`)} of the ACL file applies`;
     const who = identity.user === '' ? 'anonymous clients' : `user ${JSON.stringify(identity.user)}`;
-    return `no rule of the ACL file lets ${who} read ${JSON.stringify(filter)}`;
+    return `no rule of the ACL file lets ${who} ${action === 'publish' ? 'write' : 'read'} ${JSON.stringify(filter)}`;
   }
 
   private rulesOf(identity: Identity): RuleSet {
@@ -132,7 +138,7 @@ function substitute(pattern: Rule, { user, clientId }: Identity): Rule | undefin
 }
 
 /** True when every topic that matches `filter` (a topic, too, is a filter) also matches `rule`. */
-function covers(rule: readonly string[], filter: readonly string[]): boolean {
+export function covers(rule: readonly string[], filter: readonly string[]): boolean {
   const isDollar = filter[0]!.startsWith('$');
   for (let at = 0; at < rule.length; at += 1) {
     const level = rule[at]!;
@@ -147,7 +153,7 @@ function covers(rule: readonly string[], filter: readonly string[]): boolean {
 }
 
 /** True when some topic matches both filters. */
-function intersects(left: readonly string[], right: readonly string[]): boolean {
+export function intersects(left: readonly string[], right: readonly string[]): boolean {
   const length = Math.max(left.length, right.length);
   for (let at = 0; at < length; at += 1) {
     const one = left[at];

@@ -140,11 +140,11 @@ const HASH_FORMS = [
   /^\$6\$[A-Za-z0-9+/]{4,}={0,2}\$[A-Za-z0-9+/]{86}==$/,
 ];
 
-function isWholeHash(secret: string): boolean {
+export function isWholeHash(secret: string): boolean {
   return HASH_FORMS.some(form => form.test(secret));
 }
 
-function parseScram(secret: string): ScramKeys | undefined {
+export function parseScram(secret: string): ScramKeys | undefined {
   const parts = /^SCRAM-SHA-256\$(\d{1,8}):([A-Za-z0-9+/=]+)\$([A-Za-z0-9+/=]+):([A-Za-z0-9+/=]+)$/.exec(
     secret,
   );

@@ -5,14 +5,7 @@
  */
 import type { Env, Log } from '../base/env.js';
 import { LimitedLog } from '../base/limited-log.js';
-import {
-  type AuthDecision,
-  type Authenticator,
-  type Authorizer,
-  type Hooks,
-  type Observer,
-  refuse,
-} from './plugin.js';
+import type { AuthDecision, Authenticator, Authorizer, Hooks, Observer } from './plugin.js';
 
 /** The longest string or binary data in an MQTT packet. */
 const FIELD_BYTES_MAX = 65_535;
@@ -135,20 +128,27 @@ function checkedDecision(call: () => unknown, isEnhanced: boolean): AuthDecision
 /** Copies a well-formed decision, so that the plugin cannot change it afterwards. Throws for any other answer. */
 function decisionOf(answer: unknown, isEnhanced: boolean): AuthDecision {
   if (!isObject(answer)) throw wrongType(answer, "a decision such as { kind: 'accept', tenant, user }");
-  const { kind, reasonCode, reason, exchange, data } = answer;
+  const { kind, reasonCode, reason, detail, passes, exchange, data } = answer;
   if (kind === 'accept') return acceptanceOf(answer, isEnhanced);
   if (kind === 'refuse') {
     if (!REFUSAL_CODES.has(reasonCode)) throw wrongField('reasonCode', 'a code of REFUSE');
     const text = typeof reason === 'string' ? reason : 'the authenticator gave no reason';
-    return refuse(
-      reasonCode as number,
-      text.slice(0, REASON_LENGTH_MAX).replace(FORBIDDEN_CHARACTERS, '\ufffd'),
-    );
+    return {
+      kind,
+      reasonCode: reasonCode as number,
+      reason: shortened(text),
+      ...(typeof detail === 'string' && { detail: shortened(detail) }),
+      ...(passes === true && { passes }),
+    };
   }
   if (kind !== 'continue') throw wrongField('kind', "'accept', 'refuse' or 'continue'");
   if (!isEnhanced) throw wrongField('kind', "'accept' or 'refuse' for a client without authMethod");
   if (!isObject(exchange)) throw wrongField('exchange', 'an object');
   return { kind, exchange, data: dataOf(data) };
+}
+
+function shortened(text: string): string {
+  return text.slice(0, REASON_LENGTH_MAX).replace(FORBIDDEN_CHARACTERS, '\ufffd');
 }
 
 function acceptanceOf(answer: Readonly<Record<string, unknown>>, isEnhanced: boolean): AuthDecision {

@@ -7,6 +7,9 @@
  * | `Authorizer` | may this client publish or subscribe there? | {@link permitAll} | ACL file |
  * | `Observer` | none: it is notified of what clients do | none | |
  *
+ * The chains `auth.login` and `auth.rights` (`chain/login-chain.ts`, `chain/rights-chain.ts`) are hooks that ask several
+ * links in order: these files, tokens, HTTP servers, the cluster's store and plugins. `io/chains.ts` builds them.
+ *
  * Hooks run inside the mqtt worker threads, one instance in each, opened by `io/auth.ts`. Plugins import this file
  * as `shoalmq/plugin`, so its exports are a public interface.
  *
@@ -48,6 +51,7 @@ export const REFUSE = {
   IMPLEMENTATION_SPECIFIC_ERROR: 0x83,
   BAD_USER_NAME_OR_PASSWORD: 0x86,
   NOT_AUTHORIZED: 0x87,
+  SERVER_UNAVAILABLE: 0x88,
   SERVER_BUSY: 0x89,
   BAD_AUTHENTICATION_METHOD: 0x8c,
 } as const;
@@ -87,6 +91,37 @@ export interface Identity {
   readonly clientId: string;
   /** Data that the authenticator passes to the authorizer. */
   readonly attributes: Readonly<Record<string, string>>;
+  /** The result of the login, if a chain is configured. */
+  readonly grant?: Grant;
+}
+
+/** An access rule from a token, a login server or the cluster's store. */
+export interface TopicRule {
+  readonly permission: 'allow' | 'deny';
+  readonly action: Action | 'all';
+  /** A filter with placeholders. A rule without one matches everything. */
+  readonly topic?: string;
+  readonly qos?: readonly number[];
+  readonly retain?: boolean;
+}
+
+/** The conditions that a built-in link attaches to a login. */
+export interface Terms {
+  /** The connection ends at this time, unless the client has authenticated again. */
+  readonly expiresAtMs?: number | undefined;
+  /** True if no access rule applies to the client. */
+  readonly isSuperuser?: boolean;
+  /** These rules are tried before all others. */
+  readonly rules?: readonly TopicRule[] | undefined;
+  /** The version of the stored users against which the password was checked. */
+  readonly usersVersion?: number;
+}
+
+export interface Grant extends Terms {
+  /** The name of the link that admitted the client, such as `auth.login[0] (jwt)`. */
+  readonly link: string;
+  /** This object stays the same when the client authenticates again. */
+  readonly peer: { readonly remoteAddress: string; readonly commonName: string };
 }
 
 export type AuthDecision =
@@ -99,10 +134,21 @@ export type AuthDecision =
       readonly responseInformation?: string;
       /** The final data of an enhanced exchange, sent in CONNACK or AUTH 0x00. */
       readonly data?: Uint8Array;
+      /** Built-in links set `terms`, from which the chain makes `grant`. Both are ignored in a plugin's decision. */
+      readonly terms?: Terms;
+      readonly grant?: Grant;
     }
   | { readonly kind: 'continue'; readonly data: Uint8Array; readonly exchange: object }
-  /** `reason` goes to the log and, where the client asked for problem information, into the reason string. */
-  | { readonly kind: 'refuse'; readonly reasonCode: number; readonly reason: string };
+  | {
+      readonly kind: 'refuse';
+      readonly reasonCode: number;
+      /** Goes to the log and, where the client asked for problem information, into the reason string. */
+      readonly reason: string;
+      /** Is shown to operators, and never to the client. */
+      readonly detail?: string | undefined;
+      /** True if the next link of `auth.login` shall decide instead. See {@link pass}. */
+      readonly passes?: boolean;
+    };
 
 export interface Authenticator {
   authenticate(request: AuthRequest): AuthDecision | Promise<AuthDecision>;
@@ -124,8 +170,11 @@ export interface Authorizer {
    * called with each topic as the filter.
    */
   maySubscribe(identity: Identity, filter: string, qos: number): boolean;
-  /** Names the rule by which `maySubscribe` refuses a filter, for operators. The text follows the word "because". */
-  explain?(identity: Identity, filter: string): string;
+  /**
+   * Names the rule that refuses an action, for operators. The action is a subscription unless one is given. The text
+   * follows the word "because".
+   */
+  explain?(identity: Identity, filter: string, action?: Action, qos?: number, retain?: boolean): string;
   /**
    * If true, a subscription that is wider than the permissions is granted and delivers the permitted topics. Otherwise
    * it is refused.
@@ -140,7 +189,23 @@ export interface Authorizer {
    * Called for each PUBLISH, each will, each filter of a SUBSCRIBE, and each stored filter of a resumed session.
    * `mayPublish` or `maySubscribe` must allow the action as well. A throw or a rejected promise is a refusal.
    */
-  decide?(identity: Identity, action: Action, topic: string, qos: number): boolean | Promise<boolean>;
+  decide?(
+    identity: Identity,
+    action: Action,
+    topic: string,
+    qos: number,
+    retain?: boolean,
+  ): boolean | Promise<boolean>;
+  /**
+   * Lets a built-in authorizer forget what `decide` has said about filters other than the client's `count` present
+   * ones. It is called before each SUBSCRIBE.
+   */
+  prune?(identity: Identity, count: number, filters: () => Iterable<string>): void;
+}
+
+/** The failure of a server that a built-in link depends on. The action is refused, but no right is taken to be lost. */
+export class UnavailableError extends Error {
+  override readonly name = 'UnavailableError';
 }
 
 export type Action = 'publish' | 'subscribe';
@@ -200,6 +265,12 @@ export const permitAll: Authorizer = {
 
 export function refuse(reasonCode: number, reason: string): AuthDecision {
   return { kind: 'refuse', reasonCode, reason };
+}
+
+/** Leaves a client to the next link of `auth.login`, and refuses it if there is none. `why` goes to the log. */
+export function pass(why: string): AuthDecision {
+  const reason = 'bad user name or password';
+  return { kind: 'refuse', reasonCode: REFUSE.BAD_USER_NAME_OR_PASSWORD, reason, detail: why, passes: true };
 }
 
 export function unknownMethod(method: string): AuthDecision {

@@ -7,6 +7,7 @@
  * | records.ts | `Records`: the node's copy, and atomic updates |
  * | replication.ts | keeps the copy equal to the cluster's map |
  * | bans.ts, address.ts | the kind `ban`, and the matching of clients against bans |
+ * | access.ts | the kinds `user` and `rules`, for logins and rights |
  * | io/journal.ts | the file in the data directory that holds the copy |
  *
  * A record is a JSON value with a kind and an id. In a cluster, the map (kv/map) is the authority, and has the record

@@ -13,8 +13,8 @@ export interface ConnectOptions {
   readonly expiry?: number | undefined;
   readonly will?: object;
   readonly properties?: object;
-  readonly username?: string;
-  readonly password?: string;
+  readonly username?: string | undefined;
+  readonly password?: string | undefined;
 }
 
 export interface PublishOptions {

@@ -1,8 +1,8 @@
 import { Argument, type Command } from 'commander';
-import { type AdminPort, askAdmin, withQuery } from '../../admin/io/client.js';
+import { askAdmin, withQuery } from '../../admin/io/client.js';
 import type { Ban, BanKind } from '../../records/bans.js';
 import { durationSeconds } from '../arguments.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, allPages, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { bansText, banText, targetText } from '../tables/access.js';
 
 /** Defines the commands `shoalmq ban …`. */
@@ -53,7 +53,7 @@ export function addBanCommands(program: Command, reader: ConfigReader): void {
   ask('list', 'list the bans that are in force')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
-      const items = await allBans(portOf(options, reader), options.tenant);
+      const items = await allPages<Ban>(portOf(options, reader), PATH, options.tenant);
       print(options.json ? JSON.stringify({ items }) : bansText(items));
     });
   targeted(ask('remove', 'end a ban')).action(async (kind: Kind, who: string, options: Options) => {
@@ -62,15 +62,4 @@ export function addBanCommands(program: Command, reader: ConfigReader): void {
     await askAdmin(portOf(options, reader), 'DELETE', path);
     print(`the ban of ${targetText({ kind: KINDS[kind], who, tenant })} is removed`);
   });
-}
-
-async function allBans(port: AdminPort, tenant: string | undefined): Promise<Ban[]> {
-  const bans: Ban[] = [];
-  for (let cursor: string | undefined = ''; cursor !== undefined; ) {
-    const path = withQuery(PATH, { tenant, cursor, limit: 1_000 });
-    const page: { items: Ban[]; cursor?: string } = await askAdmin(port, 'GET', path);
-    bans.push(...page.items);
-    cursor = page.cursor;
-  }
-  return bans;
 }

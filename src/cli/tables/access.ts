@@ -1,9 +1,11 @@
 import { clean } from '../../admin/finding.js';
+import type { UserRow } from '../../api/routes/access.js';
 import type { KeyRow } from '../../api/routes/keys.js';
+import type { RuleList } from '../../records/access.js';
 import type { Ban, BanTarget } from '../../records/bans.js';
 import { alignedTable } from './cluster.js';
 
-/** Formats API keys and bans. */
+/** Formats API keys, bans, and the stored users and rules. */
 
 /** Names are shown whole, because operators copy them into other commands. */
 const CELL_MAX = 400;
@@ -19,6 +21,33 @@ export function keysText(keys: readonly KeyRow[]): string {
     createdBy ?? 'admin.keysFile',
   ]);
   return table(['KEY', 'ROLE', 'TENANT', 'CREATED', 'BY'], rows);
+}
+
+export function usersText(users: readonly UserRow[]): string {
+  if (users.length === 0) return 'There are no stored users. "shoalmq users set NAME" adds one.';
+  const rows = users.map(({ name, tenant, scram, changedAtMs }) => [
+    name,
+    tenant,
+    scram ? 'yes' : 'no',
+    timeText(changedAtMs),
+  ]);
+  return table(['USER', 'TENANT', 'SCRAM', 'CHANGED'], rows);
+}
+
+export function rulesText(lists: readonly RuleList[]): string {
+  const rows = lists.flatMap(({ tenant, kind, name, rules }) =>
+    rules.map(({ permission, action, topic = '', qos, retain }) => [
+      tenant,
+      `${kind} ${name}`.trimEnd(),
+      permission,
+      action,
+      topic,
+      qos?.join(',') ?? 'any',
+      String(retain ?? 'any'),
+    ]),
+  );
+  if (rows.length === 0) return 'There are no stored rules. "shoalmq acl set --help" shows how to add some.';
+  return table(['TENANT', 'FOR', 'PERMISSION', 'ACTION', 'TOPIC', 'QOS', 'RETAIN'], rows);
 }
 
 export function bansText(bans: readonly Ban[]): string {

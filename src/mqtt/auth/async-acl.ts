@@ -1,11 +1,15 @@
-import type { Action, Identity } from '../../plugin/plugin.js';
+import { type Action, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';
 import type { PublishView } from '../codec/publish-view.js';
+import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import type { Topic } from '../tenant.js';
 
 /** Calls the optional hooks `Authorizer.decide`, which may be asynchronous, and `Observer.published`. */
+
+/** Null refuses the action because a server has not answered, which does not mean that the client lacks the right. */
+export type Decision = boolean | null;
 
 /**
  * Returns the authorizer's decision on a topic or filter, or true if it has no `decide` hook. An error is a refusal.
@@ -16,13 +20,15 @@ export function decide(
   action: Action,
   topic: string,
   qos: number,
-): boolean | Promise<boolean> {
+  retain = false,
+): Decision | Promise<Decision> {
   const refuse = (error: unknown) => {
+    if (error instanceof UnavailableError) return null;
     log.error({ err: error }, 'the authorizer failed');
     return false;
   };
   try {
-    const answer = authorizer.decide?.(identity, action, topic, qos) ?? true;
+    const answer = authorizer.decide?.(identity, action, topic, qos, retain) ?? true;
     return typeof answer === 'boolean' ? answer : answer.catch(refuse);
   } catch (error) {
     return refuse(error);
@@ -36,14 +42,21 @@ export function decideFilters(
   shard: Shard,
   identity: Identity,
   requests: readonly { readonly filter: string; readonly qos: number }[],
-): readonly boolean[] | Promise<readonly boolean[]> {
+): readonly Decision[] | Promise<readonly Decision[]> {
   if (!shard.hasAsyncAcl) return [];
   const answers = requests.map(({ filter: text, qos }) => {
     const parsed = parseFilter(text, shard.topicLimits);
     return parsed.kind === 'invalid' || decide(shard, identity, 'subscribe', parsed.filter, qos);
   });
-  const isOpen = answers.some(answer => typeof answer !== 'boolean');
-  return isOpen ? Promise.all(answers) : (answers as boolean[]);
+  const isOpen = answers.some(answer => answer instanceof Promise);
+  return isOpen ? Promise.all(answers) : (answers as Decision[]);
+}
+
+/** Lets the authorizer forget its decisions on filters that the session no longer has. */
+export function pruneDecisions({ shard, identity, subscriptions }: Session): void {
+  shard.authorizer.prune?.(identity, subscriptions.size, () =>
+    Array.from(subscriptions.filters(), text => (parseFilter(text, shard.topicLimits) as Filter).filter),
+  );
 }
 
 /**

@@ -18,7 +18,7 @@ export interface AuthHandshake {
   /** The number of AUTH challenges so far. */
   exchangeSteps: number;
   onAuthenticated(accepted: Accepted): void;
-  refuse(reasonCode: number, reason: string): void;
+  refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
 }
 
 /** Passes a CONNECT to the authenticator. The handshake is then accepted or refused, or the client is sent AUTH. */
@@ -100,7 +100,7 @@ function onDecision(handshake: AuthHandshake, decision: AuthDecision): void {
   if (decision.kind === 'refuse') {
     const result = decision.reasonCode === REASON.serverBusy ? AUTH_RESULT.BUSY : AUTH_RESULT.REFUSED;
     counters.values[AUTH_RESULTS + result]! += 1;
-    return handshake.refuse(decision.reasonCode, decision.reason);
+    return handshake.refuse(decision.reasonCode, decision.reason, undefined, decision.detail);
   }
   if (decision.kind === 'continue') {
     if (++handshake.exchangeSteps > EXCHANGE_STEPS_MAX)

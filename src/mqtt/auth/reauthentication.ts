@@ -72,8 +72,16 @@ function onDecision(session: Session, decision: AuthDecision, steps: number): vo
   if (session.ended) return;
   const { connection, identity } = session;
   const authenticationMethod = session.authMethod!;
-  if (decision.kind === 'refuse')
-    return connection.fail(disconnectReason(decision.reasonCode), 'MQTT-4.12.1-2', decision.reason);
+  if (decision.kind === 'refuse') {
+    const { reasonCode, reason, detail } = decision;
+    if (detail !== undefined)
+      session.shard.clientLog.rejected(
+        connection,
+        { reasonCode },
+        `re-authentication is refused (${detail})`,
+      );
+    return connection.fail(disconnectReason(reasonCode), 'MQTT-4.12.1-2', reason);
+  }
   if (decision.kind === 'continue') {
     if (steps >= EXCHANGE_STEPS_MAX)
       return connection.fail(REASON.notAuthorized, '4.12', 'authentication takes too many steps');
@@ -88,7 +96,8 @@ function onDecision(session: Session, decision: AuthDecision, steps: number): vo
       '4.12.1',
       're-authentication must keep the tenant and user of CONNECT',
     );
-  reidentify(session, { ...identity, attributes: decision.attributes ?? {} });
+  const { attributes = {}, grant } = decision;
+  reidentify(session, { ...identity, attributes, ...(grant && { grant }) });
   const authenticationData = decision.data === undefined ? undefined : Buffer.from(decision.data);
   connection.sendAuth({ reasonCode: REASON.success, authenticationMethod, authenticationData });
 }

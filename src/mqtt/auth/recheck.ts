@@ -29,9 +29,20 @@ export function recheck(session: Session, now: AuthVersions): void {
   const { authorizer, authenticator } = shard;
   session.authVersions = now;
   if (before.users !== now.users && authenticator.isKnown?.(identity) === false)
-    return session.connection.fail(REASON.notAuthorized, 'rights', 'the user no longer exists');
+    return session.connection.fail(
+      REASON.notAuthorized,
+      'rights',
+      'the user no longer exists, or has another password',
+    );
   if (before.rules === now.rules || authorizer.changedFor?.(identity, before.rules) === false) return;
   recheckSubscriptions(session);
+}
+
+/** Disconnects a client whose login has expired, and returns whether it has. */
+export function closeIfExpired({ identity: { grant }, shard, connection }: Session): boolean {
+  if (grant?.expiresAtMs === undefined || shard.wallMs() < grant.expiresAtMs) return false;
+  connection.fail(REASON.notAuthorized, 'rights', 'the login has expired');
+  return true;
 }
 
 /** Gives a session a new identity of the same user, whose other attributes may grant other permissions. */

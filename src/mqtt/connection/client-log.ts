@@ -9,6 +9,7 @@ const REFUSALS_PER_SECOND_MAX = 50;
 const DENIALS_PER_SECOND_MAX = 10;
 /** A longer topic is cut off in the log. */
 const TOPIC_LENGTH_MAX = 256;
+const REASON_LENGTH_MAX = 512;
 const DENIED = {
   publish: 'a PUBLISH is denied: the client may not publish to the topic',
   subscribe: 'a SUBSCRIBE is denied: the client may not subscribe to the filter',
@@ -46,8 +47,19 @@ export class ClientLog {
     this.refusals.write(() => ({ remoteAddress, remotePort }), why);
 
   /** Logs a PUBLISH to a topic, or a SUBSCRIBE to a filter, for which the client has no permission. */
-  denied(connection: Connection, tenant: string, action: Action, topic: string): void {
-    const fieldsOf = () => ({ tenant, topic: topic.slice(0, TOPIC_LENGTH_MAX), ...nameOf(connection) });
+  denied(
+    connection: Connection,
+    tenant: string,
+    action: Action,
+    topic: string,
+    because: () => string | undefined,
+  ): void {
+    const fieldsOf = () => ({
+      tenant,
+      topic: topic.slice(0, TOPIC_LENGTH_MAX),
+      because: because()?.slice(0, REASON_LENGTH_MAX),
+      ...nameOf(connection),
+    });
     this.denials.write(fieldsOf, DENIED[action]);
   }
 
@@ -56,8 +68,14 @@ export class ClientLog {
   }
 }
 
+/** Hides a user name that is a JSON Web Token, which some clients send there instead of in the password. */
+export function shownUserName(userName: string): string {
+  return /^ey[\w-]+\.ey[\w-]+\./.test(userName) ? '(a token)' : userName;
+}
+
 function nameOf(connection: Connection): object {
   const { remoteAddress, remotePort, transport } = connection.remote;
   const { clientId, user } = connection.client;
-  return { clientId, user, remoteAddress, remotePort, transport };
+  const login = connection.session?.identity.grant?.link;
+  return { clientId, user, login, remoteAddress, remotePort, transport };
 }

@@ -1,5 +1,5 @@
 import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
-import { recheck } from '../auth/recheck.js';
+import { closeIfExpired, recheck } from '../auth/recheck.js';
 import { REASON } from '../codec/packet.js';
 import type { WillPolicy } from '../session/disconnect.js';
 import type { Shard } from '../shard.js';
@@ -66,6 +66,7 @@ export class ConnectionTable {
       if (checksBans && bans.closeIfBanned(connection)) continue;
       const silentMs = nowMs - connection.lastReceivedMs;
       const { session } = connection;
+      if (session !== null && closeIfExpired(session)) continue;
       if (session !== null && session.authVersions !== authVersions) recheck(session, authVersions);
       if (session === null) {
         if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();

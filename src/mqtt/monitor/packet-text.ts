@@ -1,4 +1,5 @@
 /** Describes packets in words. Passwords, authentication data and the user properties of CONNECT are left out. */
+
 import { decodeProperties } from '../../clients/message-view.js';
 import { quote } from '../../clients/words.js';
 import {
@@ -11,6 +12,7 @@ import {
   type SubscriptionRequest,
   UNSUBACK,
 } from '../codec/packet.js';
+import { shownUserName } from '../connection/client-log.js';
 
 /** The index is the packet type. */
 export const PACKET_NAMES =
@@ -100,7 +102,7 @@ function connectText(packet: ConnectPacket): string {
     version === 5 && `session expiry ${packet.sessionExpirySeconds} s`,
     packet.receiveMax < 0xffff && `receive maximum ${packet.receiveMax}`,
     packet.packetBytesMax < 0xffff_ffff && `maximum packet size ${packet.packetBytesMax}`,
-    userName !== null && `user ${quote(userName)}`,
+    userName !== null && `user ${quote(shownUserName(userName))}`,
     packet.password !== null && 'with a password',
     authenticationMethod !== null && `method ${quote(authenticationMethod)}`,
     will !== null && `will to ${quote(will.topic)}`,

@@ -7,6 +7,7 @@ import {
 } from '../../base/metrics.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
+import type { AuthVersions } from '../auth/recheck.js';
 import { encodeConnack, encodeUnsupportedVersion } from '../codec/encoder.js';
 import {
   CONNACK,
@@ -15,7 +16,7 @@ import {
   REASON,
   type UnsupportedVersionPacket,
 } from '../codec/packet.js';
-import type { ClientName } from '../connection/client-log.js';
+import { type ClientName, shownUserName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
 import { checkConnect, KEEP_ALIVE_NEVER, negotiateKeepAlive, successConnack } from './negotiation.js';
 import { refusalKind } from './refusal-kind.js';
@@ -37,15 +38,19 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   private clientId = '';
   private accepted: Accepted | null = null;
   private opener: SessionOpener | null = null;
+  /** The versions from before the login, so that a change during the handshake is checked afterwards. */
+  private readonly authVersions: AuthVersions;
 
   constructor(connection: Connection) {
     this.connection = connection;
+    this.authVersions = connection.shard.authVersions;
   }
 
   /** Returns the client id and user name for the log, as far as the handshake has established them. */
   get client(): ClientName {
     const clientId = this.clientId || this.packet?.clientId;
-    return { clientId, user: this.accepted?.user ?? this.packet?.userName ?? undefined };
+    const sent = this.packet?.userName ?? undefined;
+    return { clientId, user: this.accepted?.user ?? (sent && shownUserName(sent)) };
   }
 
   /** Returns the names that bans match. Before authentication, only the bans for all tenants can apply. */
@@ -90,8 +95,14 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   }
 
   onAuthenticated(accepted: Accepted): void {
-    const { tenant, user, attributes } = accepted;
-    const identity = { tenant, user, clientId: this.clientId, attributes: attributes ?? NO_ATTRIBUTES };
+    const { tenant, user, attributes, grant } = accepted;
+    const identity = {
+      tenant,
+      user,
+      clientId: this.clientId,
+      attributes: attributes ?? NO_ATTRIBUTES,
+      ...(grant && { grant }),
+    };
     this.accepted = accepted;
     this.connection.shard.monitor?.authenticated(this.connection, this.packet!);
     if (this.connection.shard.bans.closeIfBanned(this.connection)) return;
@@ -106,6 +117,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     this.isOver = true;
     connection.connect = null;
     connection.session = session;
+    session.authVersions = this.authVersions;
     connection.connectedAtMs = shard.wallMs();
     connection.cleanStart = packet!.cleanStart;
     shard.sessions.add(session);
@@ -138,13 +150,14 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     shard.endTurn();
   }
 
-  /** Sends a CONNACK with the reason for the refusal, and closes the connection [MQTT-3.1.4-6]. */
-  refuse(reasonCode: number, reason: string, clause?: string): void {
+  /** Sends a CONNACK with the reason for the refusal, and closes the connection [MQTT-3.1.4-6]. Only operators see `detail`. */
+  refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void {
     if (this.isOver) return;
     const { connection } = this;
     const { shard } = connection;
-    shard.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${reason}`);
-    shard.disconnects.refused(connection, this.accepted?.tenant, reasonCode, reason);
+    const why = detail === undefined ? reason : `${reason} (${detail})`;
+    shard.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${why}`);
+    shard.disconnects.refused(connection, this.accepted?.tenant, reasonCode, why);
     shard.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;
     const reasonString = connection.wantsProblems ? reason : undefined;
     const serverReference = pointsElsewhere(reasonCode) ? shard.serverReference : undefined;

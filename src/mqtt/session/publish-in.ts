@@ -76,13 +76,19 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
 export function decidePublish(session: Session, view: PublishView): void {
   const { connection, shard, identity } = session;
   const topic = session.topics.of(view);
-  const answer = topic === null || decide(shard, identity, 'publish', topic.name, view.qos);
-  if (typeof answer !== 'boolean') {
+  const answer =
+    topic === null || decide(shard, identity, 'publish', topic.name, view.qos, view.retain === 1);
+  if (answer instanceof Promise) {
     connection.memory.keep();
     connection.pauseForAuthorizer();
   }
   whenDecided(shard, answer, isAllowed => {
     if (session.ended) return;
+    // MQTT 3 can only acknowledge a message, which would lose it. The client sends it again after it has reconnected.
+    if (isAllowed === null && view.qos > 0 && connection.version < 5) {
+      logDenial(session, view, topic!);
+      return connection.fail(REASON.implementationSpecificError, '4.13', 'the rights cannot be checked now');
+    }
     session.isRefused = !isAllowed;
     receivePublish(session, view);
     session.isRefused = false;
@@ -133,8 +139,20 @@ function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean
   return session.publishAcl.mayPublish(session.shard.authorizer, session.identity, topic, qos, retain);
 }
 
+function logDenial(
+  { shard, connection, tenant, identity }: Session,
+  { qos, retain }: PublishView,
+  topic: Topic,
+): void {
+  shard.clientLog.denied(connection, tenant.name, 'publish', topic.name, () =>
+    topic.isReserved
+      ? undefined
+      : shard.authorizer.explain?.(identity, topic.name, 'publish', qos, retain === 1),
+  );
+}
+
 function deny(session: Session, view: PublishView, topic: Topic): void {
-  session.shard.clientLog.denied(session.connection, session.tenant.name, 'publish', topic.name);
+  logDenial(session, view, topic);
   session.shard.counters.values[ACL_DENIALS]! += 1;
   session.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
   session.shard.monitor?.publishRefused(session, view, topic, 'not_authorized');

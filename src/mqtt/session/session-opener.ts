@@ -11,9 +11,9 @@ import {
 import { writeMessage } from '../../contract/message.js';
 import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
 import type { Subscription as StoredSubscription } from '../../contract/subscription.js';
-import type { Identity } from '../../plugin/plugin.js';
+import type { Action, Identity } from '../../plugin/plugin.js';
 import { isReserved, parseFilter } from '../../topic/topic.js';
-import { decide, decideFilters, whenDecided } from '../auth/async-acl.js';
+import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
 import { recheckSubscriptions } from '../auth/recheck.js';
 import { type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
@@ -38,7 +38,7 @@ export interface OpeningHandshake {
   readonly isOver: boolean;
   /** Takes the session when its routes are in effect. `owed` lists the sequence numbers whose PUBREL must be resent. */
   onSessionReady(session: Session, present: boolean, owed: readonly number[]): void;
-  refuse(reasonCode: number, reason: string): void;
+  refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
 }
 
 /**
@@ -75,18 +75,39 @@ export class SessionOpener {
   open(): void {
     whenDecided(this.connection.shard, this.mayPublishWill(), isAllowed => {
       if (isAllowed) this.claimId();
-      else this.handshake.refuse(REASON.notAuthorized, 'not authorized to publish to the will topic');
+      else {
+        const { topic, qos, retain } = this.packet.will!;
+        this.refuseFor(isAllowed, 'publish', topic, qos, retain);
+      }
     });
   }
 
-  private mayPublishWill(): boolean | Promise<boolean> {
+  /** Refuses the client because its will is denied, or because its rights cannot be checked now. */
+  private refuseFor(decision: Decision, action: Action, topic: string, qos: number, retain = false): void {
+    const { handshake, identity, connection } = this;
+    const detail =
+      isReserved(topic) && action === 'publish'
+        ? undefined
+        : connection.shard.authorizer.explain?.(identity, topic, action, qos, retain);
+    if (decision === null)
+      handshake.refuse(REASON.serverUnavailable, 'the rights cannot be checked now', undefined, detail);
+    else
+      handshake.refuse(
+        REASON.notAuthorized,
+        'not authorized to publish to the will topic',
+        undefined,
+        detail,
+      );
+  }
+
+  private mayPublishWill(): Decision | Promise<Decision> {
     const { identity } = this;
     const { will } = this.packet;
     if (will === null) return true;
     const { shard } = this.connection;
     const { topic, qos, retain } = will;
     if (isReserved(topic) || !shard.authorizer.mayPublish(identity, topic, qos, retain)) return false;
-    return decide(shard, identity, 'publish', topic, qos);
+    return decide(shard, identity, 'publish', topic, qos, retain);
   }
 
   private claimId(): void {
@@ -192,6 +213,9 @@ export class SessionOpener {
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
     whenDecided(shard, decideFilters(shard, identity, requests), decided => {
       if (this.handshake.isOver) return;
+      // A stored subscription must not be dropped because a server is down.
+      const open = requests[decided.lastIndexOf(null)];
+      if (open !== undefined) return this.refuseFor(null, 'subscribe', open.filter, open.qos);
       this.refused = this.stored.filter((_, i) => decided[i] === false);
       this.addStored(session, present, owed);
     });

@@ -10,7 +10,7 @@ import {
   writeSubscriptions,
 } from '../../contract/subscription.js';
 import { groupKey, type ParsedFilter, parseFilter } from '../../topic/topic.js';
-import { decideFilters, whenDecided } from '../auth/async-acl.js';
+import { type Decision, decideFilters, pruneDecisions, whenDecided } from '../auth/async-acl.js';
 import { ReadAcl } from '../auth/read-acl.js';
 import { encodeSuback, encodeUnsuback } from '../codec/encoder.js';
 import {
@@ -117,7 +117,7 @@ export class Subscribing extends Control {
   private readonly packet: SubscribePacket;
   private readonly granted: Granted[] = [];
   /** The results of `Authorizer.decide`, by index of the filter. Empty if the authorizer has no such hook. */
-  private decided: readonly boolean[] = [];
+  private decided: readonly Decision[] = [];
 
   constructor(session: Session, packet: SubscribePacket, bytes: number) {
     super(session, bytes);
@@ -127,6 +127,7 @@ export class Subscribing extends Control {
   override begin(): void {
     const { session, packet } = this;
     (session.retainedFeed ??= new RetainedFeed(session)).beginSubscribe();
+    pruneDecisions(session);
     const answers = decideFilters(session.shard, session.identity, packet.subscriptions);
     whenDecided(session.shard, answers, decided => {
       this.decided = decided;
@@ -257,7 +258,7 @@ function refusal(
   request: SubscriptionRequest,
   filter: ParsedFilter,
   id: number,
-  isDecided = true,
+  isDecided: Decision = true,
 ): number {
   const { features, limits, authorizer, counters } = session.shard;
   const code = unsupported(features, filter);
@@ -271,7 +272,9 @@ function refusal(
     return 0;
   }
   counters.values[ACL_DENIALS + 1]! += 1;
-  session.shard.clientLog.denied(session.connection, session.tenant.name, 'subscribe', request.filter);
+  session.shard.clientLog.denied(session.connection, session.tenant.name, 'subscribe', request.filter, () =>
+    authorizer.explain?.(session.identity, filter.filter, 'subscribe', request.qos),
+  );
   return REASON.notAuthorized;
 }
 

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import type { Setting } from '../../admin/node-service.js';
+import { withHome } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 
 /** These limits are chosen to fit a machine, so they may differ between nodes. */
@@ -32,8 +33,20 @@ export class CommonSettings {
         ['auth.widerSubscriptions', auth.widerSubscriptions],
         ['auth.passwordFile', auth.passwordFile && (await this.describe(auth.passwordFile))],
         ['auth.aclFile', auth.aclFile && (await this.describe(auth.aclFile))],
+        ['auth.login', await this.describeLinks(auth.login)],
+        ['auth.rights', await this.describeLinks(auth.rights)],
       );
     return values.map(([key, value]) => ({ key, value: String(value ?? 'not set') }));
+  }
+
+  /** Names the kinds of a chain's links and describes their lists of users and rules. Other keys may be secrets. */
+  private async describeLinks(
+    links: readonly { kind: string; file?: string }[],
+  ): Promise<string | undefined> {
+    const texts = links.map(async ({ kind, file }) =>
+      file === undefined ? kind : await this.describe(withHome(file)),
+    );
+    return links.length === 0 ? undefined : (await Promise.all(texts)).join(', ');
   }
 
   /** Describes a file by its contents, because its path may differ between machines. */

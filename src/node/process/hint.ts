@@ -8,7 +8,8 @@ import type { ListenerKind } from '../../config/security.js';
 export function listenerHint(config: Config, kind: ListenerKind, host: string, port: number): string {
   const certificate = kind === 'tls' || kind === 'wss' ? config.listeners[kind].certFile : undefined;
   const { name, authority } = trusted(certificate, reachable(host));
-  const user = config.auth.passwordFile === undefined ? '' : ' -u USER -P PASSWORD';
+  const user =
+    config.auth.passwordFile === undefined && config.auth.login.length === 0 ? '' : ' -u USER -P PASSWORD';
   if (kind === 'ws' || kind === 'wss') {
     const authority = name.includes(':') ? `[${name}]` : name;
     return `MQTT.js: mqtt.connect('${kind}://${authority}:${port}${config.listeners[kind].path}')`;

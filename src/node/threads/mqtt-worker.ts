@@ -21,6 +21,7 @@ import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
 import { type Auth, openAuth } from '../../plugin/io/auth.js';
+import { applyAccess } from '../../records/access.js';
 import type { RecordChange } from '../../records/records.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
 import { TurnLoop } from '../../shard/io/loop.js';
@@ -318,6 +319,7 @@ class MqttWorker {
         return;
       case 'records':
         this.shard.bans.apply(control.changes);
+        applyAccess(this.auth.stored, control.changes);
         return;
       case 'traces':
         this.monitor.setTraces(control.traces);

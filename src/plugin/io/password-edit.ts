@@ -29,13 +29,18 @@ export async function setPassword(
   const fault = loginFault(login) ?? passwordFault(password);
   if (fault !== undefined)
     throw new ShoalError('SHOAL_AUTH_FILE', fault, { remedy: 'Choose another name or password.' });
-  const secret = kind === 'argon2' ? await hash(password) : formatScram(await deriveScramKeys(password));
+  const secret = await secretOf(password, kind);
   const lines = await readLines(file, 'may be missing');
   const fresh = `${login}:${secret}`;
   const at = lines.findIndex(line => isOf(line, login, kind === 'argon2' ? 'hash' : kind));
   if (at >= 0) lines[at] = fresh;
   else lines.push(fresh);
   await replaceFile(file, lines);
+}
+
+/** Returns the text that is stored in place of a password. */
+export async function secretOf(password: string, kind: PasswordKind): Promise<string> {
+  return kind === 'argon2' ? hash(password) : formatScram(await deriveScramKeys(password));
 }
 
 /** Deletes every line of `login`; false when there was none. */

@@ -11,6 +11,7 @@ import {
   refuse,
   unknownMethod,
 } from '../plugin.js';
+import { Semaphore } from '../semaphore.js';
 import { isPasswordOf } from './password-hash.js';
 import { prepared } from './prepared.js';
 import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
@@ -53,7 +54,7 @@ export class PasswordAuthenticator implements Authenticator {
   private readonly semaphore: Semaphore;
   private readonly secret = randomBytes(32);
   private readonly proved = new Map<string, VerifiedPassword>();
-  private users: ReadonlyMap<string, Credentials> = new Map();
+  private users = new Map<string, Credentials>();
   /** The logins that have SCRAM keys, by their SASLprep form. */
   private scramLogins = new Map<string, string>();
   /**
@@ -72,16 +73,30 @@ export class PasswordAuthenticator implements Authenticator {
 
   /** Takes the users of a changed file. Exchanges in progress finish with the keys that they began with. */
   replace(users: ReadonlyMap<string, Credentials>): void {
-    this.users = users;
+    this.users = new Map();
     this.version += 1;
     this.decoyHash = undefined;
     this.decoyKeys = undefined;
     this.scramLogins = new Map();
-    for (const [login, { hash, scram }] of users) {
-      this.decoyHash ??= hash;
-      this.decoyKeys ??= scram;
-      if (scram) this.scramLogins.set(prepared(login), login);
-    }
+    for (const [login, credentials] of users) this.set(login, credentials);
+  }
+
+  /** Replaces the credentials of one login, or deletes them if `credentials` is undefined. */
+  set(login: string, credentials: Credentials | undefined): void {
+    if (this.users.get(login)?.scram && this.scramLogins.get(prepared(login)) === login)
+      this.scramLogins.delete(prepared(login));
+    if (credentials === undefined) return void this.users.delete(login);
+    this.users.set(login, credentials);
+    this.decoyHash ??= credentials.hash;
+    this.decoyKeys ??= credentials.scram;
+    if (credentials.scram) this.scramLogins.set(prepared(login), login);
+  }
+
+  /** Returns whether the request names one of these users, for a password or for SCRAM. */
+  hasUser({ authMethod, authData, userName }: AuthRequest): boolean {
+    if (authMethod === undefined) return userName !== undefined && this.users.has(userName);
+    const first = authMethod === SCRAM_METHOD ? parseClientFirst(authData) : undefined;
+    return first !== undefined && this.users.has(this.scramLoginOf(first.login));
   }
 
   authenticate(request: AuthRequest): AuthDecision | Promise<AuthDecision> {
@@ -201,33 +216,4 @@ type Accepted = Extract<AuthDecision, { kind: 'accept' }>;
 
 function accept(login: string): Accepted {
   return { kind: 'accept', ...splitLogin(login) };
-}
-
-/** Admits `runningMax` callers at a time, in order, while at most `waitingMax` wait. */
-class Semaphore {
-  private running = 0;
-  private readonly waiting: (() => void)[] = [];
-  private readonly runningMax: number;
-  private readonly waitingMax: number;
-
-  constructor(runningMax: number, waitingMax: number) {
-    this.runningMax = runningMax;
-    this.waitingMax = waitingMax;
-  }
-
-  /** Resolves when the caller may run; it must then call `leave` once. Returns undefined if too many are waiting. */
-  enter(): Promise<void> | undefined {
-    if (this.running < this.runningMax) {
-      this.running += 1;
-      return Promise.resolve();
-    }
-    if (this.waiting.length >= this.waitingMax) return undefined;
-    return new Promise(resolve => this.waiting.push(resolve));
-  }
-
-  leave(): void {
-    const next = this.waiting.shift();
-    if (next) next();
-    else this.running -= 1;
-  }
 }

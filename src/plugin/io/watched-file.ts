@@ -7,6 +7,9 @@ import { UNREAD_REMEDY } from '../../base/written-text.js';
 
 const FILE_BYTES_MAX = 256 * 1024 * 1024;
 
+/** Reads a file, and passes its text to `apply` now and after each change. */
+export type Watch = (path: string, apply: (text: string) => void) => Promise<void>;
+
 /**
  * A file that may be changed while it is in use. It is looked at every `pollMs`; its new content replaces the
  * old only when it parses, so a half-edited file never locks anybody out. Polling works on every file system

@@ -97,6 +97,12 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(output).toMatch(/"topic":"demo\/state".*"who":"sensor-17".*^\{"openapi":"3\.1/ms);
   });
 
+  it('logins: a stored user publishes under stored rules', async () => {
+    expect(await paste(blocks('docs/logins.md')[0]!)).toMatch(
+      /^acme +user bob +allow +all +home\/# .*^on$/ms,
+    );
+  });
+
   it('tenants: a tenant moves to a group of stores with its data', async () => {
     const output = await paste(blocks('docs/tenants.md')[0]!);
     expect(output).toMatch(/^default +gold +kept there\non$/m);

@@ -1,0 +1,128 @@
+import { type Command, InvalidArgumentError, Option } from 'commander';
+import { askAdmin, withQuery } from '../../admin/io/client.js';
+import type { UserRow } from '../../api/routes/access.js';
+import type { RuleList } from '../../records/access.js';
+import { type AskingOptions, allPages, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { askTwice, readLine } from '../prompt.js';
+import { rulesText, usersText } from '../tables/access.js';
+
+/** Defines the commands `shoalmq users …` and `shoalmq acl …`. */
+
+const USERS_HELP = `
+  $ shoalmq users set alice
+  $ printf %s "$SECRET" | shoalmq users set bob --tenant acme --stdin    # logs in as acme/bob
+  $ shoalmq users list
+  $ shoalmq users delete alice
+
+The users can log in where auth.login has the link { kind: users }. A new password disconnects the user's clients.`;
+
+const ACL_HELP = `
+  $ shoalmq acl set --user alice 'deny all home/secret/#' 'allow all home/#'
+  $ shoalmq acl set --tenant acme 'allow publish devices/\${clientid}/#'    # for all clients of acme
+  $ shoalmq acl list
+  $ shoalmq acl delete --user alice
+
+A rule is allow or deny, then publish, subscribe or all, then a filter. The first rule that matches decides: those of
+the client id, then those of the user, then those for all. They apply where auth.rights has the link { kind: rules }.`;
+
+const USERS = '/api/v1/users';
+const RULES = '/api/v1/access-rules';
+
+type Options = AskingOptions & {
+  json?: true;
+  tenant?: string;
+  stdin?: true;
+  scram?: true;
+  user?: string;
+  client?: string;
+};
+
+export function addUserCommands(program: Command, reader: ConfigReader): void {
+  const ask = group(program, reader, 'users', 'manage the users that are stored in the cluster', USERS_HELP);
+  const pathOf = (name: string, { tenant }: Options) =>
+    withQuery(`${USERS}/${encodeURIComponent(name)}`, { tenant });
+  ask('set <name>', 'add a user, or set its password')
+    .option('--stdin', 'read the password from standard input instead of asking twice')
+    .option('--scram', 'let the user log in by SCRAM-SHA-256 too')
+    .action(async (name: string, options: Options) => {
+      const port = portOf(options, reader);
+      const password = options.stdin ? await readLine(process.stdin) : await askTwice(name);
+      print(
+        usersText([await askAdmin(port, 'PUT', pathOf(name, options), { password, scram: options.scram })]),
+      );
+    });
+  ask('list', 'list the users')
+    .option('--json', 'print JSON instead of a table')
+    .action(async (options: Options) => {
+      const items = await allPages<UserRow>(portOf(options, reader), USERS, options.tenant);
+      print(options.json ? JSON.stringify({ items }) : usersText(items));
+    });
+  ask('delete <name>', 'delete a user, and disconnect its clients').action(
+    async (name: string, options: Options) => {
+      await askAdmin(portOf(options, reader), 'DELETE', pathOf(name, options));
+      print('the user is deleted');
+    },
+  );
+  addAclCommands(program, reader);
+}
+
+function addAclCommands(program: Command, reader: ConfigReader): void {
+  const ask = group(
+    program,
+    reader,
+    'acl',
+    'manage the access rules that are stored in the cluster',
+    ACL_HELP,
+  );
+  const targeted = (command: Command) =>
+    command
+      .option('--user <name>', 'the rules of this user; default: those for all clients of the tenant', named)
+      .addOption(
+        new Option('--client <id>', 'the rules of this client id').argParser(named).conflicts('user'),
+      );
+  targeted(ask('set', 'replace the rules of a user, a client id or all clients'))
+    .argument('<rules...>', 'rules such as "allow publish home/#"', withRule)
+    .action(async (rules: object[], options: Options) => {
+      print(rulesText([await askAdmin(portOf(options, reader), 'PUT', rulesPath(options), { rules })]));
+    });
+  ask('list', 'list the rules')
+    .option('--json', 'print JSON instead of a table')
+    .action(async (options: Options) => {
+      const items = await allPages<RuleList>(portOf(options, reader), RULES, options.tenant);
+      print(options.json ? JSON.stringify({ items }) : rulesText(items));
+    });
+  targeted(ask('delete', 'delete the rules of a user, a client id or all clients')).action(
+    async (options: Options) => {
+      await askAdmin(portOf(options, reader), 'DELETE', rulesPath(options));
+      print('the rules are deleted');
+    },
+  );
+}
+
+/** Adds a group of commands, and returns a function that adds a command to it. */
+function group(program: Command, reader: ConfigReader, name: string, purpose: string, help: string) {
+  const parent = program.command(name).description(purpose).addHelpText('after', help);
+  return (usage: string, description: string): Command =>
+    asking(parent.command(usage).description(description), reader)
+      .option('--tenant <tenant>', usage === 'list' ? 'only this tenant' : 'the tenant; default: "default"')
+      .addHelpText('after', help);
+}
+
+/** An empty variable in a script must not turn the rules of one user into rules for all. */
+function named(text: string): string {
+  if (text === '') throw new InvalidArgumentError('The name is empty.');
+  return text;
+}
+
+function rulesPath({ user, client, tenant }: Options): string {
+  const name = encodeURIComponent(user ?? client ?? '');
+  const subject = name === '' ? 'all' : `${user === undefined ? 'clients' : 'users'}/${name}`;
+  return withQuery(`${RULES}/${subject}`, { tenant });
+}
+
+function withRule(text: string, earlier: object[] = []): object[] {
+  const [, permission, action, topic] = /^(allow|deny) +(publish|subscribe|all) +(.+)$/s.exec(text) ?? [];
+  if (topic === undefined)
+    throw new InvalidArgumentError('Write a rule in quotes, such as "allow publish home/#".');
+  return [...earlier, { permission, action, topic }];
+}

@@ -1,0 +1,130 @@
+import { z } from 'zod';
+
+/** Declares the links of `auth.login` and `auth.rights`. docs/logins.md explains their keys. */
+
+const text = z.string().min(1).max(4096);
+const texts = z.union([text, z.array(text).min(1)]);
+/** YAML reads `7` and `true` as no strings, but they mean the same here. */
+const word = z.union([z.string(), z.number(), z.boolean()]).pipe(z.coerce.string());
+const whole = (initial: number, low: number, high: number) =>
+  z.number().int().min(low).max(high).default(initial);
+
+/** A client must not be able to choose the server, so no placeholder may stand before the path. */
+const url = text.refine(
+  value => /^https?:\/\/[^/?#{}]+([/?]|$)/.test(value) && URL.canParse(value),
+  'must begin with http:// or https:// and a host without placeholders',
+);
+
+const http = (cacheSeconds: number) => ({
+  kind: z.literal('http'),
+  url,
+  method: z
+    .string()
+    .toUpperCase()
+    .pipe(z.enum(['POST', 'GET']))
+    .default('POST'),
+  headers: z
+    .record(
+      z.string().regex(/^[\w!#$%&'*+.^`|~-]+$/),
+      word.pipe(z.string().regex(/^[ -~]*$/, 'must be printable ASCII')),
+    )
+    .default({}),
+  body: z.record(z.string(), z.json()).default({}),
+  caFile: text.optional(),
+  timeoutMs: whole(5_000, 10, 600_000),
+  connectionsMax: whole(128, 1, 4_096),
+  queueMax: whole(10_000, 0, 1_000_000),
+  cacheSeconds: whole(cacheSeconds, 0, 86_400),
+  cacheEntriesMax: whole(100_000, 2, 10_000_000),
+});
+
+const ALGORITHM = /^((HS|RS|PS|ES)(256|384|512)|EdDSA|Ed25519)$/;
+
+const jwt = z
+  .strictObject({
+    kind: z.literal('jwt'),
+    from: z.enum(['password', 'username']).default('password'),
+    secretFile: text.optional(),
+    secretEncoding: z.enum(['text', 'base64']).default('text'),
+    publicKeyFile: text.optional(),
+    jwksUrl: url.optional(),
+    jwksRefreshSeconds: whole(300, 1, 86_400),
+    algorithms: z
+      .array(z.string().regex(ALGORITHM, 'must be a signature algorithm such as RS256'))
+      .min(1)
+      .optional(),
+    issuer: texts.optional(),
+    audience: texts.optional(),
+    claims: z.record(z.string(), word).default({}),
+    userClaim: text.optional(),
+    tenantClaim: text.optional(),
+    aclClaim: text.default('acl'),
+    leewaySeconds: whole(0, 0, 3_600),
+  })
+  .refine(
+    ({ secretFile, publicKeyFile, jwksUrl }) =>
+      [secretFile, publicKeyFile, jwksUrl].filter(Boolean).length === 1,
+    'needs exactly one of secretFile, publicKeyFile and jwksUrl',
+  )
+  .refine(
+    ({ algorithms = [], secretFile }) =>
+      algorithms.every(name => name.startsWith('HS') === (secretFile !== undefined)),
+    'needs HS algorithms for a secret, and others for public keys',
+  );
+
+const LINKS_MAX = 16;
+
+export const loginLinks = z
+  .array(
+    z.discriminatedUnion('kind', [
+      z.strictObject({ kind: z.literal('certificate') }),
+      z.strictObject({ kind: z.literal('passwordFile'), file: text }),
+      z.strictObject({ kind: z.literal('users') }),
+      jwt,
+      z.strictObject({ ...http(0), tenantField: text.optional() }),
+      z.strictObject({ kind: z.literal('plugin'), module: text }),
+    ]),
+  )
+  .max(LINKS_MAX)
+  .default([]);
+
+export const rightsLinks = z
+  .array(
+    z.discriminatedUnion('kind', [
+      z.strictObject({ kind: z.literal('aclFile'), file: text }),
+      z.strictObject({ kind: z.literal('rules') }),
+      z.strictObject(http(60)),
+      z.strictObject({
+        kind: z.literal('plugin'),
+        module: text,
+        otherwise: z.enum(['deny', 'next']).default('deny'),
+      }),
+    ]),
+  )
+  .max(LINKS_MAX)
+  .default([]);
+
+/** Describes the faults inside a list of links without their values, which may be secrets. */
+export function linkFaults(key: string, source: string, { issues }: z.ZodError): string {
+  const placeOf = (path: readonly PropertyKey[]) =>
+    path.map(step => (typeof step === 'number' ? `[${step}]` : `.${String(step)}`)).join('');
+  return issues.map(({ path, message }) => `${key}${placeOf(path)} (from ${source}): ${message}`).join('; ');
+}
+
+const HIDDEN = '(not shown)';
+
+/** Hides every part of a link's requests that could hold a secret. Only a placeholder by itself is certainly none. */
+export function withoutLinkSecrets<Link extends object>(link: Link): Link {
+  const shown = Object.entries(link).map(([name, value]) => {
+    if (name === 'headers' || name === 'body') return [name, hidden(value)];
+    if (name !== 'url' && name !== 'jwksUrl') return [name, value];
+    return [name, value.replace(/\/\/[^/?]*@/, `//${HIDDEN}@`).replace(/\?.*/s, `?${HIDDEN}`)];
+  });
+  return Object.fromEntries(shown);
+}
+
+function hidden(fields: object): object {
+  const shown = (value: unknown) =>
+    typeof value === 'string' && /^\$\{[\w.]+\}$/.test(value) ? value : HIDDEN;
+  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, shown(value)]));
+}

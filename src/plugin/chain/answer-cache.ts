@@ -1,0 +1,46 @@
+import type { Clock } from '../../base/env.js';
+
+/** An answer to a longer question is not kept, so that the number of entries also bounds their bytes. */
+const KEY_LENGTH_MAX = 1024;
+
+/** Keeps answers for a while, and lets equal questions that are under way share one request. Failures are not kept. */
+export class AnswerCache<Answer> {
+  private readonly clock: Clock;
+  private readonly keptMs: number;
+  private readonly entriesMax: number;
+  private readonly underWay = new Map<string, Promise<Answer>>();
+  /** New entries go to `young`. When it holds half of the allowed entries, it replaces `old`. */
+  private young = new Map<string, { readonly answer: Answer; readonly untilMs: number }>();
+  private old: typeof this.young = new Map();
+
+  constructor(clock: Clock, seconds: number, entriesMax: number) {
+    this.clock = clock;
+    this.keptMs = seconds * 1_000;
+    this.entriesMax = entriesMax;
+  }
+
+  /** Returns a kept answer at once, or else the promise of a request. */
+  get(key: string, request: () => Promise<Answer>): Answer | Promise<Answer> {
+    const entry = this.young.get(key) ?? this.old.get(key);
+    const nowMs = this.clock.monotonicMs();
+    if (entry !== undefined && nowMs < entry.untilMs) return entry.answer;
+    let pending = this.underWay.get(key);
+    if (pending === undefined) {
+      pending = request()
+        .then(answer => this.keep(key, answer, nowMs + this.keptMs))
+        .finally(() => this.underWay.delete(key));
+      this.underWay.set(key, pending);
+    }
+    return pending;
+  }
+
+  private keep(key: string, answer: Answer, untilMs: number): Answer {
+    if (this.keptMs === 0 || key.length > KEY_LENGTH_MAX) return answer;
+    if (2 * (this.young.size + 1) > this.entriesMax) {
+      this.old = this.young;
+      this.young = new Map();
+    }
+    this.young.set(key, { answer, untilMs });
+    return answer;
+  }
+}

@@ -1,0 +1,147 @@
+import { splitLogin } from '../credentials.js';
+import {
+  type AuthDecision,
+  type Authenticator,
+  type AuthRequest,
+  acceptAll,
+  DEFAULT_TENANT,
+  type Identity,
+  pass,
+  REFUSE,
+  refuse,
+  unknownMethod,
+} from '../plugin.js';
+
+export interface LoginLink {
+  /** The link's name in the log, such as `auth.login[0] (jwt)`. */
+  readonly name: string;
+  readonly authenticator: LinkAuthenticator;
+  /** True if the link decides on every client, whatever `hasUser` says. */
+  readonly isFinal?: boolean;
+}
+
+export interface LinkAuthenticator extends Authenticator {
+  /**
+   * Tells without hashing whether a store of passwords has the user. If it has not, the chain asks it only after all
+   * other links have passed, so that an unknown user takes as long as a wrong password and later links pay nothing.
+   */
+  hasUser?(request: AuthRequest): boolean;
+}
+
+/** The exchange of one link, with the request that began it. */
+interface Exchange {
+  readonly link: LoginLink;
+  readonly inner: object;
+  readonly request: AuthRequest;
+}
+
+/** Asks its links in order. The first that does not pass decides. */
+export class LoginChain implements Authenticator {
+  private readonly links: readonly LoginLink[];
+  private readonly seen: unknown[] = [];
+  private changes = 0;
+
+  constructor(links: readonly LoginLink[]) {
+    this.links = links;
+  }
+
+  get version(): number {
+    for (const [at, { authenticator }] of this.links.entries()) {
+      if (this.seen[at] !== authenticator.version) this.changes++;
+      this.seen[at] = authenticator.version;
+    }
+    return this.changes;
+  }
+
+  async authenticate(request: AuthRequest): Promise<AuthDecision> {
+    const passed: string[] = [];
+    let decoy: LoginLink | undefined;
+    for (const link of this.links) {
+      const isUnknown = !link.isFinal && link.authenticator.hasUser?.(request) === false;
+      if (isUnknown) decoy ??= link;
+      const decision = isUnknown
+        ? pass('there is no such user')
+        : await link.authenticator.authenticate(request);
+      if (decision.kind !== 'refuse' || !decision.passes) return decidedBy(link, request, decision);
+      passed.push(`${link.name}: ${decision.detail ?? decision.reason}`);
+    }
+    const decision =
+      decoy === undefined || showsNothing(request)
+        ? refusalOfUnknown(request)
+        : decidedBy(decoy, request, await decoy.authenticator.authenticate(request));
+    return decision.kind === 'refuse' ? { ...decision, detail: passed.join('; ') } : decision;
+  }
+
+  async continue(exchange: object, data: Uint8Array | undefined): Promise<AuthDecision> {
+    const { link, inner, request } = exchange as Exchange;
+    return decidedBy(link, request, await link.authenticator.continue(inner, data));
+  }
+
+  /** Asks only the link that admitted the client. */
+  isKnown(identity: Identity): boolean {
+    const link = this.links.find(({ name }) => name === identity.grant?.link);
+    return link?.authenticator.isKnown?.(identity) ?? true;
+  }
+}
+
+function decidedBy(link: LoginLink, request: AuthRequest, decision: AuthDecision): AuthDecision {
+  if (decision.kind === 'continue')
+    return { ...decision, exchange: { link, inner: decision.exchange, request } satisfies Exchange };
+  if (decision.kind === 'refuse')
+    return {
+      ...decision,
+      detail: decision.detail === undefined ? link.name : `${link.name}: ${decision.detail}`,
+    };
+  const { established, remoteAddress, certificate } = request;
+  const peer = established?.grant?.peer ?? { remoteAddress, commonName: certificate?.commonName ?? '' };
+  return { ...decision, grant: { ...decision.terms, link: link.name, peer } };
+}
+
+/** Returns whether a client sends no user name, password or authentication method. */
+export function showsNothing({ userName, password, authMethod }: AuthRequest): boolean {
+  return userName === undefined && password === undefined && authMethod === undefined;
+}
+
+function refusalOfUnknown(request: AuthRequest): AuthDecision {
+  if (request.authMethod !== undefined) return unknownMethod(request.authMethod);
+  return showsNothing(request)
+    ? refuse(REFUSE.NOT_AUTHORIZED, 'anonymous clients are not let in')
+    : wrongLogin();
+}
+
+/** Refuses a client with the words that every wrong login gets. Only operators see `detail`. */
+export function wrongLogin(detail?: string): AuthDecision {
+  return {
+    kind: 'refuse',
+    reasonCode: REFUSE.BAD_USER_NAME_OR_PASSWORD,
+    reason: 'bad user name or password',
+    detail,
+  };
+}
+
+/** Refuses a client because a server that a link depends on has given no answer. */
+export function unavailable(detail: string): AuthDecision {
+  return {
+    kind: 'refuse',
+    reasonCode: REFUSE.SERVER_UNAVAILABLE,
+    reason: 'the login server is unavailable',
+    detail,
+  };
+}
+
+/** Returns a link that decides without an exchange of AUTH packets. */
+export function inOneStep(authenticate: Authenticator['authenticate']): Authenticator {
+  return { authenticate, continue: acceptAll.continue };
+}
+
+export const byCertificate = inOneStep(({ certificate, authMethod }) => {
+  if (!certificate?.commonName) return pass('the client has no certificate with a common name');
+  if (authMethod !== undefined) return pass('the client names an authentication method');
+  return { kind: 'accept', ...splitLogin(certificate.commonName) };
+});
+
+export const anonymously = inOneStep(request =>
+  showsNothing(request)
+    ? { kind: 'accept', tenant: DEFAULT_TENANT, user: '' }
+    : pass('the client is not anonymous'),
+);

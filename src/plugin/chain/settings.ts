@@ -1,0 +1,52 @@
+/** The links of `auth.login` and `auth.rights` as plain data. config/auth-links.ts validates them. */
+
+export type Json = string | number | boolean | null | Json[] | { [name: string]: Json };
+
+export interface HttpSettings {
+  readonly kind: 'http';
+  readonly url: string;
+  readonly method: 'POST' | 'GET';
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body: Readonly<Record<string, Json>>;
+  readonly caFile?: string | undefined;
+  readonly timeoutMs: number;
+  readonly connectionsMax: number;
+  readonly queueMax: number;
+  readonly cacheSeconds: number;
+  readonly cacheEntriesMax: number;
+}
+
+export interface HttpLoginSettings extends HttpSettings {
+  readonly tenantField?: string | undefined;
+}
+
+export interface JwtSettings {
+  readonly kind: 'jwt';
+  readonly from: 'password' | 'username';
+  readonly secretFile?: string | undefined;
+  readonly secretEncoding: 'text' | 'base64';
+  readonly publicKeyFile?: string | undefined;
+  readonly jwksUrl?: string | undefined;
+  readonly jwksRefreshSeconds: number;
+  readonly algorithms?: readonly string[] | undefined;
+  readonly issuer?: string | string[] | undefined;
+  readonly audience?: string | string[] | undefined;
+  readonly claims: Readonly<Record<string, string>>;
+  readonly userClaim?: string | undefined;
+  readonly tenantClaim?: string | undefined;
+  readonly aclClaim: string;
+  readonly leewaySeconds: number;
+}
+
+export type LoginSettings =
+  | { readonly kind: 'certificate' | 'users' }
+  | { readonly kind: 'passwordFile'; readonly file: string }
+  | { readonly kind: 'plugin'; readonly module: string }
+  | JwtSettings
+  | HttpLoginSettings;
+
+export type RightsSettings =
+  | { readonly kind: 'rules' }
+  | { readonly kind: 'aclFile'; readonly file: string }
+  | { readonly kind: 'plugin'; readonly module: string; readonly otherwise: 'deny' | 'next' }
+  | HttpSettings;

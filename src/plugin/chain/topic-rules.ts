@@ -1,0 +1,124 @@
+import { covers, intersects } from '../acl.js';
+import { filterFault } from '../acl-file.js';
+import type { Action, Identity, TopicRule } from '../plugin.js';
+import {
+  fill,
+  IDENTITY_PLACEHOLDERS,
+  identityValues,
+  placeholderFault,
+  placeholdersOf,
+  type Values,
+} from './template.js';
+
+/**
+ * Lists of rules in EMQX's forms, as tokens, login servers and the cluster's store have them. The first rule that
+ * matches decides. An allowing rule matches a filter that it covers whole, and a denying rule one that it overlaps.
+ */
+
+export const RULES_MAX = 1_000;
+
+/** A topic with this prefix matches only that very text. */
+const LITERAL = 'eq ';
+const ACTIONS: ReadonlyMap<unknown, TopicRule['action']> = new Map([
+  ['publish', 'publish'],
+  ['pub', 'publish'],
+  ['subscribe', 'subscribe'],
+  ['sub', 'subscribe'],
+  ['all', 'all'],
+]);
+
+export function isObject(json: unknown): json is Readonly<Record<string, unknown>> {
+  return typeof json === 'object' && json !== null && !Array.isArray(json);
+}
+
+/** Reads a list of rules, or an object with lists of topics that denies everything else. Returns a string for a fault. */
+export function readRules(json: unknown): TopicRule[] | string {
+  const listed = isObject(json)
+    ? Object.entries(json).map(([action, topics]) => ({ permission: 'allow', action, topics }))
+    : json;
+  if (!Array.isArray(listed)) return 'the rules are neither a list nor an object';
+  const rules: TopicRule[] = [];
+  for (const [index, item] of listed.entries()) {
+    const rule = readRule(item);
+    if (typeof rule === 'string') return `rule ${index + 1} ${rule}`;
+    rules.push(...rule);
+  }
+  if (rules.length > RULES_MAX) return `the rules have more than ${RULES_MAX} topics`;
+  return isObject(json) ? [...rules, { permission: 'deny', action: 'all' }] : rules;
+}
+
+function readRule(json: unknown): TopicRule[] | string {
+  if (!isObject(json)) return 'is not an object';
+  const { permission, action: word, topic, topics = [topic], qos: levels, retain = 'all', ...others } = json;
+  // An unknown field may be a condition, and ignoring it would widen the rule.
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) return `has the unknown field ${JSON.stringify(unknown.slice(0, 40))}`;
+  if (permission !== 'allow' && permission !== 'deny') return 'needs the permission allow or deny';
+  const action = ACTIONS.get(word);
+  if (action === undefined) return 'needs the action publish, subscribe or all';
+  if (levels !== undefined && !/^[012](, ?[012])*$/.test(String(levels)))
+    return 'has a qos other than 0, 1 and 2';
+  if (!/^(all|true|false)$/.test(String(retain))) return 'has a retain other than true, false and all';
+  if (!Array.isArray(topics) || (topic !== undefined && 'topics' in json))
+    return 'needs either topic or topics';
+  const fault = topics.map(topicFault).find(one => one !== undefined);
+  if (fault !== undefined) return fault;
+  const conditions = {
+    ...(levels !== undefined && { qos: String(levels).split(',').map(Number) }),
+    ...(retain !== 'all' && { retain: String(retain) === 'true' }),
+  };
+  return topics.map(one => ({ permission, action, topic: one, ...conditions }));
+}
+
+function topicFault(topic: unknown): string | undefined {
+  if (typeof topic !== 'string' || topic === '') return 'needs a topic';
+  if (topic.startsWith(LITERAL)) return undefined;
+  const fault = filterFault(topic.split('/'));
+  if (fault !== undefined) return `has a topic in which ${fault.slice(0, 100)}`;
+  return placeholderFault(placeholdersOf(topic), IDENTITY_PLACEHOLDERS);
+}
+
+export function ruleText({ permission, action, topic = 'everything else' }: TopicRule): string {
+  return JSON.stringify(`${permission} ${action} ${topic}`);
+}
+
+/** The rules of one client, with its names in place of the placeholders. */
+export class ClientRules {
+  private readonly entries: { readonly rule: TopicRule; readonly levels: readonly string[] | undefined }[] =
+    [];
+
+  constructor(rules: readonly TopicRule[], identity: Identity) {
+    const values = identityValues(identity);
+    for (const rule of rules) {
+      const isFilter = rule.topic !== undefined && !rule.topic.startsWith(LITERAL);
+      const levels = isFilter ? levelsOf(rule, values) : undefined;
+      if (!isFilter || levels !== undefined) this.entries.push({ rule, levels });
+    }
+  }
+
+  /** Returns the first rule that matches. */
+  find(action: Action, topic: string, qos: number, retain: boolean): TopicRule | undefined {
+    const wanted = topic.split('/');
+    return this.entries.find(({ rule, levels }) => {
+      if ((rule.action !== 'all' && rule.action !== action) || rule.qos?.includes(qos) === false)
+        return false;
+      if (action === 'publish' && rule.retain === !retain) return false;
+      if (levels === undefined) return rule.topic === undefined || rule.topic === LITERAL + topic;
+      return rule.permission === 'allow' ? covers(levels, wanted) : intersects(levels, wanted);
+    })?.rule;
+  }
+}
+
+/**
+ * Fills in a rule's filter. A value that is empty or contains `/`, `+` or `#` could reach other topics, so it voids an
+ * allowing rule, and widens a denying one to everything from that level on.
+ */
+function levelsOf({ topic, permission }: TopicRule, values: Values): string[] | undefined {
+  const levels: string[] = [];
+  for (const level of topic!.split('/')) {
+    if (placeholdersOf(level).some(name => /^$|[/+#]/.test(values(name))))
+      return permission === 'deny' ? [...levels, '#'] : undefined;
+    levels.push(fill(level, values));
+  }
+  return levels;
+}

@@ -1,0 +1,83 @@
+import type { Subject } from '../plugin/chain/stored-rules.js';
+import { readRules } from '../plugin/chain/topic-rules.js';
+import { type Credentials, isWholeHash, joinLogin, loginFault, parseScram } from '../plugin/credentials.js';
+import type { StoredAccess } from '../plugin/io/auth.js';
+import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
+import { prefixOf, type RecordChange, type RecordKind, readRecord } from './records.js';
+
+/** The kinds `user` and `rules`, which the links `users` and `rules` of the chains use. */
+
+export interface User {
+  readonly tenant: string;
+  readonly name: string;
+  /** The argon2id hash of the password. */
+  readonly hash: string;
+  /** The SCRAM keys in the form of the password file, if the user may log in by SCRAM. */
+  readonly scram?: string | undefined;
+  readonly changedAtMs: number;
+}
+
+export interface RuleList extends Subject {
+  readonly rules: readonly TopicRule[];
+  readonly changedAtMs: number;
+}
+
+/** The id of a user is `TENANT/NAME`. */
+export const USER: RecordKind<User> = {
+  name: 'user',
+  read(json) {
+    const { tenant, name, hash, scram, changedAtMs } = json as User;
+    const isWhole = isWholeHash(hash) && (scram === undefined || parseScram(scram) !== undefined);
+    return isWhole && Number.isFinite(changedAtMs) && userFault(tenant, name) === undefined
+      ? (json as User)
+      : undefined;
+  },
+};
+
+/** The id of a list of rules is `TENANT/KIND/NAME`. */
+export const RULE_LIST: RecordKind<RuleList> = {
+  name: 'rules',
+  read(json) {
+    const list = json as RuleList;
+    const rules = Array.isArray(list.rules) ? readRules(list.rules) : '';
+    return typeof rules === 'string' ? undefined : { ...list, rules };
+  },
+};
+
+export function userId({ tenant, name }: Pick<User, 'tenant' | 'name'>): string {
+  return `${tenant}/${name}`;
+}
+
+export function ruleListId({ tenant, kind, name }: Subject): string {
+  return `${tenant}/${kind}/${name}`;
+}
+
+export function tenantFault(tenant: string): string | undefined {
+  return tenant.includes('/') ? 'a tenant with stored users or rules cannot have "/" in its name' : undefined;
+}
+
+/** Says why no client could log in as this user. The user name in CONNECT is `TENANT/NAME`, as in the password file. */
+export function userFault(tenant: string, name: string): string | undefined {
+  if (tenant === DEFAULT_TENANT && name.includes('/'))
+    return `a user name of the tenant ${DEFAULT_TENANT} cannot contain "/": name the tenant separately`;
+  return tenantFault(tenant) ?? loginFault(joinLogin(tenant, name));
+}
+
+/** Applies changes of records of any kind to a thread's users and rules. */
+export function applyAccess({ users, rules }: StoredAccess, changes: readonly RecordChange[]): void {
+  for (const [key, text] of changes) {
+    const [, , tenant = '', ...rest] = key.split('/');
+    if (users !== undefined && key.startsWith(prefixOf(USER))) {
+      const name = rest.join('/');
+      if (userFault(tenant, name) === undefined)
+        users.set(joinLogin(tenant, name), credentialsOf(readRecord(USER, text)));
+    } else if (rules !== undefined && key.startsWith(prefixOf(RULE_LIST))) {
+      const subject = { tenant, kind: rest[0] as Subject['kind'], name: rest.slice(1).join('/') };
+      rules.set(subject, readRecord(RULE_LIST, text)?.rules);
+    }
+  }
+}
+
+function credentialsOf(user: User | undefined): Credentials | undefined {
+  return user && { hash: user.hash, scram: user.scram === undefined ? undefined : parseScram(user.scram) };
+}

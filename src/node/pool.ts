@@ -19,3 +19,20 @@ export function openPool(role: Role, count: number): TaskPool {
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB[role] },
   });
 }
+
+/** A hash thread ends after this long without work, and gives its memory back. */
+const HASH_IDLE_MS = 60_000;
+
+/** Creates the pool of threads/hash-pool.ts. `isPinned` says that the calling thread is bound to one CPU. */
+export function openHashPool(threadsMax: number, isPinned: boolean): Piscina {
+  return new Piscina({
+    filename: new URL('../../workers/hash.js', import.meta.url).href,
+    minThreads: 0,
+    maxThreads: threadsMax,
+    idleTimeout: HASH_IDLE_MS,
+    atomics: 'disabled',
+    recordTiming: false,
+    workerData: { isPinned },
+    resourceLimits: { maxYoungGenerationSizeMb: 1 },
+  });
+}

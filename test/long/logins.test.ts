@@ -1,8 +1,11 @@
 /** The chains on real nodes: the documented file, a storm of logins, and stored users in a backup and a cluster. */
+import { execFileSync } from 'node:child_process';
+import { closeSync, openSync } from 'node:fs';
 import { join } from 'node:path';
 import { SignJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
+import { setPassword } from '../../src/plugin/io/password-edit.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, runCli, type Settings } from '../e2e/broker.js';
 import { attempt, connackCode, connect, cutAllClients, sleep } from '../e2e/client/client.js';
@@ -92,6 +95,25 @@ describe('a standalone node', () => {
     expect(new Set(await Promise.all(waiting))).toEqual(new Set([0x88]));
     isHanging = false;
     expect(await codeFor(broker, 'later', 'x')).toBe(0);
+  });
+
+  it("checks passwords while libuv's threads are all blocked", async () => {
+    const passwordFile = fileWith('');
+    await setPassword(passwordFile, 'ann', 'pw', 'argon2');
+    const pipe = `${passwordFile}.pipe`;
+    execFileSync('mkfifo', [pipe]);
+    // Opening a pipe without a writer blocks a thread of libuv, as a hanging DNS server does.
+    const source = `import { open } from 'node:fs';
+      export const hooks = { observer: { published() { for (let i = 0; i < 4; i++) open(${JSON.stringify(pipe)}, 'r', () => {}); } } };`;
+    const broker = await started({
+      'auth.passwordFile': passwordFile,
+      'auth.plugin': fileWith(source, 'plugin.mjs'),
+      'limits.authCacheSeconds': 0,
+    });
+    const ann = await connect(broker, { version: 5, username: 'ann', password: 'pw' });
+    await ann.publish('t', 'block', { qos: 1 });
+    onTestFinished(() => closeSync(openSync(pipe, 'r+')));
+    expect([await codeFor(broker, 'ann', 'wrong'), await codeFor(broker, 'ann', 'pw')]).toEqual([0x86, 0]);
   });
 
   it('manages users and rules by commands, and has them in a backup', async () => {

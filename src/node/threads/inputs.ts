@@ -55,7 +55,8 @@ export class ThreadInputs {
       remote,
       stored,
     };
-    if (role === 'mqtt') return { ...common, admission, links: this.linksOf(index, places) };
+    if (role === 'mqtt')
+      return { ...common, admission, hashThreads: plan.hash, links: this.linksOf(index, places) };
     const mqttPeers = this.peersOf('mqtt');
     const matchPeer = this.peersOf('match')[0] ?? 0;
     const served = mqttPeers.map((mqtt, shard) => [mqtt, this.matchPeerOf(shard)] as const);

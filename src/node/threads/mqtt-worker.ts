@@ -32,6 +32,7 @@ import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { createLog } from '../process/log.js';
+import { HashPool } from './hash-pool.js';
 import {
   type LinksControl,
   type LinksInput,
@@ -59,6 +60,8 @@ export interface MqttWorkerInput {
   readonly admission: AdmissionInput;
   /** CPU to bind the thread to; -1 for none. */
   readonly cpu: number;
+  /** The most threads on which this thread checks passwords. */
+  readonly hashThreads: number;
   /** Receives {@link MqttControl} messages and sends {@link MqttReport} messages. */
   readonly port: MessagePort;
 }
@@ -150,7 +153,8 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
     random: { u32: () => randomBytes(4).readUInt32LE(0) },
     log,
   };
-  const configured = await openAuth(input.config, env);
+  const hashing = new HashPool(input.hashThreads, input.cpu >= 0);
+  const configured = await openAuth(input.config, env, hashing.check);
   const auth = embedder?.hooks(configured) ?? configured;
   const port = input.remote === undefined ? undefined : await listenForLinks(input.config);
   const worker = new MqttWorker(input, env, auth, port, embedder);
@@ -159,6 +163,7 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
   } finally {
     await worker.close();
     await port?.close();
+    await hashing.close();
   }
 }
 

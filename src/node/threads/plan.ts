@@ -7,6 +7,8 @@ export interface ThreadPlan {
   readonly mqtt: number;
   readonly match: number;
   readonly apply: number;
+  /** The most threads on which each mqtt thread checks passwords. Together they are about as many as the CPUs. */
+  readonly hash: number;
   /** Returns the CPU to which the thread with this mesh index is pinned, or -1. */
   cpuOf(peer: number): number;
 }
@@ -53,9 +55,10 @@ export function planThreads(
   const mqtt = serves ? count(threads.mqtt, Math.max(1, forClients - forMatching)) : 0;
   const match = serves ? count(threads.match, forMatching) : 0;
   const apply = isBusy ? Math.max(count(threads.apply, 1), stores) : 0;
+  const hash = Math.max(1, Math.round(whole / Math.max(1, mqtt)));
   const { pin } = threads;
   const enough = cpus >= numbers.length && whole >= Math.max(PINNING_CPUS_MIN, mqtt + match + apply);
   const used = pin === 'off' || (pin === 'auto' && !enough) ? [] : pin === 'auto' ? numbers : pin;
-  if (used.length === 0) return { mqtt, match, apply, cpuOf: () => -1 };
-  return { mqtt, match, apply, cpuOf: peer => (peer === 0 ? -1 : used[(peer - 1) % used.length]!) };
+  if (used.length === 0) return { mqtt, match, apply, hash, cpuOf: () => -1 };
+  return { mqtt, match, apply, hash, cpuOf: peer => (peer === 0 ? -1 : used[(peer - 1) % used.length]!) };
 }

@@ -13,6 +13,7 @@ import {
   permitAll,
 } from '../plugin.js';
 import type { PasswordAuthenticator } from './password.js';
+import type { PasswordCheck } from './password-hash.js';
 import { type AuthLimits, pluginFault, Sources } from './sources.js';
 import type { StoredUsers } from './stored-users.js';
 
@@ -62,10 +63,14 @@ export interface SingleSources {
  *
  * @throws ShoalError SHOAL_AUTH_FILE, SHOAL_AUTH_PLUGIN or SHOAL_CONFIG_INVALID.
  */
-export async function openAuth({ auth, limits }: AuthSettings, env: Env): Promise<Auth> {
+export async function openAuth(
+  { auth, limits }: AuthSettings,
+  env: Env,
+  check?: PasswordCheck,
+): Promise<Auth> {
   const scope = new Scope();
   try {
-    const sources = new Sources(limits, env, scope);
+    const sources = new Sources(limits, env, scope, check);
     const single = await openSingleSources(auth, sources);
     const hasChains = Boolean(auth.login?.length || auth.rights?.length);
     const chains = hasChains ? new (await import('./chains.js')).ChainOpener(sources) : undefined;

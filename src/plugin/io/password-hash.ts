@@ -1,22 +1,23 @@
-import { createHash, pbkdf2, timingSafeEqual } from 'node:crypto';
-import { promisify } from 'node:util';
-import { verify } from '@node-rs/argon2';
+import { createHash, pbkdf2Sync, timingSafeEqual } from 'node:crypto';
+import { verifySync } from '@node-rs/argon2';
 
-const derive = promisify(pbkdf2);
 const SHA512_BYTES = 64;
+
+/** Runs {@link isPasswordOfSync}, usually on another thread. */
+export type PasswordCheck = (hash: string, password: Uint8Array) => boolean | Promise<boolean>;
 
 /**
  * Whether `password` is the one of a line of the password file: argon2id, or what mosquitto_passwd writes, which is
  * `$7$ITERATIONS$SALT$HASH` (PBKDF2 with SHA-512) and up to mosquitto 1.6 `$6$SALT$HASH` (SHA-512 of password and salt).
  */
-export async function isPasswordOf(hash: string, password: Buffer): Promise<boolean> {
+export function isPasswordOfSync(hash: string, password: Uint8Array): boolean {
   const [, kind, ...parts] = hash.split('$') as [string, string, ...string[]];
-  if (kind !== '7' && kind !== '6') return verify(hash, password);
+  if (kind !== '7' && kind !== '6') return verifySync(hash, password);
   const wanted = Buffer.from(parts.at(-1)!, 'base64');
   const salt = Buffer.from(parts.at(-2)!, 'base64');
   const found =
     kind === '7'
-      ? await derive(password, salt, Number(parts[0]), SHA512_BYTES, 'sha512')
+      ? pbkdf2Sync(password, salt, Number(parts[0]), SHA512_BYTES, 'sha512')
       : createHash('sha512').update(password).update(salt).digest();
   return timingSafeEqual(found, wanted);
 }

@@ -12,12 +12,12 @@ import {
   unknownMethod,
 } from '../plugin.js';
 import { Semaphore } from '../semaphore.js';
-import { isPasswordOf } from './password-hash.js';
+import { isPasswordOfSync, type PasswordCheck } from './password-hash.js';
 import { prepared } from './prepared.js';
 import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
 
 /**
- * Authenticates users against a password file. Hashing runs on libuv's threads, never on the shard's own.
+ * Authenticates users against a password file. A node gives it a `check` that hashes on other threads.
  *
  * - An unknown user takes the same time as a wrong password, and gets the same refusal. SCRAM gives it a salt derived
  *   from its name, which is the same in every thread.
@@ -35,6 +35,8 @@ export interface PasswordOptions {
   readonly queueMax: number;
   readonly cacheEntriesMax: number;
   readonly cacheSeconds: number;
+  /** Without it, passwords are hashed on the calling thread. */
+  readonly check?: PasswordCheck | undefined;
 }
 
 interface VerifiedPassword {
@@ -147,7 +149,7 @@ export class PasswordAuthenticator implements Authenticator {
   ): Promise<AuthDecision> {
     await turn;
     try {
-      const isRight = await isPasswordOf(against, password);
+      const isRight = await (this.options.check ?? isPasswordOfSync)(against, password);
       if (!isRight || hash === undefined || this.users.get(login)?.hash !== hash) return WRONG;
       if (mac) this.remember(login, hash, mac);
       return accept(login);

@@ -10,6 +10,7 @@ import { parsePasswords } from '../credentials.js';
 import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../guard.js';
 import type { Hooks } from '../plugin.js';
 import type { PasswordAuthenticator, PasswordOptions } from './password.js';
+import type { PasswordCheck } from './password-hash.js';
 import { type Watch, WatchedFile } from './watched-file.js';
 
 export interface AuthLimits {
@@ -24,10 +25,12 @@ export class Sources {
   readonly env: Env;
   readonly scope: Scope;
   private readonly limits: AuthLimits;
+  private readonly check: PasswordCheck | undefined;
   private readonly files: WatchedFile[] = [];
   private readonly plugins = new Map<string, Hooks>();
 
-  constructor(limits: AuthLimits, env: Env, scope: Scope) {
+  constructor(limits: AuthLimits, env: Env, scope: Scope, check?: PasswordCheck) {
+    this.check = check;
     this.limits = limits;
     this.env = env;
     this.scope = scope;
@@ -45,6 +48,7 @@ export class Sources {
     const { limits } = this;
     return {
       anonymous,
+      check: this.check,
       verificationsMax: limits.authVerificationsMax,
       queueMax: limits.authQueueMax,
       cacheEntriesMax: limits.authCacheSeconds === 0 ? 0 : limits.authCacheEntriesMax,

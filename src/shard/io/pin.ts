@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { readlinkSync } from 'node:fs';
+import { readFileSync, readlinkSync } from 'node:fs';
 
 export type PinResult =
   | { readonly kind: 'pinned'; readonly cpu: number; readonly threadId: number }
@@ -35,5 +35,15 @@ export function pinThread(cpu: number): Promise<PinResult> {
         else resolve({ kind: 'not-pinned', reason: stderr.trim() || error.message });
       },
     );
+  });
+}
+
+/** Lets the calling thread run on all CPUs of the main thread, which is never pinned. A failure leaves it pinned. */
+export function unpinThread(): Promise<void> {
+  const threadId = kernelThreadId();
+  if (threadId === 0) return Promise.resolve();
+  const [, cpus = ''] = /^Cpus_allowed_list:\s*(\S+)$/m.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
+  return new Promise(resolve => {
+    execFile('taskset', ['-pc', cpus, String(threadId)], { timeout: TIMEOUT_MS }, () => resolve());
   });
 }

@@ -1,0 +1,10 @@
+import { workerData } from 'piscina';
+import type { HashTask } from '../src/node/threads/hash-pool.js';
+import { isPasswordOfSync } from '../src/plugin/io/password-hash.js';
+import { unpinThread } from '../src/shard/io/pin.js';
+
+// A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.
+if (workerData.isPinned) await unpinThread();
+
+/** The Piscina task of a hash thread, which checks one password. */
+export default ({ hash, password }: HashTask): boolean => isPasswordOfSync(hash, password);

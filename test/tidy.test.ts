@@ -103,7 +103,7 @@ const TOP_LEVEL: ReadonlySet<string> = new Set([
 const RETIRED_WORD = new RegExp(
   `^(${[
     'lodging|guest|household|territory|attendant|caretaker|errand|book|desk|deputy|deputies|life|lives',
-    'division|divided?|residence|audience|dues|lane|keeper|executor|outlet|standstill|mailroom|witness',
+    'division|divided?|residence|dues|lane|keeper|executor|outlet|standstill|mailroom|witness',
     'wording|asker|leaver|wanderer|mortal|farewell|doomed',
   ].join('|')})s?$`,
 );

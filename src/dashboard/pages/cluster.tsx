@@ -3,7 +3,7 @@ import type { Finding } from '../../admin/finding.js';
 import type { NodeRow } from '../../admin/maintenance-commands.js';
 import type { MemberRow, MembersReport } from '../../admin/members.js';
 import type { RangeRow, RangeState, RangesReport } from '../../admin/ranges.js';
-import { compact, count, duration, size, visible } from '../format.js';
+import { compact, count, duration, plural, size, visible } from '../format.js';
 import { useLoad } from '../loading.js';
 import { request } from '../requests.js';
 import { useSession } from '../session.js';
@@ -126,7 +126,7 @@ function NodeCard(props: NodeProps): VNode {
           Connections: load ? count(load.connections) : undefined,
           Memory: load ? size(load.residentBytes) : undefined,
           Up: load ? duration(load.uptimeMs) : undefined,
-          Ranges: drain && `leads ${drain.leads}, votes in ${drain.votes}`,
+          Leads: drain && plural(drain.leads, 'range'),
         }}
       />
       {mayChange && state === 'serving' && (

@@ -45,11 +45,13 @@ function optionsOf({ lines, format }: ChartProps, width: number): uPlot.Options 
     ],
     series: [
       { label: 'Time', value: (_, at) => (at === null ? '' : time(at, true)) },
-      ...lines.map(({ label, colour }) => ({
+      ...lines.map(({ label, colour }, index) => ({
         label,
         stroke: colour,
         fill: `${colour}1a`,
         width: 2,
+        // The second line often equals the first, which then shows through the gaps.
+        dash: index === 1 ? [6, 6] : [],
         points: { show: false },
         // Without a cursor, the legend shows the latest values.
         value: ({ data }: uPlot, value: number | null, line: number, cursor: number | null) => {

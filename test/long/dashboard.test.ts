@@ -1,0 +1,277 @@
+/**
+ * An operator uses the dashboard in Chromium, on a cluster of three with 5,000 clients. With `SHOALMQ_SCREENSHOTS=FOLDER`
+ * the pages are saved there as pictures.
+ */
+import { join } from 'node:path';
+import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { freePort, runCli } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import { ClusterHost, expectReplicated, startAll, stopAfterAll } from '../e2e/cluster-host.js';
+import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
+import { Operator } from '../e2e/operator.js';
+import { findProgram, lacksProgram } from '../requirements.js';
+import { Fleet } from './fleet.js';
+
+const CLIENTS = 5_000;
+const MARKUP = '<img src=x onerror=alert(1)>';
+const QUIET = [
+  '--disable-gpu',
+  '--disable-quic',
+  '--disable-background-networking',
+  '--disable-component-update',
+];
+
+describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
+  const hosts: ClusterHost[] = [];
+  const fleet = new Fleet();
+  const faults: string[] = [];
+  let browser: Browser;
+  let page: Page;
+  let operator: Operator;
+
+  async function newPage(): Promise<Page> {
+    const context = await browser.newContext({ viewport: { width: 1360, height: 900 } });
+    context.setDefaultTimeout(DEADLINE_MS);
+    const opened = await context.newPage();
+    opened.on('pageerror', error => faults.push(error.message));
+    opened.on('dialog', dialog => faults.push(`a script ran: ${dialog.message()}`));
+    opened.on(
+      'request',
+      request => request.url().startsWith(hosts[0].port.url) || faults.push(request.url()),
+    );
+    // Refused requests are part of the tests. Violations of the content security policy are not.
+    opened.on('console', message => {
+      if (message.type() === 'error' && !message.text().startsWith('Failed to load'))
+        faults.push(message.text());
+    });
+    return opened;
+  }
+
+  const open = (title: string) =>
+    page.getByRole('navigation', { name: 'Pages' }).getByText(title, { exact: true }).click();
+  const press = (name: string, within: Page | Locator = page) =>
+    within.getByRole('button', { name, exact: true }).click();
+  const fill = (label: string, text: string) =>
+    page.getByRole('textbox', { name: label, exact: true }).fill(text);
+  const sees = (text: string | RegExp, within: Page | Locator = page) =>
+    within.getByText(text).first().waitFor();
+  const card = (name: string) => page.getByRole('region', { name, exact: true });
+
+  async function confirm(action: string, within: Page | Locator = page): Promise<void> {
+    await press(action, within);
+    await press(action, page.getByRole('dialog'));
+    await page.getByRole('dialog').waitFor({ state: 'detached' });
+  }
+
+  async function picture(name: string): Promise<void> {
+    const folder = process.env.SHOALMQ_SCREENSHOTS;
+    if (folder !== undefined) await page.screenshot({ path: join(folder, `${name}.png`), fullPage: true });
+  }
+
+  beforeAll(async () => {
+    const webSockets = { 'listeners.ws.enabled': true, 'listeners.ws.port': await freePort() };
+    for (const name of ['a', 'b', 'c'])
+      hosts.push(await ClusterHost.make(name, hosts[0], name === 'a' ? webSockets : {}));
+    await startAll(hosts);
+    await expectReplicated(hosts);
+    operator = new Operator(hosts[0]);
+    await fleet.connect(
+      hosts.map(({ broker }) => broker),
+      CLIENTS,
+    );
+    browser = await chromium.launch({ executablePath: findProgram('chromium'), args: QUIET });
+    page = await newPage();
+  });
+  stopAfterAll(() => hosts);
+  afterEach(() => expect(faults.splice(0)).toEqual([]));
+  afterAll(async () => {
+    await browser?.close();
+    fleet.close();
+  });
+
+  it('asks for a login, and takes the link of the command once', async () => {
+    await page.goto(hosts[0].port.url);
+    await sees('There is no default password');
+    await picture('login');
+    const { stdout } = await runCli(['dashboard', '--set', `node.dataDir=${hosts[0].dataDir}`]);
+    const link = /http\S+#login=\S+/.exec(stdout)![0];
+    await page.goto(link);
+    await sees('3 nodes');
+    expect(page.url()).not.toContain('login');
+    const stranger = await newPage();
+    await stranger.goto(link);
+    await stranger.getByRole('alert').waitFor();
+    await sees('There is no default password', stranger);
+    await stranger.close();
+  });
+
+  it('lists, pages and searches the clients of all nodes', async () => {
+    await open('Clients');
+    await sees('sensor-0000');
+    await picture('clients');
+    await press('Next');
+    await sees('sensor-0050');
+    await fill('Text', 'sensor-499');
+    await page.keyboard.press('Enter');
+    await sees('sensor-4990');
+    expect(await page.locator('tbody tr').count()).toBe(10);
+  });
+
+  it('explains why a client gets nothing, subscribes for it, and kicks it', async () => {
+    const lamp = await connect(hosts[1].broker, { version: 5, clientId: 'lamp', clean: false, expiry: 600 });
+    await lamp.subscribe('home/lamp/set', { qos: 1 });
+    await fill('Text', 'lamp');
+    await press('Search');
+    await page.getByRole('link', { name: 'lamp', exact: true }).click();
+    await fill('Topic', 'home/light/set');
+    await press('Explain');
+    const answer = card('Would this client get a message?');
+    await sees((await operator.explain('lamp', 'home/light/set')).summary, answer);
+    await picture('client');
+    await fill('Filter', 'home/light/#');
+    await press('Subscribe for the client');
+    await sees('home/light/#', card('Subscriptions'));
+    await operator.ask('POST /publish', {}, { topic: 'home/light/set', payload: 'on' });
+    await lamp.receive({ payload: 'on' });
+    await confirm('Kick');
+    await lamp.expect('disconnect');
+    await operator.ask('POST /publish', {}, { topic: 'home/light/set', payload: 'waits', qos: 1 });
+    await sees('waits', card('Queued messages'));
+    await confirm('End session');
+    expect((await operator.send('GET /clients/lamp')).status).toBe(404);
+  });
+
+  it('shows client ids, topics and payloads as text, and binary payloads as such', async () => {
+    const client = await connect(hosts[2].broker, { version: 5, clientId: `${MARKUP}\u202e/?#` });
+    await client.publish(`odd/${MARKUP}`, MARKUP, { qos: 1, retain: true });
+    await client.publish('odd/bytes', Buffer.from([0, 0xff, 0x10]), { qos: 1, retain: true });
+    await open('Clients');
+    await page.getByRole('link', { name: `${MARKUP}\\u{202e}/?#` }).click();
+    await sees('MQTT 5', card('Connection'));
+    await open('Retained');
+    const row = page.getByRole('row').filter({ hasText: `odd/${MARKUP}` });
+    expect(await row.getByRole('cell').nth(1).textContent()).toBe(MARKUP);
+    await sees('binary 00 ff 10');
+    expect(await page.locator('main img').count()).toBe(0);
+    await picture('retained');
+    await confirm('Delete', row);
+    expect((await operator.all('/retained', { filter: 'odd/#' })).map(({ topic }) => topic)).toEqual([
+      'odd/bytes',
+    ]);
+  });
+
+  it('shows the tree of topics with live values from another node', async () => {
+    const client = await connect(hosts[1].broker, { version: 5 });
+    await open('Topics');
+    await page.getByText('live', { exact: true }).waitFor();
+    await client.publish('weather/wind', '7 knots', { qos: 1 });
+    await page.getByRole('button', { name: 'weather' }).click();
+    await sees('7 knots');
+    await page.getByRole('button', { name: 'wind' }).click();
+    await client.publish('weather/wind', '9 knots', { qos: 1 });
+    await sees('9 knots', page.locator('pre'));
+    await page.getByRole('button', { name: 'plant' }).click();
+    await page.getByRole('button', { name: 'line-1' }).click();
+    await picture('topics');
+  });
+
+  it('bans a client id, traces its refusal, and lifts the ban', async () => {
+    const client = await connect(hosts[2].broker, { version: 5, clientId: 'noisy' });
+    await open('Bans');
+    await fill('Who', 'noisy');
+    await fill('Reason (optional)', 'It floods its topic.');
+    await press('Ban');
+    await client.expect('disconnect');
+    await sees('It floods its topic.', page.getByRole('table'));
+    await picture('bans');
+    await open('Trace');
+    await fill('Which', 'noisy');
+    await press('Start');
+    await page.getByText('running', { exact: true }).waitFor();
+    await expect(connect(hosts[2].broker, { version: 5, clientId: 'noisy' })).rejects.toThrow();
+    await sees(/banned/i, page.getByRole('table'));
+    await picture('trace');
+    await open('Bans');
+    await confirm('Remove');
+    await sees('Nobody is banned');
+  });
+
+  it('has an MQTT client that subscribes and publishes', async () => {
+    await open('MQTT client');
+    await eventually(async () => expect(await page.getByLabel('Address').inputValue()).toMatch(/^ws:/));
+    await press('Connect');
+    await press('Subscribe');
+    await page.getByRole('button', { name: 'Unsubscribe from demo/#' }).waitFor();
+    await press('Publish');
+    await sees('it works', card('Received messages'));
+    await picture('mqtt-client');
+  });
+
+  it('makes a key, whose holder sees only what its role allows', async () => {
+    await open('API keys');
+    await fill('Name', 'support');
+    await press('Create');
+    const secret = await page.locator('.secret').textContent();
+    await picture('keys');
+    const viewer = await newPage();
+    await viewer.goto(`${hosts[0].port.url}/#/client?id=sensor-0001`);
+    await viewer.getByLabel('Key', { exact: true }).fill('support');
+    await viewer.getByLabel('Secret').fill(secret!);
+    await press('Log in', viewer);
+    await sees('Keep-alive', viewer);
+    expect(await viewer.getByText(/^(Kick|End session|API keys)$/).count()).toBe(0);
+    await confirm('Delete');
+    await sees('There is no default password', viewer);
+    await viewer.close();
+  });
+
+  it('shows the figures of the cluster, in light and dark and on a narrow screen', async () => {
+    await open('Overview');
+    await page.locator('.tiles').getByText('5,000', { exact: true }).first().waitFor();
+    await page.locator('canvas').nth(2).waitFor();
+    await picture('overview');
+    await press('Dark');
+    await picture('overview-dark');
+    await press('Light');
+    await page.setViewportSize({ width: 380, height: 800 });
+    for (const title of ['Overview', 'Clients', 'Cluster']) {
+      await open(title);
+      await page.getByRole('table').first().waitFor();
+      await eventually(async () =>
+        expect(await page.evaluate('document.documentElement.scrollWidth'), title).toBe(380),
+      );
+      await picture(`narrow-${title.toLowerCase()}`);
+    }
+    await page.setViewportSize({ width: 1360, height: 900 });
+  });
+
+  it('shows the nodes and their ranges, and drains a node', async () => {
+    await open('Cluster');
+    await page.getByRole('table').getByRole('img', { name: 'leader' }).nth(2).waitFor();
+    await card("The doctor's findings").locator('.notice').first().waitFor();
+    await picture('cluster');
+    fleet.close();
+    await confirm('Drain', card('c'));
+    await card('c').getByText('drained', { exact: true }).waitFor();
+    await confirm('Undrain', card('c'));
+    await card('c').getByText('serving', { exact: true }).waitFor();
+  });
+
+  it('is under 250 kB compressed, and forgets its session at a logout', async () => {
+    let bytes = 0;
+    for (const name of ['page.html', 'dashboard.js', 'mqtt.js', 'style.css', 'icon.svg']) {
+      const { status, headers } = await fetch(`${hosts[0].port.url}/dashboard/${name}`, {
+        headers: { Connection: 'close' },
+      });
+      expect([status, headers.get('content-encoding')]).toEqual([200, 'gzip']);
+      expect(headers.get('content-security-policy')).toContain("default-src 'none'");
+      bytes += Number(headers.get('content-length'));
+    }
+    expect(bytes).toBeLessThan(250_000);
+    await press('Log out');
+    await sees('There is no default password');
+    await page.reload();
+    await sees('There is no default password');
+  });
+});

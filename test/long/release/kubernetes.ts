@@ -2,26 +2,54 @@
  * Runs the part of Kubernetes that checks a chart: Helm renders the objects, the API server validates them and fills in
  * defaults, and etcd stores them. The programs are taken from the PATH, or are installed once from conda-forge.
  */
-import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
+import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { request } from 'node:https';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { delimiter, join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { expect } from 'vitest';
 import { freePort } from '../../e2e/broker.js';
 import { eventually } from '../../e2e/deadline.js';
-import { findPrograms } from './programs.js';
 
 const PROGRAMS = ['helm', 'kube-apiserver', 'etcd'];
 const PACKAGES = ['kubernetes-helm', 'kubernetes-server', 'etcd'];
+const FOLDER = join(tmpdir(), 'shoalmq-kubernetes');
 const TOKEN = 'of-a-test';
 
 /** Returns the path of each program, or the reason why they are not available. */
 export function findKubernetes(): ReadonlyMap<string, string> | string {
-  return findPrograms('kubernetes', PROGRAMS, PACKAGES);
+  const folders = [...(process.env.PATH ?? '').split(delimiter), join(FOLDER, 'bin')];
+  const find = () =>
+    new Map(
+      PROGRAMS.flatMap(name => {
+        const folder = folders.find(one => existsSync(join(one, name)));
+        return folder === undefined ? [] : [[name, join(folder, name)] as const];
+      }),
+    );
+  if (find().size < PROGRAMS.length) {
+    const why = install();
+    if (why !== undefined) return `${PROGRAMS.join(', ')} are not all here, and ${why}`;
+  }
+  return find();
+}
+
+function install(): string | undefined {
+  mkdirSync(tmpdir(), { recursive: true });
+  // Another run may install them at the same time. The first installation to finish is kept.
+  const made = mkdtempSync(`${FOLDER}-`);
+  const args = ['create', '--yes', '--quiet', '--prefix', made, '--channel', 'conda-forge', ...PACKAGES];
+  const { status, error, stderr } = spawnSync('micromamba', args, { encoding: 'utf8' });
+  try {
+    if (error !== undefined) return 'there is no micromamba to install them';
+    if (status !== 0) return `micromamba cannot install them: ${stderr.trim().split('\n').at(-1)}`;
+    if (!existsSync(FOLDER)) renameSync(made, FOLDER);
+    return undefined;
+  } finally {
+    rmSync(made, { recursive: true, force: true });
+  }
 }
 
 /** An API server without any nodes. */

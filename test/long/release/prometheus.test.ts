@@ -4,13 +4,11 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { lacks } from '../../requirements.js';
-import { findPrograms } from './programs.js';
+import { lacksProgram } from '../../requirements.js';
 
 const RULES = resolve('docs/deploy/prometheus-alerts.yaml');
-const programs = findPrograms('prometheus', ['promtool'], ['prometheus']);
 
-describe.skipIf(lacks(typeof programs === 'string' ? programs : undefined))('promtool', () => {
+describe.skipIf(lacksProgram('promtool'))('promtool', () => {
   let directory: string | undefined;
   afterAll(() => directory && rmSync(directory, { recursive: true }));
 
@@ -23,7 +21,7 @@ describe.skipIf(lacks(typeof programs === 'string' ? programs : undefined))('pro
   }
 
   function expectAccepted(...args: string[]): void {
-    const { status, stdout, stderr } = spawnSync(programs.get('promtool'), args, { encoding: 'utf8' });
+    const { status, stdout, stderr } = spawnSync('promtool', args, { encoding: 'utf8' });
     expect(status, stdout + stderr).toBe(0);
   }
 

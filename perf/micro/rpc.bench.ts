@@ -44,7 +44,6 @@ class LonelyAgent implements Agent {
   hosts = () => [];
   unicast = () => 'no-such-member' as const;
   multicast = () => [];
-  broadcast = () => [];
   map = () => this.map_;
 }
 

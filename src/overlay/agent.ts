@@ -30,7 +30,7 @@ export type AgentOutput =
       readonly to: string;
       readonly bytes: Uint8Array;
     }
-  /** Counts the reliable messages that were unacknowledged when their host left. Each may or may not have arrived. */
+  /** Counts the messages that were unacknowledged when their host left. Each may or may not have arrived. */
   | { readonly kind: 'undelivered'; readonly agent: string; readonly host: HostId; readonly messages: number }
   | {
       readonly kind: 'map-changed';
@@ -43,12 +43,6 @@ export type AgentOutput =
  * The result of a send. `full` means that the link has too many unacknowledged bytes and the message was not accepted.
  */
 export type AgentSent = 'sent' | 'full' | 'no-such-member';
-
-/**
- * - `reliable`: in the order of this sender to that host, once, retried until acknowledged or the host is gone.
- * - `best-effort`: at most once, any order; a datagram where it fits.
- */
-export type Reliability = 'reliable' | 'best-effort';
 
 /**
  * A named group that this host has joined with `overlay.host(name)`. Exceeding a limit of limits.ts fails an assertion.
@@ -65,14 +59,15 @@ export interface Agent {
   /** Members of hosts that are in the underlay's view, sorted by name and host. */
   members(): readonly AgentMember[];
   hosts(): readonly HostId[];
-  /** Sends up to `MESSAGE_BYTES_MAX` bytes from the local member `from` to one member, which may be local too. */
-  unicast(from: string, host: HostId, member: string, bytes: Uint8Array, reliability: Reliability): AgentSent;
+  /**
+   * Sends up to `MESSAGE_BYTES_MAX` bytes from the local member `from` to one member, which may be local too. Messages
+   * to one host arrive once and in order. They are resent until they are acknowledged or the host is gone.
+   */
+  unicast(from: string, host: HostId, member: string, bytes: Uint8Array): AgentSent;
   /**
    * Sends to the members with this name on every host, including this one. It returns the hosts whose links were full.
    */
-  multicast(from: string, member: string, bytes: Uint8Array, reliability: Reliability): readonly HostId[];
-  /** Sends to all members, including the sender. It returns the hosts whose links were full. */
-  broadcast(from: string, bytes: Uint8Array, reliability: Reliability): readonly HostId[];
+  multicast(from: string, member: string, bytes: Uint8Array): readonly HostId[];
   /** Returns a map that all hosts of the agent share, and creates it on first use. */
   map(name: string): SharedMap;
 }

@@ -17,9 +17,8 @@ export interface DataMessage {
   readonly target: HostId;
   readonly epoch: number;
   readonly sequence: number;
-  readonly isReliable: boolean;
   readonly from: string;
-  /** The destination member, or '' for all members of the host. */
+  /** The destination member. */
   readonly to: string;
   readonly bytes: Uint8Array;
 }
@@ -71,7 +70,7 @@ export function encodeLinkMessage(message: LinkMessage): Uint8Array {
 function addData(message: DataMessage): number {
   const { bytes, to } = message;
   const vector = bytes.length === 0 ? 0 : builder.createByteVector(bytes);
-  const member = to === '' ? 0 : builder.createString(to);
+  const member = builder.createString(to);
   const from = builder.createString(message.from);
   const agent = builder.createString(message.agent);
   AgentData.startAgentData(builder);
@@ -82,7 +81,7 @@ function addData(message: DataMessage): number {
   AgentData.addFrom(builder, from);
   AgentData.addTo(builder, member);
   AgentData.addBytes(builder, vector);
-  AgentData.addReliable(builder, message.isReliable);
+  AgentData.addReliable(builder, true);
   return AgentData.endAgentData(builder);
 }
 
@@ -127,11 +126,12 @@ function readData(table: AgentData | null): DataMessage | undefined {
     !isCount(target, 1) ||
     from === '' ||
     from.length > MEMBER_NAME_MAX ||
+    to === '' ||
     to.length > MEMBER_NAME_MAX
   )
     return undefined;
   if (!isCount(epoch, 1) || !isCount(sequence, 1) || bytes.length > MESSAGE_BYTES_MAX) return undefined;
-  return { kind: 'data', agent, target, epoch, sequence, isReliable: table.reliable(), from, to, bytes };
+  return { kind: 'data', agent, target, epoch, sequence, from, to, bytes };
 }
 
 function readAck(table: AgentAck | null): AckMessage | undefined {

@@ -3,7 +3,7 @@ import { meshNeighbours } from '../crdt/mesh.js';
 import type { CrdtMessage } from '../crdt/message.js';
 import type { HostId, Path } from '../underlay/message.js';
 import { SortedIds } from '../underlay/sorted-ids.js';
-import type { Agent, AgentMember, AgentSent, Reliability, SharedMap } from './agent.js';
+import type { Agent, AgentMember, AgentSent, SharedMap } from './agent.js';
 import type { AckMessage, DataMessage } from './codec.js';
 import type { Context } from './context.js';
 import { MEMBERS, memberKey, memberOfKey, type Visible } from './entry.js';
@@ -139,28 +139,16 @@ export class HostedAgent implements Agent {
     return this.ids.ids.slice();
   }
 
-  unicast(
-    from: string,
-    host: HostId,
-    member: string,
-    bytes: Uint8Array,
-    reliability: Reliability,
-  ): AgentSent {
+  unicast(from: string, host: HostId, member: string, bytes: Uint8Array): AgentSent {
     this.checkMessage(from, bytes);
     if (!this.byName.get(member)?.has(host)) return 'no-such-member';
-    return this.sendTo(host, { from, to: member, bytes }, reliability);
+    return this.sendTo(host, { from, to: member, bytes });
   }
 
-  multicast(from: string, member: string, bytes: Uint8Array, reliability: Reliability): readonly HostId[] {
+  multicast(from: string, member: string, bytes: Uint8Array): readonly HostId[] {
     this.checkMessage(from, bytes);
     const hosts = [...(this.byName.get(member)?.keys() ?? [])];
-    return hosts.filter(host => this.sendTo(host, { from, to: member, bytes }, reliability) === 'full');
-  }
-
-  broadcast(from: string, bytes: Uint8Array, reliability: Reliability): readonly HostId[] {
-    this.checkMessage(from, bytes);
-    const hosts = new Set(this.members().map(({ host }) => host));
-    return [...hosts].filter(host => this.sendTo(host, { from, to: '', bytes }, reliability) === 'full');
+    return hosts.filter(host => this.sendTo(host, { from, to: member, bytes }) === 'full');
   }
 
   map(name: string): SharedMap {
@@ -178,18 +166,15 @@ export class HostedAgent implements Agent {
     assert(bytes.length <= MESSAGE_BYTES_MAX, `a message has at most ${MESSAGE_BYTES_MAX} bytes`);
   }
 
-  private sendTo(host: HostId, message: Outgoing, reliability: Reliability): AgentSent {
-    if (host === this.context.own) this.deliver(host, message);
-    else if (reliability === 'reliable') return this.links.sendReliable(host, message);
-    else this.links.sendUnordered(host, message);
+  private sendTo(host: HostId, message: Outgoing): AgentSent {
+    if (host !== this.context.own) return this.links.sendReliable(host, message);
+    this.deliver(host, message);
     return 'sent';
   }
 
   private deliver(host: HostId, { from, to, bytes }: Outgoing): void {
-    const members = to === '' ? [...this.ownMembers] : this.ownMembers.has(to) ? [to] : [];
-    const sender = { host, member: from };
-    for (const member of members)
-      this.context.emit({ kind: 'message', agent: this.name, from: sender, to: member, bytes });
+    if (this.ownMembers.has(to))
+      this.context.emit({ kind: 'message', agent: this.name, from: { host, member: from }, to, bytes });
   }
 
   // -- Writes ------------------------------------------------------------------------------------------------

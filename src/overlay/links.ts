@@ -25,8 +25,7 @@ const STREAM_ACKS_MS = 60_000;
  *
  * | message | sent | answered |
  * | --- | --- | --- |
- * | data, reliable | by stream, numbered 1, 2, 3 … in each epoch | ack: the last number that arrived in order |
- * | data, best effort | by datagram where it fits, with a number of its own, so that a copy is known as one | no |
+ * | data | by stream, numbered 1, 2, 3 … in each epoch | ack: the last number that arrived in order |
  * | ack | once a turn, by datagram; by stream after a data message came again | no |
  *
  * An epoch is one sending end. The receiver follows the greatest one it has heard and ignores what is left over of
@@ -92,12 +91,6 @@ export class Links {
     return 'sent';
   }
 
-  sendUnordered(host: HostId, { from, to, bytes }: Outgoing): void {
-    const link = this.linkTo(host);
-    const sequence = link.takeNumber();
-    this.send(host, 'datagram', this.dataMessage(link, sequence, false, { from, to, bytes }));
-  }
-
   private linkTo(host: HostId): OutLink {
     let link = this.outs.get(host);
     if (link === undefined) {
@@ -112,7 +105,7 @@ export class Links {
     while (link.retries === 0) {
       const next = link.takeNext();
       if (next === undefined) break;
-      this.send(link.host, 'stream', this.dataMessage(link, next.sequence, true, next.message));
+      this.send(link.host, 'stream', this.dataMessage(link, next.sequence, next.message));
     }
     if (link.unacknowledged === 0 || this.busy.has(link)) return;
     this.busy.add(link);
@@ -151,7 +144,7 @@ export class Links {
       const first = link.takeNext()!;
       this.retries++;
       link.retries++;
-      this.send(link.host, 'stream', this.dataMessage(link, first.sequence, true, first.message));
+      this.send(link.host, 'stream', this.dataMessage(link, first.sequence, first.message));
       this.plan(link, nowMs);
     }
   }
@@ -169,9 +162,9 @@ export class Links {
     this.pump(link, nowMs);
   }
 
-  private dataMessage(link: OutLink, sequence: number, isReliable: boolean, message: Outgoing): DataMessage {
+  private dataMessage(link: OutLink, sequence: number, message: Outgoing): DataMessage {
     const { host, epoch } = link;
-    return { kind: 'data', agent: this.agent, target: host, epoch, sequence, isReliable, ...message };
+    return { kind: 'data', agent: this.agent, target: host, epoch, sequence, ...message };
   }
 
   private send(host: HostId, path: Path, message: DataMessage | AckMessage): void {
@@ -189,7 +182,6 @@ export class Links {
       if (!isCarrier) this.addGone(host);
     }
     if (!link.enter(message.epoch)) return false;
-    if (!message.isReliable) return link.takeUnordered(message.sequence);
     if (!link.isAckDue) {
       link.isAckDue = true;
       this.acksDue.set(host, link);

@@ -43,7 +43,6 @@ export class OutLink {
   private windowBytes = 0;
   /** Greatest sequence number that was ever sent. */
   private sent = 0;
-  private unordered = 0;
 
   constructor(host: HostId, epoch: number) {
     this.host = host;
@@ -62,12 +61,6 @@ export class OutLink {
   push(message: Outgoing): void {
     this.queue.push(message);
     this.bytes += outgoingBytes(message);
-  }
-
-  /** Returns the sequence number for the next unordered message. */
-  takeNumber(): number {
-    this.unordered++;
-    return this.unordered;
   }
 
   /** Returns the next message that the window allows, with its sequence number. */

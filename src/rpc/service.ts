@@ -1,5 +1,4 @@
 import { assert } from '../base/assert.js';
-import { NO_BYTES } from '../base/bytes.js';
 
 /**
  * A service is declared once, as a value; client, server skeleton and in-process binding take their types from it.
@@ -26,12 +25,6 @@ export interface Codec<T> {
 export const opaque: Codec<Uint8Array> = {
   encode: value => value,
   decode: bytes => bytes,
-};
-
-/** The codec for an empty request or response. */
-export const nothing: Codec<null> = {
-  encode: () => NO_BYTES,
-  decode: bytes => (bytes.length === 0 ? null : undefined),
 };
 
 /**

@@ -45,7 +45,6 @@ describe('a message from the next release', () => {
       target: 5,
       epoch: 6,
       sequence: 7,
-      isReliable: true,
       from: 'a',
       to: 'b',
       bytes: Uint8Array.of(1, 2),

@@ -22,9 +22,8 @@ const linkMessage: fc.Arbitrary<LinkMessage> = fc.oneof(
     target: count,
     epoch: count,
     sequence: count,
-    isReliable: fc.boolean(),
     from: member,
-    to: fc.oneof(fc.constant(''), member),
+    to: member,
     bytes: fc.uint8Array({ maxLength: 40 }),
   }),
   fc.record({
@@ -139,7 +138,7 @@ describe('a host among liars', () => {
     victim.outputs.length = 0;
     cluster.act(honest, () => {
       agents[1]!.register('late', text(''));
-      expect(agents[1]!.unicast('peer', victim.id, 'peer', text('hello'), 'reliable')).toBe('sent');
+      expect(agents[1]!.unicast('peer', victim.id, 'peer', text('hello'))).toBe('sent');
     });
     cluster.runFor(2_000);
     expect(victim.texts('peer')).toEqual(['hello']);
@@ -174,7 +173,6 @@ describe('a host among liars', () => {
       target: 4_711,
       epoch: 99,
       sequence: 1,
-      isReliable: true,
       from: 'peer',
       to: 'peer',
       bytes: text('not yours'),

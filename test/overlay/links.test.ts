@@ -3,7 +3,6 @@ import { describe, expect, it } from 'vitest';
 import { HybridClock } from '../../src/base/hlc.js';
 import { decodeLinkMessage, type LinkMessage } from '../../src/overlay/codec.js';
 import type { Context } from '../../src/overlay/context.js';
-import { InLink } from '../../src/overlay/in-link.js';
 import { GONE_LINKS_MAX, Links } from '../../src/overlay/links.js';
 import { cases } from '../seed.js';
 import { seededRandom } from '../underlay/loop.js';
@@ -207,7 +206,7 @@ describe('links', () => {
 
   it('remember a bounded number of hosts that came and went', () => {
     const { receiver } = new Pair();
-    const data = { kind: 'data', agent: 'kv', target: RECEIVER, isReliable: true } as const;
+    const data = { kind: 'data', agent: 'kv', target: RECEIVER } as const;
     const message = { ...data, epoch: 1, sequence: 1, from: 'a', to: 'b', bytes: Buffer.alloc(0) };
     for (let host = 10; host < 3_000; host++) {
       expect(receiver.links.onData(host, message, host % 2 === 0)).toBe(true);
@@ -223,22 +222,5 @@ describe('links', () => {
     // One that is remembered is not heard twice, not even after it came back.
     receiver.links.onJoined(2_999);
     expect(receiver.links.onData(2_999, message, true)).toBe(false);
-  });
-
-  it('tell copies of unordered messages from new ones', () => {
-    fc.assert(
-      fc.property(fc.array(fc.integer({ min: 1, max: 1_000 }), { maxLength: 300 }), numbers => {
-        const link = new InLink();
-        const taken = new Set<number>();
-        let highest = 0;
-        for (const number of numbers) {
-          const isNew = link.takeUnordered(number);
-          if (isNew) expect(taken.has(number)).toBe(false);
-          else expect(taken.has(number) || number <= highest - 256).toBe(true);
-          if (isNew) taken.add(number);
-          highest = Math.max(highest, number);
-        }
-      }),
-    );
   });
 });

@@ -17,7 +17,7 @@ function start(count: number, seed = 1): { cluster: Cluster; hosts: Host[]; agen
 }
 
 function sendText(from: Agent, to: Host, words: string) {
-  return from.unicast('peer', to.id, 'peer', text(words), 'reliable');
+  return from.unicast('peer', to.id, 'peer', text(words));
 }
 
 function series(count: number, prefix = ''): string[] {
@@ -31,36 +31,26 @@ function carriesData({ messages }: Sent): boolean {
 }
 
 describe('messages', () => {
-  it('reach one member, those of a name, and all, the own ones as well', () => {
+  it('reach one member or all of a name, the own ones as well', () => {
     const { cluster, hosts, agents } = start(3);
     cluster.act(hosts[0]!, () => agents[0]!.register('other', NONE));
     cluster.runUntil(() => agents.every(agent => agent.members().length === 4), 5_000);
-    for (const reliability of ['reliable', 'best-effort'] as const) {
-      cluster.act(hosts[0]!, () => {
-        expect(agents[0]!.unicast('peer', hosts[1]!.id, 'peer', text('one'), reliability)).toBe('sent');
-        expect(agents[0]!.unicast('peer', hosts[0]!.id, 'other', text('own'), reliability)).toBe('sent');
-        expect(agents[0]!.unicast('peer', hosts[1]!.id, 'other', text('no'), reliability)).toBe(
-          'no-such-member',
-        );
-        expect(agents[0]!.unicast('peer', 12345, 'peer', text('no'), reliability)).toBe('no-such-member');
-      });
-      cluster.act(hosts[1]!, () =>
-        expect(agents[1]!.multicast('peer', 'peer', text('some'), reliability)).toEqual([]),
-      );
-      cluster.act(hosts[2]!, () =>
-        expect(agents[2]!.broadcast('peer', text('all'), reliability)).toEqual([]),
-      );
-      cluster.runFor(100);
-      const from = (host: Host, to: string) => host.texts(to).sort();
-      expect(from(hosts[0]!, 'peer')).toEqual(['all', 'some']);
-      expect(from(hosts[0]!, 'other')).toEqual(['all', 'own']);
-      expect(from(hosts[1]!, 'peer')).toEqual(['all', 'one', 'some']);
-      expect(from(hosts[2]!, 'peer')).toEqual(['all', 'some']);
-      const [message] = hosts[1]!.take('message');
-      expect(message!.from).toEqual({ host: expect.any(Number), member: 'peer' });
-      for (const host of hosts) host.outputs.length = 0;
-    }
-    expect(() => agents[0]!.broadcast('nobody', NONE, 'reliable')).toThrow('is a member of this host');
+    cluster.act(hosts[0]!, () => {
+      expect(agents[0]!.unicast('peer', hosts[1]!.id, 'peer', text('one'))).toBe('sent');
+      expect(agents[0]!.unicast('peer', hosts[0]!.id, 'other', text('own'))).toBe('sent');
+      expect(agents[0]!.unicast('peer', hosts[1]!.id, 'other', text('no'))).toBe('no-such-member');
+      expect(agents[0]!.unicast('peer', 12345, 'peer', text('no'))).toBe('no-such-member');
+    });
+    cluster.act(hosts[1]!, () => expect(agents[1]!.multicast('peer', 'peer', text('some'))).toEqual([]));
+    cluster.runFor(100);
+    const from = (host: Host, to: string) => host.texts(to).sort();
+    expect(from(hosts[0]!, 'peer')).toEqual(['some']);
+    expect(from(hosts[0]!, 'other')).toEqual(['own']);
+    expect(from(hosts[1]!, 'peer')).toEqual(['one', 'some']);
+    expect(from(hosts[2]!, 'peer')).toEqual(['some']);
+    const [message] = hosts[1]!.take('message');
+    expect(message!.from).toEqual({ host: expect.any(Number), member: 'peer' });
+    expect(() => agents[0]!.multicast('nobody', 'peer', NONE)).toThrow('is a member of this host');
   });
 
   it('arrive once and in order over a network that loses and doubles half of everything', () => {
@@ -84,23 +74,6 @@ describe('messages', () => {
     expect(hosts[1]!.texts('peer')).toEqual(words);
     expect(hosts[0]!.overlay.entries().unacknowledged).toBe(0);
     expect(hosts[0]!.overlay.retries).toBeGreaterThan(0);
-  });
-
-  it('are best effort at most once, whatever the network doubles', () => {
-    const { cluster, hosts, agents } = start(2);
-    cluster.fault = sent => {
-      if (carriesData(sent)) cluster.repeat(sent, (cluster.random.u32() % 50) + 1);
-      return false;
-    };
-    const words = series(500);
-    for (const one of words) {
-      cluster.act(hosts[0]!, () =>
-        agents[0]!.unicast('peer', hosts[1]!.id, 'peer', text(one), 'best-effort'),
-      );
-      cluster.runFor(1);
-    }
-    cluster.runFor(1_000);
-    expect(hosts[1]!.texts('peer').sort()).toEqual(words.sort());
   });
 
   it('have a definite end when the host goes, and a new beginning when it comes back', () => {
@@ -144,10 +117,10 @@ describe('messages', () => {
     cluster.fault = carriesData;
     const large = new Uint8Array(MESSAGE_BYTES_MAX);
     const outcomes = cluster.act(hosts[0]!, () =>
-      series(6).map(() => agents[0]!.unicast('peer', hosts[1]!.id, 'peer', large, 'reliable')),
+      series(6).map(() => agents[0]!.unicast('peer', hosts[1]!.id, 'peer', large)),
     );
     expect(outcomes).toEqual(['sent', 'sent', 'sent', 'sent', 'full', 'full']);
-    expect(agents[0]!.multicast('peer', 'peer', large, 'reliable')).toEqual([hosts[1]!.id]);
+    expect(agents[0]!.multicast('peer', 'peer', large)).toEqual([hosts[1]!.id]);
     cluster.fault = () => false;
     cluster.runFor(20_000);
     expect(hosts[1]!.take('message').map(({ bytes }) => bytes.length)).toEqual(
@@ -155,9 +128,7 @@ describe('messages', () => {
     );
     expect(cluster.act(hosts[0]!, () => sendText(agents[0]!, hosts[1]!, 'more'))).toBe('sent');
     const larger = new Uint8Array(MESSAGE_BYTES_MAX + 1);
-    expect(() => agents[0]!.unicast('peer', hosts[1]!.id, 'peer', larger, 'reliable')).toThrow(
-      'at most 1046528 bytes',
-    );
+    expect(() => agents[0]!.unicast('peer', hosts[1]!.id, 'peer', larger)).toThrow('at most 1046528 bytes');
   });
 
   it('go again soon when the driver tells that the stream has broken', () => {
@@ -175,7 +146,7 @@ describe('messages', () => {
     cluster.fault = carriesData;
     let taken = 0;
     cluster.act(hosts[0]!, () => {
-      while (agents[0]!.unicast('peer', hosts[1]!.id, 'peer', NONE, 'reliable') === 'sent') taken++;
+      while (agents[0]!.unicast('peer', hosts[1]!.id, 'peer', NONE) === 'sent') taken++;
     });
     expect(taken).toBeGreaterThan(20_000);
     expect(taken).toBeLessThan(33_000);
@@ -191,9 +162,7 @@ describe('messages', () => {
     const answers = cluster.start('pong', output => {
       heard.push(output);
       if (output.kind === 'message')
-        answers.overlay
-          .host('raft')
-          .unicast('peer', output.from.host, output.from.member, output.bytes, 'reliable');
+        answers.overlay.host('raft').unicast('peer', output.from.host, output.from.member, output.bytes);
     });
     const agents = [ping, answers].map(host =>
       cluster.act(host, overlay => {

@@ -38,7 +38,7 @@ class SocketHost {
       listener: output => {
         this.outputs.push(output);
         if (output.kind !== 'message' || Buffer.from(output.bytes).toString() !== 'ping') return;
-        this.agent.unicast(MEMBER, output.from.host, output.from.member, text('pong'), 'reliable');
+        this.agent.unicast(MEMBER, output.from.host, output.from.member, text('pong'));
       },
     });
     this.agent = this.overlay.host(AGENT);
@@ -73,7 +73,7 @@ describe('the overlay on real sockets', () => {
     await until(() => hosts.every(({ agent }) => agent.members().length === 3));
     const [one, other, third] = hosts as [SocketHost, SocketHost, SocketHost];
     const send = (bytes: Uint8Array) =>
-      one.driver.act(() => one.agent.unicast(MEMBER, other.overlay.self.id, MEMBER, bytes, 'reliable'));
+      one.driver.act(() => one.agent.unicast(MEMBER, other.overlay.self.id, MEMBER, bytes));
 
     expect(send(text('ping'))).toBe('sent');
     await until(() => one.texts().length === 1);

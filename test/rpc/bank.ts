@@ -1,6 +1,6 @@
 import type { RpcResult } from '../../src/rpc/failure.js';
 import type { Handlers } from '../../src/rpc/handler.js';
-import { bidiStream, type Codec, defineService, nothing, opaque, unary } from '../../src/rpc/service.js';
+import { bidiStream, type Codec, defineService, opaque, unary } from '../../src/rpc/service.js';
 
 /** JSON, for values of tests; what is no object of the kind is refused. */
 export function json<T>(isValue: (value: unknown) => boolean): Codec<T> {
@@ -24,6 +24,12 @@ export const entry = json<{ key: string; value: number }>(
 );
 
 /** A service with a method of every kind and mode. */
+/** The codec for an empty request or response. */
+export const nothing: Codec<null> = {
+  encode: () => new Uint8Array(),
+  decode: bytes => (bytes.length === 0 ? null : undefined),
+};
+
 export const bank = defineService('bank', {
   get: unary({ request: textual, response: number, idempotent: true, balance: 'weighted-round-robin' }),
   turn: unary({ request: textual, response: textual, idempotent: true, balance: 'weighted-round-robin' }),

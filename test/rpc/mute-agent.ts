@@ -24,10 +24,6 @@ export abstract class MuteAgent implements Agent {
     return [];
   }
 
-  broadcast(): readonly number[] {
-    return [];
-  }
-
   map(name: string): SharedMap {
     return {
       name,

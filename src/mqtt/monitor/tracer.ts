@@ -109,6 +109,7 @@ export class Tracer {
   }
 
   packetReceived(connection: Connection, client: Client, packet: ControlPacket): void {
+    if (this.whole.length === 0) return;
     const { remote } = connection;
     if (packet.kind === 'subscribe')
       for (const request of packet.subscriptions) {

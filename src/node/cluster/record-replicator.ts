@@ -50,7 +50,7 @@ export class RecordReplicator implements ClusterPart, Closable {
       pause: () => sleep(RETRY_MS, undefined, { ref: false }),
       announce: key => {
         if (this.context === undefined) return;
-        agent.multicast(MEMBER, MEMBER, Buffer.from(key), 'reliable');
+        agent.multicast(MEMBER, MEMBER, Buffer.from(key));
         context.overlayUsed();
       },
     });

@@ -42,7 +42,7 @@ export class TraceAccess implements ClusterPart, Closable {
 
   private send(host: HostId, message: TraceMessage): boolean {
     const bytes = Buffer.from(JSON.stringify(message));
-    const result = this.cluster?.agent.unicast(MEMBER, host, MEMBER, bytes, 'reliable');
+    const result = this.cluster?.agent.unicast(MEMBER, host, MEMBER, bytes);
     this.cluster?.context.overlayUsed();
     return result === 'sent';
   }

@@ -55,25 +55,13 @@ function twice(kind: AgentOutput['kind']): Change {
   return outputs => outputs.flatMap(output => (output.kind === kind ? [output, output] : [output]));
 }
 
-/** Delivers every third message after the next one from the same sender. */
+/** Delivers the messages of each turn in reverse order. */
 function swapped(): Change {
-  let count = 0;
-  let held: Message | undefined;
-  return outputs =>
-    outputs.flatMap(output => {
-      if (output.kind !== 'message' || output.to !== 'peer') return [output];
-      if (held === undefined && ++count % 3 === 0) {
-        held = output;
-        return [];
-      }
-      if (held === undefined || held.from.host !== output.from.host) return [output];
-      const both = [output, held];
-      held = undefined;
-      return both;
-    });
+  return outputs => {
+    const messages = outputs.filter(output => output.kind === 'message');
+    return outputs.map(output => (output.kind === 'message' ? messages.pop()! : output));
+  };
 }
-
-type Message = Extract<AgentOutput, { readonly kind: 'message' }>;
 
 afterEach(() => {
   vi.restoreAllMocks();

@@ -78,7 +78,6 @@ export class Rider {
     const dice = random.below(100);
     if (dice < 50) this.unicast(name);
     else if (dice < 55) this.multicast(name);
-    else if (dice < 60) this.overlay.host(name).broadcast(PEER, Buffer.from('0'), 'best-effort');
     else if (dice < 70) this.register(name);
     else if (dice < 75) this.deregister(name);
     else if (dice < 85) this.writeOwn(name);
@@ -94,8 +93,7 @@ export class Rider {
       this.number += 1;
       const size = this.random.chance(0.05) ? 3_000 : 0;
       const bytes = Buffer.from(`${this.number}`.padEnd(size));
-      if (agent.unicast(PEER, to, PEER, bytes, 'reliable') === 'sent')
-        this.mail.onSent(name, this.id, to, this.number);
+      if (agent.unicast(PEER, to, PEER, bytes) === 'sent') this.mail.onSent(name, this.id, to, this.number);
     }
   }
 
@@ -103,7 +101,7 @@ export class Rider {
     const agent = this.overlay.host(name);
     const all = agent.members().filter(member => member.name === PEER);
     this.number += 1;
-    const full = agent.multicast(PEER, PEER, Buffer.from(`${this.number}`), 'reliable');
+    const full = agent.multicast(PEER, PEER, Buffer.from(`${this.number}`));
     for (const { host } of all) if (!full.includes(host)) this.mail.onSent(name, this.id, host, this.number);
   }
 
@@ -183,14 +181,7 @@ export class Rider {
     if (output.kind !== 'message') carried.replay.apply(output);
     else if (output.to === PEER) {
       const number = Number(Buffer.from(output.bytes).toString());
-      if (number > 0)
-        this.mail.onArrived(
-          name,
-          output.from.host,
-          this.id,
-          number,
-          `${this.label} hears ${output.from.host}`,
-        );
+      this.mail.onArrived(name, output.from.host, this.id, number, `${this.label} hears ${output.from.host}`);
     }
   }
 

@@ -2,8 +2,9 @@ import type { Env } from '../../../src/base/env.js';
 import type { AgentOutput } from '../../../src/overlay/agent.js';
 import type { Overlay } from '../../../src/overlay/overlay.js';
 import { Rpc, type RunningServer } from '../../../src/rpc/rpc.js';
-import { defineService, nothing, unary } from '../../../src/rpc/service.js';
+import { defineService, unary } from '../../../src/rpc/service.js';
 import type { RpcChannel } from '../../../src/rpc/transport.js';
+import { nothing } from '../../rpc/bank.js';
 import type { SeededRandom } from '../random.js';
 
 /** The service is never called, because the simulation covers only service discovery. */

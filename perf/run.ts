@@ -17,6 +17,7 @@
  *   deployments.ts  `npm run perf -- deployments`: nodes that do everything beside nodes with a part each
  *   cluster.ts      `npm run perf -- cluster`: one node beside several, and what a node needs to know of another
  *   stored.ts       `npm run perf -- stored`: memory and disk of stored things
+ *   queues.ts       `npm run perf -- queues`: CPU time and written bytes of one store for a queued message
  *   clients.ts      `npm run perf -- clients`: an operator's lists of very many clients
  *
  * Invariants:
@@ -39,6 +40,7 @@ import { measureDeployments } from './deployments.js';
 import { measureKv } from './kv.js';
 import { describeMachine } from './machine.js';
 import { type Measurement, measure } from './measurement.js';
+import { measureQueues } from './queues.js';
 import { judgeAll, markdownReport, type Setting, textReport } from './report.js';
 import { measureRpc } from './rpc.js';
 import { ROWS, type Row, type TargetName } from './scenarios.js';
@@ -165,6 +167,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   kv: measureKv,
   cluster: measureCluster,
   stored: measureStored,
+  queues: measureQueues,
   clients: measureClients,
   deployments: measureDeployments,
 };

@@ -44,6 +44,7 @@ import { estimateHints } from './state/tenant-state.js';
  * | state/client-walk.ts | scans that skip queued messages |
  * | state/queue.ts | queued messages and QoS 2 state |
  * | state/queue-lengths.ts | the index of the queues that are not empty |
+ * | state/journal.ts, state/journal-record.ts, state/tail.ts | recent changes to queues, which have no keys yet |
  * | state/subscribers.ts | the index of subscriptions |
  * | state/deadlines.ts | the index of expiries, will delays and pending deletions |
  * | state/insertion.ts | putting a message into the queues of its receivers |
@@ -75,10 +76,11 @@ import { estimateHints } from './state/tenant-state.js';
  *   clients outside its boundary.
  *
  * Limits: queueMessagesMax and queueBytesMax apply per session, with queueDropPolicy. An ended session is deleted
- * `COLLECT_MAX` entries at a time. A message for many sessions is stored once per session: at common sizes (below 200
- * bytes) a reference would cost as much as the copy, and removal would need reference counts. All subscriptions are
- * held in memory, at about 100 bytes each, and are read at start-up. One thread applies all ranges of a store, so the
- * slowest node bounds the throughput of a store group.
+ * `COLLECT_MAX` entries at a time. A message for many sessions is written once to the journal. If it outlasts a
+ * checkpoint, it is stored once per session: at common sizes (below 200 bytes) a reference would cost as much as the
+ * copy, and removal would need reference counts. All subscriptions are held in memory, at about 100 bytes each, and are
+ * read at start-up. One thread applies all ranges of a store, so the slowest node bounds the throughput of a store
+ * group.
  *
  * Differences from BifroMQ: BifroMQ serves an inbox through its range's leader and queues QoS 0 too. Here each node
  * serves its clients from its own replica, live QoS 0 never touches the store, and packet ids are derived from sequence
@@ -113,6 +115,7 @@ export class InboxCoprocessor implements Coprocessor {
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { queue, insertion, lifecycle } = this;
     this.sessions.refresh(writer, writer);
+    this.sessions.journal.endMessage();
     switch (input.u8()) {
       case INBOX_COMMAND.INSERT:
         return insertion.insert(input, writer, output);

@@ -25,7 +25,8 @@ import { compareKeys, copyOf } from './keys.js';
  *   asks.
  * - All commands of a turn share one transaction and one flush. Each command sees the effects of the earlier ones.
  * - A coprocessor's stored state depends only on its commands, never on a clock, randomness, a connection or a node's
- *   settings. Unique numbers come from a stored counter. Replicas are therefore equal byte for byte.
+ *   settings. Unique numbers come from a stored counter. Replicas are therefore equal byte for byte,
+ *   once their journals are empty (`StoreJournal`).
  * - Every record has a checksum that is verified on each read, and the whole file is checked before it is opened
  *   (io/lmdb-check.ts). Damaged data is reported as SHOAL_STORAGE_CORRUPT and never served.
  *
@@ -77,6 +78,27 @@ export interface Coprocessor {
    * figures are local and may differ between replicas.
    */
   hints?(reader: KvReader): RangeHints;
+}
+
+/**
+ * Holds changes to the keys of a store's ranges in records of its own, and writes the keys later
+ * (inbox/state/journal.ts).
+ */
+export interface StoreJournal {
+  /** Rebuilds all in-memory state from `reader`, at start and after a failed transaction. */
+  replay(reader: KvReader, hasFailed: boolean): void;
+  /** True if the next turn must begin with `step`, and must be flushed. */
+  readonly hasWork: boolean;
+  step(writer: KvWriter): void;
+  /** Runs last in every transaction. */
+  finish(writer: KvWriter): void;
+  /** Drops the changes to keys that the current transaction gives up for deletion. */
+  discard(span: Boundary): void;
+  /**
+   * Returns true if the keys of `span` in `snapshot` include all changes. Otherwise the journal starts to write them,
+   * and the caller asks again with a later snapshot.
+   */
+  isComplete(span: Boundary, snapshot: KvReader): boolean;
 }
 
 export interface RangeSplit {

@@ -8,6 +8,7 @@ import type { Marks } from '../contract/stores.js';
 import { InboxCoprocessor } from '../inbox/inbox.js';
 import { InboxService, type InboxServiceOptions } from '../inbox/service/service.js';
 import { SessionReader } from '../inbox/service/session-reader.js';
+import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import type { InboxLimits } from '../inbox/state/queue.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
@@ -65,6 +66,7 @@ import type { HashKeys } from '../topic/hash.js';
 export interface StoreTuning extends Pick<RaftStoreOptions, 'timing' | 'limits' | 'snapshots'> {
   /** The number of sessions for which one log entry queues a message. */
   readonly chunkSessions?: number | undefined;
+  readonly journalLimits?: Partial<JournalLimits> | undefined;
 }
 
 export interface StoreRangesOptions {
@@ -100,13 +102,14 @@ export interface StoreRangesOptions {
   readonly isGone: (store: number) => boolean;
   /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;
-  /** Overrides of timings and limits, which only tests use. */
+  /** Overrides of timings and limits. A node sets only those of the journal. */
   readonly tuning?: StoreTuning;
 }
 
 /** Holds a store's replicas and services, and runs their turns. */
 export class StoreRanges {
   readonly raft: RaftStore;
+  readonly journal: QueueJournal;
   readonly attempts: Attempts;
   readonly inbox: InboxService;
   readonly retain: RetainService;
@@ -127,6 +130,7 @@ export class StoreRanges {
   constructor(options: StoreRangesOptions) {
     const { engine, env, limits, send, congested, sendFrame, tuning, mqttPeers, matchPeer } = options;
     this.options = options;
+    this.journal = new QueueJournal(tuning?.journalLimits);
     this.attempts = new Attempts(env.clock, 'lease');
     this.writeBarrier = new WriteBarrier(options.rings, options.writeBarrierWire, this, () =>
       env.clock.monotonicMs(),
@@ -137,6 +141,7 @@ export class StoreRanges {
     const self = { id: 0 };
     this.inbox = new InboxService({
       engine,
+      journal: this.journal,
       mqttPeers,
       seed,
       send,
@@ -165,6 +170,7 @@ export class StoreRanges {
       env,
       send: sendFrame,
       sink: this.sink,
+      journal: this.journal,
       ...tuning,
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });
@@ -235,10 +241,10 @@ export class StoreRanges {
 
   /** Answers an operator's questions about sessions. */
   get sessionReader(): SessionReader {
-    const { raft, readBarrier, inbox } = this;
+    const { raft, journal, readBarrier, inbox } = this;
     const { engine, env, nowMs } = this.options;
     const memory = () => inbox.sessions;
-    return new SessionReader({ engine, raft, readBarrier, clock: env.clock, nowMs, memory });
+    return new SessionReader({ engine, journal, raft, readBarrier, clock: env.clock, nowMs, memory });
   }
 
   serviceOf(service: number): InboxService | RetainService {
@@ -357,6 +363,7 @@ export class StoreRanges {
   /** Runs the periodic work of the services. Call it once a second. */
   second(): void {
     if (this.options.isLone) this.upgradeAll();
+    this.journal.second();
     this.inbox.tick();
     this.retain.tick(this.options.nowMs());
   }

@@ -30,6 +30,7 @@ describe("a store's answers about sessions", () => {
     const options = { engine: store.engine, clock: { monotonicMs: () => 0 }, nowMs: () => store.nowMs };
     const reader = new SessionReader({
       ...options,
+      journal: store.ranges.journal,
       raft: { replicas: [last, first] },
       memory: () => undefined,
     } as never);

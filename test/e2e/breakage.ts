@@ -98,7 +98,8 @@ export interface WriteBreaker {
   dieAfter(writes: number): void;
 }
 
-export function writeBreaker(): WriteBreaker {
+/** With `countsFiles` false, only commits count. */
+export function writeBreaker({ countsFiles = true } = {}): WriteBreaker {
   let order = '';
   const engine = pathToFileURL(
     resolve(dirname(process.env.SHOALMQ_CLI ?? 'dist/cli.js'), 'bundle/workers/lmdb-engine.js'),
@@ -119,8 +120,7 @@ const counted = (owner, name) => {
   };
 };
 counted(LmdbEngine.prototype, 'write');
-counted(fs, 'renameSync');
-counted(fs, 'rmSync');
+if (${countsFiles}) for (const name of ['renameSync', 'rmSync']) counted(fs, name);
 syncBuiltinESMExports();
 `;
   });

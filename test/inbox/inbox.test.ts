@@ -24,8 +24,10 @@ import {
 
 const C = { targets: [{ clientId: 'c' }] };
 
-/** Counts the stored entries of all sessions. */
-function entries({ engine }: StoreHarness): number {
+/** Counts the stored entries of all sessions, after a checkpoint. */
+function entries(store: StoreHarness): number {
+  const { engine } = store;
+  store.checkpoint();
   let count = 0;
   engine.scan(Uint8Array.of(SERVICE.SESSIONS), Uint8Array.of(SERVICE.SESSIONS + 1), () => {
     count++;

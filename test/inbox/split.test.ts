@@ -239,6 +239,7 @@ describe('a range of sessions', () => {
     }
     const all = () =>
       [...new StoredState(store.engine, CURRENT_LAYOUT).sessions(0)].map(({ session }) => session);
+    store.checkpoint();
     const before = all();
     cluster.restart(0);
     cluster.pass(2000);

@@ -2,6 +2,7 @@ import { keyOf, keyWords } from '../../src/admin/ranges.js';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { Message, readMessage } from '../../src/contract/message.js';
+import type { JournalLimits } from '../../src/inbox/state/journal.js';
 import type { InboxLimits } from '../../src/inbox/state/queue.js';
 import type { SnapshotEngine } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
@@ -23,6 +24,7 @@ export interface HarnessOptions {
   readonly inbox?: Partial<InboxLimits>;
   readonly retain?: Partial<RetainLimits>;
   readonly chunkSessions?: number;
+  readonly journalLimits?: Partial<JournalLimits>;
   /** Sends to the other stores of a cluster. Without it, the store is alone. */
   readonly network?: Pick<StoreRangesOptions, 'sendFrame' | 'writeBarrierWire' | 'tuning'>;
 }
@@ -82,7 +84,11 @@ export class StoreHarness {
       congested: peer => this.congestedPeers.has(peer),
       rings: { polls: 0, more: false, pollsMax: 0 },
       ...(options.network ?? ALONE),
-      tuning: { chunkSessions: options.chunkSessions, ...options.network?.tuning },
+      tuning: {
+        chunkSessions: options.chunkSessions,
+        journalLimits: options.journalLimits,
+        ...options.network?.tuning,
+      },
       flush: () => undefined,
       isGone: () => false,
       isLone: options.network === undefined,
@@ -151,6 +157,12 @@ export class StoreHarness {
       this.ranges.turn();
       this.engine.flush?.();
     } while (this.ranges.pending);
+  }
+
+  /** Writes the queue journal to the keys of the sessions. */
+  checkpoint(): void {
+    this.ranges.journal.drain();
+    this.settle();
   }
 
   /** Advances the clock, and runs the work that becomes due. */

@@ -57,4 +57,25 @@ const UNIT_TESTED: Readonly<Record<string, Escape>> = {
   'drains-overlap': { test: 'test/admin/drain-decision.test.ts' },
 };
 
-export const ESCAPES = { ...MISSED, ...NOT_YET_CAUGHT, ...UNIT_TESTED };
+/** The rules of the queue journal are held by its own tests, which also fail transactions. */
+const JOURNAL_TESTED: Readonly<Record<string, Escape>> = Object.fromEntries(
+  [
+    'journal-not-replayed',
+    'journal-outlives-failure',
+    'removal-not-replayed',
+    'close-not-replayed',
+    'tail-id-reused',
+    'counters-not-restored',
+    'counters-not-written',
+    'records-deleted-early',
+    'new-records-deleted',
+    'closed-tail-written',
+    'snapshot-without-tails',
+    'tails-survive-snapshot',
+    'tails-survive-replica',
+    'ended-with-tail',
+    'rekeyed-with-tail',
+  ].map(name => [name, { test: 'test/inbox/state/journal.test.ts' }]),
+);
+
+export const ESCAPES = { ...MISSED, ...NOT_YET_CAUGHT, ...UNIT_TESTED, ...JOURNAL_TESTED };

@@ -11,8 +11,6 @@ import {
 import { Message, readMessage, remainingSeconds } from '../../contract/message.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { copyOf, readOrdered53 } from '../../kv/keys.js';
-import { DATA } from '../state/keys.js';
 import type { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 
@@ -211,15 +209,12 @@ export class Dispatcher {
     }
   }
 
-  private pumpOne(owner: Owner, session: Session, { keys }: Sessions, reader: KvReader): void {
+  private pumpOne(owner: Owner, session: Session, { journal }: Sessions, reader: KvReader): void {
     const { nextSeq, sentSeq } = session;
-    const start = copyOf(keys.seq(session, DATA.QUEUED, owner.cursor));
-    const end = copyOf(keys.seq(session, DATA.QUEUED, nextSeq));
     const countMax = Math.min(owner.credit, PUMP_MESSAGES_MAX);
     let sent = 0;
     let last = nextSeq - 1;
-    reader.scan(start, end, (key, value) => {
-      const seq = readOrdered53(key, key.length - 7);
+    journal.scan(session, owner.cursor, reader, (seq, value) => {
       if (sent === countMax || this.out.bytes > PUMP_BYTES_MAX) {
         last = seq - 1;
         return false;

@@ -32,6 +32,7 @@ import { ONCE_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
 import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
+import type { QueueJournal } from '../state/journal.js';
 import { ATTACH, type SessionEnd } from '../state/lifecycle.js';
 import type { InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
@@ -45,6 +46,7 @@ import { Sweeper } from './sweeper.js';
 export interface InboxServiceOptions {
   /** The storage engine that holds the local replicas. */
   readonly engine: SnapshotEngine;
+  readonly journal: QueueJournal;
   /** Returns the id of the local store, which is known once the store is open. */
   readonly store: () => number;
   readonly limits: InboxLimits;
@@ -136,6 +138,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { limits, mqttPeers, seed, send, congested } = options;
     this.options = options;
     this.memory = new Sessions(
+      options.journal,
       options.hashKeys,
       (tenant, want) => this.filters.changed(tenant, want),
       options.stored,

@@ -26,17 +26,19 @@ import {
 import { type ClientKey, type ClientSource, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { compareKeys, copyOf, kindAt, prefixEnd, readOrdered53, SERVICE, tenantOf } from '../../kv/keys.js';
+import { compareKeys, copyOf, kindAt, prefixEnd, SERVICE, tenantOf } from '../../kv/keys.js';
 import { type Boundary, contains, entriesIn, intersection, onlyKey, overlap } from '../../kv/kv.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import { clientOf, walkClients } from '../state/client-walk.js';
+import type { QueueJournal } from '../state/journal.js';
 import { DATA, InboxKeys, KIND } from '../state/keys.js';
 import { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 
 export interface SessionReaderOptions {
   readonly engine: KvReader;
+  readonly journal: QueueJournal;
   readonly raft: Pick<RaftStore, 'replicas'>;
   readonly readBarrier: ReadBarrier;
   readonly clock: Pick<Clock, 'monotonicMs'>;
@@ -165,16 +167,13 @@ export class SessionReader implements Responder<StoreKind> {
   queue(request: RequestOf<'queue'>): Slice<MessageView> | null {
     const session = this.load(request, this.spans);
     if (session === undefined) return null;
-    const seq = Number(request.from);
-    const first = copyOf(
-      this.keys.seq(session, DATA.QUEUED, Number.isSafeInteger(seq) ? Math.max(0, seq) : 0),
-    );
-    const { start, end } = this.dataOf(session, DATA.QUEUED);
+    const from = Number(request.from);
+    const fromSeq = Number.isSafeInteger(from) ? Math.max(0, from) : 0;
     const views = new MessageViews(request, this.options.nowMs());
     const message = new Message();
     let next: string | undefined;
-    this.options.engine.scan(first, end, (key, value) => {
-      if (views.isFull) next = String(readOrdered53(key, start.length));
+    this.options.journal.scan(session, fromSeq, this.options.engine, (seq, value) => {
+      if (views.isFull) next = String(seq);
       else views.add(readQueued(this.reader.over(value), message));
       return next === undefined;
     });
@@ -199,7 +198,7 @@ export class SessionReader implements Responder<StoreKind> {
   private sessionOf(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): Session {
     const session = new Session(tenant, clientId).read(this.reader.over(record));
     session.isByClient = isByClient;
-    return session;
+    return this.options.journal.restore(session);
   }
 
   // -- Sessions in order ---------------------------------------------------------------------------------------

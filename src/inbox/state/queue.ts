@@ -11,7 +11,6 @@ import {
   writeTargetPart,
 } from '../../contract/inbox-messages.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
-import { prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { DATA } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
@@ -74,12 +73,10 @@ export class Queue {
   ): number {
     const session = this.sessions.load(tenant, clientId, writer);
     if (session === undefined) return INSERT_RESULT.GONE;
-    writeTargetPart(this.sessions.value.reset(), qos, retain, ids, isShared).raw(
-      bytes,
-      messageAt,
-      messageEnd,
-    );
-    return this.appendValue(session, writer);
+    const value = writeTargetPart(this.sessions.value.reset(), qos, retain, ids, isShared);
+    const targetBytes = value.length;
+    value.raw(bytes, messageAt, messageEnd);
+    return this.appendValue(session, writer, targetBytes);
   }
 
   /** Appends an encoded message to a session's queue, subject to the queue limits. */
@@ -88,8 +85,9 @@ export class Queue {
     this.appendValue(session, writer);
   }
 
-  private appendValue(session: Session, writer: KvWriter): number {
-    const { value } = this.sessions;
+  /** Appends the value in `sessions.value`. It bypasses the journal unless the offset of its Message is given. */
+  private appendValue(session: Session, writer: KvWriter, messageAt?: number): number {
+    const { value, journal } = this.sessions;
     const { queueMessagesMax, queueBytesMax, queueDropPolicy } = this.limits;
     const bytes = value.length;
     let result: number = INSERT_RESULT.QUEUED;
@@ -99,37 +97,36 @@ export class Queue {
         return INSERT_RESULT.DROPPED_NEWEST;
       result = INSERT_RESULT.DROPPED_OLDEST;
     }
+    const isInJournal = messageAt !== undefined && journal.append(session, value, messageAt);
     const seq = session.nextSeq++;
-    this.put(session, seq, value.view(), writer);
-    if (!session.isAttached) session.lastSizes = undefined;
-    else if ((session.lastSizes ??= []).push(bytes) > SIZES_MAX) session.lastSizes.shift();
+    if (isInJournal) this.sessions.countQueued(session, 1, bytes);
+    else this.put(session, seq, value.view(), writer);
     if (session.isAttached) this.onQueued(session, seq, value.bytes, 0, bytes);
     return result;
   }
 
   /** Stores an encoded message in a session's queue under the given sequence number. */
   put(session: Session, seq: number, value: Uint8Array, writer: KvWriter): void {
+    this.sessions.writeThrough(session, writer);
     this.sessions.countQueued(session, 1, value.length);
     writer.put(this.sessions.keys.seq(session, DATA.QUEUED, seq), value);
   }
 
   private dropOldest(session: Session, writer: KvWriter): boolean {
-    const prefix = this.sessions.keys.data(session).u8(DATA.QUEUED).copy();
-    let oldest = -1;
-    writer.scan(prefix, prefixEnd(prefix), key => {
-      oldest = readOrdered53(key, prefix.length);
-      return false;
-    });
+    const oldest = this.sessions.journal.oldestSeq(session, writer);
     return oldest >= 0 && this.unqueue(session, oldest, writer);
   }
 
   /** Removes a message from a session's queue. Returns false if the message is not there. */
   private unqueue(session: Session, seq: number, writer: KvWriter): boolean {
-    const key = this.sessions.keys.seq(session, DATA.QUEUED, seq);
-    const bytes = takeSize(session, seq) ?? writer.get(key)?.length;
+    const { sessions } = this;
+    const bytes = sessions.journal.sizeOf(session, seq, writer);
     if (bytes === undefined) return false;
-    this.sessions.countQueued(session, -1, -bytes);
-    writer.remove(key);
+    if (!sessions.journal.remove(session, seq, bytes)) {
+      sessions.writeThrough(session, writer);
+      writer.remove(sessions.keys.seq(session, DATA.QUEUED, seq));
+    }
+    sessions.countQueued(session, -1, -bytes);
     return true;
   }
 
@@ -161,15 +158,4 @@ export class Queue {
     writer.remove(this.sessions.keys.received(session, packetId));
     this.publishers.release(session, packetId, writer);
   }
-}
-
-const SIZES_MAX = 2048;
-
-/** Takes the cached size of a message that leaves the queue. Returns undefined unless it is the oldest cached size. */
-function takeSize(session: Session, seq: number): number | undefined {
-  const { lastSizes, nextSeq } = session;
-  if (lastSizes === undefined || seq < nextSeq - lastSizes.length) return undefined;
-  const size = seq === nextSeq - lastSizes.length ? lastSizes.shift() : undefined;
-  if (size === undefined || lastSizes.length === 0) session.lastSizes = undefined;
-  return size;
 }

@@ -30,6 +30,7 @@ function move(sessions: Sessions, session: Session, writer: KvWriter): number {
   const { tenant, clientId, dueMs, willDueMs } = session;
   const client = copyOf(keys.client(tenant, clientId));
   const moved = (key: Uint8Array) => Buffer.concat([client, key.subarray(kindAt(key) - 1)]);
+  sessions.writeThrough(session, writer);
   const entries = entriesIn(writer, keys.allData(session));
   const will = copyOf(keys.ofInstance(session, KIND.WILL));
   if (session.hasWill) entries.push([will, copyOf(writer.get(will)!)]);
@@ -46,6 +47,5 @@ function move(sessions: Sessions, session: Session, writer: KvWriter): number {
   writer.remove(keys.session(session));
   session.isByClient = true;
   sessions.tenantStates.get(tenant)!.byInstance--;
-  sessions.touch(session);
   return entries.length + 1;
 }

@@ -1,4 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { Tail } from './tail.js';
 
 /** The record of a persistent session in its range. All times are milliseconds since 1970. */
 export class Session {
@@ -41,11 +42,8 @@ export class Session {
   queueBytes = 0;
   /** The id of the source from which the session was imported, or 0 if it was not imported. */
   source = 0;
-  /**
-   * The sizes of the latest messages queued while attached, cached so that an acknowledgement need not read the
-   * message.
-   */
-  lastSizes: number[] | undefined;
+  /** Caches the session's tail. Only the journal uses it. */
+  tail: Tail | undefined;
   /** The messages that the full queue has dropped since the session was loaded. The count is not stored. */
   dropped = 0;
   /** True if the session's record must be written at the end of the transaction. */

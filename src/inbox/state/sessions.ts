@@ -11,6 +11,7 @@ import { type Boundary, contains, entriesIn, intersection, overlap, wholeService
 import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { clientOf, recordsByClient, walkClients } from './client-walk.js';
+import type { QueueJournal } from './journal.js';
 import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES, type SessionAddress } from './keys.js';
 import type { RangeMeta } from './range-meta.js';
 import { Session } from './session.js';
@@ -30,6 +31,7 @@ export type FiredWill = SessionAddress;
  */
 export class Sessions {
   readonly keys = new InboxKeys();
+  readonly journal: QueueJournal;
   readonly tenantStates = new Map<string, TenantState>();
   /** The wills that are being published, by {@link nameOf} and then by instance. */
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
@@ -55,7 +57,8 @@ export class Sessions {
   private stale: Boundary[] = [];
 
   /** `stored` is given only on a node without a cluster. */
-  constructor(hashKeys: HashKeys, onFilter: FilterSink, stored?: StoredClients) {
+  constructor(journal: QueueJournal, hashKeys: HashKeys, onFilter: FilterSink, stored?: StoredClients) {
+    this.journal = journal;
     this.hashKeys = hashKeys;
     this.onFilter = onFilter;
     this.stored = stored;
@@ -101,7 +104,7 @@ export class Sessions {
   private sessionOf(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): Session {
     const session = new Session(tenant, clientId).read(this.reader.over(record));
     session.isByClient = isByClient;
-    return session;
+    return this.journal.restore(session);
   }
 
   private cache(session: Session): Session {
@@ -121,6 +124,8 @@ export class Sessions {
   /** Deletes a session's record and removes its subscriptions from the index. Its other entries stay in storage. */
   remove(session: Session, writer: KvWriter): void {
     const tenantState = this.tenantStateOf(session.tenant);
+    // All replicas must delete the same entries in the same steps, whatever their journals hold.
+    this.journal.writeTail(session, writer);
     this.attached.delete(session.attachment);
     for (const subscription of this.subscriptions(session, writer)) this.unsubscribed(session, subscription);
     writer.remove(this.keys.session(session));
@@ -150,6 +155,11 @@ export class Sessions {
     const tenantState = this.tenantStateOf(session.tenant);
     this.add(tenantState, 0, messages, bytes);
     tenantState.queueLengths.set(session.clientId, session.queueMessages);
+  }
+
+  /** Prepares a direct change to the keys of a session's queue. */
+  writeThrough(session: Session, writer: KvWriter): void {
+    this.journal.writeTail(session, writer);
     this.touch(session);
   }
 

@@ -48,10 +48,14 @@ export class SubscriberChunks {
   }
 
   within({ from, to }: Chunk): string[] {
-    const near = this.sections.slice(this.placeOf(from), to === '' ? undefined : this.placeOf(to) + 1);
-    return near.flat().filter(subscription => {
-      const clientId = this.clientOf(subscription);
-      return clientId >= from && (to === '' || clientId < to);
-    });
+    const first = this.placeOf(from);
+    const last = to === '' ? this.bounds.length : this.placeOf(to);
+    const found: string[] = [];
+    for (let place = first; place <= last; place++)
+      for (const subscription of this.sections[place]!) {
+        const clientId = this.clientOf(subscription);
+        if (clientId >= from && (to === '' || clientId < to)) found.push(subscription);
+      }
+    return found;
   }
 }

@@ -21,6 +21,8 @@ export type EntryVisitor = (key: Uint8Array, value: Uint8Array) => boolean;
 export interface KvWriter extends KvReader {
   put(key: Uint8Array, value: Uint8Array): void;
   remove(key: Uint8Array): void;
+  /** Marks the database so that releases without a journal refuse it, or clears the mark. Only files need the mark. */
+  setHasJournal?(hasJournal: boolean): void;
 }
 
 export interface Engine extends KvReader, Closable {

@@ -49,6 +49,8 @@ export interface LmdbOptions {
 
 /** The format version. Version 2 added the per-range records of replicated/records.ts. */
 const FORMAT = 2;
+/** A database has this version only while it holds a journal, whose messages an older release would overlook. */
+const FORMAT_WITH_JOURNAL = 3;
 
 const KEY_FORMAT = Uint8Array.of(0, 0x66);
 const KEY_COMMIT = Uint8Array.of(0, 0x63);
@@ -103,20 +105,25 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
       const reader = new ByteReader(copyOf(format));
       if (reader.u32() !== MAGIC) throw this.corrupt('another program wrote it');
       const version = reader.u32();
-      if (version > FORMAT)
+      if (version > FORMAT_WITH_JOURNAL)
         throw new ShoalError(
           'SHOAL_STORAGE_VERSION',
-          `${this.path} has format ${version}, but this release supports only up to ${FORMAT}`,
+          `${this.path} has format ${version}, but this release supports only up to ${FORMAT_WITH_JOURNAL}`,
         );
       const recorded = this.physicalGet(KEY_COMMIT);
       if (recorded === undefined || new ByteReader(copyOf(recorded)).u53() !== commit)
         throw this.corrupt('its last commit is not the one that its header names');
-      if (version === FORMAT || keepsFormat) return;
+      if (version >= FORMAT || keepsFormat) return;
     } else if (commit > 0) throw this.corrupt('it has no format record');
     this.write(
-      () => this.physicalPut(KEY_FORMAT, new ByteWriter(8).u32(MAGIC).u32(FORMAT).view()),
+      () => this.setHasJournal(false),
       () => undefined,
     );
+  }
+
+  setHasJournal(hasJournal: boolean): void {
+    const format = hasJournal ? FORMAT_WITH_JOURNAL : FORMAT;
+    this.physicalPut(KEY_FORMAT, new ByteWriter(8).u32(MAGIC).u32(format).view());
   }
 
   // -- Engine ------------------------------------------------------------------------------------------------

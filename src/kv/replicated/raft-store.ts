@@ -5,6 +5,7 @@ import type { Env } from '../../base/env.js';
 import { isStorageFull } from '../../base/errors.js';
 import { VarintReader } from '../../base/varint.js';
 import type { KvWriter, SnapshotEngine } from '../engine/engine.js';
+import type { StoreJournal } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import { MESSAGE, type Message } from '../raft/message.js';
 import { RAFT_LIMITS, RAFT_TIMING, type RaftLimits, type RaftTiming } from '../raft/settings.js';
@@ -73,6 +74,7 @@ export class RaftStore implements ReplicaHost {
   readonly limits: ReplicaLimits;
   readonly sink: RangeSink;
   readonly table: ReplicaTable;
+  readonly journal: StoreJournal | undefined;
   readonly identity: StoreIdentity;
   private readonly outer: RangeSink;
   private readonly frames: Frames;
@@ -107,6 +109,7 @@ export class RaftStore implements ReplicaHost {
     this.engine = engine;
     this.env = env;
     this.outer = sink;
+    this.journal = options.journal;
     this.timing = { ...RAFT_TIMING, ...options.timing };
     this.raftLimits = { ...RAFT_LIMITS, applyBytesMax: APPLY_BYTES_MAX, ...options.raftLimits };
     this.limits = { ...REPLICA_LIMITS, ...options.limits };
@@ -120,7 +123,8 @@ export class RaftStore implements ReplicaHost {
     this.frames = new Frames(this.identity.store, this.identity.starts, send);
     this.table = new ReplicaTable(this.id, engine, this, options.coprocessors);
     this.unflushed = new Unflushed(engine, this.table, this);
-    this.sender = new SnapshotSender(engine, env, this.frames, { ...SNAPSHOT_LIMITS, ...options.snapshots });
+    const snapshotLimits = { ...SNAPSHOT_LIMITS, ...options.snapshots };
+    this.sender = new SnapshotSender(engine, env, this.frames, snapshotLimits, this.journal);
     this.messageDispatch = new MessageDispatch(this.id, this.table, this.frames, this.sender, {
       touched: replica => this.touch(replica),
       destroy: (replica, target) => this.toDestroy.push({ replica, target }),
@@ -134,6 +138,7 @@ export class RaftStore implements ReplicaHost {
     this.reconfigurer = new Reconfigurer(session, RECONFIGURER_TIMING, this.table, replica =>
       this.touch(replica),
     );
+    this.journal?.replay(engine, false);
     this.table.open();
     for (const replica of this.table.byRange.values()) this.start(replica);
   }
@@ -162,7 +167,12 @@ export class RaftStore implements ReplicaHost {
 
   /** True if the store must write although no replica may have work. */
   private get isWriteDue(): boolean {
-    return this.unflushed.isDue || this.history.isDue || !this.table.garbage.isEmpty;
+    return (
+      this.unflushed.isDue ||
+      this.history.isDue ||
+      !this.table.garbage.isEmpty ||
+      this.journal?.hasWork === true
+    );
   }
 
   /** True if the store needs ticks, for example because a replica is awake or a range is shared with other stores. */
@@ -432,7 +442,7 @@ export class RaftStore implements ReplicaHost {
     this.toDestroy = [];
     this.toCreate = [];
     this.batch = batch;
-    if (this.history.isDue || !this.unflushed.hold(batch)) return true;
+    if (this.history.isDue || this.journal?.hasWork || !this.unflushed.hold(batch)) return true;
     if (this.batch !== undefined) this.settleBatch();
     return false;
   }
@@ -459,13 +469,15 @@ export class RaftStore implements ReplicaHost {
   }
 
   private writeAll({ active, toDestroy, toCreate }: TurnBatch): void {
-    const { current, table } = this;
+    const { current, table, journal } = this;
+    if (journal?.hasWork) journal.step(current.writer);
     table.garbage.step(current.writer);
     for (const { replica, target } of toDestroy) table.destroy(replica, current.writer, target);
     for (const range of toCreate)
       if (this.replica(range.descriptor.id) === undefined) this.start(table.bootstrap(current.writer, range));
     for (const replica of active) if (!replica.isDestroyed) replica.write(current);
     current.end();
+    journal?.finish(current.writer);
     this.history.write(current.writer, this.peers?.size !== 0);
   }
 
@@ -541,6 +553,7 @@ export class RaftStore implements ReplicaHost {
     this.dirty.clear();
     this.awake.clear();
     this.driven.clear();
+    this.journal?.replay(this.engine, true);
     this.table.open(kept);
     for (const replica of this.replicas) if (!kept.has(replica)) this.start(replica);
     for (const replica of kept) this.touch(replica);

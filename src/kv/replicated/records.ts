@@ -19,6 +19,8 @@ export const RECORD = {
   TOMBSTONE: 0x74,
   /** The key spans of a destroyed replica that still await deletion (garbage.ts). */
   GARBAGE: 0x67,
+  /** The records of the queue journal, keyed by their numbers in place of a range id (inbox/state/journal.ts). */
+  JOURNAL: 0x6a,
   /** The store's identity, kept under range id 0. */
   IDENTITY: 0x69,
   /** The store's recent runs and its restored ranges, kept under range id 0 (run-history.ts). */

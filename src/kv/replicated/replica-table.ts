@@ -253,6 +253,7 @@ export class ReplicaTable implements TransitionHost {
       if (held !== undefined) spans.push(...stateSpans(held));
       this.remove(other, turn.writer, { floor: FINAL_FLOOR, target: rangeId }, ownSpans(range), descriptor);
     }
+    for (const span of spans) this.host.journal?.discard(span);
     return spans;
   }
 
@@ -269,10 +270,15 @@ export class ReplicaTable implements TransitionHost {
     writer.put(recordKey(new ByteWriter(16), RECORD.TOMBSTONE, rangeId).view(), value.view());
     for (const kind of [RECORD.STATE, RECORD.DESCRIPTOR, RECORD.RECEIVED])
       writer.remove(recordKey(new ByteWriter(16), kind, rangeId).view());
-    this.garbage.add(writer, rangeId, garbage);
+    this.addGarbage(writer, rangeId, garbage);
     this.byRange.delete(rangeId);
     replica.isDestroyed = true;
     this.removed.push({ replica, target: absorber });
+  }
+
+  private addGarbage(writer: KvWriter, rangeId: number, spans: readonly Span[]): void {
+    for (const span of spans) this.host.journal?.discard(span);
+    this.garbage.add(writer, rangeId, spans);
   }
 
   /**
@@ -304,7 +310,7 @@ export class ReplicaTable implements TransitionHost {
       (empty === undefined || empty.id <= own.replica);
     if (!isOurs) {
       // This store has no replica of the child any more, or has a newer one that will get a snapshot.
-      this.garbage.add(writer, child.id, stateSpans(child));
+      this.addGarbage(writer, child.id, stateSpans(child));
       return;
     }
     if (empty !== undefined) {

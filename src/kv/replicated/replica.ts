@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import type { Engine } from '../engine/engine.js';
-import type { Boundary } from '../kv.js';
+import type { Boundary, StoreJournal } from '../kv.js';
 import { NOBODY, type ReplicaId } from '../raft/configuration.js';
 import { FEED } from '../raft/progress.js';
 import { Raft } from '../raft/raft.js';
@@ -54,6 +54,7 @@ export interface ReplicaHost {
   readonly limits: ReplicaLimits;
   readonly sink: RangeSink;
   readonly table: ReplicaTable;
+  readonly journal: StoreJournal | undefined;
   /** The ranges whose replicas have not caught up since a restore. */
   readonly restoredRanges: ReadonlySet<number>;
   storeOf(replica: Replica, id: ReplicaId): number;

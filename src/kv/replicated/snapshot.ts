@@ -4,6 +4,7 @@ import { VarintReader, VarintWriter } from '../../base/varint.js';
 import { crc32c } from '../engine/crc32c.js';
 import type { EngineSnapshot, SnapshotEngine } from '../engine/engine.js';
 import { copyOf } from '../keys.js';
+import type { StoreJournal } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import { getDescriptor } from './descriptor.js';
 import { type Frames, ITEM } from './frames.js';
@@ -142,6 +143,7 @@ export class SnapshotSender {
   private readonly random: Random;
   private readonly frames: Frames;
   private readonly limits: SnapshotLimits;
+  private readonly journal: StoreJournal | undefined;
   private transfers: Transfer[] = [];
   private readonly body = new VarintWriter(4096);
   private readonly records = new ByteWriter(4096);
@@ -153,7 +155,9 @@ export class SnapshotSender {
     env: { readonly clock: Clock; readonly random: Random },
     frames: Frames,
     limits: SnapshotLimits,
+    journal?: StoreJournal,
   ) {
+    this.journal = journal;
     this.engine = engine;
     this.clock = env.clock;
     this.random = env.random;
@@ -180,7 +184,11 @@ export class SnapshotSender {
     const snapshot = this.engine.snapshot();
     const log = RangeLog.open(replica.rangeId, snapshot);
     const descriptor = getDescriptor(snapshot, replica.rangeId);
-    if (log === undefined || descriptor === undefined) {
+    if (
+      log === undefined ||
+      descriptor === undefined ||
+      this.journal?.isComplete(descriptor.boundary, snapshot) === false
+    ) {
       snapshot.close();
       replica.raft.snapshotSent(to, 0, false);
       return;

@@ -1,6 +1,7 @@
 import type { Env } from '../../base/env.js';
 import { TIMINGS } from '../../base/timings.js';
 import type { SnapshotEngine } from '../engine/engine.js';
+import type { StoreJournal } from '../kv.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
 import type { StoreSender } from './frames.js';
 import { LOG_LIMITS } from './log.js';
@@ -13,6 +14,7 @@ export interface RaftStoreOptions {
   readonly env: Env;
   readonly sink: RangeSink;
   readonly coprocessors: CoprocessorFactory;
+  readonly journal?: StoreJournal;
   /** Sends a frame to another store; see `RaftStore.step`. */
   readonly send: StoreSender;
   readonly timing?: Partial<RaftTiming>;

@@ -5,6 +5,7 @@ import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
+import { applyJournal } from '../../inbox/state/journal.js';
 import { assertUnlocked, versionOf } from '../../kv/io/data-dir.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { SERVICE } from '../../kv/keys.js';
@@ -32,6 +33,8 @@ export class StoppedNodeDir implements Closable {
     this.journal = journal;
     this.source = source;
     this.engines = paths.map(path => new LmdbEngine({ path, durability: 'flush', keepsFormat: true }));
+    // A crash leaves a queue journal. It is applied in a transaction that `close` aborts.
+    if (isPresent) for (const engine of this.engines) engine.hold(applyJournal, () => undefined);
     this.states = this.engines.map(engine => new StoredState(engine, isPresent ? CURRENT_LAYOUT : V2_LAYOUT));
   }
 

@@ -1,3 +1,4 @@
+import { totalmem } from 'node:os';
 import type { MessagePort } from 'node:worker_threads';
 import { ByteReader } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
@@ -21,6 +22,7 @@ import { SOLE_THREAD } from '../../contract/hosts.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
+import { journalLimitsFor } from '../../inbox/state/journal.js';
 import { keySpacesOf } from '../../kv/balance/key-spaces.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { FULLY_REPLICATED, SERVICE } from '../../kv/keys.js';
@@ -240,6 +242,7 @@ class StoreWorker {
     const { mqttPeers, matchPeer, stored } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
+    const memoryBytes = Math.min(process.constrainedMemory() || Number.POSITIVE_INFINITY, totalmem());
     return new StoreRanges({
       engine,
       env,
@@ -266,6 +269,7 @@ class StoreWorker {
       isGone: store => this.host.statuses.isGone(store),
       isLone: !isClustered(input.config),
       onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.port),
+      tuning: { journalLimits: journalLimitsFor(memoryBytes / groupsOf(input.config).length) },
     });
   }
 
@@ -352,6 +356,7 @@ class StoreWorker {
     const { ranges } = this;
     try {
       this.migration?.turn();
+      if (this.diskGuard?.isTooFullForJournal) ranges.journal.drain();
       ranges.turn();
       this.diskGuard?.check(ranges.raft.failures);
       this.kv.turned();
@@ -464,8 +469,9 @@ class StoreWorker {
     this.loop.schedule();
   };
 
-  /** Completes all received requests that need no other node. */
+  /** Completes all received requests that need no other node, and empties the queue journal. */
   private finish(): void {
+    this.ranges.journal.stop();
     this.ranges.tick(); // also proposes the deferred commands
     for (let turns = 0; turns < FINISHING_TURNS_MAX && !this.failed; turns++) {
       const frames = this.mesh.poll();

@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { type CounterBlock, STORE_FULL } from '../../base/metrics.js';
 import { DISK_FULL, OP, STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { JOURNAL_LIMITS } from '../../inbox/state/journal.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { reserveBytesOf } from '../../kv/io/disk.js';
 import type { Mesh } from '../../shard/mesh.js';
@@ -13,6 +14,8 @@ const CHECK_INTERVAL_MS = 1000;
  * of a quota or a message larger than any gap.
  */
 const FAILURE_MS = 10_000;
+/** The queue journal needs this much space at most: its records, and its tails as keys in half-filled pages. */
+const JOURNAL_BYTES = 2 * JOURNAL_LIMITS.recordsBytes + 4 * JOURNAL_LIMITS.tailsBytes;
 
 /**
  * Refuses new messages while the store's disk is nearly full. A failed transaction is rolled back as a whole, including
@@ -69,6 +72,11 @@ export class DiskGuard {
     const enoughBytes = this.isFull ? 2 * this.reserveBytes : this.reserveBytes;
     this.isFull = this.freeSpaceBytes < enoughBytes || nowMs - this.failedAtMs < FAILURE_MS;
     this.counters.values[STORE_FULL] = this.isFull ? 1 : 0;
+  }
+
+  /** True if the queue journal could fill the disk, so that queues must write through. */
+  get isTooFullForJournal(): boolean {
+    return this.isFull || this.freeSpaceBytes < 2 * this.reserveBytes + JOURNAL_BYTES;
   }
 
   /** Refuses a request that would store a message while the disk is full. Returns true if it has sent the refusal. */

@@ -14,6 +14,7 @@ import type { Marks } from '../../contract/stores.js';
 import { writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
 import type { EngineSnapshot } from '../../kv/engine/engine.js';
 import { SERVICE } from '../../kv/keys.js';
+import { wholeService } from '../../kv/kv.js';
 import { RangeLog } from '../../kv/replicated/log.js';
 import type { StoreRanges } from '../store.js';
 import { CURRENT_LAYOUT, StoredState } from './reader.js';
@@ -93,7 +94,7 @@ export class StateExport implements Closable {
   }
 
   /**
-   * Opens the snapshot, or returns undefined until all earlier writes are on disk, which takes two ticks of the store.
+   * Opens the snapshot, or returns undefined until all earlier writes are on disk and the queue journal is empty.
    */
   private open(): Iterator<StateRecord> | undefined {
     const { marks, ranges, request } = this;
@@ -105,7 +106,7 @@ export class StateExport implements Closable {
     );
     const ahead = this.aheadOfMove(snapshot);
     this.isPast = ahead > 0;
-    if (isBehind || ahead !== 0) {
+    if (isBehind || ahead !== 0 || !ranges.journal.isComplete(wholeService(request.service), snapshot)) {
       snapshot.close();
       return undefined;
     }

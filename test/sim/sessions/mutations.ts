@@ -272,4 +272,136 @@ export const MUTATIONS: readonly Mutation[] = [
     caught: { scenario: 'session-squall', seed: 204 },
     edits: [edit('src/inbox/state/rekey', 'writer.put(moved(key), value);', '')],
   },
+  {
+    name: 'journal-not-replayed',
+    about: 'a start ignores the queue journal',
+    scenario: 'session-crashes',
+    edits: [edit('src/kv/replicated/raft-store', 'this.journal?.replay(engine, false);', '')],
+  },
+  {
+    name: 'journal-outlives-failure',
+    about: 'the tails keep the changes of a failed transaction',
+    scenario: 'session-crashes',
+    edits: [edit('src/kv/replicated/raft-store', 'this.journal?.replay(this.engine, true);', '')],
+  },
+  {
+    name: 'removal-not-replayed',
+    about: 'a replay brings acknowledged messages back',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/journal', 'open.get(id)?.remove(seq, valueBytes) ?? 0', '0')],
+  },
+  {
+    name: 'close-not-replayed',
+    about: 'a replay keeps a tail that was written to its keys',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/journal', 'if (tail !== undefined) this.delete(tail);', '')],
+  },
+  {
+    name: 'tail-id-reused',
+    about: 'a new tail gets the id of one that a replay has opened',
+    scenario: 'session-crashes',
+    edits: [
+      edit(
+        'src/inbox/state/journal',
+        'if (!this.isEmpty) this.pauseSeconds =',
+        'this.lastTailId = 0; if (!this.isEmpty) this.pauseSeconds =',
+      ),
+    ],
+  },
+  {
+    name: 'counters-not-restored',
+    about: 'a session is loaded without the counters of its tail',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/journal', 'if (tail !== undefined) copyCounters(tail, session);', '')],
+  },
+  {
+    name: 'counters-not-written',
+    about: 'a checkpoint leaves the old counters in the record of a session',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/journal', 'this.writeCounters(tail, writer);', '')],
+  },
+  {
+    name: 'records-deleted-early',
+    about: 'a checkpoint deletes records before it has written all tails',
+    scenario: 'session-crashes',
+    edits: [
+      edit(
+        'src/inbox/state/journal',
+        'if (leftBytes > 0) this.deleteRecords(Math.ceil(leftBytes / DELETION_BYTES), writer);',
+        'this.deleteRecords(1, writer);',
+      ),
+    ],
+  },
+  {
+    name: 'new-records-deleted',
+    about: 'a checkpoint also deletes the records that were written after its start',
+    scenario: 'session-crashes',
+    edits: [
+      edit(
+        'src/inbox/state/journal',
+        'if (this.dueRecords === 0) this.beginCheckpoint();',
+        'if (this.dueRecords === 0) this.beginCheckpoint(); this.dueRecords = this.recordSizes.length;',
+      ),
+    ],
+  },
+  {
+    name: 'closed-tail-written',
+    about: 'a checkpoint writes a tail that was closed after its start',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/journal', 'if (this.tailOf(tail) !== tail) continue;', '')],
+  },
+  {
+    name: 'snapshot-without-tails',
+    about: 'a snapshot is sent while the journal holds messages',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/journal', '!overlap(span, ALL) || isEmpty(snapshot, RECORDS)', 'true')],
+  },
+  {
+    name: 'tails-survive-snapshot',
+    about: 'the tails of a range stay when a snapshot replaces it',
+    scenario: 'session-crashes',
+    edits: [
+      edit(
+        'src/kv/replicated/replica-table',
+        'for (const span of spans) this.host.journal?.discard(span); return spans;',
+        'return spans;',
+      ),
+    ],
+  },
+  {
+    name: 'tails-survive-replica',
+    about: 'the tails of a range stay when its replica is destroyed',
+    scenario: 'session-crashes',
+    edits: [
+      edit(
+        'src/kv/replicated/replica-table',
+        'for (const span of spans) this.host.journal?.discard(span); this.garbage.add',
+        'this.garbage.add',
+      ),
+    ],
+  },
+  {
+    name: 'ended-with-tail',
+    about: 'a session ends while it has a tail',
+    scenario: 'session-crashes',
+    edits: [
+      edit(
+        'src/inbox/state/sessions',
+        'this.journal.writeTail(session, writer); this.attached.delete',
+        'this.attached.delete',
+      ),
+    ],
+  },
+  {
+    name: 'rekeyed-with-tail',
+    about: 'a session is moved to its new keys without its tail',
+    scenario: 'session-crashes',
+    edits: [
+      edit(
+        'src/inbox/state/rekey',
+        'sessions.writeThrough(session, writer); const entries = entriesIn(writer, keys.allData(session));',
+        'const entries = entriesIn(writer, keys.allData(session)); sessions.writeThrough(session, writer);',
+      ),
+    ],
+  },
 ];

@@ -1,5 +1,6 @@
 import type { Env } from '../../../src/base/env.js';
 import type { Marks } from '../../../src/contract/stores.js';
+import type { JournalLimits } from '../../../src/inbox/state/journal.js';
 import type { InboxLimits } from '../../../src/inbox/state/queue.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { FULLY_REPLICATED } from '../../../src/kv/keys.js';
@@ -55,6 +56,7 @@ export class StoreNode implements Process {
    * The services that are known to be bootstrapped. The set survives a crash, as in node/cluster/bootstrap-marker.ts.
    */
   readonly #bootstrapped = new Set<number>();
+  readonly #journalLimits: Partial<JournalLimits>;
   #nextTickMs = 0;
   #nextManagerMs = 0;
   #ticks = 0;
@@ -69,6 +71,13 @@ export class StoreNode implements Process {
       queueMessagesMax: this.random.pick([100_000, 1_000_000]),
       queueBytesMax: this.random.pick([2 ** 30, 2 ** 40]),
       queueDropPolicy: this.random.pick(['newest', 'oldest']),
+    };
+    const random = this.random.fork('journal');
+    this.#journalLimits = {
+      recordsBytes: random.pick([4000, 30_000, 300_000]),
+      tailsBytes: random.pick([3000, 100_000]),
+      tailBytesMax: random.pick([1500, 100_000]),
+      stepBytes: random.pick([1, 2000]),
     };
   }
 
@@ -100,7 +109,7 @@ export class StoreNode implements Process {
       env,
       rings: this.#rings,
       isLone: false,
-      tuning: world.settings.tuning,
+      tuning: { ...world.settings.tuning, journalLimits: this.#journalLimits },
       nowMs: () => node.clock.wallMs(),
       limits: { inbox: this.limits, retain: { messagesMax: 1_000_000, bytesMax: 2 ** 40 } },
       hashKeys: hashKeys(random.u32()),

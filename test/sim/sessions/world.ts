@@ -159,6 +159,7 @@ export class SessionWorld {
       const states = held.map(({ store, replica }) => {
         if (replica.appliedIndex !== last)
           return `${store.node.label} is at ${replica.appliedIndex} of ${last}`;
+        if (!store.ranges.journal.isEmpty) return `${store.node.label} has a journal`;
         const parts: string[] = [];
         for (const { start, end } of stateSpans(replica.descriptor!))
           store.disk.scan(start, end, (key, value) => {

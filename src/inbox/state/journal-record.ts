@@ -1,0 +1,141 @@
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { ShoalError } from '../../base/errors.js';
+import { Tail } from './tail.js';
+
+/** A record of the journal (journal.ts) is a sequence of lines. Each starts with its kind, and `tail` is a u32 id. */
+const LINE = {
+  /** Layout: tail, tenant, client id, u53 instance, u8 isByClient, u53 nextSeq, u32 messages, u53 bytes. */
+  OPEN: 1,
+  /** Sets the Message for the lines that follow in the record. Layout: blob. */
+  MESSAGE: 2,
+  /** Sets the part of a queued value that precedes the Message: QoS, flags and subscription ids. Layout: blob. */
+  TARGET: 3,
+  /** Appends the current target and Message to a tail. Layout: tail. */
+  APPEND: 4,
+  /** Layout: tail, u53 sequence number, u32 size of the value. */
+  REMOVE: 5,
+  /** The tail was written to its keys, or its range has left the store. Layout: tail. */
+  CLOSE: 6,
+} as const;
+
+/** A record counts as at least this large, which bounds the number of records. */
+const RECORD_BYTES_MIN = 512;
+const SLAB_BYTES = 64 * 1024;
+
+/** Receives the lines of a record that is replayed. */
+export interface LineVisitor {
+  open(tail: Tail): void;
+  append(id: number, value: Uint8Array): void;
+  remove(id: number, seq: number, valueBytes: number): void;
+  close(id: number): void;
+}
+
+/** Builds the record of the current transaction, and reads stored records. */
+export class JournalRecord {
+  readonly lines = new ByteWriter(64 * 1024);
+  /** The last queued value of the current message, which all tails with the same target share. */
+  private value: Uint8Array | undefined;
+  /** The values lie in slabs of their own, because a slice of Node's shared pool would retain unrelated buffers. */
+  private slab = NO_BYTES;
+  private slabUsed = 0;
+  private copiedBytes = 0;
+
+  /** The disk space of the record, or the memory of its values if that is larger. */
+  get bytes(): number {
+    return Math.max(this.lines.length, this.copiedBytes, RECORD_BYTES_MIN);
+  }
+
+  reset(): void {
+    this.lines.reset();
+    this.value = undefined;
+    this.copiedBytes = 0;
+  }
+
+  open({ id, tenant, clientId, instance, isByClient, nextSeq, queueMessages, queueBytes }: Tail): void {
+    const { lines } = this;
+    lines.u8(LINE.OPEN).u32(id).text(tenant).text(clientId).u53(instance);
+    lines.u8(isByClient ? 1 : 0);
+    lines.u53(nextSeq).u32(queueMessages).u53(queueBytes);
+  }
+
+  /** Ends the current message. Until this call, all appended values must hold the same Message. */
+  endMessage(): void {
+    this.value = undefined;
+  }
+
+  /** Notes an appended value, whose Message starts at `messageAt`. Returns a copy that stays valid. */
+  append(id: number, { bytes, length }: ByteWriter, messageAt: number): Uint8Array {
+    const { lines } = this;
+    let { value } = this;
+    if (value === undefined) lines.u8(LINE.MESSAGE).blob(bytes, messageAt, length);
+    if (value?.length !== length || !startsAlike(value, bytes, messageAt)) {
+      lines.u8(LINE.TARGET).blob(bytes, 0, messageAt);
+      this.value = value = this.allocate(length);
+      bytes.copy(value, 0, 0, length);
+    }
+    lines.u8(LINE.APPEND).u32(id);
+    return value;
+  }
+
+  remove(id: number, seq: number, valueBytes: number): void {
+    this.lines.u8(LINE.REMOVE).u32(id).u53(seq).u32(valueBytes);
+  }
+
+  close(id: number): void {
+    this.lines.u8(LINE.CLOSE).u32(id);
+  }
+
+  private allocate(length: number): Uint8Array {
+    if (this.slabUsed + length > this.slab.length) {
+      this.slab = Buffer.allocUnsafeSlow(Math.max(length, SLAB_BYTES));
+      this.slabUsed = 0;
+    }
+    this.copiedBytes += length;
+    return this.slab.subarray(this.slabUsed, (this.slabUsed += length));
+  }
+
+  /** Passes the lines of a stored record to `visitor`, and returns its size as `bytes` counts it. */
+  replay(record: Uint8Array, visitor: LineVisitor): number {
+    const reader = new ByteReader(record);
+    let message: Uint8Array = NO_BYTES;
+    let value: Uint8Array = NO_BYTES;
+    while (reader.remaining > 0) {
+      const kind = reader.u8();
+      if (kind === LINE.APPEND) visitor.append(reader.u32(), value);
+      else if (kind === LINE.REMOVE) visitor.remove(reader.u32(), reader.u53(), reader.u32());
+      else if (kind === LINE.MESSAGE) message = reader.blob();
+      else if (kind === LINE.TARGET) {
+        const target = reader.blob();
+        value = this.allocate(target.length + message.length);
+        value.set(target);
+        value.set(message, target.length);
+      } else if (kind === LINE.OPEN) visitor.open(readTail(reader));
+      else if (kind === LINE.CLOSE) visitor.close(reader.u32());
+      else
+        throw new ShoalError(
+          'SHOAL_STORAGE_VERSION',
+          `the queue journal has a line of the unknown kind ${kind}; run the release that wrote this data directory`,
+        );
+    }
+    const bytes = Math.max(record.length, this.bytes);
+    this.reset();
+    return bytes;
+  }
+}
+
+function readTail(reader: ByteReader): Tail {
+  return new Tail(reader.u32(), {
+    tenant: reader.text(),
+    clientId: reader.text(),
+    instance: reader.u53(),
+    isByClient: reader.u8() === 1,
+    nextSeq: reader.u53(),
+    queueMessages: reader.u32(),
+    queueBytes: reader.u53(),
+  });
+}
+
+function startsAlike(one: Uint8Array, other: Uint8Array, count: number): boolean {
+  for (let at = 0; at < count; at++) if (one[at] !== other[at]) return false;
+  return true;
+}

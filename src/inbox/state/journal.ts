@@ -1,0 +1,374 @@
+import { assert } from '../../base/assert.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
+import { RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan, SERVICE } from '../../kv/keys.js';
+import { type Boundary, contains, isEmpty, overlap, type StoreJournal, wholeService } from '../../kv/kv.js';
+import { RECORD } from '../../kv/replicated/records.js';
+import { JournalRecord, type LineVisitor } from './journal-record.js';
+import { DATA, InboxKeys } from './keys.js';
+import { Session } from './session.js';
+import { copyCounters, type QueueOwner, type QueueVisitor, scanKeys, Tail } from './tail.js';
+
+export interface JournalLimits {
+  /** A checkpoint starts when the records or the tails reach these sizes. At twice either, queues write through. */
+  readonly recordsBytes: number;
+  readonly tailsBytes: number;
+  /** A tail of this size is written to its keys, because that must fit into one turn. */
+  readonly tailBytesMax: number;
+  /** One turn of a checkpoint writes about this much. */
+  readonly stepBytes: number;
+}
+
+export const JOURNAL_LIMITS: JournalLimits = {
+  recordsBytes: 32 * 1024 * 1024,
+  tailsBytes: 64 * 1024 * 1024,
+  tailBytesMax: 1024 * 1024,
+  stepBytes: 256 * 1024,
+};
+
+/** A store needs this much memory for the full limits, so that its journal takes a tenth of it at most. */
+const MEMORY_BYTES_FULL = 2 * 1024 * 1024 * 1024;
+
+/** Scales the limits down for a store that may use only `memoryBytes`. */
+export function journalLimitsFor(memoryBytes: number): Partial<JournalLimits> {
+  const share = Math.min(1, memoryBytes / MEMORY_BYTES_FULL);
+  return { recordsBytes: share * JOURNAL_LIMITS.recordsBytes, tailsBytes: share * JOURNAL_LIMITS.tailsBytes };
+}
+
+/** A larger message is written through, because it fills pages of its own anyway. */
+const VALUE_BYTES_MAX = 64 * 1024;
+/** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
+const TAIL_SEQS_MAX = 8192;
+/** The deletion of a record counts as this much of a step. */
+const DELETION_BYTES = 256;
+/** A checkpoint starts when no queue has changed for this long. */
+const IDLE_SECONDS = 3;
+/** Queues write through for this long after `drain`, in which time the caller asks again. */
+const DRAIN_SECONDS = 5;
+/** A checkpoint waits this long after a failed transaction, so that smaller transactions can free some space. */
+const RETRY_SECONDS = 5;
+const RECORDS = recordSpan(RECORD.JOURNAL);
+const ALL = wholeService(SERVICE.SESSIONS);
+
+/**
+ * Collects the changes to all queues of a store in one record per transaction. With many sessions, each queued message
+ * would otherwise dirty pages of its own. The journal is local to the store, and no command depends on it.
+ *
+ * A session whose queue has changed has a tail (tail.ts) in memory. A message that is acknowledged while it is in the
+ * tail never gets a key. A checkpoint writes the tails to their keys, in key order and in steps, and then deletes the
+ * records from before its start. Readers of an engine snapshot see only keys, so they wait until the journal is empty.
+ *
+ * Invariants
+ * - A queue consists of its keys and its tail. While a session has a tail, nothing else writes the keys of its queue,
+ *   and the session neither ends nor changes its key layout.
+ * - Each change to a tail has a line (journal-record.ts) in the record of the same transaction. A replay of the records
+ *   therefore rebuilds exactly the tails of the last commit. It needs no other entry, and writes nothing.
+ * - A record is deleted only when all tails that it opens are closed, and the oldest record goes first. A replay thus
+ *   skips the lines of a tail whose OPEN line is gone.
+ * - With an empty journal, the store holds the same bytes as if it had never had one.
+ */
+export class QueueJournal implements StoreJournal {
+  /** The number of completed checkpoints. */
+  checkpoints = 0;
+  private readonly limits: JournalLimits;
+  private readonly tails = new Map<string, Map<string, Tail>>();
+  private tailsBytes = 0;
+  private lastTailId = 0;
+  private readonly record = new JournalRecord();
+  /** The sizes of the stored records, which have consecutive numbers from `firstRecord` on. */
+  private recordSizes: number[] = [];
+  private firstRecord = 0;
+  private recordsBytes = 0;
+  /** The running checkpoint has yet to write these tails, the last one first, and then to delete so many records. */
+  private dueTails: Tail[] = [];
+  private dueRecords = 0;
+  private idleSeconds = 0;
+  private drainSeconds = 0;
+  private pauseSeconds = 0;
+  private readonly keys = new InboxKeys();
+  private readonly scratch = new ByteWriter(128);
+
+  constructor(limits: Partial<JournalLimits> = {}) {
+    this.limits = { ...JOURNAL_LIMITS, ...limits };
+  }
+
+  // -- Reading queues ------------------------------------------------------------------------------------------
+
+  private tailOf(owner: QueueOwner): Tail | undefined {
+    return owner.tail ?? this.tails.get(owner.tenant)?.get(owner.clientId);
+  }
+
+  private *allTails(): Iterable<Tail> {
+    for (const byClient of this.tails.values()) yield* byClient.values();
+  }
+
+  /** Updates the counters of a session that was read from its stored record. */
+  restore(session: Session): Session {
+    const tail = this.tailOf(session);
+    if (tail !== undefined) copyCounters(tail, session);
+    return session;
+  }
+
+  /** Visits the messages of a queue in order, from `fromSeq` on. */
+  scan(owner: QueueOwner, fromSeq: number, reader: KvReader, visit: QueueVisitor): void {
+    const tail = this.tailOf(owner);
+    if (tail !== undefined) tail.scan(fromSeq, this.keys, reader, visit);
+    else scanKeys(owner, fromSeq, owner.nextSeq, this.keys, reader, visit);
+  }
+
+  /** Returns the sequence number of the oldest message of a queue, or -1 if the queue is empty. */
+  oldestSeq(owner: QueueOwner, reader: KvReader): number {
+    let oldest = -1;
+    this.scan(owner, 0, reader, seq => {
+      oldest = seq;
+      return false;
+    });
+    const tail = this.tailOf(owner);
+    if (tail !== undefined) tail.oldestSeq = oldest;
+    return oldest;
+  }
+
+  /** Returns the size of a queued message, or undefined if the queue does not hold it. */
+  sizeOf(owner: QueueOwner, seq: number, reader: KvReader): number | undefined {
+    const { keys } = this;
+    const tail = this.tailOf(owner);
+    return (tail === undefined ? reader.get(keys.seq(owner, DATA.QUEUED, seq)) : tail.get(seq, keys, reader))
+      ?.length;
+  }
+
+  // -- Changing queues -----------------------------------------------------------------------------------------
+
+  /** Ends the current message. Until this call, all appended values must hold the same Message. */
+  endMessage(): void {
+    this.record.endMessage();
+  }
+
+  /**
+   * Appends a value whose Message starts at `messageAt`, before the owner's counters change. If this method or `remove`
+   * returns false, the caller must call `writeTail` and change the keys itself.
+   */
+  append(owner: QueueOwner, value: ByteWriter, messageAt: number): boolean {
+    const tail = value.length > VALUE_BYTES_MAX ? undefined : this.tailToChange(owner);
+    if (tail === undefined) return false;
+    this.tailsBytes += tail.append(this.record.append(tail.id, value, messageAt));
+    return true;
+  }
+
+  /** Removes a message that the queue holds, before the owner's counters change. */
+  remove(owner: QueueOwner, seq: number, valueBytes: number): boolean {
+    const tail = this.tailToChange(owner);
+    if (tail === undefined) return false;
+    this.record.remove(tail.id, seq, valueBytes);
+    this.tailsBytes += tail.remove(seq, valueBytes);
+    return true;
+  }
+
+  private tailToChange(owner: QueueOwner): Tail | undefined {
+    if (this.exceeds(2)) return undefined;
+    this.idleSeconds = 0;
+    const tail = this.tailOf(owner) ?? this.open(owner);
+    if (tail === undefined) return undefined;
+    if (owner.tail === undefined) tail.cacheIn(owner);
+    return tail.bytes < this.limits.tailBytesMax && tail.appended.length < TAIL_SEQS_MAX ? tail : undefined;
+  }
+
+  private open(owner: QueueOwner): Tail | undefined {
+    if (this.drainSeconds > 0) return undefined;
+    const tail = new Tail((this.lastTailId + 1) >>> 0, owner);
+    this.record.open(tail);
+    this.add(tail);
+    return tail;
+  }
+
+  private exceeds(factor: number): boolean {
+    const { recordsBytes, tailsBytes } = this.limits;
+    return this.recordsBytes >= factor * recordsBytes || this.tailsBytes >= factor * tailsBytes;
+  }
+
+  /** Writes a session's tail, if it has one, to the keys of its queue. The caller writes or deletes its record. */
+  writeTail(owner: QueueOwner, writer: KvWriter): void {
+    const tail = this.tailOf(owner);
+    if (tail === undefined) return;
+    const { keys } = this;
+    const { appended, firstSeq, removed } = tail;
+    for (const seq of removed ?? []) writer.remove(keys.seq(tail, DATA.QUEUED, seq));
+    for (const [at, value] of appended.entries())
+      if (value !== undefined) writer.put(keys.seq(tail, DATA.QUEUED, firstSeq + at), value);
+    this.close(tail);
+  }
+
+  discard(span: Boundary): void {
+    if (!overlap(span, ALL)) return;
+    for (const tail of this.allTails()) if (contains(span, this.keys.session(tail))) this.close(tail);
+  }
+
+  private close(tail: Tail): void {
+    this.record.close(tail.id);
+    this.delete(tail);
+  }
+
+  private add(tail: Tail): void {
+    const byClient = this.tails.get(tail.tenant) ?? new Map<string, Tail>();
+    assert(!byClient.has(tail.clientId), 'a session has at most one tail');
+    this.tails.set(tail.tenant, byClient.set(tail.clientId, tail));
+    this.tailsBytes += tail.bytes;
+    this.lastTailId = tail.id;
+  }
+
+  private delete(tail: Tail): void {
+    const { tenant, clientId, bytes } = tail;
+    tail.cacheIn(undefined);
+    const byClient = this.tails.get(tenant)!;
+    byClient.delete(clientId);
+    if (byClient.size === 0) this.tails.delete(tenant);
+    this.tailsBytes -= bytes;
+  }
+
+  // -- Records -------------------------------------------------------------------------------------------------
+
+  finish(writer: KvWriter): void {
+    const { record, recordSizes } = this;
+    if (record.lines.length === 0) return;
+    if (recordSizes.length > 0 || this.tails.size > 0) {
+      if (recordSizes.length === 0) writer.setHasJournal?.(true);
+      writer.put(this.keyOf(this.firstRecord + recordSizes.length), record.lines.view());
+      this.countRecord(record.bytes);
+    }
+    record.reset();
+  }
+
+  private countRecord(bytes: number): void {
+    this.recordSizes.push(bytes);
+    this.recordsBytes += bytes;
+  }
+
+  private keyOf(record: number): Uint8Array {
+    return recordKey(this.scratch, RECORD.JOURNAL, record).view();
+  }
+
+  replay(reader: KvReader, hasFailed: boolean): void {
+    this.record.reset();
+    for (const tail of this.allTails()) this.delete(tail);
+    this.recordSizes = [];
+    this.dueTails = [];
+    this.recordsBytes = this.dueRecords = 0;
+    const visitor = this.replayer();
+    reader.scan(RECORDS.start, RECORDS.end, (key, value) => {
+      const number = readOrdered53(key, RECORD_RANGE_AT);
+      if (this.isEmpty) this.firstRecord = number;
+      assert(number === this.firstRecord + this.recordSizes.length, 'the journal has no gap');
+      this.countRecord(this.record.replay(value, visitor));
+      return true;
+    });
+    // A store must be able to start on a full disk, so its first turns take no checkpoint.
+    if (!this.isEmpty) this.pauseSeconds = hasFailed ? RETRY_SECONDS : 1;
+  }
+
+  private replayer(): LineVisitor {
+    const open = new Map<number, Tail>();
+    return {
+      open: tail => {
+        open.set(tail.id, tail);
+        this.add(tail);
+      },
+      append: (id, value) => {
+        this.tailsBytes += open.get(id)?.append(value) ?? 0;
+      },
+      remove: (id, seq, valueBytes) => {
+        this.tailsBytes += open.get(id)?.remove(seq, valueBytes) ?? 0;
+      },
+      close: id => {
+        const tail = open.get(id);
+        if (tail !== undefined) this.delete(tail);
+        open.delete(id);
+      },
+    };
+  }
+
+  // -- Checkpoints ---------------------------------------------------------------------------------------------
+
+  get isEmpty(): boolean {
+    return this.recordSizes.length === 0;
+  }
+
+  get hasWork(): boolean {
+    if (this.isEmpty || this.pauseSeconds > 0) return false;
+    return (
+      this.dueRecords > 0 || this.drainSeconds > 0 || this.idleSeconds >= IDLE_SECONDS || this.exceeds(1)
+    );
+  }
+
+  step(writer: KvWriter): void {
+    if (this.dueRecords === 0) this.beginCheckpoint();
+    const { dueTails } = this;
+    let leftBytes = this.limits.stepBytes;
+    while (leftBytes > 0 && dueTails.length > 0) {
+      const tail = dueTails.pop()!;
+      if (this.tailOf(tail) !== tail) continue;
+      this.writeTail(tail, writer);
+      this.writeCounters(tail, writer);
+      leftBytes -= tail.bytes;
+    }
+    if (leftBytes > 0) this.deleteRecords(Math.ceil(leftBytes / DELETION_BYTES), writer);
+  }
+
+  private beginCheckpoint(): void {
+    this.dueRecords = this.recordSizes.length;
+    for (const tenant of [...this.tails.keys()].sort()) {
+      const byClient = this.tails.get(tenant)!;
+      for (const clientId of [...byClient.keys()].sort()) this.dueTails.push(byClient.get(clientId)!);
+    }
+    this.dueTails.reverse();
+  }
+
+  private writeCounters(tail: Tail, writer: KvWriter): void {
+    const key = this.keys.session(tail);
+    const record = writer.get(key);
+    const session = record && new Session(tail.tenant, tail.clientId).read(new ByteReader(record));
+    assert(session?.instance === tail.instance, 'a tail belongs to a stored session');
+    copyCounters(tail, session);
+    session.write(this.scratch.reset());
+    writer.put(key, this.scratch.view());
+  }
+
+  private deleteRecords(countMax: number, writer: KvWriter): void {
+    for (const bytes of this.recordSizes.splice(0, Math.min(countMax, this.dueRecords))) {
+      writer.remove(this.keyOf(this.firstRecord++));
+      this.recordsBytes -= bytes;
+      this.dueRecords--;
+    }
+    if (this.dueRecords === 0) this.checkpoints++;
+    if (this.isEmpty) writer.setHasJournal?.(false);
+  }
+
+  isComplete(span: Boundary, snapshot: KvReader): boolean {
+    if (!overlap(span, ALL) || isEmpty(snapshot, RECORDS)) return true;
+    this.drain();
+    return false;
+  }
+
+  /** Empties the journal in the next turns, and keeps it empty for some seconds. */
+  drain(): void {
+    this.drainSeconds = Math.max(this.drainSeconds, DRAIN_SECONDS);
+  }
+
+  /** Empties the journal in the next turns, and keeps it empty for good. */
+  stop(): void {
+    this.drainSeconds = Number.POSITIVE_INFINITY;
+    this.pauseSeconds = 0;
+  }
+
+  /** Counts the time. Call it once a second. */
+  second(): void {
+    this.idleSeconds++;
+    if (this.pauseSeconds > 0) this.pauseSeconds--;
+    else if (this.drainSeconds > 0) this.drainSeconds--;
+  }
+}
+
+/** Writes the whole journal of a store that is not in use to its keys, within one transaction. */
+export function applyJournal(writer: KvWriter): void {
+  const journal = new QueueJournal({ stepBytes: Number.POSITIVE_INFINITY });
+  journal.replay(writer, false);
+  if (!journal.isEmpty) journal.step(writer);
+}

@@ -1,0 +1,149 @@
+import type { KvReader } from '../../kv/engine/engine.js';
+import { copyOf, readOrdered53 } from '../../kv/keys.js';
+import { DATA, type InboxKeys, NUMBER_BYTES, type SessionAddress } from './keys.js';
+
+/** The fields of a session's record that change with each message. */
+export interface QueueCounters {
+  nextSeq: number;
+  queueMessages: number;
+  queueBytes: number;
+}
+
+export interface QueueOwner extends SessionAddress, QueueCounters {
+  /** Spares each message the look-up of the tail. If it is undefined, the session may still have a tail. */
+  tail?: Tail | undefined;
+}
+
+/** Receives a queued message, whose bytes are valid during the call. It returns false to end the scan. */
+export type QueueVisitor = (seq: number, value: Uint8Array) => boolean;
+
+/** These estimates cover the memory of a tail, and the memory or disk space of a message beside its bytes. */
+const TAIL_BYTES = 512;
+const ENTRY_BYTES = 96;
+
+/** The changes to a session's queue that are in the journal (journal.ts) and not yet in the queue's keys. */
+export class Tail implements SessionAddress, QueueCounters {
+  /** Identifies the tail in the lines of the journal. */
+  readonly id: number;
+  readonly tenant: string;
+  readonly clientId: string;
+  readonly instance: number;
+  readonly isByClient: boolean;
+  /** The counters include the tail's changes, and override those in the session's stored record. */
+  nextSeq: number;
+  queueMessages: number;
+  queueBytes: number;
+  /** The approximate size of the changes as keys. */
+  bytes = TAIL_BYTES;
+  /** Only messages below this sequence number have keys. */
+  readonly storedBelow: number;
+  /** No message below this sequence number is left, so a scan need not step over their keys. */
+  oldestSeq = 0;
+  /** The appended messages, of which the last has `nextSeq - 1`. A removed message leaves a gap. */
+  readonly appended: (Uint8Array | undefined)[] = [];
+  /** The sequence numbers of the removed messages that still have keys. */
+  removed: Set<number> | undefined;
+  /** The one object whose `tail` is this tail. */
+  private owner: QueueOwner | undefined;
+
+  constructor(id: number, owner: QueueOwner) {
+    this.id = id;
+    this.tenant = owner.tenant;
+    this.clientId = owner.clientId;
+    this.instance = owner.instance;
+    this.isByClient = owner.isByClient;
+    this.nextSeq = owner.nextSeq;
+    this.queueMessages = owner.queueMessages;
+    this.queueBytes = owner.queueBytes;
+    this.storedBelow = owner.nextSeq;
+  }
+
+  /** Caches the tail in `owner`, and removes it from the previous owner. */
+  cacheIn(owner: QueueOwner | undefined): void {
+    if (this.owner !== undefined) this.owner.tail = undefined;
+    if (owner !== undefined) owner.tail = this;
+    this.owner = owner;
+  }
+
+  /** The sequence number of `appended[0]`. */
+  get firstSeq(): number {
+    return this.nextSeq - this.appended.length;
+  }
+
+  private get keyBytes(): number {
+    return ENTRY_BYTES + this.tenant.length + this.clientId.length;
+  }
+
+  /** Appends a message, and returns the growth of `bytes`. */
+  append(value: Uint8Array): number {
+    this.appended.push(value);
+    this.nextSeq++;
+    this.queueMessages++;
+    this.queueBytes += value.length;
+    return this.grow(this.keyBytes + value.length);
+  }
+
+  /** Removes a message that the queue holds, and returns the growth of `bytes`, which may be negative. */
+  remove(seq: number, valueBytes: number): number {
+    this.queueMessages--;
+    this.queueBytes -= valueBytes;
+    if (seq < this.storedBelow) {
+      (this.removed ??= new Set()).add(seq);
+      return this.grow(this.keyBytes);
+    }
+    const { appended } = this;
+    appended[seq - this.firstSeq] = undefined;
+    while (appended.length > 0 && appended[0] === undefined) appended.shift();
+    return this.grow(-this.keyBytes - valueBytes);
+  }
+
+  private grow(bytes: number): number {
+    this.bytes += bytes;
+    return bytes;
+  }
+
+  /** Returns a message of the queue, or undefined if it is gone. The bytes are valid until the next read. */
+  get(seq: number, keys: InboxKeys, reader: KvReader): Uint8Array | undefined {
+    if (seq >= this.storedBelow) return seq < this.firstSeq ? undefined : this.appended[seq - this.firstSeq];
+    return this.removed?.has(seq) ? undefined : reader.get(keys.seq(this, DATA.QUEUED, seq));
+  }
+
+  /** Visits the messages of the queue from `fromSeq` on, first those with keys and then the appended ones. */
+  scan(fromSeq: number, keys: InboxKeys, reader: KvReader, visit: QueueVisitor): void {
+    const { appended, firstSeq, removed } = this;
+    const unlessRemoved: QueueVisitor = (seq, value) => removed?.has(seq) || visit(seq, value);
+    const storedFrom = Math.max(fromSeq, this.oldestSeq);
+    if (!scanKeys(this, storedFrom, this.storedBelow, keys, reader, unlessRemoved)) return;
+    for (let at = Math.max(0, fromSeq - firstSeq); at < appended.length; at++) {
+      const value = appended[at];
+      if (value !== undefined && !visit(firstSeq + at, value)) return;
+    }
+  }
+}
+
+/** Visits the messages in [fromSeq, toSeq) that have keys. Returns false if `visit` has ended the scan. */
+export function scanKeys(
+  address: SessionAddress,
+  fromSeq: number,
+  toSeq: number,
+  keys: InboxKeys,
+  reader: KvReader,
+  visit: QueueVisitor,
+): boolean {
+  if (fromSeq >= toSeq) return true;
+  const start = copyOf(keys.seq(address, DATA.QUEUED, fromSeq));
+  const end = copyOf(keys.seq(address, DATA.QUEUED, toSeq));
+  let wantsMore = true;
+  reader.scan(
+    start,
+    end,
+    (key, value) => (wantsMore = visit(readOrdered53(key, key.length - NUMBER_BYTES), value)),
+  );
+  return wantsMore;
+}
+
+export function copyCounters(from: QueueCounters, to: QueueCounters): void {
+  to.nextSeq = from.nextSeq;
+  to.queueMessages = from.queueMessages;
+  to.queueBytes = from.queueBytes;
+}

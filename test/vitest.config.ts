@@ -29,6 +29,12 @@ const ISOLATED = [
   'test/mqtt/codec/decoder.fuzz.test.ts',
 ];
 
+/** These suites run the command or an embedded broker, many times each. */
+const COMMANDS = ['test/cli/{start,import,cluster}.test.ts', 'test/embed/broker.test.ts'];
+
+/** These suites share their brokers. All others in test/e2e start their own. */
+const ON_SHARED_BROKERS = ['test/e2e/{protocol,protocol-threads,three-nodes}.test.ts'];
+
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
 const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
 
@@ -36,6 +42,7 @@ const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
 const env = (timeScale: string) => ({ SHOALMQ_TIME_SCALE: timeScale, NODE_EXTRA_CA_CERTS: '' });
 
 const SHARED = { isolate: false, restoreMocks: true };
+const WITH_BROKERS = { env: env(FAST), maxConcurrency: 40, ...SHARED };
 const ONE_AT_A_TIME = { maxWorkers: 1, globalSetup: ['test/programs.ts'] };
 
 const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
@@ -65,9 +72,11 @@ export default defineConfig({
         exclude: [...inFolder('{e2e,sim,cluster,long}'), ...ISOLATED],
         ...SHARED,
       }),
-      project('isolated', 1, { include: ISOLATED }),
+      project('isolated', 1, { include: ISOLATED, exclude: COMMANDS }),
       project('sim', 1, { include: inFolder('sim'), exclude: inFolder('sim/long'), ...SHARED }),
-      project('e2e', 2, { include: inFolder('e2e'), env: env(FAST), maxConcurrency: 40, ...SHARED }),
+      project('e2e', 2, { include: ON_SHARED_BROKERS, ...WITH_BROKERS }),
+      project('process', 2, { include: inFolder('e2e'), exclude: ON_SHARED_BROKERS, ...WITH_BROKERS }),
+      project('commands', 2, { include: COMMANDS }),
       project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ONE_AT_A_TIME }),
       project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...ONE_AT_A_TIME }),
       project('long-sim', 5, { include: inFolder('sim/long'), maxWorkers: 2 }),

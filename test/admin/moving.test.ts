@@ -57,6 +57,8 @@ class Group implements Stores {
   restart(): void {
     this.rest();
     this.store = this.store.restarted();
+    // A move waits for a checkpoint of the journal, and none starts in the first second.
+    this.store.ranges.journal.second();
     this.transfers = this.open();
   }
 }

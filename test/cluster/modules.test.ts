@@ -15,6 +15,7 @@ import {
   stopAfterAll,
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
+import { clusterOf, expectPrograms } from '../model/model.js';
 import { cases, randomFor } from '../seed.js';
 
 const TAKEN_OVER = 0x8e;
@@ -116,6 +117,9 @@ describe('the backends', () => {
     await watcher.receive({ payload: 'end' });
   });
 });
+
+it('generated programs behave like the model', () =>
+  expectPrograms(clusterOf(frontends), 'modules', cases(10)));
 
 describe('the death', () => {
   it('of any one backend loses nothing acknowledged', async () => {

@@ -1,5 +1,6 @@
 /** Three nodes behave as one broker. No test here causes a fault, so all share one cluster. */
 import { describe, expect, it } from 'vitest';
+import { clusterOf, expectPrograms } from '../model/model.js';
 import { cases } from '../seed.js';
 import { ApiClient } from './api-client.js';
 import { type ConnectOptions, connect, sleep, type TestClient, unique, VERSIONS } from './client/client.js';
@@ -78,6 +79,9 @@ describe('a message', () => {
     expect(first.filter(bytes => second.includes(bytes))).toEqual([]);
   });
 });
+
+it('generated programs behave like the model', () =>
+  expectPrograms(clusterOf(hosts), 'shared cluster', cases(4)));
 
 describe('a SUBACK', () => {
   /** Subscribes and unsubscribes without end, so that the routes of the trials travel among other changes. */

@@ -36,8 +36,8 @@ export interface MeshOptions {
   readonly backlogBytesMax?: number;
   /** Leave a peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
   readonly holdCongested?: boolean;
-  /** Leaves all frames in their rings while it returns true. The code that ends the hold must call `wake` or poll. */
-  readonly isHeld?: () => boolean;
+  /** Leaves a peer's frames in its ring while it returns true. The code that ends the hold must call `wake` or poll. */
+  readonly isHeld?: (peer: number) => boolean;
 }
 
 const NOTHING: Discarded = { outgoing: 0, incoming: 0 };
@@ -63,7 +63,7 @@ export class Mesh {
   private readonly pollBytesMax: number;
   private readonly backlogBytesMax: number;
   private readonly holdCongested: boolean;
-  private readonly isHeld: (() => boolean) | undefined;
+  private readonly isHeld: ((peer: number) => boolean) | undefined;
   private readonly byPeer: (Port | undefined)[];
   /** The ports that exist; replaced rather than changed, so that a handler may remove one. */
   private ports: readonly Port[] = [];

@@ -9,7 +9,7 @@ export interface PortOptions {
   /** Leave the peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
   readonly holdCongested?: boolean;
   /** Leaves the peer's frames in its ring while it returns true. The code that ends the hold must wake the thread. */
-  readonly isHeld?: (() => boolean) | undefined;
+  readonly isHeld?: ((peer: number) => boolean) | undefined;
   /** Wakes the peer if it sleeps. Called when there is something to read, or room to write, for it. */
   readonly ring: (peer: number) => void;
   /** Takes the frames that the peer sent. */
@@ -43,7 +43,7 @@ export class Port {
   private readonly backlog = new Backlog();
   private readonly backlogBytesMax: number;
   private readonly holdCongested: boolean;
-  private readonly isHeld: (() => boolean) | undefined;
+  private readonly isHeld: ((peer: number) => boolean) | undefined;
   /** Wakes the peer if it sleeps. */
   private readonly ring: (peer: number) => void;
   private readonly onFrame: FrameHandler;
@@ -105,7 +105,7 @@ export class Port {
   }
 
   private get held(): boolean {
-    return (this.holdCongested && this.congested) || this.isHeld?.() === true;
+    return (this.holdCongested && this.congested) || this.isHeld?.(this.peer) === true;
   }
 
   /** Ring bytes taken in so far, mod 2^32. */

@@ -18,7 +18,8 @@ import { post, type StoreControl, type StoreWorkerInput } from './store-control.
  * Runs a match thread other than the first until it is told to stop. Rejects if an invariant is violated. `scope` owns
  * everything that it opens.
  *
- * Unlike the primary, a replica reads on while a ring is full. Otherwise each could wait for the other.
+ * While its ring to the primary is full, a replica stops reading its mqtt threads. It always reads the primary, because
+ * otherwise each could wait for the other.
  */
 export function runMatchReplica(input: StoreWorkerInput, scope: Scope): Promise<void> {
   const { port, part, mqttPeers } = input;
@@ -47,8 +48,11 @@ export function runMatchReplica(input: StoreWorkerInput, scope: Scope): Promise<
       fail(error);
     }
   };
-  const mesh: Mesh = scope.own(new Mesh(part, new AsyncBell(part), onFrame));
+  const isHeld = (peer: number): boolean =>
+    peer !== input.matchPeer && mesh.port(input.matchPeer)?.congested === true;
+  const mesh: Mesh = scope.own(new Mesh(part, new AsyncBell(part), onFrame, { isHeld }));
   const loop = scope.own(new TurnLoop(mesh, () => undefined));
+  mesh.onDrained = loop.schedule;
   scope.own(
     everyTick(INTEREST_TICK_MS, () => {
       replica.tick();

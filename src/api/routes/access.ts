@@ -28,6 +28,7 @@ export interface AccessSources {
 
 /** A key that is bound to a tenant can store this many users, and as many lists, so that it cannot use up the records. */
 const TENANT_RECORDS_MAX = 10_000;
+const TENANT_MEBIBYTES_MAX = 8;
 
 const name = z.string().min(1).max(400);
 const paging = z.object({
@@ -222,13 +223,15 @@ function overLimit(
   id: string,
   { caller }: ApiRequest,
 ): Refusal | undefined {
-  if (caller?.tenant === undefined || stored.has(prefixOf(kind) + id)) return undefined;
+  if (caller?.tenant === undefined) return undefined;
   const prefix = `${prefixOf(kind)}${caller.tenant}/`;
-  let count = 0;
-  for (const key of stored.keys()) if (key.startsWith(prefix)) count++;
-  if (count < TENANT_RECORDS_MAX) return undefined;
-  return refusal(
-    409,
-    `the tenant has ${TENANT_RECORDS_MAX} of these already, and its own keys can add no more`,
-  );
+  let [count, length] = [0, 0];
+  for (const [key, { text }] of stored) {
+    if (!key.startsWith(prefix) || key === prefixOf(kind) + id) continue;
+    count++;
+    length += text.length;
+  }
+  if (count < TENANT_RECORDS_MAX && length < TENANT_MEBIBYTES_MAX * 2 ** 20) return undefined;
+  const limit = `${TENANT_RECORDS_MAX} of these or ${TENANT_MEBIBYTES_MAX} MiB`;
+  return refusal(409, `the tenant has reached ${limit}, and its own keys can add no more`);
 }

@@ -70,7 +70,7 @@ export class ClientLog {
 
 /** Hides a user name that is a JSON Web Token, which some clients send there instead of in the password. */
 export function shownUserName(userName: string): string {
-  return /^ey[\w-]+\.ey[\w-]+\./.test(userName) ? '(a token)' : userName;
+  return /^e[wy][\w-]{10,}\.e[wy][\w-]+\./.test(userName) ? '(a token)' : userName;
 }
 
 function nameOf(connection: Connection): object {

@@ -140,7 +140,7 @@ export class RightsChain implements Authorizer {
     return false;
   }
 
-  /** A subscription that the rules deny passes here, because `maySubscribe` may still grant a part of it. */
+  /** A subscription that the rules deny goes on to the later links, because `maySubscribe` may grant a part of it. */
   private askFrom(start: number, question: Question): boolean | Promise<boolean> {
     const isSubscription = question.action === 'subscribe';
     for (let at = start; at < this.links.length; at++) {
@@ -148,7 +148,8 @@ export class RightsChain implements Authorizer {
       const verdict = link.source.check(question);
       if (verdict === 'pass') continue;
       if (verdict === 'allow') return true;
-      if (verdict === 'deny') return isSubscription || this.deny(question, denialBy(link, question));
+      if (verdict === 'deny' && isSubscription) continue;
+      if (verdict === 'deny') return this.deny(question, denialBy(link, question));
       const answer = link.source.ask!(question);
       if (typeof answer === 'string') return this.onAnswer(at, question, answer);
       return answer.then(

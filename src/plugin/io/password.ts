@@ -123,7 +123,7 @@ export class PasswordAuthenticator implements Authenticator {
   continue(exchange: object, data: Uint8Array | undefined): AuthDecision {
     if (!(exchange instanceof ScramExchange)) return NOT_PROVED;
     const final = exchange.finish(data);
-    const login = this.scramLoginOf(exchange.login);
+    const { login } = exchange;
     if (!final || !this.users.get(login)?.scram) return NOT_PROVED;
     return { kind: 'accept', ...splitLogin(login), data: final };
   }
@@ -184,8 +184,10 @@ export class PasswordAuthenticator implements Authenticator {
   private beginScram(data: Uint8Array | undefined): AuthDecision {
     const first = parseClientFirst(data);
     if (!first) return refuse(REFUSE.NOT_AUTHORIZED, 'the first SCRAM message is malformed');
-    const keys = this.users.get(this.scramLoginOf(first.login))?.scram ?? this.madeUpKeys(first.login);
-    const exchange = new ScramExchange(first, keys);
+    // The name is resolved only once, because it may stand for another user by the time of the proof.
+    const login = this.scramLoginOf(first.login);
+    const keys = this.users.get(login)?.scram ?? this.madeUpKeys(first.login);
+    const exchange = new ScramExchange({ ...first, login }, keys);
     return { kind: 'continue', data: exchange.serverFirst, exchange };
   }
 

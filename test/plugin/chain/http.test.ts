@@ -175,6 +175,19 @@ describe('a server for rights', () => {
     expect(subscriber.payloads()).toEqual(['asked/a']);
   });
 
+  it('is asked about a filter of which an earlier link denies only a part', async () => {
+    const { url } = await serve(() => ({ result: 'deny' }));
+    const rig = await startRig({
+      widerSubscriptions: 'filter',
+      rights: [
+        { kind: 'aclFile', file: fileWith('pattern deny secret/a') },
+        { kind: 'http', url, body: ACTION },
+        { kind: 'aclFile', file: fileWith('pattern #') },
+      ],
+    });
+    expect(await rig.subscribe(await rig.login('ann'), 'secret/#')).toBe(false);
+  });
+
   it('is asked about each filter, also below one that it has allowed', async () => {
     const { url } = await serve(({ text }) => (JSON.parse(text).topic === 'a/#' ? 204 : 403));
     const rig = await startRig({ rights: [{ kind: 'http', url, body: ACTION }] });

@@ -81,6 +81,12 @@ describe('a token', () => {
     const rig = await start({ from: 'username' });
     await rig.login(await sign({ aud: 'shop' }));
     expect(rig.lastLine()).toMatchObject({ user: '(a token)', reasonCode: 0x86 });
+    const parts = [{ alg: 'HS256' }, { sub: 'ann' }].map(part =>
+      Buffer.from(JSON.stringify(part, null, 2)).toString('base64url'),
+    );
+    rig.broker.advance(SOON_MS);
+    await rig.login(`${parts.join('.')}.signature`);
+    expect(rig.lastLine().user).toBe('(a token)');
   });
 
   it('brings rights in both forms', async () => {

@@ -231,6 +231,20 @@ describe('SCRAM-SHA-256', () => {
     expect(answer).toMatchObject({ kind: 'accept', user: 'Jos\u00e9 \u2168' });
   });
 
+  it('does not accept a proof for one user as that of another whose name SASLprep spells alike', async () => {
+    const auth = authenticator();
+    const [own, other] = ['acme\uff0fbob', 'acme/bob'];
+    for (const login of [own, other])
+      auth.set(login, {
+        hash: undefined,
+        scram: await deriveScramKeys(login === own ? 'own' : 'other', Buffer.alloc(16), 10),
+      });
+    const { bare, decision, serverFirst } = begin(auth, own);
+    auth.set(own, undefined);
+    const answer = auth.continue(decision.exchange, bytes(clientFinal(serverFirst, bare, 'own')));
+    expect(answer).toMatchObject({ kind: 'refuse' });
+  });
+
   it('refuses a wrong password, another nonce, another binding, and nonsense', () => {
     const auth = authenticator();
     const refused = { kind: 'refuse', reasonCode: 0x87 };

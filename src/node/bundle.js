@@ -28,6 +28,8 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
     checks: { ineffectiveDynamicImport: false },
   });
   await bundle.write({
+    // Tests of crashes import classes from the chunks by name.
+    minifyInternalExports: false,
     dir: `dist/bundle/${folder}`,
     chunkFileNames: '[name].js',
     banner: ({ moduleIds }) => (moduleIds.some(id => /node_modules.zod/.test(id)) ? licence : ''),

@@ -21,7 +21,7 @@ export function openPool(role: Role, count: number): TaskPool {
 }
 
 /** A hash thread ends after this long without work, and gives its memory back. */
-const HASH_IDLE_MS = 60_000;
+const HASH_IDLE_MS = 5000;
 
 /** Creates the pool of threads/hash-pool.ts. `isPinned` says that the calling thread is bound to one CPU. */
 export function openHashPool(threadsMax: number, isPinned: boolean): Piscina {

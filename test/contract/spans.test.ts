@@ -1,0 +1,50 @@
+import { describe, expect, it } from 'vitest';
+import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
+import { addressee, InsertReader, writeAddressees, writeInsert } from '../../src/contract/inbox-messages.js';
+import { Message } from '../../src/contract/message.js';
+import {
+  hasInsertSpans,
+  readInsertSpans,
+  WHOLE_TENANT,
+  writeInsertSpans,
+  writeSpans,
+} from '../../src/contract/spans.js';
+
+const span = (start, end, weight) => ({ start: Buffer.from(start), end: Buffer.from(end), weight });
+const encode = spans => writeSpans(new ByteWriter(64), spans).copy();
+
+function sendAndRead(subscribers, addressees) {
+  const writer = new ByteWriter(64);
+  writeInsert(writer, 't', 0, 0, '', true, new Message());
+  const hasSpans = hasInsertSpans(subscribers, addressees);
+  writeAddressees(writer, addressees, 0, hasSpans);
+  if (hasSpans) writeInsertSpans(writer, subscribers, addressees);
+  const reader = new ByteReader(writer.copy());
+  const request = new InsertReader().over(reader).readRest();
+  return { groupKeys: request.addressees.map(({ group }) => group), ...readInsertSpans(reader) };
+}
+
+describe('the spans of an INBOX_INSERT', () => {
+  it('are omitted if they are the whole tenant', () => {
+    const drawn = { ...addressee({ group: 'g' }), spans: WHOLE_TENANT };
+    expect(hasInsertSpans(WHOLE_TENANT, [drawn])).toBe(false);
+    expect(sendAndRead(WHOLE_TENANT, [drawn])).toEqual({
+      groupKeys: ['g'],
+      subscribers: [],
+      groups: new Map(),
+    });
+  });
+
+  it('follow the addressees, with one list for each group that has one', () => {
+    const subscribers = [span('a', 'c', 1), span('f', 'g', 1024)];
+    const members = [span('a', 'b', 3), span('b', 'c', 5)];
+    const named = addressee({ clientId: 'c', group: 'named', qos: 1 });
+    const drawn = { ...addressee({ group: 'drawn' }), spans: encode(members) };
+    expect(sendAndRead(encode(subscribers), [])).toEqual({ groupKeys: [], subscribers, groups: new Map() });
+    expect(sendAndRead(WHOLE_TENANT, [named, drawn])).toEqual({
+      groupKeys: ['named', 'drawn'],
+      subscribers: [],
+      groups: new Map([['drawn', members]]),
+    });
+  });
+});

@@ -1,7 +1,8 @@
-import { FULLY_REPLICATED } from '../keys.js';
+import { SERVICE } from '../keys.js';
 import {
   type ClusterView,
   isChangeUnderWay,
+  isEverywhere,
   type Leadership,
   leadersOf,
   MEMBER,
@@ -67,16 +68,16 @@ export function arrival(input: ArrivalInput, own: StoreStatus): Arrival {
 }
 
 function isBehind(
-  { stopped }: ArrivalInput,
+  { stopped, rules }: ArrivalInput,
   store: number,
   local: ReplicaStatus | undefined,
   leader: ReplicaStatus,
   isNew: boolean,
 ): boolean {
   const member = leader.members.find(one => one.store === store);
-  const isEverywhere = FULLY_REPLICATED.has(serviceOf(leader));
-  if (member === undefined) return isEverywhere && !stopped.includes(replicaCount.name);
-  return local?.replica === member.replica ? local.catchingUp : isEverywhere || !isNew;
+  const isOnAll = isEverywhere(leader) || (serviceOf(leader) === SERVICE.SESSIONS && rules.learners === -1);
+  if (member === undefined) return isOnAll && !stopped.includes(replicaCount.name);
+  return local?.replica === member.replica ? local.catchingUp : isOnAll || !isNew;
 }
 
 function awaitsVotes(

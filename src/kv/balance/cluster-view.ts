@@ -1,4 +1,4 @@
-import { latin1 } from '../keys.js';
+import { latin1, SERVICE } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 
@@ -216,6 +216,15 @@ export function isChangeUnderWay(view: ClusterView, { changing, members }: Repli
 
 export function serviceOf({ boundary }: Pick<ReplicaStatus, 'boundary'>): number {
   return boundary.start[0]!;
+}
+
+/** From this range version on, a store serves the sessions of ranges that it does not hold. */
+export const SPREAD_VERSION = 7;
+
+/** Returns whether every node needs a replica of the range, because it reads only its own. */
+export function isEverywhere(replica: Pick<ReplicaStatus, 'boundary' | 'level'>): boolean {
+  const service = serviceOf(replica);
+  return service === SERVICE.RETAINED || (service === SERVICE.SESSIONS && replica.level < SPREAD_VERSION);
 }
 
 /** Returns the sorted stores of the members that have the given role. */

@@ -1,8 +1,9 @@
-import { FULLY_REPLICATED } from '../keys.js';
+import { SERVICE } from '../keys.js';
 import { type Balancer, type BalancerInput, type Decision, NO_ACTION, sooner } from './balancer.js';
 import {
   costs,
   eligible,
+  isEverywhere,
   leavesForGood,
   MEMBER,
   type ReplicaStatus,
@@ -120,23 +121,23 @@ function votersWanted(
 
 function learnersWanted(
   input: Situation,
-  { members, boundary }: ReplicaStatus,
+  replica: ReplicaStatus,
   voters: readonly number[],
   candidates: readonly number[],
 ): readonly number[] {
   const { rules } = input;
-  const service = serviceOf({ boundary });
-  const isEverywhere = FULLY_REPLICATED.has(service);
-  const kept = members
+  const service = serviceOf(replica);
+  const isOnAll = isEverywhere(replica) || (service === SERVICE.SESSIONS && rules.learners === -1);
+  const kept = replica.members
     .filter(({ store }) => !voters.includes(store))
     .filter(({ store, role }) =>
-      isEverywhere
+      isOnAll
         ? presence(input, store, service) > 0
         : role === MEMBER.LEARNER && fitness(input, store, service) > 0,
     )
     .map(({ store }) => store);
   const fresh = candidates.filter(store => !voters.includes(store) && !kept.includes(store));
-  const wanted = rules.learners === -1 || isEverywhere ? kept.length + fresh.length : rules.learners;
+  const wanted = isOnAll ? kept.length + fresh.length : Math.max(0, rules.learners);
   return [...kept, ...fresh].slice(0, wanted).sort((a, b) => a - b);
 }
 

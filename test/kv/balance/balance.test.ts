@@ -178,7 +178,7 @@ describe('replica-count', () => {
   it('brings the number down when the rules want fewer, and up by learners first', () => {
     const model = new Model(5);
     const range = model.addRange('a', 'b', [1, 2, 3, 4, 5]);
-    model.rules = { ...DEFAULT_RULES, learners: -1 };
+    model.rules = { ...DEFAULT_RULES, learners: 2 };
     model.settle();
     expect(range.members.filter(({ role }) => role === MEMBER.VOTER).length).toBe(3);
     expect(range.members.filter(({ role }) => role === MEMBER.LEARNER).length).toBe(2);
@@ -189,6 +189,17 @@ describe('replica-count', () => {
     model.settle();
     const voters = range.members.filter(({ role }) => role === MEMBER.VOTER).map(({ replica }) => replica);
     expect(voters).toEqual(expect.arrayContaining(learners));
+  });
+
+  it('keeps sessions on every store until their version lets any store serve them', () => {
+    const model = new Model(5, [between('s', 't'), between('t', 'u')]);
+    model.rules = { ...DEFAULT_RULES, learners: 0 };
+    const ranges = [model.addRange('s', 't', [1, 2, 3]), model.addRange('t', 'u', [1, 2, 3])];
+    model.settle();
+    expect(ranges.map(({ members }) => members.length)).toEqual([5, 5]);
+    for (const store of model.stores) store.level = 7;
+    model.settle();
+    expect(ranges.map(({ members }) => members.length)).toEqual([3, 5]);
   });
 
   it('empties a store that drains', () => {

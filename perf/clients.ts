@@ -2,7 +2,7 @@
  * `npm run perf -- clients` measures an operator's requests on three nodes with many connections and stored sessions:
  * first at a tenth of the size, then at the full size, and at last with one node frozen.
  */
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -15,6 +15,7 @@ import { describeMachine, machineLine } from './machine.js';
 import { alignedTable, formatNumber } from './report.js';
 import { median } from './statistics.js';
 import { Client, makeSessions, publish, topicOf } from './stored.js';
+import { type LongestTurn, TurnProbe } from './turn-probe.js';
 
 const NODES = 3;
 const REPEATS = 21;
@@ -22,18 +23,6 @@ const CONNECTS_AT_ONCE = 100;
 const QUEUED = 1_000;
 /** The nodes get this long to meet, and to finish the work that loading them has left. */
 const SETTLE_MS = 3_000;
-const PROBE_RESOLUTION_MS = 5;
-const PROBE_REPORT_MS = 250;
-
-/** Every thread of the nodes loads this script, which appends the longest delay of its event loop to a file. */
-const probeScript = (file: string) => `
-const delays = require('node:perf_hooks').monitorEventLoopDelay({ resolution: ${PROBE_RESOLUTION_MS} });
-delays.enable();
-setInterval(() => {
-  require('node:fs').appendFileSync(${JSON.stringify(file)}, delays.max / 1e6 - ${PROBE_RESOLUTION_MS} + '\\n');
-  delays.reset();
-}, ${PROBE_REPORT_MS}).unref();
-`;
 
 interface Size {
   readonly connections: number;
@@ -46,14 +35,14 @@ type Figure = readonly [title: string, goalMs: number | undefined, ms: number];
 class Bench {
   private readonly nodes: readonly ClusterNode[];
   private readonly port: AdminPort;
-  private readonly delaysFile: string;
+  private readonly turns: TurnProbe;
   private readonly connected: Client[] = [];
   private sessions = 0;
 
-  constructor(nodes: readonly ClusterNode[], port: AdminPort, delaysFile: string) {
+  constructor(nodes: readonly ClusterNode[], port: AdminPort, turns: TurnProbe) {
     this.nodes = nodes;
     this.port = port;
-    this.delaysFile = delaysFile;
+    this.turns = turns;
   }
 
   async growTo({ connections, sessions }: Size): Promise<void> {
@@ -87,17 +76,6 @@ class Bench {
     return median(times);
   }
 
-  /** Returns the longest delay of any thread's event loop during the work. It includes waiting for a CPU. */
-  private async longestTurnMs(work: () => Promise<unknown>): Promise<number> {
-    await sleep(2 * PROBE_REPORT_MS);
-    writeFileSync(this.delaysFile, '');
-    await work();
-    await sleep(2 * PROBE_REPORT_MS);
-    return readFileSync(this.delaysFile, 'utf8')
-      .split('\n')
-      .reduce((most, line) => Math.max(most, Number(line)), 0);
-  }
-
   /** Reads the whole list, checks that it is complete, and returns the time of each page. */
   private async pageThrough(): Promise<number[]> {
     const times: number[] = [];
@@ -126,12 +104,12 @@ class Bench {
         undefined,
         await this.medianMs(withQuery('/receivers', { topic: topicOf(7) })),
       ],
-      ['longest turn without requests', undefined, await this.longestTurnMs(() => sleep(SETTLE_MS))],
-      [
-        'longest turn while all pages are read',
+      ...turnFigures('without requests', undefined, await this.turns.longest(() => sleep(SETTLE_MS))),
+      ...turnFigures(
+        'while all pages are read',
         20,
-        await this.longestTurnMs(async () => (pages = await this.pageThrough())),
-      ],
+        await this.turns.longest(async () => (pages = await this.pageThrough())),
+      ),
       ['a page of the whole list', undefined, median(pages)],
       ['largest queues', undefined, await timed(() => this.ask('/largest-queues'))],
     ];
@@ -155,6 +133,13 @@ class Bench {
   }
 }
 
+function turnFigures(when: string, goalMs: number | undefined, { cpuMs, wallMs }: LongestTurn): Figure[] {
+  return [
+    [`longest turn ${when}`, goalMs, cpuMs],
+    ['  with the wait for a free core', undefined, wallMs],
+  ];
+}
+
 async function timed(work: () => Promise<unknown>): Promise<number> {
   const startMs = performance.now();
   await work();
@@ -169,9 +154,7 @@ export async function measureClients(args: readonly string[]): Promise<void> {
     .parse(args, { from: 'user' })
     .opts<Size>();
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-clients-'));
-  const [probe, delaysFile] = [path.join(directory, 'probe.cjs'), path.join(directory, 'delays')];
-  writeFileSync(probe, probeScript(delaysFile));
-  process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --require ${JSON.stringify(probe)}`;
+  const turns = new TurnProbe(directory);
   const machine = machineLine(describeMachine());
   const nodes = await ClusterNode.make(directory, NODES);
   let bench: Bench | undefined;
@@ -179,7 +162,7 @@ export async function measureClients(args: readonly string[]): Promise<void> {
     await Promise.all(nodes.map(node => node.start()));
     await sleep(SETTLE_MS);
     const config = loadConfig({ set: [`node.dataDir=${path.join(directory, '0')}`], env: {} });
-    bench = new Bench(nodes, findAdmin(config, {}), delaysFile);
+    bench = new Bench(nodes, findAdmin(config, {}), turns);
     await bench.growTo({
       connections: Math.ceil(size.connections / 10),
       sessions: Math.ceil(size.sessions / 10),

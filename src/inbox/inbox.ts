@@ -25,6 +25,7 @@ import { Queue, type QueuedSink } from './state/queue.js';
 import { RangeMeta } from './state/range-meta.js';
 import { rekey } from './state/rekey.js';
 import type { Sessions } from './state/sessions.js';
+import { RangeTally } from './state/tallies.js';
 import { estimateHints } from './state/tenant-state.js';
 
 /**
@@ -41,6 +42,7 @@ import { estimateHints } from './state/tenant-state.js';
  * | state/session.ts | the record of one session |
  * | state/lifecycle.ts | attaching, detaching and ending sessions; wills |
  * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
+ * | state/tallies.ts | the totals of each range and tenant |
  * | state/client-walk.ts | scans that skip queued messages |
  * | state/queue.ts | queued messages and QoS 2 state |
  * | state/queue-lengths.ts | the index of the queues that are not empty |
@@ -90,6 +92,7 @@ export class InboxCoprocessor implements Coprocessor {
   readonly meta: RangeMeta;
   readonly placements: Placements;
   readonly publishers: PublisherDedup;
+  readonly tally = new RangeTally();
   private readonly sessions: Sessions;
   private readonly lifecycle: SessionLifecycle;
   private readonly queue: Queue;
@@ -113,9 +116,16 @@ export class InboxCoprocessor implements Coprocessor {
   }
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
+    const { sessions } = this;
+    sessions.refresh(writer, writer);
+    sessions.journal.endMessage();
+    sessions.tallies.current = this.tally;
+    this.apply(input, writer, output);
+    sessions.tallies.current = undefined;
+  }
+
+  private apply(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { queue, insertion, lifecycle } = this;
-    this.sessions.refresh(writer, writer);
-    this.sessions.journal.endMessage();
     switch (input.u8()) {
       case INBOX_COMMAND.INSERT:
         return insertion.insert(input, writer, output);
@@ -227,6 +237,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.meta.reset(boundary, reader);
     this.publishers.reset(reader);
     this.importProgress.reset();
+    this.sessions.tallies.recount(this.tally, boundary);
     if (isReshaped) return;
     this.applyListener.reset();
     this.sessions.invalidate(boundary);

@@ -316,7 +316,7 @@ export class StoreRanges {
   get pending(): boolean {
     const { raft, readBarrier, proposers, inbox, retain, writeBarrier } = this;
     if (raft.pending || readBarrier.pending || proposers.some(({ pending }) => pending)) return true;
-    return inbox.behind || retain.behind || writeBarrier.isWaiting;
+    return inbox.behind || inbox.memory.tallies.hasWork || retain.behind || writeBarrier.isWaiting;
   }
 
   turn(): void {
@@ -331,6 +331,7 @@ export class StoreRanges {
     // If the engine commits asynchronously, this turn's results are sent in a later turn.
     if (raft.isCommitting) return;
     writeBarrier.checkApplied();
+    this.inbox.memory.tallies.step(this.options.engine);
     this.inbox.turned();
     this.retain.turned();
   }

@@ -107,7 +107,7 @@ export class SessionLifecycle {
     else this.resume(session, writer);
     const lastAttachment = this.meta.nextNumber();
     Object.assign(session, owner, { isNew: !isPresent, attachment: given ?? lastAttachment, lastAttachment });
-    this.sessions.attached.set(session.attachment, session);
+    this.sessions.addAttached(session);
     this.storeRequest(session, request, input, writer);
     this.answer(output, session, isPresent, writer);
   }
@@ -155,7 +155,7 @@ export class SessionLifecycle {
   /** Prepares an existing session for a new connection by cancelling its expiry and its will. */
   private resume(session: Session, writer: KvWriter): void {
     if (session.isAttached) session.sentSeq = session.nextSeq - 1;
-    this.sessions.attached.delete(session.attachment);
+    this.sessions.removeAttached(session);
     this.unschedule(session, writer);
     if (!session.hasWill) return;
     this.unscheduleWill(session, writer);
@@ -219,7 +219,7 @@ export class SessionLifecycle {
   }
 
   private detachSession(session: Session, nowMs: number, graceMs: number, writer: KvWriter): void {
-    this.sessions.attached.delete(session.attachment);
+    this.sessions.removeAttached(session);
     session.attachment = 0;
     session.detachedAtMs = nowMs;
     this.sessions.touch(session);

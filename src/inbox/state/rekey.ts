@@ -47,5 +47,6 @@ function move(sessions: Sessions, session: Session, writer: KvWriter): number {
   writer.remove(keys.session(session));
   session.isByClient = true;
   sessions.tenantStates.get(tenant)!.byInstance--;
+  sessions.tallies.rekeyed();
   return entries.length + 1;
 }

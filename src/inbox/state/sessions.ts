@@ -16,6 +16,7 @@ import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES, type SessionAddress }
 import type { RangeMeta } from './range-meta.js';
 import { Session } from './session.js';
 import { type FilterSink, Subscribers } from './subscribers.js';
+import { Tallies } from './tallies.js';
 import { TenantState } from './tenant-state.js';
 
 /** Detached sessions are evicted from memory after this many sessions have been loaded. */
@@ -32,6 +33,7 @@ export type FiredWill = SessionAddress;
 export class Sessions {
   readonly keys = new InboxKeys();
   readonly journal: QueueJournal;
+  readonly tallies: Tallies;
   readonly tenantStates = new Map<string, TenantState>();
   /** The wills that are being published, by {@link nameOf} and then by instance. */
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
@@ -59,6 +61,7 @@ export class Sessions {
   /** `stored` is given only on a node without a cluster. */
   constructor(journal: QueueJournal, hashKeys: HashKeys, onFilter: FilterSink, stored?: StoredClients) {
     this.journal = journal;
+    this.tallies = new Tallies(journal);
     this.hashKeys = hashKeys;
     this.onFilter = onFilter;
     this.stored = stored;
@@ -79,6 +82,16 @@ export class Sessions {
   attachedIn(range: RangeMeta, attachment: number): Session | undefined {
     const session = this.attached.get(attachment);
     return session !== undefined && range.holds(session) ? session : undefined;
+  }
+
+  /** Records that a session has got the connection `session.attachment`. */
+  addAttached(session: Session): void {
+    this.attached.set(session.attachment, session);
+    this.tallies.of(session).attached++;
+  }
+
+  removeAttached(session: Session): void {
+    if (this.attached.delete(session.attachment)) this.tallies.of(session).attached--;
   }
 
   load(tenant: string, clientId: string, reader: KvReader): Session | undefined {
@@ -126,19 +139,22 @@ export class Sessions {
     const tenantState = this.tenantStateOf(session.tenant);
     // All replicas must delete the same entries in the same steps, whatever their journals hold.
     this.journal.writeTail(session, writer);
-    this.attached.delete(session.attachment);
+    this.removeAttached(session);
     for (const subscription of this.subscriptions(session, writer)) this.unsubscribed(session, subscription);
     writer.remove(this.keys.session(session));
     tenantState.byClient.delete(session.clientId);
     this.countSession(session, -1);
+    this.tallies.ended(session);
     session.hasEnded = true;
     if (tenantState.isEmpty) this.tenantStates.delete(session.tenant);
   }
 
-  private countSession(
-    { tenant, clientId, isByClient, queueMessages, queueBytes }: Session,
-    sign: 1 | -1,
-  ): void {
+  private countSession(session: Session, sign: 1 | -1): void {
+    const { tenant, clientId, isByClient, queueMessages, queueBytes } = session;
+    const tally = this.tallies.of(session);
+    tally.sessions += sign;
+    tally.messages += sign * queueMessages;
+    tally.bytes += sign * queueBytes;
     const tenantState = this.tenantStateOf(tenant);
     this.add(tenantState, sign, sign * queueMessages, sign * queueBytes);
     tenantState.queueLengths.set(clientId, sign > 0 ? queueMessages : 0);
@@ -154,6 +170,9 @@ export class Sessions {
     assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'the totals of a queue are never negative');
     const tenantState = this.tenantStateOf(session.tenant);
     this.add(tenantState, 0, messages, bytes);
+    const tally = this.tallies.of(session);
+    tally.messages += messages;
+    tally.bytes += bytes;
     tenantState.queueLengths.set(session.clientId, session.queueMessages);
   }
 
@@ -227,13 +246,17 @@ export class Sessions {
     return { filter: readUtf8(key, filterAt), options: view.u8(), subscriptionId: view.u32() };
   }
 
-  subscribed({ tenant, clientId }: Session, subscription: Subscription): void {
+  subscribed(session: Session, subscription: Subscription): void {
+    const { tenant, clientId } = session;
+    this.tallies.of(session).subscriptions++;
     const tenantState = this.tenantStateOf(tenant);
     tenantState.subscribers ??= new Subscribers(tenant, this.hashKeys, this.want, this.onFilter);
     tenantState.subscribers.add(clientId, subscription);
   }
 
-  unsubscribed({ tenant, clientId }: Session, subscription: Subscription): void {
+  unsubscribed(session: Session, subscription: Subscription): void {
+    const { tenant, clientId } = session;
+    this.tallies.of(session).subscriptions--;
     const tenantState = this.tenantStateOf(tenant);
     tenantState.subscribers?.remove(clientId, subscription);
     if (tenantState.subscribers?.isEmpty) tenantState.subscribers = undefined;

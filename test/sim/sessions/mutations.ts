@@ -387,8 +387,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/inbox/state/sessions',
-        'this.journal.writeTail(session, writer); this.attached.delete',
-        'this.attached.delete',
+        'this.journal.writeTail(session, writer); this.removeAttached',
+        'this.removeAttached',
       ),
     ],
   },

@@ -1,0 +1,173 @@
+import { ByteReader } from '../../base/bytes.js';
+import { readUtf8 } from '../../base/short-text.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { compareKeys, copyOf, kindAt, prefixEnd, tenantOf } from '../../kv/keys.js';
+import { type Boundary, entriesIn, intersection, onlyKey, overlap } from '../../kv/kv.js';
+import { clientOf, walkClients } from './client-walk.js';
+import type { QueueJournal } from './journal.js';
+import { DATA, InboxKeys, KIND } from './keys.js';
+import { Session } from './session.js';
+
+/** The totals of some sessions. `messages` and `bytes` are those of their queues. */
+export class Tally {
+  sessions = 0;
+  attached = 0;
+  subscriptions = 0;
+  messages = 0;
+  bytes = 0;
+
+  add(other: Tally): this {
+    this.sessions += other.sessions;
+    this.attached += other.attached;
+    this.subscriptions += other.subscriptions;
+    this.messages += other.messages;
+    this.bytes += other.bytes;
+    return this;
+  }
+}
+
+/** A count in progress. `byTenant` has the totals of the sessions before `rest`, which has yet to be read. */
+interface Count {
+  readonly boundary: Boundary;
+  readonly byTenant: Map<string, Tally>;
+  rest: Boundary;
+}
+
+function countOf(boundary: Boundary): Count {
+  return { boundary, byTenant: new Map(), rest: boundary };
+}
+
+/** The totals of one range. Each session is in exactly one range, so a sum over all leaders counts it once. */
+export class RangeTally {
+  /** While the range is being counted, this keeps the totals from before. */
+  byTenant = new Map<string, Tally>();
+  count: Count | undefined;
+
+  get isExact(): boolean {
+    return this.count === undefined;
+  }
+
+  get total(): Tally {
+    const total = new Tally();
+    for (const tally of this.byTenant.values()) total.add(tally);
+    return total;
+  }
+}
+
+/** One turn counts about this many entries. */
+const STEP_ENTRIES = 1_000;
+
+/**
+ * Keeps the tallies of a store's ranges. Commands update the tally of their range. A range that has been loaded, split
+ * or merged is counted again, in steps. Meanwhile commands update only the sessions that the count has passed.
+ */
+export class Tallies {
+  /** The tally of the range whose command is being applied. Changes at other times only load or forget sessions. */
+  current: RangeTally | undefined;
+  private readonly journal: QueueJournal;
+  private readonly counting = new Set<RangeTally>();
+  private readonly keys = new InboxKeys();
+  private readonly reader = new ByteReader();
+  /** Absorbs the changes that must not be counted. */
+  private readonly ignored = new Tally();
+
+  constructor(journal: QueueJournal) {
+    this.journal = journal;
+  }
+
+  /** Returns the tally to which the caller adds a change of `session`. */
+  of(session: Session): Tally {
+    const { current } = this;
+    if (current === undefined) return this.ignored;
+    const { count } = current;
+    if (count === undefined) return tallyIn(current.byTenant, session.tenant);
+    const isPassed = compareKeys(this.keys.session(session), count.rest.start) < 0;
+    return isPassed ? tallyIn(count.byTenant, session.tenant) : this.ignored;
+  }
+
+  /** Drops the tally of a tenant whose last session in the current range has ended. */
+  ended({ tenant }: Session): void {
+    const byTenant = this.current?.count?.byTenant ?? this.current?.byTenant;
+    if (byTenant?.get(tenant)?.sessions === 0) byTenant.delete(tenant);
+  }
+
+  /** Restarts a count that may have passed a session whose keys have now moved ahead of it. */
+  rekeyed(): void {
+    const { current } = this;
+    if (current?.count !== undefined) current.count = countOf(current.count.boundary);
+  }
+
+  recount(range: RangeTally, boundary: Boundary): void {
+    // A failed transaction may have interrupted a command.
+    this.current = undefined;
+    range.count = countOf(boundary);
+    this.counting.add(range);
+  }
+
+  get hasWork(): boolean {
+    return this.counting.size > 0;
+  }
+
+  /** Continues the counts. Call it between transactions. */
+  step(reader: KvReader): void {
+    let left = STEP_ENTRIES;
+    for (const range of this.counting) {
+      const count = range.count!;
+      for (;;) {
+        const [first] =
+          compareKeys(count.rest.start, count.rest.end) < 0 ? entriesIn(reader, count.rest, 1) : [];
+        if (first === undefined) break;
+        if (left <= 0) return;
+        left -= this.countTenant(tenantOf(first[0]), count, left, reader);
+      }
+      range.byTenant = count.byTenant;
+      range.count = undefined;
+      this.counting.delete(range);
+    }
+  }
+
+  /** Counts the next sessions of a tenant, advances the count past them, and returns the number of entries read. */
+  private countTenant(tenant: string, count: Count, entriesMax: number, reader: KvReader): number {
+    const { keys } = this;
+    const { rest, byTenant } = count;
+    const found: Session[] = [];
+    let entries = 1;
+    let next: Uint8Array | undefined;
+    const visit = (key: Uint8Array, clientId: string | undefined, record: Uint8Array) => {
+      if (clientId !== undefined) {
+        const session = new Session(tenant, clientId).read(this.reader.over(record));
+        session.isByClient = key[kindAt(key)] === KIND.CLIENTS;
+        found.push(this.journal.restore(session));
+      }
+      if (++entries > entriesMax) next = onlyKey(key).end;
+      return next === undefined;
+    };
+    const [records, clients] = [keys.ofKind(tenant, KIND.SESSION), keys.ofKind(tenant, KIND.CLIENTS)];
+    if (overlap(records, rest)) {
+      const { start, end } = intersection(records, rest);
+      reader.scan(start, end, (key, value) => visit(key, readUtf8(key, kindAt(key) + 1), value));
+    }
+    if (next === undefined && overlap(clients, rest))
+      walkClients(reader, intersection(clients, rest), (key, at, value) =>
+        visit(key, key[at] === KIND.SESSION ? clientOf(key, at) : undefined, value),
+      );
+    for (const session of found) this.addSession(tallyIn(byTenant, tenant), session, reader);
+    count.rest = { start: next ?? keys.ofTenant(tenant).end, end: rest.end };
+    return entries;
+  }
+
+  private addSession(tally: Tally, session: Session, reader: KvReader): void {
+    tally.sessions++;
+    if (session.isAttached) tally.attached++;
+    tally.messages += session.queueMessages;
+    tally.bytes += session.queueBytes;
+    const filters = copyOf(this.keys.data(session).u8(DATA.FILTER).view());
+    reader.scan(filters, prefixEnd(filters), () => ++tally.subscriptions > 0);
+  }
+}
+
+function tallyIn(byTenant: Map<string, Tally>, tenant: string): Tally {
+  let tally = byTenant.get(tenant);
+  if (tally === undefined) byTenant.set(tenant, (tally = new Tally()));
+  return tally;
+}

@@ -10,13 +10,16 @@ import { InboxService, type InboxServiceOptions } from '../inbox/service/service
 import { SessionReader } from '../inbox/service/session-reader.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import type { InboxLimits } from '../inbox/state/queue.js';
+import type { ClusterView } from '../kv/balance/cluster-view.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
 import { FULLY_REPLICATED, SERVICE } from '../kv/keys.js';
 import { type Coprocessor, wholeService } from '../kv/kv.js';
 import { MapCoprocessor } from '../kv/map/map.js';
+import { GatewayWire } from '../kv/propose/gateway-wire.js';
 import { RangeProposer } from '../kv/propose/range-proposer.js';
+import { RangeReads } from '../kv/propose/range-reads.js';
 import { ReadBarrier } from '../kv/propose/read-barrier.js';
 import {
   type PendingWrites,
@@ -100,6 +103,8 @@ export interface StoreRangesOptions {
   readonly flush: () => void;
   /** Returns true if a store of the cluster is known to be gone. */
   readonly isGone: (store: number) => boolean;
+  /** Returns the statuses of all stores, from which this one learns of the ranges that it does not hold. */
+  readonly clusterView?: () => ClusterView | undefined;
   /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;
   /** Overrides of timings and limits. A node sets only those of the journal. */
@@ -114,6 +119,9 @@ export class StoreRanges {
   readonly inbox: InboxService;
   readonly retain: RetainService;
   readonly writeBarrier: WriteBarrier;
+  /** Asks the ranges of sessions, local or remote, and serves such requests. */
+  readonly reads: RangeReads;
+  private readonly wire: GatewayWire;
   /** The number of requests received from mqtt threads. */
   requests = 0;
   private readonly options: StoreRangesOptions;
@@ -175,11 +183,13 @@ export class StoreRanges {
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });
     self.id = this.raft.id;
+    this.wire = new GatewayWire(this.raft);
     const sessions = new RangeProposer<InboxCoprocessor>(
       this.raft,
       SERVICE.SESSIONS,
       this.inbox,
       this.inbox.prelude,
+      { wire: this.wire, view: () => options.clusterView?.() },
     );
     const retained = new RangeProposer<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
     this.proposers = [sessions, retained];
@@ -189,7 +199,8 @@ export class StoreRanges {
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
     ];
     this.readBarrier = new ReadBarrier(this.raft, () => sessions.ranges, env.clock);
-    this.inbox.open(sessions, this.readBarrier);
+    this.reads = new RangeReads(this.raft, sessions.directory, this.wire, this.readBarrier);
+    this.inbox.open(sessions, this.readBarrier, this.reads);
     this.retain.proposer = retained;
     if (options.isLone) this.bootstrapAll();
   }
@@ -316,12 +327,14 @@ export class StoreRanges {
   get pending(): boolean {
     const { raft, readBarrier, proposers, inbox, retain, writeBarrier } = this;
     if (raft.pending || readBarrier.pending || proposers.some(({ pending }) => pending)) return true;
-    return inbox.behind || inbox.memory.tallies.hasWork || retain.behind || writeBarrier.isWaiting;
+    return this.wire.pending || inbox.behind || inbox.memory.tallies.hasWork || retain.behind || writeBarrier.isWaiting;
   }
 
   turn(): void {
     const { raft, proposers, writeBarrier } = this;
     writeBarrier.polled();
+    this.reads.flush();
+    this.wire.deliver();
     for (const proposer of proposers) proposer.flush();
     this.readBarrier.flush();
     if (raft.begin()) {
@@ -329,16 +342,20 @@ export class StoreRanges {
       raft.commit();
     }
     // If the engine commits asynchronously, this turn's results are sent in a later turn.
-    if (raft.isCommitting) return;
-    writeBarrier.checkApplied();
-    this.inbox.memory.tallies.step(this.options.engine);
-    this.inbox.turned();
-    this.retain.turned();
+    if (!raft.isCommitting) {
+      writeBarrier.checkApplied();
+      this.readBarrier.turned();
+      this.inbox.memory.tallies.step(this.options.engine);
+      this.inbox.turned();
+      this.retain.turned();
+    }
+    this.wire.flush();
   }
 
   /** Handles retries and time-outs. Call it ten times a second. */
   tick(): void {
     for (const proposer of this.proposers) proposer.tick();
+    this.reads.tick();
     this.readBarrier.tick();
     this.writeBarrier.tick();
   }

@@ -27,6 +27,7 @@ import {
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import type { Boundary } from '../../kv/kv.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
+import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import { ONCE_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
@@ -106,6 +107,7 @@ const EXPIRY_LINES_PER_SECOND_MAX = 20;
 export class InboxService implements RangeProposerOwner, ApplyListener {
   /** The proposer is set by `open`, after construction, because it needs this service as its owner. */
   proposer!: RangeProposer<InboxCoprocessor>;
+  reads!: RangeReads;
   private readBarrier!: ReadBarrier;
   private router!: RangeRouter;
   readonly memory: Sessions;
@@ -173,7 +175,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       .copy();
   }
 
-  open(proposer: RangeProposer<InboxCoprocessor>, readBarrier: ReadBarrier): void {
+  open(proposer: RangeProposer<InboxCoprocessor>, readBarrier: ReadBarrier, reads: RangeReads): void {
+    this.reads = reads;
     this.proposer = proposer;
     this.readBarrier = readBarrier;
     this.router = new RangeRouter(proposer, this.memory, this.options);
@@ -182,6 +185,12 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Returns the up-to-date sessions, or undefined while a range has no local replica. */
   get sessions(): Sessions | undefined {
     return this.router.loadedSessions;
+  }
+
+  /** Returns the up-to-date sessions of the local replicas, whichever there are. */
+  get localSessions(): Sessions {
+    this.memory.refresh(this.options.engine);
+    return this.memory;
   }
 
   route(rangeRequest: RangeRequest): void {

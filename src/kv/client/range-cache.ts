@@ -14,6 +14,8 @@ export interface RangeLocation {
   readonly leader: number;
   /** The stores of the range's voters and learners, which are tried while no leader is known. */
   readonly stores: readonly number[];
+  /** The range's version. The answers to attempts do not carry it. */
+  readonly level?: number;
 }
 
 /** The locations that overlap an interval, in key order, and whether they cover it without gaps. */
@@ -47,7 +49,16 @@ export class RangeCache {
 
   /** Loads a new cluster view, and drops the corrections that it has caught up with. */
   update(view: ClusterView): void {
-    this.published = placesOf(view);
+    this.load(locationsIn(view));
+  }
+
+  /** Loads the newest of the given locations of each range, or the first of several that are equally new. */
+  load(locations: Iterable<RangeLocation>): void {
+    this.published = new Map();
+    for (const place of locations) {
+      const known = this.published.get(place.range);
+      if (known === undefined || isNewer(place, known)) this.published.set(place.range, place);
+    }
     for (const [range, place] of this.corrections) {
       const published = this.published.get(range);
       if (published !== undefined && !isNewer(place, published)) this.corrections.delete(range);
@@ -128,27 +139,23 @@ export class RangeCache {
 /** At most this many unconfirmed corrections are kept. The oldest one is evicted first. */
 export const CORRECTIONS_MAX = 4096;
 
-/** Returns the newest location of each range that a live store reports. */
-function placesOf({ stores }: ClusterView): Map<number, RangeLocation> {
-  const places = new Map<number, RangeLocation>();
-  for (const { store, alive, replicas } of stores) {
-    if (!alive) continue;
-    for (const { range, epoch, boundary, genesis, pristine, leads, term, members } of replicas) {
-      const place: RangeLocation = {
+/** Returns the locations that the live stores report. */
+export function locationsIn({ stores }: ClusterView): RangeLocation[] {
+  return stores
+    .filter(({ alive }) => alive)
+    .flatMap(({ store, replicas }) =>
+      replicas.map(({ range, epoch, boundary, genesis, pristine, leads, term, members, level }) => ({
         range,
         epoch,
         boundary,
         genesis,
         pristine,
         term,
+        level,
         leader: leads ? store : 0,
         stores: [...storesOf(members, MEMBER.VOTER), ...storesOf(members, MEMBER.LEARNER)],
-      };
-      const known = places.get(range);
-      if (known === undefined || isNewer(place, known)) places.set(range, place);
-    }
-  }
-  return places;
+      })),
+    );
 }
 
 /** Compares locations by epoch and then by term. If both are equal, a location that names a leader is newer. */
@@ -184,6 +191,7 @@ function isSame(one: RangeLocation, other: RangeLocation): boolean {
     one.range === other.range &&
     one.epoch === other.epoch &&
     one.term === other.term &&
+    one.level === other.level &&
     one.leader === other.leader &&
     one.stores.join() === other.stores.join()
   );

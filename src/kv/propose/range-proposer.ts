@@ -14,6 +14,7 @@ import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
 import { NO_CALLER, ProposalQueue, type ProposalQueueOwner } from './proposal-queue.js';
+import { RangeDirectory, type RemoteSources } from './range-directory.js';
 
 export interface RangeProposerOwner extends ProposalQueueOwner {
   /**
@@ -92,6 +93,7 @@ interface RangeQueue extends RangeShape {
 export class RangeProposer<C extends Coprocessor = Coprocessor> {
   /** A random id that is new each time the store starts. */
   readonly incarnation: number;
+  readonly directory: RangeDirectory;
   private readonly store: RaftStore;
   private readonly service: number;
   private readonly owner: RangeProposerOwner;
@@ -103,7 +105,14 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   private readonly staged = { caller: 0, callId: 0, command: new ByteWriter(1024) };
 
   /** `prelude` is a command that opens every log entry (see `ProposalQueue.prelude`). */
-  constructor(store: RaftStore, service: number, owner: RangeProposerOwner, prelude?: Uint8Array) {
+  constructor(
+    store: RaftStore,
+    service: number,
+    owner: RangeProposerOwner,
+    prelude?: Uint8Array,
+    remote?: RemoteSources,
+  ) {
+    this.directory = new RangeDirectory(store, service, remote);
     this.incarnation = randomU53(store.env.random) || 1;
     this.store = store;
     this.service = service;
@@ -153,6 +162,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   /** Must be called when the leader, the boundary or the local replica of any range has changed. */
   changed(): void {
     this.cached = undefined;
+    this.directory.changed();
     this.isChanged = true;
     for (const { queue } of this.rangeQueues) queue.changed();
   }
@@ -318,6 +328,11 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     return this.rangeQueues.some(({ queue }) => queue.isFull);
   }
 
+  /** Returns true if new commands for the keys of `span` must be refused. */
+  isFullFor(span: Boundary): boolean {
+    return this.rangeQueues.some(({ queue, boundary }) => queue.isFull && overlap(boundary, span));
+  }
+
   get isEmpty(): boolean {
     return this.rangeQueues.every(({ queue }) => queue.isEmpty);
   }
@@ -336,6 +351,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   }
 
   tick(): void {
+    this.directory.tick();
     for (const { queue } of this.rangeQueues) queue.tick();
   }
 

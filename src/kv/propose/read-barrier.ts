@@ -7,6 +7,9 @@ interface Reader {
   readonly dueMs: number;
 }
 
+/** Receives true if the replica is current, and false if it could not find out. */
+type RangeReader = (isCurrent: boolean) => void;
+
 /** One read request, sent to all ranges of the service on behalf of several readers. */
 interface ReadRequest {
   readers: Reader[];
@@ -34,6 +37,10 @@ export class ReadBarrier {
   /** The readers whose request was refused. They are retried after the next tick. */
   private retries: Reader[] = [];
   private readonly requests = new Map<number, ReadRequest>();
+  /** The readers of single replicas: those that wait for a request, for its answer, and for the end of the turn. */
+  private readonly gatheredIn = new Map<Replica, RangeReader[]>();
+  private readonly requestsIn = new Map<number, RangeReader[]>();
+  private answered: { readonly readers: RangeReader[]; readonly isCurrent: boolean }[] = [];
   private lastContext = 0;
 
   constructor(store: RaftStore, ranges: () => readonly Replica[], clock: Pick<Clock, 'monotonicMs'>) {
@@ -54,13 +61,39 @@ export class ReadBarrier {
     else this.gathered.push({ run, dueMs: this.clock.monotonicMs() + waitMs });
   }
 
-  /** True if `flush` would send a request. */
+  /** Waits like `after` for one replica, and makes one attempt. The call may be synchronous. */
+  afterIn(replica: Replica, run: RangeReader): void {
+    if (isUpToDateLeader(replica) && replica.descriptor?.merging === undefined) run(true);
+    else if (this.gatheredIn.get(replica)?.push(run) === undefined) this.gatheredIn.set(replica, [run]);
+  }
+
+  /** True if `flush` or `turned` has work to do. */
   get pending(): boolean {
+    return this.mustAskAll || this.gatheredIn.size + this.answered.length > 0;
+  }
+
+  private get mustAskAll(): boolean {
     return this.gathered.length > 0 && this.ranges().length > 0;
   }
 
+  /** Runs the readers of single replicas, after the outcomes of the turn have been reported. */
+  turned(): void {
+    if (this.answered.length === 0) return;
+    for (const { readers, isCurrent } of this.answered.splice(0)) for (const run of readers) run(isCurrent);
+  }
+
+  private settleIn(context: number, isCurrent: boolean): void {
+    const readers = this.requestsIn.get(context);
+    if (this.requestsIn.delete(context)) this.answered.push({ readers: readers!, isCurrent });
+  }
+
   flush(): void {
-    if (!this.pending) return;
+    for (const [{ rangeId }, readers] of this.gatheredIn) {
+      this.requestsIn.set(--this.lastContext, readers);
+      this.store.read(rangeId, this.lastContext, 'lease');
+    }
+    if (this.gatheredIn.size > 0) this.gatheredIn.clear();
+    if (!this.mustAskAll) return;
     const context = --this.lastContext;
     const open = new Map(this.ranges().map(({ rangeId, descriptor }) => [rangeId, descriptor?.epoch ?? 0]));
     this.requests.set(context, { readers: this.gathered, open });
@@ -76,6 +109,7 @@ export class ReadBarrier {
 
   /** Handles `RangeSink.readable`: the local replica of a range has caught up with the read request. */
   readable(range: number, context: number): void {
+    this.settleIn(context, true);
     const open = this.requests.get(context)?.open;
     if (open === undefined) return;
     if (open.get(range) !== this.store.replica(range)?.descriptor?.epoch) return this.refused(context);
@@ -84,6 +118,7 @@ export class ReadBarrier {
   }
 
   refused(context: number): void {
+    this.settleIn(context, false);
     this.retries.push(...this.take(context));
   }
 

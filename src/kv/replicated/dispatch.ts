@@ -43,6 +43,7 @@ export interface MessageDispatchHost {
   destroy(replica: Replica, target: number): void;
   /** Handles the body of a RUNS item. */
   runs(from: number, body: Uint8Array): void;
+  gateway(from: number, kind: number, body: Uint8Array): void;
 }
 
 /**
@@ -105,6 +106,7 @@ export class MessageDispatch {
       this.host.touched(replica);
     } else if (kind === ITEM.INQUIRY) this.inquiry(from, range, body);
     else if (kind === ITEM.RUNS) this.host.runs(from, body);
+    else if (kind === ITEM.GATEWAY) this.host.gateway(from, range, body);
     else this.dropped++;
   }
 

@@ -16,6 +16,8 @@ export const ITEM = {
   INQUIRY: 5,
   /** The checkpoints of both stores (run-history.ts). Its range is 0, and older releases drop it. */
   RUNS: 6,
+  /** A message of a gateway or to one (kv/propose/gateway-wire.ts). Its kind takes the place of the range. */
+  GATEWAY: 7,
 } as const;
 
 const FRAME_VERSION = 1;

@@ -102,6 +102,8 @@ export class RaftStore implements ReplicaHost {
   /** `commits` counts durable transactions, and `failures` counts those that ran out of space. */
   commits = 0;
   failures = 0;
+  /** Receives the GATEWAY items of other stores, and may keep their bytes. */
+  onGatewayItem: ((from: number, kind: number, body: Uint8Array) => void) | undefined;
 
   /** Opens the stored replicas. It throws SHOAL_STORAGE_VERSION, and passes on the engine's errors. */
   constructor(options: RaftStoreOptions) {
@@ -131,6 +133,7 @@ export class RaftStore implements ReplicaHost {
       runs: (from, body) => {
         if (this.history.receive(from, body)) this.restored(from);
       },
+      gateway: (from, kind, body) => this.onGatewayItem?.(from, kind, body),
     });
     const { heartbeatMs, electionTimeoutMinMs: silenceMs } = this.timing;
     this.liveness = new Liveness({ heartbeatMs, silenceMs });
@@ -333,6 +336,15 @@ export class RaftStore implements ReplicaHost {
     if (change === PEER_CHANGE.RESTARTED) this.notifyReplicas(from, false);
     if (change !== PEER_CHANGE.NONE) this.notifyReplicas(from, true);
     this.messageDispatch.receive(from, reader);
+  }
+
+  /** Adds a GATEWAY item to the next frame for `store`, which leaves with the next turn or `flushFrames`. */
+  sendGatewayItem(store: number, kind: number, body: Uint8Array): void {
+    this.frames.add(store, ITEM.GATEWAY, kind, body);
+  }
+
+  flushFrames(): void {
+    this.frames.flush();
   }
 
   tick(): void {

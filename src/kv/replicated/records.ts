@@ -51,6 +51,8 @@ export const RECORDS_VERSION = 2;
  *      says whether it is for a shared group
  */
 export const RANGE_VERSION = 7;
+/** From this range version on, a store without a replica uses a range of sessions through its leader. */
+export const GATEWAY_VERSION = 7;
 export const COPIES_VERSION = 7;
 export const ONCE_VERSION = 6;
 export const SPLIT_VERSION = 5;

@@ -267,6 +267,7 @@ class StoreWorker {
         mesh.publish(MAIN);
       },
       isGone: store => this.host.statuses.isGone(store),
+      clusterView: () => (this.host as StoreDriver | undefined)?.statuses.view(),
       isLone: !isClustered(input.config),
       onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.port),
       tuning: { journalLimits: journalLimitsFor(memoryBytes / groupsOf(input.config).length) },

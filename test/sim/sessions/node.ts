@@ -127,6 +127,7 @@ export class StoreNode implements Process {
       writeBarrierWire: this.#writeBarrierWire,
       flush: () => undefined,
       isGone: store => this.manager.statuses.isGone(store),
+      clusterView: () => this.manager.statuses.view(),
     });
     const { raft, attempts } = this.ranges;
     const bootstrapped = this.#bootstrapped;

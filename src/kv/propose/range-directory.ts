@@ -1,0 +1,236 @@
+import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { TIMINGS } from '../../base/timings.js';
+import type { ClusterView } from '../balance/cluster-view.js';
+import { placeOf } from '../client/attempts.js';
+import { locationsIn, RangeCache, type RangeLocation } from '../client/range-cache.js';
+import { compareKeys } from '../keys.js';
+import { type Boundary, overlap, wholeService } from '../kv.js';
+import type { RaftStore } from '../replicated/raft-store.js';
+import { GATEWAY_VERSION } from '../replicated/records.js';
+import type { Replica } from '../replicated/replica.js';
+import { GATEWAY_MESSAGE, type GatewayWire, readSpan, writeSpan } from './gateway-wire.js';
+
+/** The sources from which a directory learns of ranges that have no local replica. */
+export interface RemoteSources {
+  readonly wire: GatewayWire;
+  /** Returns the stores' statuses. The object stays the same until they change. */
+  view(): ClusterView | undefined;
+}
+
+/** A LOCATIONS message names at most this many ranges. */
+const LOCATIONS_MAX = 16;
+
+/**
+ * Lists the ranges of one service, and names the store that serves each of them to this one. The serving replica is the
+ * local one if there is one, and otherwise the leader.
+ *
+ * The list is built from the local replicas, the stores' statuses, and the answers of other stores. It may be out of
+ * date, so every request names the epoch or the keys that it means. Below GATEWAY_VERSION, and without
+ * {@link RemoteSources}, only local replicas count, and the list is empty unless they hold all keys.
+ */
+export class RangeDirectory {
+  private readonly store: RaftStore;
+  private readonly service: number;
+  private readonly all: Boundary;
+  private readonly remote: RemoteSources | undefined;
+  private readonly cache = new RangeCache();
+  private view: ClusterView | undefined;
+  private published: readonly RangeLocation[] = [];
+  private local: readonly Replica[] | undefined;
+  private listed: readonly RangeLocation[] | undefined;
+  private listedVersion = 0;
+  private genesis = 0;
+  /** The time at which the members of each range were last asked for its leader. */
+  private readonly probedMs = new Map<number, number>();
+  /** Rises whenever the ranges or their serving replicas may have changed. */
+  changes = 0;
+
+  constructor(store: RaftStore, service: number, remote?: RemoteSources) {
+    this.store = store;
+    this.service = service;
+    this.all = wholeService(service);
+    this.remote = remote;
+    remote?.wire.on(GATEWAY_MESSAGE.LOCATE, (from, body) => this.tell(from, readSpan(body)));
+    remote?.wire.on(GATEWAY_MESSAGE.LOCATIONS, (_, body) => this.learn(body));
+  }
+
+  // -- Local replicas ------------------------------------------------------------------------------------------
+
+  /** The service's local replicas that hold a state, in key order. */
+  get replicas(): readonly Replica[] {
+    return (this.local ??= [...this.store.replicas]
+      .filter(({ descriptor }) => descriptor?.service === this.service)
+      .sort((one, other) => compareKeys(one.heldBoundary!.start, other.heldBoundary!.start)));
+  }
+
+  replicaAt(key: Uint8Array): Replica | undefined {
+    return findAt(this.replicas, key, ({ heldBoundary }) => heldBoundary!);
+  }
+
+  /** True if the local replicas hold all keys of the service. */
+  get isAllLocal(): boolean {
+    let end = this.all.start;
+    for (const { heldBoundary } of this.replicas) {
+      if (compareKeys(heldBoundary!.start, end) !== 0) return false;
+      end = heldBoundary!.end;
+    }
+    return compareKeys(end, this.all.end) === 0;
+  }
+
+  // -- All ranges ----------------------------------------------------------------------------------------------
+
+  /** The ranges in key order. They cover all keys, or none. An entry with the id 0 stands for unknown ranges. */
+  get ranges(): readonly RangeLocation[] {
+    return (this.listed ??= this.list());
+  }
+
+  /** The highest command format version that all ranges of the service support, or 0 if no range is listed. */
+  get version(): number {
+    return this.ranges.length === 0 ? 0 : this.listedVersion;
+  }
+
+  /** True if ranges may be served by other stores. */
+  get isGateway(): boolean {
+    return this.version >= GATEWAY_VERSION;
+  }
+
+  find(key: Uint8Array): RangeLocation | undefined {
+    return findAt(this.ranges, key, ({ boundary }) => boundary);
+  }
+
+  /** Returns the store of the serving replica, or 0 if there is none. */
+  serverOf(location: RangeLocation): number {
+    const { id } = this.store;
+    const { range, epoch, stores, leader } = location;
+    const replica = this.store.replica(range);
+    if (replica?.descriptor?.epoch !== epoch) return leader === id ? 0 : leader;
+    if (this.remote === undefined || !this.isGateway || leader === 0) return id;
+    return stores.includes(id) && !replica.isCatchingUp ? id : leader;
+  }
+
+  private list(): readonly RangeLocation[] {
+    const own = this.replicas.map(({ descriptor, raft, leaderStore }) => ({
+      ...placeOf(descriptor!, raft.term, leaderStore),
+      level: descriptor!.level,
+    }));
+    if (this.view !== undefined) {
+      this.cache.load([...own, ...this.published]);
+      const { places } = this.cache.within(this.all);
+      if (this.noteVersion(places) >= GATEWAY_VERSION) return withGaps(places, this.all);
+    }
+    if (!this.isAllLocal) return [];
+    this.noteVersion(own);
+    return own;
+  }
+
+  /** Updates and returns the version. It never falls within one key space, though an outdated status may say so. */
+  private noteVersion(locations: readonly RangeLocation[]): number {
+    if (locations.length === 0) return this.listedVersion;
+    const { genesis } = locations[0]!;
+    const lowest = Math.min(...locations.map(({ level }) => level ?? 0));
+    this.listedVersion = genesis === this.genesis ? Math.max(lowest, this.listedVersion) : lowest;
+    this.genesis = genesis;
+    return this.listedVersion;
+  }
+
+  // -- Changes -------------------------------------------------------------------------------------------------
+
+  /** Must be called when the leader, the boundary or the local replica of any range has changed. */
+  changed(): void {
+    this.local = this.listed = undefined;
+    this.changes++;
+  }
+
+  /** Reads the stores' statuses if they have changed. Call it several times a second. */
+  tick(): void {
+    const view = this.remote?.view();
+    if (view === this.view || view === undefined) return;
+    this.view = view;
+    const stores = view.stores.filter(({ store }) => store !== this.store.id);
+    this.published = locationsIn({ stores }).filter(({ boundary }) => boundary.start[0] === this.service);
+    this.probedMs.clear();
+    this.changed();
+  }
+
+  /** Asks the members of a range who leads it, because no leader is known or the known one does not serve. */
+  probe({ range, boundary, stores }: RangeLocation): void {
+    const { remote, store, probedMs } = this;
+    const nowMs = store.env.clock.monotonicMs();
+    const lastMs = probedMs.get(range) ?? Number.NEGATIVE_INFINITY;
+    if (remote === undefined || !this.isGateway || nowMs - lastMs < TIMINGS.raftTickMs) return;
+    probedMs.set(range, nowMs);
+    writeSpan(remote.wire.begin(), boundary);
+    for (const to of stores) if (to !== store.id) remote.wire.send(to, GATEWAY_MESSAGE.LOCATE);
+  }
+
+  /** Tells another store where the keys of `span` are. */
+  tell(to: number, span: Boundary): void {
+    const { remote } = this;
+    if (remote === undefined || to === this.store.id) return;
+    const known = this.ranges.filter(({ range, boundary }) => range !== 0 && overlap(boundary, span));
+    const writer = remote.wire.begin();
+    for (const location of known.slice(0, LOCATIONS_MAX)) writeLocation(writer, location);
+    if (known.length > 0) remote.wire.send(to, GATEWAY_MESSAGE.LOCATIONS);
+  }
+
+  private learn(body: ByteReader): void {
+    while (body.remaining > 0) if (this.cache.correct(readLocation(body))) this.changed();
+  }
+}
+
+/** Returns the item whose boundary contains `key`. The boundaries are sorted and disjoint. */
+export function findAt<T>(
+  items: readonly T[],
+  key: Uint8Array,
+  boundaryOf: (item: T) => Boundary,
+): T | undefined {
+  let low = 0;
+  let high = items.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (compareKeys(boundaryOf(items[middle]!).end, key) <= 0) low = middle + 1;
+    else high = middle;
+  }
+  const item = items[low];
+  return item !== undefined && compareKeys(boundaryOf(item).start, key) <= 0 ? item : undefined;
+}
+
+/** Returns the entry that stands for the unknown ranges of `boundary`. */
+export function unknownRange(boundary: Boundary): RangeLocation {
+  return { range: 0, epoch: 0, boundary, genesis: 0, pristine: true, term: 0, leader: 0, stores: [] };
+}
+
+function withGaps(locations: readonly RangeLocation[], all: Boundary): RangeLocation[] {
+  const ranges: RangeLocation[] = [];
+  let { start } = all;
+  const fillTo = (end: Uint8Array) =>
+    compareKeys(start, end) < 0 && ranges.push(unknownRange({ start, end }));
+  for (const location of locations) {
+    fillTo(location.boundary.start);
+    ranges.push(location);
+    start = location.boundary.end;
+  }
+  fillTo(all.end);
+  return ranges;
+}
+
+function writeLocation(writer: ByteWriter, location: RangeLocation): void {
+  const { range, epoch, boundary, genesis, pristine, term, leader, level = 0, stores } = location;
+  writeSpan(writer.u53(range).u53(epoch), boundary).u53(genesis).u8(Number(pristine));
+  writer.u53(term).u53(leader).u8(level).u8(stores.length);
+  for (const store of stores) writer.u53(store);
+}
+
+function readLocation(reader: ByteReader): RangeLocation {
+  return {
+    range: reader.u53(),
+    epoch: reader.u53(),
+    boundary: readSpan(reader),
+    genesis: reader.u53(),
+    pristine: reader.u8() === 1,
+    term: reader.u53(),
+    leader: reader.u53(),
+    level: reader.u8(),
+    stores: Array.from({ length: reader.u8() }, () => reader.u53()),
+  };
+}

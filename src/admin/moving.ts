@@ -6,12 +6,12 @@ import {
   RecordReader,
   readImportStatus,
   readPlacements,
-  readStatePage,
   STATE,
   STATE_REQUEST,
 } from '../contract/state.js';
 import { SERVICE } from '../kv/keys.js';
-import { askStores, PIECE_BYTES_MAX, type Stores } from './state-commands.js';
+import { PIECE_BYTES_MAX } from './state-commands.js';
+import { askStores, EXPORT_START, type ExportPosition, readExport, type Stores } from './store-requests.js';
 
 /** Thrown when a tenant's move cannot continue now. The message tells the operator why, and the move can be resumed. */
 export class MoveStalled extends Error {}
@@ -70,10 +70,10 @@ export class TenantMove {
   async finish(): Promise<void> {
     const { from, to, plan } = this;
     for (const service of SERVICES) {
-      const sourceSide = await this.reach(from, service, PHASE.LEAVING);
+      await this.reach(from, service, PHASE.LEAVING);
       const targetSide = await this.reach(to, service, PHASE.COMING);
       if (comparePlacement(targetSide.found, { ...plan, phase: PHASE.COMING }) === 0)
-        await this.copy(service, sourceSide.store, targetSide.store);
+        await this.copy(service, targetSide.store);
     }
     for (const service of SERVICES) await this.reach(to, service, PHASE.HERE);
     for (const service of SERVICES) await this.reach(from, service, PHASE.GONE);
@@ -91,11 +91,11 @@ export class TenantMove {
     }
   }
 
-  private async copy(service: number, sourceSide: number, targetSide: number): Promise<void> {
+  private async copy(service: number, targetSide: number): Promise<void> {
     const reader = new RecordReader();
     let records = 0;
     let at = 0;
-    for await (const piece of this.read(service, sourceSide)) {
+    for await (const piece of this.read(service)) {
       records += [...reader.take(piece)].length;
       for (let from = 0; from < piece.length; from += PIECE_BYTES_MAX) {
         const part = piece.subarray(from, from + PIECE_BYTES_MAX);
@@ -106,15 +106,16 @@ export class TenantMove {
     await this.importPiece(service, targetSide, at, NO_BYTES, ({ steps }) => steps >= records);
   }
 
-  private async *read(service: number, store: number): AsyncGenerator<Uint8Array> {
-    for (let reader = 0, isLast = false; !isLast; ) {
-      const ask = encodeStateRequest({ kind: STATE_REQUEST.READ, service, reader, leaving: this.plan });
-      const asked = await askStores(this.from, store, ask);
-      const page = asked.kind === 'answer' ? readStatePage(asked.reader) : undefined;
-      if (page === undefined || page.state === STATE.LOST) throw new MoveStalled(INTERRUPTED);
-      ({ reader, isLast } = page);
-      if (page.state === STATE.OK) yield Buffer.from(page.piece);
-      else await this.pause();
+  private async *read(service: number): AsyncGenerator<Uint8Array> {
+    for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined; ) {
+      const step = await readExport(this.from, { service, leaving: this.plan }, position);
+      if (step.kind === 'refused') throw new MoveStalled(INTERRUPTED);
+      position = step.next;
+      if (step.kind === 'later') await this.pause();
+      else {
+        this.pauses = 0;
+        yield Buffer.from(step.piece);
+      }
     }
   }
 

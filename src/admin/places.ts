@@ -16,7 +16,7 @@ import { FULLY_REPLICATED, SERVICE } from '../kv/keys.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import type { Directive } from '../rpc/traffic.js';
 import { MoveStalled, type Sleep, TenantMove } from './moving.js';
-import { askStores, type Stores } from './state-commands.js';
+import { askStores, type Stores } from './store-requests.js';
 
 /** The store group that has a moved tenant's sessions and retained messages. '' names the default group. */
 export interface TenantPlace {

@@ -1,23 +1,20 @@
-import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteWriter } from '../base/bytes.js';
 import {
   encodeStateRequest,
   RECORD,
   readImportStatus,
-  readStatePage,
   STATE,
   STATE_REQUEST,
   writeRecord,
 } from '../contract/state.js';
-import type { StoreStatuses } from '../kv/balance/store-statuses.js';
 import { ASK } from '../kv/client/client.js';
 import { SERVICE } from '../kv/keys.js';
-import { LIST_BYTES_MAX } from '../kv/map/map-codec.js';
+import { LIST_BYTES_MAX, prefixFault } from '../kv/map/map-codec.js';
 import { MapListing } from '../kv/map/map-listing.js';
 import type { Records } from '../records/records.js';
-import type { RpcResult } from '../rpc/failure.js';
-import { type Answer, ok, type Refusal, refusal } from './admin.js';
+import { type Answer, ok, refusal } from './admin.js';
 import { call, type MapAccess } from './map-commands.js';
-import { storeName } from './ranges.js';
+import { askStores, readExport, type Stores } from './store-requests.js';
 
 /**
  * Reads the cluster's stored state for a backup, and imports it again. The state is a stream of
@@ -52,12 +49,8 @@ export interface StateImported {
 /** The largest piece that one import request can carry, in bytes. */
 export const PIECE_BYTES_MAX = 88 * 1024;
 
-/** The stores of one group, as node/relay/relay.ts provides them. */
-interface StateSource {
-  readonly statuses: StoreStatuses;
-  readonly ownStores: readonly number[];
+interface StateSource extends Stores {
   readonly access: MapAccess | undefined;
-  state(store: number, ask: Uint8Array): Promise<RpcResult<Uint8Array>>;
 }
 
 const SERVICES = { sessions: SERVICE.SESSIONS, retained: SERVICE.RETAINED } as const;
@@ -84,27 +77,24 @@ export async function readState(
   records: Records['stored'],
   { service, store, reader, after }: ReadRequest,
 ): Promise<Answer<StateRead>> {
-  if (service === 'map')
+  if (service === 'map') {
+    const fault = prefixFault(after);
+    if (fault !== undefined) return refusal(400, `after: ${fault}`);
     return kv.access === undefined ? readRecords(records, after) : readMap(kv.access, after);
-  const asked = await askStores(
-    kv,
-    store,
-    encodeStateRequest({ kind: STATE_REQUEST.READ, service: SERVICES[service], reader }),
-  );
-  if (asked.kind === 'refused') return asked.answer;
-  const page = asked.kind === 'none' ? undefined : readStatePage(asked.reader);
-  if (page?.state === STATE.LOST)
-    return refusal(
-      409,
-      'the store has restarted, or the backup was idle for a minute: make the backup again',
-    );
+  }
+  const from = Buffer.from(after, 'base64url');
+  const step = await readExport(kv, { service: SERVICES[service] }, { store: store ?? 0, reader, from });
+  if (step.kind === 'refused') return step.answer;
+  const { next } = step;
+  // The cursor is never empty, because callers keep their previous position if it is.
+  const cursor = next?.from.length ? next.from : [SERVICES[service]];
   return ok<StateRead>({
-    state: page?.state === STATE.OK ? 'page' : 'later',
-    store: asked.store,
-    reader: page?.reader ?? 0,
-    after: '',
-    piece: Buffer.from(page?.piece ?? []).toString('base64'),
-    last: page?.isLast === true,
+    state: step.kind,
+    store: next?.store ?? 0,
+    reader: next?.reader ?? 0,
+    after: Buffer.from(cursor).toString('base64url'),
+    piece: Buffer.from(step.piece).toString('base64'),
+    last: next === undefined,
   });
 }
 
@@ -162,35 +152,4 @@ export async function importState(
   const { held = 0, steps = 0, taken = at } = status ?? {};
   const state = status?.state === STATE.OK ? 'taken' : 'later';
   return ok<StateImported>({ state, store: asked.store, held, steps, taken });
-}
-
-export type Stores = Omit<StateSource, 'access'>;
-
-type Asked =
-  | { readonly kind: 'answer'; readonly store: number; readonly reader: ByteReader }
-  /** No store has the whole service, or the store is too busy. */
-  | { readonly kind: 'none'; readonly store: number }
-  | { readonly kind: 'refused'; readonly answer: Refusal };
-
-/**
- * Sends a request to `store`. If that is undefined, it uses the first store that has the whole service, and tries this
- * node's own stores first.
- */
-export async function askStores(kv: Stores, store: number | undefined, bytes: Uint8Array): Promise<Asked> {
-  const view = kv.statuses.view();
-  const others = view.stores.filter(({ alive }) => alive).map(status => status.store);
-  const all = store === undefined ? new Set([...kv.ownStores, ...others]) : [store];
-  for (const one of all) {
-    const result = await kv.state(one, bytes);
-    if (result.kind === 'throttled' && store !== undefined) return { kind: 'none', store };
-    const answer = result.kind === 'ok' ? result.value : undefined;
-    if (answer !== undefined && answer.length > 0) {
-      if (answer[0] !== STATE.ELSEWHERE)
-        return { kind: 'answer', store: one, reader: new ByteReader(answer) };
-    } else if (store !== undefined) {
-      const { name } = storeName(view, one);
-      return { kind: 'refused', answer: refusal(504, `${name} does not answer any more (${result.kind})`) };
-    }
-  }
-  return { kind: 'none', store: 0 };
 }

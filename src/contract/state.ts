@@ -78,14 +78,17 @@ function endOf(bytes: Uint8Array, at: number): number {
 }
 
 /**
- * The requests of KV_STATE, which main sends to a store for itself or for another node. The store always answers at
- * once, and a caller that must wait polls. Each request starts with u8 kind, u8 service.
+ * The requests of KV_STATE, which main sends to a store for itself or for another node. The store answers within
+ * three seconds, and a caller that must wait longer polls. Each request starts with u8 kind, u8 service.
  *
  * READ returns the next piece of an export. With a tenant, it exports only that tenant during the LEAVING phase of its
  * move.
  *   request: u53 reader (0 starts a new export), [text tenant, u32 move]
- *   answer:  u8 STATE, u53 reader, u8 isLast, piece
- * IMPORT takes the piece of a stream that begins at byte `at`.
+ *   answer:  u8 STATE, u53 reader, u8 PAGE, [blob next key], piece
+ * READ_FROM starts an export like READ, of as many keys from `from` on as the store has replicas for. The last page
+ * names the key at which another export must continue. Release 0.2.0 does not know this request.
+ *   request: u53 0, blob from, [text tenant, u32 move]
+ * IMPORT takes the piece of a stream that begins at byte `at`. Only an empty piece gets `held` and `steps`.
  *   request: u53 source, u53 at, piece
  *   answer:  u8 STATE, u53 held, u53 steps, u53 taken
  * PLACE asks the ranges to take one step of a tenant's move.
@@ -99,12 +102,16 @@ function endOf(bytes: Uint8Array, at: number): number {
  *   answer:  u8 STATE, u32 n, n × text
  */
 export const STATE_REQUEST = { READ: 1, IMPORT: 2, PLACE: 3, PLACEMENTS: 4, TENANTS: 5 } as const;
+const READ_FROM = 6;
+
+/** The place of a page in its export. Only `LAST_HERE` is followed by a key. */
+const PAGE = { INNER: 0, LAST: 1, LAST_HERE: 2 } as const;
 
 export const STATE = {
   OK: 0,
   /** The store is not ready and has accepted nothing. The caller should retry shortly. */
   LATER: 1,
-  /** The store does not have all ranges of the service. */
+  /** The store does not have the ranges, and has done nothing. Another store may have them. */
   ELSEWHERE: 2,
   /** The export no longer exists, or the import does not continue at the given offset. */
   LOST: 3,
@@ -118,6 +125,8 @@ export interface ReadRequest {
   readonly kind: typeof STATE_REQUEST.READ;
   readonly service: number;
   readonly reader: number;
+  /** The first key of a new export that may end early. It is empty for the very first key. */
+  readonly from?: Uint8Array | undefined;
   readonly leaving?: Pick<Placement, 'tenant' | 'move'> | undefined;
 }
 
@@ -139,10 +148,12 @@ export type TenantRequest = { readonly service: number } & (
 export type StateRequest = ReadRequest | ImportRequest | TenantRequest;
 
 export function encodeStateRequest(request: StateRequest): Uint8Array {
-  const writer = new ByteWriter(64).u8(request.kind).u8(request.service);
+  const from = request.kind === STATE_REQUEST.READ ? request.from : undefined;
+  const writer = new ByteWriter(64).u8(from === undefined ? request.kind : READ_FROM).u8(request.service);
   switch (request.kind) {
     case STATE_REQUEST.READ:
       writer.u53(request.reader);
+      if (from !== undefined) writer.blob(from);
       if (request.leaving !== undefined) writer.text(request.leaving.tenant).u32(request.leaving.move);
       return writer.view();
     case STATE_REQUEST.IMPORT:
@@ -168,9 +179,10 @@ export function readStateRequest(reader: ByteReader): StateRequest | undefined {
   const number = reader.u53();
   if (kind === STATE_REQUEST.PLACEMENTS) return { kind, service, since: number };
   if (kind === STATE_REQUEST.TENANTS) return { kind, service, after: reader.text() };
-  if (kind === STATE_REQUEST.READ) {
+  if (kind === STATE_REQUEST.READ || kind === READ_FROM) {
+    const from = kind === READ_FROM ? reader.blob() : undefined;
     const leaving = reader.remaining > 0 ? { tenant: reader.text(), move: reader.u32() } : undefined;
-    return { kind, service, reader: number, leaving };
+    return { kind: STATE_REQUEST.READ, service, reader: number, from, leaving };
   }
   if (kind !== STATE_REQUEST.IMPORT || reader.remaining < 8) return undefined;
   return { kind, service, source: number, at: reader.u53(), piece: reader.raw(reader.remaining) };
@@ -183,20 +195,25 @@ export interface StatePage {
   readonly state: number;
   readonly reader: number;
   readonly isLast: boolean;
+  /** On a last page, the first key that the export has left to another one. */
+  readonly next?: Uint8Array | undefined;
   readonly piece: Uint8Array;
 }
 
-export function writeStatePage(writer: ByteWriter, { state, reader, isLast, piece }: StatePage): ByteWriter {
-  return writer
-    .u8(state)
-    .u53(reader)
-    .u8(isLast ? 1 : 0)
-    .raw(piece);
+export function writeStatePage(
+  writer: ByteWriter,
+  { state, reader, isLast, next, piece }: StatePage,
+): ByteWriter {
+  writer.u8(state).u53(reader);
+  if (next !== undefined) writer.u8(PAGE.LAST_HERE).blob(next);
+  else writer.u8(isLast ? PAGE.LAST : PAGE.INNER);
+  return writer.raw(piece);
 }
 
 export function readStatePage(reader: ByteReader): StatePage {
-  const [state, id, isLast] = [reader.u8(), reader.u53(), reader.u8() === 1];
-  return { state, reader: id, isLast, piece: reader.raw(reader.remaining) };
+  const [state, id, page] = [reader.u8(), reader.u53(), reader.u8()];
+  const next = page === PAGE.LAST_HERE ? reader.blob() : undefined;
+  return { state, reader: id, isLast: page !== PAGE.INNER, next, piece: reader.raw(reader.remaining) };
 }
 
 export interface ImportStatus {

@@ -38,6 +38,7 @@ import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import { RetainCoprocessor, type RetainLimits } from '../retain/retain.js';
 import { RetainService } from '../retain/service.js';
 import type { HashKeys } from '../topic/hash.js';
+import { Survey } from './transfer/survey.js';
 
 /**
  * Component `store` is the core of a node's store thread: its replicas of the cluster's ranges, and the services that
@@ -121,6 +122,7 @@ export class StoreRanges {
   readonly writeBarrier: WriteBarrier;
   /** Asks the ranges of sessions, local or remote, and serves such requests. */
   readonly reads: RangeReads;
+  readonly survey: Survey;
   private readonly wire: GatewayWire;
   /** The number of requests received from mqtt threads. */
   requests = 0;
@@ -202,6 +204,7 @@ export class StoreRanges {
     this.reads = new RangeReads(this.raft, sessions.directory, this.wire, this.readBarrier);
     this.inbox.open(sessions, this.readBarrier, this.reads);
     this.retain.proposer = retained;
+    this.survey = new Survey(this);
     if (options.isLone) this.bootstrapAll();
   }
 
@@ -254,7 +257,7 @@ export class StoreRanges {
   get sessionReader(): SessionReader {
     const { raft, journal, readBarrier, inbox } = this;
     const { engine, env, nowMs } = this.options;
-    const memory = () => inbox.sessions;
+    const memory = () => inbox.localSessions;
     return new SessionReader({ engine, journal, raft, readBarrier, clock: env.clock, nowMs, memory });
   }
 
@@ -327,7 +330,13 @@ export class StoreRanges {
   get pending(): boolean {
     const { raft, readBarrier, proposers, inbox, retain, writeBarrier } = this;
     if (raft.pending || readBarrier.pending || proposers.some(({ pending }) => pending)) return true;
-    return this.wire.pending || inbox.behind || inbox.memory.tallies.hasWork || retain.behind || writeBarrier.isWaiting;
+    return (
+      this.wire.pending ||
+      inbox.behind ||
+      inbox.memory.tallies.hasWork ||
+      retain.behind ||
+      writeBarrier.isWaiting
+    );
   }
 
   turn(): void {

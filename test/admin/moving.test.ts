@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Places } from '../../src/admin/places.js';
-import type { Stores } from '../../src/admin/state-commands.js';
+import type { Stores } from '../../src/admin/store-requests.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
@@ -24,6 +24,7 @@ import { message, NO_LOG, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, set, setRequest } from '../retain/retain-calls.js';
 import { cases, SEED } from '../seed.js';
 import { SeededRandom } from '../sim/random.js';
+import { answerOf } from '../store/transfer/answers.js';
 
 const STORE = 1;
 const PLACES = [TENANT, 'b', ...['c1', 'c3', 'r/1', 'r/3'].map(name => `${TENANT}/${name}`)];
@@ -42,7 +43,7 @@ class Group implements Stores {
 
   state: Stores['state'] = async (_, ask) => ({
     kind: 'ok',
-    value: Buffer.from(this.transfers.ask(Buffer.from(ask))),
+    value: answerOf(this.transfers, ask, this.store),
   });
 
   /** Lets everything become durable. */

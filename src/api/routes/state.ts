@@ -1,9 +1,9 @@
 import { z } from 'zod';
 import { importState, readState } from '../../admin/state-commands.js';
-import { prefixFault } from '../../kv/map/map-codec.js';
-import { checkedText } from '../invoke.js';
+import { BOUNDARY_KEY_BYTES_MAX } from '../../kv/replicated/descriptor.js';
 import { storeRoute } from './store-route.js';
 
+const CURSOR_LENGTH_MAX = 2 * BOUNDARY_KEY_BYTES_MAX;
 const count = z.int().min(0);
 const store = z.int().min(1).optional().describe('The store of the previous answer.');
 const piece = z.string().describe('A piece of the stream of records, in Base64.');
@@ -19,7 +19,7 @@ export const STATE_ROUTES = [
       service: z.enum(['sessions', 'retained', 'map']),
       store,
       reader: count.default(0),
-      after: checkedText(prefixFault).default(''),
+      after: z.string().max(CURSOR_LENGTH_MAX).default('').describe('The position of the previous answer.'),
     }),
     response: z.object({
       state: z.enum(['page', 'later']),

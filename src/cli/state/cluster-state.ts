@@ -50,7 +50,7 @@ export async function* readState(port: AdminPort, service: Service): AsyncGenera
     const page = await askAdmin<StateRead>(port, 'POST', '/kv/state/read', asked);
     const { state, store, reader, after, piece, last } = page;
     if (reader > 0 || after !== '') asked = { service, reader, after, ...(store > 0 ? { store } : {}) };
-    if (state === 'later') await backoff.wait(`no store had all ${nameOf(service)}`);
+    if (state === 'later') await backoff.wait(unavailable(service));
     else {
       backoff.reset();
       yield Buffer.from(piece, 'base64');
@@ -75,7 +75,7 @@ export async function importStatus(
   for (const backoff = new Backoff(); ; ) {
     const found = await askAdmin<StateImported>(port, 'POST', '/kv/state/adopt', { service, source });
     if (found.state === 'taken') return found;
-    await backoff.wait(`no store had all ${nameOf(service)}`);
+    await backoff.wait(unavailable(service));
   }
 }
 
@@ -122,7 +122,7 @@ class Feed {
     const imported = await askAdmin<StateImported>(this.port, 'POST', '/kv/state/adopt', asked);
     if (imported.store > 0) this.store = imported.store;
     if (imported.steps > this.steps || imported.taken > this.at) this.backoff.reset();
-    this.steps = imported.steps;
+    this.steps = Math.max(this.steps, imported.steps);
     return imported;
   }
 
@@ -243,6 +243,7 @@ async function setRules(port: AdminPort, wanted: Record<string, number>, remark:
   }
 }
 
-function nameOf(service: Service): string {
-  return service === 'sessions' ? 'sessions' : service === 'retained' ? 'retained messages' : 'of the map';
+function unavailable(service: Service): string {
+  const name = service === 'sessions' ? 'sessions' : service === 'retained' ? 'retained messages' : 'the map';
+  return `some range of ${name} was not available`;
 }

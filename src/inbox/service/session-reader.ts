@@ -43,7 +43,7 @@ export interface SessionReaderOptions {
   readonly readBarrier: ReadBarrier;
   readonly clock: Pick<Clock, 'monotonicMs'>;
   readonly nowMs: () => number;
-  /** Returns the in-memory state of the sessions, or undefined while a range has no local replica. */
+  /** Returns the in-memory state of the local replicas' sessions, or undefined if it is not loaded. */
   readonly memory: () => Sessions | undefined;
 }
 

@@ -64,11 +64,8 @@ export class Placements {
     return found.phase === PHASE.COMING && found.source === source;
   }
 
-  isNext({ tenant, move, phase }: Placement): boolean {
-    const found = this.of(tenant);
-    if (found === undefined) return phase === PHASE.COMING || (phase === PHASE.LEAVING && move === 1);
-    if (found.phase === PHASE.GONE) return phase === PHASE.COMING && move > found.move;
-    return phase === found.phase + 1 && move === found.move + (phase === PHASE.LEAVING ? 1 : 0);
+  isNext(step: Placement): boolean {
+    return isNextStep(this.of(step.tenant), step);
   }
 
   set(placement: Placement, writer: KvWriter): void {
@@ -105,6 +102,13 @@ export class Placements {
     for (const one of all) this.byTenant.set(one.tenant, one);
     this.lastChange = all.at(-1)?.change ?? 0;
   }
+}
+
+/** Returns true if a range whose placement of a tenant is `found` accepts the step. */
+export function isNextStep(found: Placement | undefined, { move, phase }: Placement): boolean {
+  if (found === undefined) return phase === PHASE.COMING || (phase === PHASE.LEAVING && move === 1);
+  if (found.phase === PHASE.GONE) return phase === PHASE.COMING && move > found.move;
+  return phase === found.phase + 1 && move === found.move + (phase === PHASE.LEAVING ? 1 : 0);
 }
 
 function readNumbered(value: Uint8Array): NumberedPlacement {

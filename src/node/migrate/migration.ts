@@ -3,11 +3,13 @@ import type { Closable } from '../../base/scope.js';
 import { INBOX_COMMAND } from '../../inbox/state/commands.js';
 import { writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
+import { SERVICE } from '../../kv/keys.js';
 import type { StoreRanges } from '../../store/store.js';
 import type { V2Store } from './v2-store.js';
 
 /** How long one turn may submit migration steps before it yields to other work. */
 const TURN_MS = 20;
+const SURVEY_MS = 1_000;
 const PROGRESS_LOG_MS = 5_000;
 /** After this time-out the migration checks its progress and submits the missing steps again. */
 const DONE_MS_MAX = 60_000;
@@ -32,6 +34,9 @@ export class Migration implements Closable {
   private sessions = 0;
   /** Counts the steps for sessions: one for each session and one for each further part of its queue. */
   private parts = 0;
+  /** The number of these steps that all ranges are known to have applied, and the time at which to ask again. */
+  private partsDone = 0;
+  private surveyMs = 0;
   private loggedMs: number;
   /** All steps have been submitted, and the migration waits for them to be applied. */
   private isSubmitted = false;
@@ -58,14 +63,22 @@ export class Migration implements Closable {
   /** The number of steps that the ranges have applied. */
   get done(): number {
     const { ranges, v2Store } = this;
-    return ranges.retain.importedSteps(v2Store.source) + ranges.inbox.importedSteps(v2Store.source);
+    return ranges.retain.importedSteps(v2Store.source) + this.partsDone;
+  }
+
+  /** Asks the ranges of sessions for their progress, and then calls `next`, also if some do not answer. */
+  private survey(next: () => void): void {
+    this.ranges.survey.progress(SERVICE.SESSIONS, this.v2Store.source, progress => {
+      this.partsDone = Math.max(this.partsDone, progress?.steps ?? 0);
+      next();
+    });
   }
 
   private *run(): Generator<void> {
     const { v2Store, ranges } = this;
     const { source } = v2Store;
     const messagesDone = ranges.retain.importedSteps(source);
-    const partsDone = ranges.inbox.importedSteps(source);
+    const partsDone = Math.max(this.partsDone, ranges.inbox.importedSteps(source));
     this.messages = this.sessions = this.parts = 0;
     for (const { tenant, message } of v2Store.state.retained()) {
       this.tenants.add(tenant);
@@ -108,7 +121,11 @@ export class Migration implements Closable {
       this.steps ??= this.run();
       if (this.steps.next().done !== true) continue;
       this.isSubmitted = true;
-      this.ranges.whenDone(() => this.end(), DONE_MS_MAX);
+      this.ranges.whenDone(() => this.survey(() => this.end()), DONE_MS_MAX);
+    }
+    if (!this.isDone && this.monotonicMs() >= this.surveyMs) {
+      this.surveyMs = this.monotonicMs() + SURVEY_MS;
+      this.survey(() => undefined);
     }
     if (this.isDone || this.monotonicMs() - this.loggedMs < PROGRESS_LOG_MS) return;
     this.loggedMs = this.monotonicMs();
@@ -125,7 +142,7 @@ export class Migration implements Closable {
     }
     v2Store.markMigrated();
     this.isDone = true;
-    const { placements } = this.ranges.inbox;
+    const { placements } = this.ranges.retain;
     const tenants = [...this.tenants].filter(tenant => placements?.isMovedOut(tenant));
     if (tenants.length > 0)
       this.log.warn(

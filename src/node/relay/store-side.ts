@@ -111,7 +111,7 @@ export class KvThread implements Closable {
   /** Called after each turn of the store. */
   turned(): void {
     this.host?.turned();
-    this.transfer?.closeIdle();
+    this.transfer?.expire();
     if (this.deferred.length === 0) return;
     const { deferred } = this;
     this.deferred = [];
@@ -151,7 +151,8 @@ export class KvThread implements Closable {
       case OP.KV_STEER:
         return host.steer(rest(reader), answer => this.reply(callId, answer));
       case OP.KV_STATE:
-        return this.reply(callId, this.transfer?.ask(rest(reader)) ?? NO_BYTES);
+        if (this.transfer === undefined) return this.reply(callId, NO_BYTES);
+        return this.transfer.ask(rest(reader), answer => this.reply(callId, answer));
     }
   }
 

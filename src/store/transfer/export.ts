@@ -12,11 +12,15 @@ import {
 } from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
 import { writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
+import { InboxKeys } from '../../inbox/state/keys.js';
+import { Placements } from '../../kv/coprocessor/placements.js';
 import type { EngineSnapshot } from '../../kv/engine/engine.js';
-import { SERVICE } from '../../kv/keys.js';
-import { wholeService } from '../../kv/kv.js';
+import { compareKeys, copyOf, SERVICE } from '../../kv/keys.js';
+import { type Boundary, contains, wholeService } from '../../kv/kv.js';
+import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import { RangeLog } from '../../kv/replicated/log.js';
 import type { StoreRanges } from '../store.js';
+import { heldRanges, leadingRanges } from './held-ranges.js';
 import { CURRENT_LAYOUT, StoredState } from './reader.js';
 
 /** The most bytes in one page of an export. A record that does not fit continues in the next page. */
@@ -45,9 +49,10 @@ export function* recordsOf(state: StoredState, service: number): Generator<State
 }
 
 /**
- * Exports a consistent snapshot of one service, including every write that any node acknowledged before the export
- * began. The export reads a snapshot of the store's engine page by page, so the store keeps working and only one page
- * is in memory. The engine retains the data that is overwritten in the meantime.
+ * Exports a consistent snapshot of the keys that the local replicas hold from a given key on. It includes every write
+ * that any node acknowledged before the export began. The export reads a snapshot of the store's engine page by page,
+ * so the store keeps working, and its ranges may split, merge and move. Only one page is in memory. The engine retains
+ * the data that is overwritten in the meantime.
  */
 export class StateExport implements Closable {
   readonly id: number;
@@ -56,63 +61,92 @@ export class StateExport implements Closable {
   private readonly ranges: StoreRanges;
   private readonly request: ReadRequest;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
+  /** The keys that the caller wants, and the first of them, which this export covers. */
+  private readonly wanted: Boundary;
+  private span: Boundary;
+  /** The index that each local replica must have on disk. */
   private marks: Marks | undefined;
+  /** The state to report while the export is not open. */
+  private waiting: number = STATE.LATER;
   private snapshot: EngineSnapshot | undefined;
   private records: Iterator<StateRecord> | undefined;
   /** The records that have been read. The bytes before the offset `given` have been returned already. */
   private readonly bytes = new ByteWriter(2 * PIECE_BYTES);
   private given = 0;
   private isRead = false;
-  /** True if the tenant's move has passed the phase for which this export was requested. */
-  private isPast = false;
 
   constructor(id: number, request: ReadRequest, ranges: StoreRanges, clock: Pick<Clock, 'monotonicMs'>) {
+    const { service, leaving, from } = request;
     this.id = id;
     this.request = request;
     this.ranges = ranges;
     this.clock = clock;
-    ranges.writeBarrier.after(() => {
-      this.marks = ranges.marks();
+    const all =
+      leaving === undefined ? wholeService(service) : new InboxKeys(service).ofTenant(leaving.tenant);
+    this.wanted = from !== undefined && contains(all, from) ? { start: copyOf(from), end: all.end } : all;
+    this.span = { start: this.wanted.start, end: leadingRanges(this.local, this.wanted).end };
+    if (!this.isEnough(this.span.end)) this.waiting = STATE.ELSEWHERE;
+    else if (service === SERVICE.SESSIONS) this.askLeaders();
+    else
+      ranges.writeBarrier.after(() => {
+        this.marks = ranges.marks();
+      });
+  }
+
+  private get local(): Descriptor[] {
+    const { replicas } = this.ranges.serviceOf(this.request.service).proposer.directory;
+    return replicas.map(({ descriptor }) => descriptor!);
+  }
+
+  /** Returns true if the caller can use an export that ends at `end`. Only a request with a key can be continued. */
+  private isEnough(end: Uint8Array): boolean {
+    const { wanted, request } = this;
+    return request.from === undefined
+      ? compareKeys(end, wanted.end) === 0
+      : compareKeys(end, wanted.start) > 0;
+  }
+
+  private askLeaders(): void {
+    this.ranges.survey.statuses(SERVICE.SESSIONS, { span: this.span }, statuses => {
+      if (statuses === undefined) this.waiting = STATE.ELSEWHERE;
+      else this.marks = new Map(statuses.map(({ range, appliedIndex }) => [range, appliedIndex]));
     });
   }
 
   next(): StatePage {
+    const { id: reader, bytes, wanted } = this;
     this.records ??= this.open();
-    if (this.records === undefined)
-      return {
-        state: this.isPast ? STATE.LOST : STATE.LATER,
-        reader: this.id,
-        isLast: false,
-        piece: NO_BYTES,
-      };
-    const { bytes } = this;
+    if (this.records === undefined) return { state: this.waiting, reader, isLast: false, piece: NO_BYTES };
     if (this.given === bytes.length) this.fill(this.records);
     const end = Math.min(this.given + PIECE_BYTES, bytes.length);
     const piece = bytes.bytes.subarray(this.given, end);
     this.given = end;
-    return { state: STATE.OK, reader: this.id, isLast: this.isRead && end === bytes.length, piece };
+    const isLast = this.isRead && end === bytes.length;
+    const next = isLast && compareKeys(this.span.end, wanted.end) < 0 ? this.span.end : undefined;
+    return { state: STATE.OK, reader, isLast, next, piece };
   }
 
-  /**
-   * Opens the snapshot, or returns undefined until all earlier writes are on disk and the queue journal is empty.
-   */
+  /** Opens the snapshot, or returns undefined until all earlier writes are on disk and the queue journal is empty. */
   private open(): Iterator<StateRecord> | undefined {
-    const { marks, ranges, request } = this;
-    const rangeIds = ranges.serviceOf(request.service).proposer.ranges.map(({ rangeId }) => rangeId);
-    if (marks === undefined || rangeIds.length === 0) return undefined;
+    const { marks, ranges } = this;
+    const { service, leaving } = this.request;
+    if (!this.isEnough(leadingRanges(this.local, this.span).end)) this.waiting = STATE.ELSEWHERE;
+    if (marks === undefined || this.waiting !== STATE.LATER) return undefined;
     const snapshot = ranges.raft.engine.snapshot();
-    const isBehind = rangeIds.some(
-      range => (RangeLog.open(range, snapshot)?.applied ?? 0) < (marks.get(range) ?? 0),
+    const { leading, end } = leadingRanges(heldRanges(snapshot, service), this.span);
+    const isBehind = leading.some(
+      ({ id }) => (RangeLog.open(id, snapshot)?.applied ?? 0) < (marks.get(id) ?? 0),
     );
-    const ahead = this.aheadOfMove(snapshot);
-    this.isPast = ahead > 0;
-    if (isBehind || ahead !== 0 || !ranges.journal.isComplete(wholeService(request.service), snapshot)) {
+    const ahead = this.aheadOfMove(leading, snapshot);
+    if (ahead > 0) this.waiting = STATE.LOST;
+    if (!this.isEnough(end) || isBehind || ahead !== 0 || !ranges.journal.isComplete(this.span, snapshot)) {
       snapshot.close();
       return undefined;
     }
     this.snapshot = snapshot;
-    const leaving = request.leaving && { tenant: request.leaving.tenant, ranges: rangeIds };
-    return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, leaving), request.service);
+    this.span = { start: this.span.start, end };
+    const part = { span: this.span, ranges: leaving && leading.map(({ id }) => id) };
+    return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service);
   }
 
   /**
@@ -120,16 +154,14 @@ export class StateExport implements Closable {
    * is past it. A tenant is exported only while it is frozen, because every export for a move must give the same
    * records.
    */
-  private aheadOfMove(snapshot: EngineSnapshot): number {
+  private aheadOfMove(ranges: readonly Descriptor[], snapshot: EngineSnapshot): number {
     const { service, leaving } = this.request;
     if (leaving === undefined) return 0;
     const step = { move: leaving.move, phase: PHASE.LEAVING };
-    const aheads = this.ranges
-      .serviceOf(service)
-      .proposer.coprocessors.map(({ placements }) =>
-        comparePlacement(placements.storedIn(snapshot, leaving.tenant), step),
-      );
-    return aheads.find(ahead => ahead > 0) ?? Math.min(...aheads);
+    const aheads = ranges.map(({ id }) =>
+      comparePlacement(new Placements(service, id).storedIn(snapshot, leaving.tenant), step),
+    );
+    return aheads.find(ahead => ahead > 0) ?? Math.min(0, ...aheads);
   }
 
   private fill(records: Iterator<StateRecord>): void {

@@ -3,6 +3,7 @@ import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import {
   type ImportRequest,
+  type ImportStatus,
   type ReadRequest,
   readStateRequest,
   STATE,
@@ -10,26 +11,37 @@ import {
   writeImportStatus,
   writeStatePage,
 } from '../../contract/state.js';
+import { SERVICE } from '../../kv/keys.js';
 import type { StoreRanges } from '../store.js';
 import { StateExport } from './export.js';
-import { importStatusOf, StateImport } from './import.js';
-import { answerTenantRequest } from './tenants.js';
+import { StateImport } from './import.js';
+import { answerTenantRequest, unansweredTenantRequest } from './tenants.js';
 
 /** The most exports that one store runs at once. Each of them holds a snapshot of the engine. */
 const EXPORTS_MAX = 4;
 const IMPORTS_MAX = 4;
 /** An export is closed if no page has been requested for this long. */
 const IDLE_MS = 60_000;
+/** A request waits this long for the ranges, and a second more at most. The main thread waits five seconds. */
+const ANSWER_MS = 2_000;
+const NO_PROGRESS = { held: 0, steps: 0, taken: 0 };
 
-/**
- * Serves the requests that export and import the cluster's data in pieces (contract/state.ts). It always answers at
- * once.
- */
+type Reply = (answer: Uint8Array) => void;
+
+/** A request that waits for the answers of ranges. */
+interface Deferred {
+  readonly reply: Reply;
+  readonly fallback: Uint8Array;
+  readonly dueMs: number;
+}
+
+/** Serves the requests that export and import the cluster's data in pieces (contract/state.ts). */
 export class TransferHandler implements Closable {
   private readonly ranges: StoreRanges;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   private readonly nowMs: () => number;
   private readonly exports = new Map<number, StateExport>();
+  private readonly deferred = new Set<Deferred>();
   private lastExportId: number;
   /** The most recently started imports. */
   private imports: StateImport[] = [];
@@ -46,28 +58,42 @@ export class TransferHandler implements Closable {
   }
 
   /**
-   * Handles a request, and may retain its bytes. The answer is valid until the next call, and is empty for an unknown
-   * request.
+   * Handles a request, and may retain its bytes. The answer is valid only during the call of `reply`, and is empty for
+   * an unknown request.
    */
-  ask(bytes: Uint8Array): Uint8Array {
-    const ask = readStateRequest(new ByteReader(bytes));
-    if (ask === undefined) return NO_BYTES;
-    if (ask.kind === STATE_REQUEST.READ) return this.read(ask).view();
-    if (ask.kind === STATE_REQUEST.IMPORT) return this.importPiece(ask).view();
-    return answerTenantRequest(this.ranges, ask, this.answer.reset()).view();
+  ask(bytes: Uint8Array, reply: Reply): void {
+    const { ranges, answer } = this;
+    const request = readStateRequest(new ByteReader(bytes));
+    if (request === undefined) reply(NO_BYTES);
+    else if (request.kind === STATE_REQUEST.READ) reply(this.read(request).view());
+    else if (!ranges.survey.reaches(request.service))
+      reply(writeImportStatus(answer.reset(), { ...NO_PROGRESS, state: STATE.ELSEWHERE }).view());
+    else if (request.kind !== STATE_REQUEST.IMPORT)
+      answerTenantRequest(ranges, request, this.defer(reply, unansweredTenantRequest(request)));
+    else if (request.piece.length > 0) reply(this.importPiece(request).view());
+    else this.reportProgress(request, reply);
+  }
+
+  /** Returns a function that sends the answer. If that is not called in time, the request gets `fallback`. */
+  private defer(reply: Reply, fallback: ByteWriter): (answer: ByteWriter) => void {
+    const deferred = { reply, fallback: fallback.view(), dueMs: this.clock.monotonicMs() + ANSWER_MS };
+    this.deferred.add(deferred);
+    return answer => {
+      if (this.deferred.delete(deferred)) reply(answer.view());
+    };
   }
 
   private read(ask: ReadRequest): ByteWriter {
     const { service, reader } = ask;
     const refused = (state: number) =>
       writeStatePage(this.answer.reset(), { state, reader, isLast: false, piece: NO_BYTES });
-    if (!this.ranges.has(service)) return refused(STATE.ELSEWHERE);
+    if (service !== SERVICE.SESSIONS && service !== SERVICE.RETAINED) return refused(STATE.ELSEWHERE);
     if (reader === 0 && this.exports.size >= EXPORTS_MAX) return refused(STATE.LATER);
     const stateExport = reader === 0 ? this.begin(ask) : this.exports.get(reader);
     if (stateExport === undefined) return refused(STATE.LOST);
     stateExport.lastRequestMs = this.clock.monotonicMs();
     const page = stateExport.next();
-    if (page.isLast || page.state === STATE.LOST) this.end(stateExport);
+    if (page.isLast || (page.state !== STATE.OK && page.state !== STATE.LATER)) this.end(stateExport);
     return writeStatePage(this.answer.reset(), page);
   }
 
@@ -84,9 +110,6 @@ export class TransferHandler implements Closable {
 
   private importPiece({ service, source, at, piece }: ImportRequest): ByteWriter {
     const { ranges, answer } = this;
-    const status = { ...importStatusOf(ranges, service, source), state: STATE.OK, taken: 0 };
-    if (!ranges.has(service)) return writeImportStatus(answer.reset(), { ...status, state: STATE.ELSEWHERE });
-    if (piece.length === 0) return writeImportStatus(answer.reset(), status);
     let stateImport = this.imports.find(one => one.source === source && one.service === service);
     if (at === 0) {
       // A stream that restarts at offset 0 replaces the interrupted import from the same source.
@@ -94,16 +117,28 @@ export class TransferHandler implements Closable {
       stateImport = new StateImport(service, source, ranges, this.nowMs);
       this.imports.push(stateImport);
     }
-    if (stateImport === undefined) return writeImportStatus(answer.reset(), { ...status, state: STATE.LOST });
-    return writeImportStatus(answer.reset(), stateImport.take(at, piece));
+    const taken = stateImport?.take(at, piece) ?? { state: STATE.LOST };
+    return writeImportStatus(answer.reset(), { ...NO_PROGRESS, ...taken });
   }
 
-  /** Closes the exports that their clients have abandoned. Call it several times a second. */
-  closeIdle(): void {
-    if (this.exports.size === 0) return;
-    const sinceMs = this.clock.monotonicMs() - IDLE_MS;
+  private reportProgress({ service, source }: ImportRequest, reply: Reply): void {
+    const statusOf = (status: ImportStatus) => writeImportStatus(new ByteWriter(32), status);
+    const answer = this.defer(reply, statusOf({ ...NO_PROGRESS, state: STATE.LATER }));
+    this.ranges.survey.progress(
+      service,
+      source,
+      progress => progress && answer(statusOf({ ...progress, state: STATE.OK, taken: 0 })),
+    );
+  }
+
+  /** Answers overdue requests, and closes the exports that their clients have abandoned. Call it at least each second. */
+  expire(): void {
+    if (this.exports.size + this.deferred.size === 0) return;
+    const nowMs = this.clock.monotonicMs();
+    for (const deferred of this.deferred)
+      if (deferred.dueMs <= nowMs && this.deferred.delete(deferred)) deferred.reply(deferred.fallback);
     for (const stateExport of this.exports.values())
-      if (stateExport.lastRequestMs < sinceMs) this.end(stateExport);
+      if (stateExport.lastRequestMs < nowMs - IDLE_MS) this.end(stateExport);
   }
 
   close(): void {

@@ -40,7 +40,7 @@ export class StateImport {
   private readonly reader = new ByteReader();
   private readonly stored = new ByteReader();
   private readonly message = new Message();
-  /** The number of this source's steps that had been applied before this import began. */
+  /** These steps are known to have been applied before this import began. Ranges ignore any others that they have. */
   private readonly done: number;
   private steps = 0;
   /** The number of bytes of the stream that have been accepted. */
@@ -54,14 +54,14 @@ export class StateImport {
     this.source = source;
     this.ranges = ranges;
     this.nowMs = nowMs;
-    this.done = importStatusOf(ranges, service, source).steps;
+    this.done = ranges.serviceOf(service).importedSteps(source);
   }
 
   /**
    * Imports the piece of the stream that starts at offset `at`. The piece is retained, so the caller must not reuse it.
    */
-  take(at: number, piece: Uint8Array): ImportStatus {
-    const { ranges, service, source } = this;
+  take(at: number, piece: Uint8Array): Pick<ImportStatus, 'state' | 'taken'> {
+    const { ranges } = this;
     let state: number = STATE.OK;
     if (this.isMalformed) state = STATE.MALFORMED;
     else if (at !== this.taken) state = STATE.LOST;
@@ -70,7 +70,7 @@ export class StateImport {
       this.taken += piece.length;
       if (!this.takeAll(piece)) state = STATE.MALFORMED;
     }
-    return { ...importStatusOf(ranges, service, source), state, taken: this.taken };
+    return { state, taken: this.taken };
   }
 
   /** Imports the complete records of a piece. Returns false at a malformed record, which never reaches a replica. */
@@ -169,14 +169,6 @@ export class StateImport {
     if (step > this.done)
       this.ranges.inbox.submit(command => write(writeStep(command.u8(kind), this.source, step)));
   }
-}
-
-/**
- * Returns the number of items that the cluster stores for a service, and the number of steps imported from `source`.
- */
-export function importStatusOf(ranges: StoreRanges, service: number, source: number) {
-  const owner = ranges.serviceOf(service);
-  return { held: owner.storedCount, steps: owner.importedSteps(source) };
 }
 
 function willFrom(will: WillExport, expirySeconds: number, nowMs: number): WillExport {

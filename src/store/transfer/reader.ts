@@ -10,6 +10,7 @@ import { deliveredSetsIn } from '../../inbox/state/publisher-dedup.js';
 import { Session } from '../../inbox/state/session.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {
+  compareKeys,
   copyOf,
   KIND_TOPIC,
   kindAt,
@@ -19,7 +20,7 @@ import {
   tenantKey,
   tenantOf,
 } from '../../kv/keys.js';
-import { wholeService } from '../../kv/kv.js';
+import { type Boundary, intersection, overlap, wholeService } from '../../kv/kv.js';
 import { readStored } from '../../kv/map/map-codec.js';
 
 /** Describes the parts of the storage layout that differ between releases. */
@@ -57,10 +58,11 @@ const PAGE_BYTES = 256 * 1024;
 const SEQ_BYTES = 7;
 const SYS = Buffer.from('$SYS/');
 
-/** A tenant that is frozen for its move to another store group, and the ids of the local ranges. */
-interface Leaving {
-  readonly tenant: string;
-  readonly ranges: readonly number[];
+/** Limits a `StoredState` to some keys of one service. */
+export interface StatePart {
+  readonly span: Boundary;
+  /** The ranges whose notes on half-delivered QoS 2 messages are exported with the publishers' sessions. */
+  readonly ranges?: readonly number[] | undefined;
 }
 
 /**
@@ -79,21 +81,20 @@ export class StoredState {
   private readonly layout: StateLayout;
   private readonly reader = new ByteReader();
   private readonly keys: InboxKeys;
-  private readonly leaving: Leaving | undefined;
+  private readonly part: StatePart | undefined;
 
-  /** If `leaving` is given, only that tenant is read. */
-  constructor(engine: KvReader, layout: StateLayout, leaving?: Leaving) {
+  constructor(engine: KvReader, layout: StateLayout, part?: StatePart) {
     this.engine = engine;
     this.layout = layout;
     this.keys = new InboxKeys(layout.sessions);
-    this.leaving = leaving;
+    this.part = part;
   }
 
-  /** Yields the tenants that have stored entries, in byte order, starting after the tenant `after`. */
-  *tenants(service: number, after = ''): Generator<string> {
-    if (this.leaving !== undefined) return yield this.leaving.tenant;
-    const { start, end } = wholeService(service);
-    for (let from = after === '' ? start : behind(start, after); ; ) {
+  /** Yields the tenants that have stored entries, in byte order. */
+  *tenants(service: number): Generator<string> {
+    const all = wholeService(service);
+    const { start, end } = this.part?.span ?? all;
+    for (let from = start; compareKeys(from, end) < 0; ) {
       let tenant: string | undefined;
       this.engine.scan(from, end, key => {
         if (kindAt(key) > 0) tenant = tenantOf(key);
@@ -101,7 +102,7 @@ export class StoredState {
       });
       if (tenant === undefined) return;
       yield tenant;
-      from = behind(start, tenant);
+      from = behind(all.start, tenant);
     }
   }
 
@@ -116,13 +117,22 @@ export class StoredState {
   private *recordsOf(tenant: string): Generator<readonly [Omit<SessionAddress, 'instance'>, Uint8Array]> {
     for (const [key, value] of this.entriesOf(this.layout.sessions, tenant, KIND.SESSION))
       yield [{ tenant, clientId: readUtf8(key, kindAt(key) + 1), isByClient: false }, value];
-    for (const [clientId, value] of recordsByClient(this.engine, this.keys.ofKind(tenant, KIND.CLIENTS)))
+    const clients = this.within(this.keys.ofKind(tenant, KIND.CLIENTS));
+    if (clients === undefined) return;
+    for (const [clientId, value] of recordsByClient(this.engine, clients))
       yield [{ tenant, clientId, isByClient: true }, value];
   }
 
-  private entriesOf(service: number, tenant: string, kind: number): Generator<Entry> {
+  private *entriesOf(service: number, tenant: string, kind: number): Generator<Entry> {
     const prefix = tenantKey(new ByteWriter(64), service, tenant, kind).copy();
-    return this.entries(prefix, prefixEnd(prefix));
+    const span = this.within({ start: prefix, end: prefixEnd(prefix) });
+    if (span !== undefined) yield* this.entries(span.start, span.end);
+  }
+
+  /** Returns the keys of `span` that this state covers, or undefined if there are none. */
+  private within(span: Boundary): Boundary | undefined {
+    const own = this.part?.span ?? span;
+    return overlap(own, span) ? intersection(own, span) : undefined;
   }
 
   /**
@@ -193,7 +203,7 @@ export class StoredState {
       nextSeq,
       ...data,
       received: [...marks.keys()].filter(packetId => marks.get(packetId) === undefined),
-      ...(this.leaving && { partlyDelivered: this.partlyDeliveredOf(address, marks, this.leaving) }),
+      ...(this.part?.ranges && { partlyDelivered: this.partlyDeliveredOf(address, marks, this.part.ranges) }),
       // If the client was connected, any of its queued messages may have been sent already.
       detachedAtMs: isAttached ? nowMs : detachedAtMs,
       sentSeq: isAttached ? nextSeq - 1 : sentSeq,
@@ -205,7 +215,7 @@ export class StoredState {
   private partlyDeliveredOf(
     address: SessionAddress,
     marks: Marks,
-    { ranges }: Leaving,
+    ranges: readonly number[],
   ): Map<number, DeliveredSet> {
     const partlyDelivered = new Map<number, DeliveredSet>();
     const add = (packetId: number, delivered: DeliveredSet) =>
@@ -277,7 +287,7 @@ export class StoredState {
 }
 
 /** Returns the first key after all keys of a tenant. */
-function behind(serviceStart: Uint8Array, tenant: string): Uint8Array {
+export function behind(serviceStart: Uint8Array, tenant: string): Uint8Array {
   return Buffer.concat([serviceStart, Buffer.from(`${tenant}\u0001`)]);
 }
 

@@ -1,4 +1,4 @@
-import type { ByteWriter } from '../../base/bytes.js';
+import { ByteWriter } from '../../base/bytes.js';
 import { comparePlacement, PHASE, type Placement } from '../../contract/placement.js';
 import {
   STATE,
@@ -7,59 +7,76 @@ import {
   writePlacements,
   writeTenants,
 } from '../../contract/state.js';
-import type { Placements } from '../../kv/coprocessor/placements.js';
+import { isNextStep } from '../../kv/coprocessor/placements.js';
 import { PLACEMENT_VERSION } from '../../kv/replicated/records.js';
 import type { StoreRanges } from '../store.js';
-import { CURRENT_LAYOUT, StoredState } from './reader.js';
+import type { RangeStatus } from './survey.js';
 
-/** The most tenants or placements in one answer. */
-const PAGE_MAX = 256;
 /**
  * One request proposes this many commands that each delete a part of a moved tenant. Other tenants' commands wait
  * behind them.
  */
 const DELETIONS_AT_ONCE = 16;
 
-/** Lists the store's tenants or placements, or proposes the next step of a tenant's move (contract/state.ts). */
+/**
+ * Lists the store's tenants or placements, or proposes the next step of a tenant's move (contract/state.ts). It does
+ * not reply if a range does not answer.
+ */
 export function answerTenantRequest(
   ranges: StoreRanges,
   request: TenantRequest,
-  answer: ByteWriter,
-): ByteWriter {
-  const service = ranges.serviceOf(request.service);
-  const { placements, proposer } = service;
-  if (placements === undefined) return answer.u8(STATE.ELSEWHERE);
-  if (request.kind === STATE_REQUEST.TENANTS) {
-    const tenants: string[] = [];
-    for (const tenant of new StoredState(ranges.raft.engine, CURRENT_LAYOUT).tenants(
-      request.service,
-      request.after,
-    ))
-      if (tenants.push(tenant) === PAGE_MAX) break;
-    return writeTenants(answer, tenants);
-  }
-  const state = !proposer.hasLeaders
-    ? STATE.LATER
-    : proposer.version < PLACEMENT_VERSION
-      ? STATE.OLD
-      : STATE.OK;
-  if (request.kind === STATE_REQUEST.PLACEMENTS) {
-    const page = placements.since(request.since).slice(0, PAGE_MAX);
-    return writePlacements(answer, { state, change: page.at(-1)?.change ?? 0, placements: page });
-  }
-  const all = proposer.coprocessors.map(range => range.placements);
-  if (state === STATE.OK && !proposer.isFull) {
-    const { step, takers } = nextStep(all, request.placement);
-    for (const taker of takers)
-      for (let left = step.phase === PHASE.GONE ? DELETIONS_AT_ONCE : 1; left > 0; left--)
-        service.proposePlacement(step, proposer.ranges[all.indexOf(taker)]!.heldBoundary!.start);
-  }
-  const found = all.flatMap(one => one.of(request.placement.tenant) ?? []).sort(comparePlacement);
-  return writePlacements(answer, {
-    state,
-    change: 0,
-    placements: found.length < all.length ? [] : found.slice(0, 1),
-  });
+  reply: (answer: ByteWriter) => void,
+): void {
+  const { survey } = ranges;
+  const { service } = request;
+  const answer = new ByteWriter(256);
+  if (request.kind === STATE_REQUEST.TENANTS)
+    survey.tenants(service, request.after, tenants => tenants && reply(writeTenants(answer, tenants)));
+  else if (request.kind === STATE_REQUEST.PLACEMENTS)
+    survey.placements(
+      service,
+      request.since,
+      page => page && reply(writePlacements(answer, { ...page, state: stateOf(ranges, service) })),
+    );
+  else
+    survey.statuses(service, { tenant: request.placement.tenant }, all => {
+      if (all === undefined) return;
+      const state = stateOf(ranges, service);
+      if (state === STATE.OK) proposeNextStep(ranges, service, all, request.placement);
+      const found = all.flatMap(({ placement }) => placement ?? []).sort(comparePlacement);
+      const placements = found.length < all.length ? [] : found.slice(0, 1);
+      reply(writePlacements(answer, { state, change: 0, placements }));
+    });
+}
+
+/** Returns the answer for a request whose ranges have not answered in time. */
+export function unansweredTenantRequest({ kind }: TenantRequest): ByteWriter {
+  const answer = new ByteWriter(16);
+  return kind === STATE_REQUEST.TENANTS
+    ? writeTenants(answer, [])
+    : writePlacements(answer, { state: STATE.LATER, change: 0, placements: [] });
+}
+
+/** Returns STATE.OK if all ranges of the service can take a step of a move. */
+function stateOf(ranges: StoreRanges, service: number): number {
+  const { directory } = ranges.serviceOf(service).proposer;
+  if (directory.ranges.length === 0 || directory.ranges.some(({ leader }) => leader === 0))
+    return STATE.LATER;
+  return directory.version < PLACEMENT_VERSION ? STATE.OLD : STATE.OK;
+}
+
+function proposeNextStep(
+  ranges: StoreRanges,
+  service: number,
+  all: readonly RangeStatus[],
+  wanted: Placement,
+): void {
+  const owner = ranges.serviceOf(service);
+  if (owner.proposer.isFull) return;
+  const { step, takers } = nextStep(all, wanted);
+  for (const { start } of takers)
+    for (let left = step.phase === PHASE.GONE ? DELETIONS_AT_ONCE : 1; left > 0; left--)
+      owner.proposePlacement(step, start);
 }
 
 /**
@@ -67,12 +84,12 @@ export function answerTenantRequest(
  * normally takes a step last. It takes the LEAVING step first, in order to decide between competing moves, and the
  * others follow it.
  */
-function nextStep(all: readonly Placements[], wanted: Placement) {
+function nextStep(all: readonly RangeStatus[], wanted: Placement) {
   const [first, ...others] = all;
-  const taking = (step: Placement) => others.filter(other => other.isNext(step));
-  const taken = first!.of(wanted.tenant);
+  const taking = (step: Placement) => others.filter(({ placement }) => isNextStep(placement, step));
+  const taken = first!.placement;
   if (taken !== undefined && taking(taken).length > 0) return { step: taken, takers: taking(taken) };
-  if (!first!.isNext(wanted)) return { step: wanted, takers: [] };
+  if (!isNextStep(taken, wanted)) return { step: wanted, takers: [] };
   const before = wanted.phase === PHASE.LEAVING ? [] : taking(wanted);
   return { step: wanted, takers: before.length > 0 ? before : [first!] };
 }

@@ -19,6 +19,7 @@ import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import { attach, detach, insert, subscribe, to } from '../../inbox/inbox-calls.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { page, set } from '../../retain/retain-calls.js';
+import { answerOf } from './answers.js';
 
 const SOURCE = 77;
 
@@ -41,7 +42,9 @@ class World {
 
   ask(service: number, reader = 0): StatePage {
     return readStatePage(
-      new ByteReader(this.handler.ask(encodeStateRequest({ kind: STATE_REQUEST.READ, service, reader }))),
+      new ByteReader(
+        answerOf(this.handler, encodeStateRequest({ kind: STATE_REQUEST.READ, service, reader }), this.store),
+      ),
     );
   }
 
@@ -64,7 +67,7 @@ class World {
 
   giveBytes(service: number, piece: Uint8Array, source = SOURCE, at = 0): ImportStatus {
     const ask = encodeStateRequest({ kind: STATE_REQUEST.IMPORT, service, source, at, piece });
-    const answer = readImportStatus(new ByteReader(this.handler.ask(Buffer.from(ask))));
+    const answer = readImportStatus(new ByteReader(answerOf(this.handler, ask, this.store)));
     this.rest();
     return answer;
   }
@@ -157,7 +160,7 @@ describe('export and import', () => {
     const world = filled();
     const { reader } = world.ask(SERVICE.SESSIONS);
     world.store.nowMs += 61_000;
-    world.handler.closeIdle();
+    world.handler.expire();
     expect(world.ask(SERVICE.SESSIONS, reader).state).toBe(STATE.LOST);
   });
 });

@@ -1,0 +1,202 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { type Placement, readPlacement, writePlacement } from '../../contract/placement.js';
+import { InboxCoprocessor } from '../../inbox/inbox.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { compareKeys, SERVICE } from '../../kv/keys.js';
+import { type Boundary, onlyKey, wholeService } from '../../kv/kv.js';
+import type { RangeDirectory } from '../../kv/propose/range-directory.js';
+import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import type { Replica } from '../../kv/replicated/replica.js';
+import type { RetainCoprocessor } from '../../retain/retain.js';
+import type { StoreRanges } from '../store.js';
+import { behind, CURRENT_LAYOUT, StoredState } from './reader.js';
+
+/** The kinds of READ requests that a survey sends to ranges of sessions. */
+const READ = { STATUS: 40, PLACEMENTS: 41, TENANTS: 42 } as const;
+
+/** The most tenants or placements in one answer. */
+const PAGE_MAX = 256;
+const SESSIONS = wholeService(SERVICE.SESSIONS);
+
+export interface StatusQuery {
+  /** The keys whose ranges are asked. The default is the whole service. */
+  readonly span?: Boundary;
+  /** The import whose progress is wanted. */
+  readonly source?: number;
+  /** The tenant whose placement is wanted. An outdated placement does no harm, so local replicas need not catch up. */
+  readonly tenant?: string;
+}
+
+export interface RangeStatus {
+  /** The first key that this status covers. */
+  readonly start: Uint8Array;
+  readonly range: number;
+  readonly appliedIndex: number;
+  /** The number of sessions or retained messages. It is exact only if the query has a source. */
+  readonly held: number;
+  readonly steps: number;
+  readonly placement: Placement | undefined;
+}
+
+export interface PlacementChanges {
+  /** The number of the last change that is listed. */
+  readonly change: number;
+  readonly placements: readonly Placement[];
+}
+
+/** Receives a result, or undefined if some range has not answered in time. It may be called synchronously. */
+type Done<T> = (result: T | undefined) => void;
+
+/**
+ * Asks all ranges of a service for the facts that a transfer needs, wherever their replicas are. Retained messages are
+ * on every store, so their local replicas answer at once.
+ */
+export class Survey {
+  private readonly ranges: StoreRanges;
+  private readonly reads: RangeReads;
+  private readonly engine: KvReader;
+
+  constructor(ranges: StoreRanges) {
+    const { reads, raft } = ranges;
+    this.ranges = ranges;
+    this.reads = reads;
+    this.engine = raft.engine;
+    reads.serve(READ.STATUS, read => this.serveStatus(read));
+    reads.serve(READ.PLACEMENTS, ({ replica, body, answer }) =>
+      answer(writeChanges(changesOf(replica, new ByteReader(body).u53()))),
+    );
+    reads.serve(READ.TENANTS, ({ span, answer }) => {
+      const names = new ByteWriter(256);
+      for (const tenant of this.tenantsIn(SERVICE.SESSIONS, span)) names.text(tenant);
+      answer(names.view());
+    });
+  }
+
+  /** Returns true if this store can reach all ranges of the service. */
+  reaches(service: number): boolean {
+    const { ranges } = this;
+    return ranges.has(service) || (service === SERVICE.SESSIONS && this.directoryOf(service).isGateway);
+  }
+
+  /** Reports the status of each range, in key order. A range of sessions includes all that it has committed so far. */
+  statuses(service: number, query: StatusQuery, done: Done<readonly RangeStatus[]>): void {
+    const { span = SESSIONS, source = 0, tenant = '' } = query;
+    const { isAllLocal, replicas } = this.directoryOf(service);
+    if (service === SERVICE.RETAINED || (tenant !== '' && isAllLocal))
+      return done(replicas.map(replica => this.statusOf(replica, source, tenant)));
+    const found: RangeStatus[] = [];
+    this.reads.askEach(
+      { kind: READ.STATUS, span, body: new ByteWriter(64).u53(source).text(tenant).view() },
+      answer => found.push(readStatus(answer.span.start, new ByteReader(answer.body))),
+      missing =>
+        done(
+          missing.length > 0 ? undefined : found.sort((one, other) => compareKeys(one.start, other.start)),
+        ),
+    );
+  }
+
+  /** Reports the number of items that the service stores, and how many steps of `source` all ranges have applied. */
+  progress(service: number, source: number, done: Done<Pick<RangeStatus, 'held' | 'steps'>>): void {
+    this.statuses(service, { source }, statuses => {
+      if (statuses === undefined) return done(undefined);
+      const held = statuses.reduce((sum, status) => sum + status.held, 0);
+      done({ held, steps: Math.min(...statuses.map(({ steps }) => steps)) });
+    });
+  }
+
+  private directoryOf(service: number): RangeDirectory {
+    return this.ranges.serviceOf(service).proposer.directory;
+  }
+
+  private serveStatus({ replica, body, answer }: ServedRead): void {
+    const query = new ByteReader(body);
+    const source = query.u53();
+    // The request is repeated, and is answered when the range has been counted.
+    if (source !== 0 && !(replica.state!.coprocessor as InboxCoprocessor).tally.isExact) return;
+    answer(writeStatus(this.statusOf(replica, source, query.text())));
+  }
+
+  private statusOf(replica: Replica, source: number, tenant: string): RangeStatus {
+    const coprocessor = coprocessorOf(replica);
+    return {
+      start: replica.heldBoundary!.start,
+      range: replica.rangeId,
+      appliedIndex: replica.appliedIndex,
+      held: coprocessor instanceof InboxCoprocessor ? coprocessor.tally.total.sessions : coprocessor.messages,
+      steps: coprocessor.importProgress.stepsOf(source, this.engine),
+      placement: coprocessor.placements.of(tenant),
+    };
+  }
+
+  /** Reports some of the placements that changed after `since`. Any replica of the first range stands for all. */
+  placements(service: number, since: number, done: Done<PlacementChanges>): void {
+    const first = this.directoryOf(service).replicaAt(wholeService(service).start);
+    if (first !== undefined) return done(changesOf(first, since));
+    const body = new ByteWriter(8).u53(since).view();
+    this.reads.ask({ kind: READ.PLACEMENTS, span: onlyKey(SESSIONS.start), body, staleAfterMs: 0 }, answer =>
+      done(answer && readChanges(new ByteReader(answer.body))),
+    );
+  }
+
+  /** Reports the next tenants after `after` that have stored entries. The list is empty only at the end. */
+  tenants(service: number, after: string, done: Done<readonly string[]>): void {
+    const { start, end } = wholeService(service);
+    const span = { start: after === '' ? start : behind(start, after), end };
+    if (this.directoryOf(service).isAllLocal) done(this.tenantsIn(service, span));
+    else this.firstTenantsIn(span, done);
+  }
+
+  private firstTenantsIn(span: Boundary, done: Done<readonly string[]>): void {
+    this.reads.ask({ kind: READ.TENANTS, span }, answer => {
+      if (answer === undefined) return done(undefined);
+      const tenants: string[] = [];
+      for (const names = new ByteReader(answer.body); names.remaining > 0; ) tenants.push(names.text());
+      if (tenants.length > 0 || compareKeys(answer.span.end, span.end) >= 0) done(tenants);
+      else this.firstTenantsIn({ start: answer.span.end, end: span.end }, done);
+    });
+  }
+
+  private tenantsIn(service: number, span: Boundary): string[] {
+    const tenants: string[] = [];
+    for (const tenant of new StoredState(this.engine, CURRENT_LAYOUT, { span }).tenants(service))
+      if (tenants.push(tenant) === PAGE_MAX) break;
+    return tenants;
+  }
+}
+
+function coprocessorOf({ state }: Replica): InboxCoprocessor | RetainCoprocessor {
+  return state!.coprocessor as InboxCoprocessor | RetainCoprocessor;
+}
+
+function writeStatus({ range, appliedIndex, held, steps, placement }: RangeStatus): Uint8Array {
+  const writer = new ByteWriter(64).u53(range).u53(appliedIndex).u53(held).u53(steps);
+  return (placement === undefined ? writer : writePlacement(writer, placement)).view();
+}
+
+function readStatus(start: Uint8Array, reader: ByteReader): RangeStatus {
+  const figures = {
+    range: reader.u53(),
+    appliedIndex: reader.u53(),
+    held: reader.u53(),
+    steps: reader.u53(),
+  };
+  return { start, ...figures, placement: reader.remaining > 0 ? readPlacement(reader) : undefined };
+}
+
+function changesOf(replica: Replica, since: number): PlacementChanges {
+  const placements = coprocessorOf(replica).placements.since(since).slice(0, PAGE_MAX);
+  return { change: placements.at(-1)?.change ?? 0, placements };
+}
+
+function writeChanges({ change, placements }: PlacementChanges): Uint8Array {
+  const writer = new ByteWriter(256).u53(change);
+  for (const placement of placements) writePlacement(writer, placement);
+  return writer.view();
+}
+
+function readChanges(reader: ByteReader): PlacementChanges {
+  const change = reader.u53();
+  const placements: Placement[] = [];
+  while (reader.remaining > 0) placements.push(readPlacement(reader));
+  return { change, placements };
+}

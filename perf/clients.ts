@@ -1,6 +1,6 @@
 /**
  * `npm run perf -- clients` measures an operator's requests on three nodes with many connections and stored sessions:
- * first at a tenth of the size, then at the full size, and at last with one node frozen.
+ * at a tenth of the size and at the full size, each at last with one node frozen.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -13,8 +13,9 @@ import { loadConfig } from '../src/config/config.js';
 import { ClusterNode } from './cluster-node.js';
 import { describeMachine, machineLine } from './machine.js';
 import { alignedTable, formatNumber } from './report.js';
+import { restoreSessions } from './restored-sessions.js';
 import { median } from './statistics.js';
-import { Client, makeSessions, publish, topicOf } from './stored.js';
+import { Client, publish, topicOf } from './stored.js';
 import { type LongestTurn, TurnProbe } from './turn-probe.js';
 
 const NODES = 3;
@@ -45,10 +46,10 @@ class Bench {
     this.turns = turns;
   }
 
-  async growTo({ connections, sessions }: Size): Promise<void> {
+  async load({ connections, sessions }: Size, dataDir: string): Promise<void> {
     const { nodes, connected } = this;
     process.stderr.write(`${formatNumber(sessions)} sessions, ${formatNumber(connections)} connections\n`);
-    await makeSessions(nodes[0]!.port, sessions, topicOf, this.sessions);
+    await restoreSessions(dataDir, sessions);
     this.sessions = sessions;
     await publish(nodes[0]!.port, QUEUED, at => topicOf((at * at) % sessions), false);
     while (connected.length < connections) {
@@ -146,6 +147,23 @@ async function timed(work: () => Promise<unknown>): Promise<number> {
   return performance.now() - startMs;
 }
 
+/** Starts a cluster of the given size in `directory`, and returns its figures. */
+async function measureAt(size: Size, directory: string, turns: TurnProbe): Promise<Figure[]> {
+  const nodes = await ClusterNode.make(directory, NODES);
+  const dataDir = path.join(directory, '0');
+  let bench: Bench | undefined;
+  try {
+    await Promise.all(nodes.map(node => node.start()));
+    await sleep(SETTLE_MS);
+    bench = new Bench(nodes, findAdmin(loadConfig({ set: [`node.dataDir=${dataDir}`], env: {} }), {}), turns);
+    await bench.load(size, dataDir);
+    return [...(await bench.measure()), await bench.measureFrozen()];
+  } finally {
+    bench?.close();
+    await Promise.all(nodes.map(node => node.stop()));
+  }
+}
+
 export async function measureClients(args: readonly string[]): Promise<void> {
   const size = new Command('perf clients')
     .description("Measures an operator's requests on three nodes. It needs an open file for each connection.")
@@ -156,29 +174,18 @@ export async function measureClients(args: readonly string[]): Promise<void> {
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-clients-'));
   const turns = new TurnProbe(directory);
   const machine = machineLine(describeMachine());
-  const nodes = await ClusterNode.make(directory, NODES);
-  let bench: Bench | undefined;
   try {
-    await Promise.all(nodes.map(node => node.start()));
-    await sleep(SETTLE_MS);
-    const config = loadConfig({ set: [`node.dataDir=${path.join(directory, '0')}`], env: {} });
-    bench = new Bench(nodes, findAdmin(config, {}), turns);
-    await bench.growTo({
-      connections: Math.ceil(size.connections / 10),
-      sessions: Math.ceil(size.sessions / 10),
-    });
-    const tenth = await bench.measure();
-    await bench.growTo(size);
-    const rows = [...(await bench.measure()), await bench.measureFrozen()].map(([title, goalMs, ms], at) => [
+    const small = { connections: Math.ceil(size.connections / 10), sessions: Math.ceil(size.sessions / 10) };
+    const tenth = await measureAt(small, path.join(directory, 'tenth'), turns);
+    const full = await measureAt(size, path.join(directory, 'full'), turns);
+    const rows = full.map(([title, goalMs, ms], at) => [
       title,
-      ...[tenth[at]?.[2], ms, goalMs].map(figure => (figure === undefined ? '' : formatNumber(figure))),
+      ...[tenth[at]![2], ms, goalMs].map(figure => (figure === undefined ? '' : formatNumber(figure))),
       goalMs === undefined ? '' : ms < goalMs ? 'met' : 'MISSED',
     ]);
     const head = ['milliseconds', 'at a tenth', 'at full size', 'goal', ''];
     process.stdout.write(`${machine}\n\n${alignedTable(head, [0, 4], rows)}\n`);
   } finally {
-    bench?.close();
-    await Promise.all(nodes.map(node => node.stop()));
     rmSync(directory, { recursive: true, force: true });
   }
 }

@@ -63,8 +63,8 @@ export class Client {
 
 export const topicOf = (device: number) => `site/${device % 100}/device/${device}/command`;
 
-export async function makeSessions(port: number, count: number, topic = topicOf, first = 0): Promise<void> {
-  let next = first;
+export async function makeSessions(port: number, count: number, topic = topicOf): Promise<void> {
+  let next = 0;
   const work = async () => {
     for (let device = next++; device < count; device = next++) {
       const client = new Client(port, `device-${device}`, false);

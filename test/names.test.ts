@@ -12,6 +12,7 @@ import { Message, readMessage } from '../src/contract/message.js';
 import { readPublishTenant } from '../src/contract/shard.js';
 import { clusterMetrics } from '../src/node/metrics/cluster.js';
 import { kvMetrics } from '../src/node/metrics/kv.js';
+import { listenerMetrics } from '../src/node/metrics/listeners.js';
 import { overlayMetrics, rpcMetrics } from '../src/node/metrics/rpc.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
 import { SysTopics } from '../src/node/metrics/sys-topics.js';
@@ -87,7 +88,8 @@ function metrics(): string {
     return names.length === 0 ? name : `${name}{${names.join(',')}}`;
   });
   const clustered = [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(family => family(NOBODY));
-  return filled([releaseMetric().name, ...own, ...clustered.map(({ name }) => name)]);
+  const byListener = listenerMetrics(NOBODY, NOBODY).map(({ name }) => `${name}{listener}`);
+  return filled([releaseMetric().name, ...own, ...byListener, ...clustered.map(({ name }) => name)]);
 }
 
 function routes(): string {

@@ -28,6 +28,7 @@ import { messageRoutes } from './routes/messages.js';
 import { monitorRoutes } from './routes/monitor.js';
 import { placeRoutes } from './routes/places.js';
 import { recordRoutes } from './routes/records.js';
+import { type Reload, reloadRoutes } from './routes/reload.js';
 import { type ServiceControl, serviceRoutes } from './routes/services.js';
 import { sessionRoutes } from './routes/session.js';
 import { traceRoutes } from './routes/trace.js';
@@ -49,6 +50,7 @@ export interface ApiSources {
   readonly examine: () => Promise<readonly Finding[]>;
   readonly clients: Clients;
   readonly maintenance: MaintenanceSource;
+  readonly reload: Reload;
   readonly places: Places;
   /** The stores of each group by group name, including the default group ''. */
   readonly groups: ReadonlyMap<string, KvSource>;
@@ -60,6 +62,7 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...clusterRoutes(sources.cluster, sources.examine),
     ...serviceRoutes(sources.cluster),
     ...maintenanceRoutes(sources.maintenance),
+    ...reloadRoutes(sources.reload),
     ...kvRoutes(sources),
     ...placeRoutes(sources.places),
     ...clientRoutes(sources.clients),

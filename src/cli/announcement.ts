@@ -12,7 +12,7 @@ export function announce(config: Config, node: RunningNode, log: Log): void {
 }
 
 function logStart(config: Config, { listeners, admin, clusterAddress }: RunningNode, log: Log): void {
-  for (const { kind, host, port } of listeners) log.info({ listener: kind, host, port }, 'listening');
+  for (const { name, host, port } of listeners) log.info({ listener: name, host, port }, 'listening');
   log.info(
     { version: packageVersion(), node: config.node.name, clusterAddress, adminUrl: admin?.url },
     'started',
@@ -32,7 +32,7 @@ function printStart(config: Config, { listeners, admin, clusterAddress }: Runnin
   const { name, dataDir } = config.node;
   const place = config.storage.kind === 'memory' ? 'memory alone' : dataDir;
   print(`ShoalMQ ${packageVersion()}, node ${name}, data in ${place}`);
-  for (const { kind, host, port, hint } of listeners) printPort(kind, host, port, hint);
+  for (const { name, host, port, hint } of listeners) printPort(name, host, port, hint);
   if (admin !== undefined) {
     // A login link goes only to a terminal, because others can read a file or a journal.
     const hint = process.stdout.isTTY
@@ -48,7 +48,8 @@ function printStart(config: Config, { listeners, admin, clusterAddress }: Runnin
   print(`host ${clusterAddress.padEnd(21)} of the cluster ${config.cluster.env}; ${command}`);
 }
 
-function printPort(kind: string, host: string, port: number, hint: string): void {
-  const address = `${host.includes(':') ? `[${host}]` : host}:${port}`;
-  print(`${kind.padEnd(4)} ${address.padEnd(21)} ${hint}`);
+/** A Unix socket has the port 0. */
+function printPort(name: string, host: string, port: number, hint: string): void {
+  const address = port === 0 ? host : `${host.includes(':') ? `[${host}]` : host}:${port}`;
+  print(`${name.padEnd(4)} ${address.padEnd(21)} ${hint}`);
 }

@@ -5,6 +5,7 @@ import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '
 import { type Config, loadConfig, overriddenDataDir, withoutSecrets } from '../config/config.js';
 import { contradictions } from '../config/contradictions.js';
 import { configTable } from '../config/keys.js';
+import { authSettingsOf } from '../config/listeners.js';
 import { assertSecure } from '../config/security.js';
 import { yaml } from '../config/sources.js';
 import { createLog } from '../node/process/log.js';
@@ -23,6 +24,7 @@ import { addImportCommand } from './commands/import.js';
 import { addKvCommands } from './commands/kv.js';
 import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
+import { addReloadCommand } from './commands/reload.js';
 import { addServiceCommands } from './commands/services.js';
 import { addTraceCommand } from './commands/trace.js';
 import { addUserCommands } from './commands/users.js';
@@ -92,12 +94,12 @@ async function start(options: ConfigOptions): Promise<void> {
   for (const text of warningsOf(options, config)) log.warn({}, text);
   const { startNode } = await import('../node/node.js');
   const manager = new SystemdNotifier(process.env, log);
-  const starting = startNode(config, log);
+  const starting = startNode(config, log, undefined, () => configOf(options));
   const stop = async () => {
     manager.stopping();
     await (await starting).stop();
   };
-  stopOnSignal(stop, config.shutdown.timeoutMs, log);
+  stopOnSignal(stop, config.shutdown.timeoutMs, log, async () => (await starting).reload());
   const node = await starting;
   announce(config, node, log);
   manager.ready(() => node.isHealthy());
@@ -120,7 +122,7 @@ async function checkConfig(options: ConfigOptions): Promise<void> {
   const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
   const log = createLog(config.log, 'main');
   await (await import('../node/admin-port.js')).checkAdminFiles(config, log);
-  const auth = await openAuth(config, { clock, log, random: { u32: () => 0 } });
+  const auth = await openAuth(authSettingsOf(config), { clock, log, random: { u32: () => 0 } });
   await auth.close();
 }
 
@@ -197,6 +199,7 @@ export function commandLine(): Command {
   addServiceCommands(program, { withConfig, configOf });
   addKvCommands(program, { withConfig, configOf });
   addNodeCommands(program, { withConfig, configOf });
+  addReloadCommand(program, { withConfig, configOf });
   addBackupCommands(program, { withConfig, configOf });
   addImportCommand(program, { withConfig, configOf });
   addBanCommands(program, { withConfig, configOf });

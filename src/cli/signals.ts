@@ -6,12 +6,18 @@ import { complain, report } from './report.js';
 /**
  * Makes the first SIGINT or SIGTERM call `stop` and end the process, with code 0 on success and 1 on failure. If `stop`
  * takes longer than `timeoutMs`, the process reports that and kills itself (SIGKILL, 137 in a shell), as a supervisor
- * would. A second signal kills it at once, as that signal would without a handler (130 or 143).
+ * would. A second signal kills it at once, as that signal would without a handler (130 or 143). SIGHUP calls
+ * `reload`, which logs its own outcome.
  *
  * `process.exit` cannot be used while threads are running, because it terminates them and waits. It hangs if a thread
  * is stuck in native code, and uWebSockets.js aborts with a native trace if a thread has open WebSockets.
  */
-export function stopOnSignal(stop: () => Promise<void>, timeoutMs: number, log: Log): void {
+export function stopOnSignal(
+  stop: () => Promise<void>,
+  timeoutMs: number,
+  log: Log,
+  reload: () => Promise<unknown>,
+): void {
   let stopping = false;
   const onSignal = (signal: NodeJS.Signals) => {
     if (stopping) return dieBy(signal);
@@ -40,10 +46,9 @@ export function stopOnSignal(stop: () => Promise<void>, timeoutMs: number, log: 
   process.on('SIGHUP', () => {
     // A closed terminal ends the broker; a service manager's "reload" must not.
     if (process.stdin.isTTY) onSignal('SIGHUP');
-    else
-      log.info(
-        {},
-        'SIGHUP: files of passwords, ACLs, cluster keys and cluster certificates are reread by themselves when they change',
-      );
+    else {
+      log.info({}, 'SIGHUP: the configuration is read again');
+      reload().catch(() => undefined);
+    }
   });
 }

@@ -179,7 +179,10 @@ export interface Connection {
   readonly address: string;
   /** The client's port, or 0 where the transport does not tell. */
   readonly port: number;
+  /** A Unix socket counts as `tcp`, and has an empty address. */
   readonly transport: 'tcp' | 'tls' | 'ws' | 'wss';
+  /** The name of the listener. */
+  readonly listener: string;
   /** 3 is MQTT 3.1, 4 is 3.1.1, 5 is 5. */
   readonly protocolVersion: number;
   readonly cleanStart: boolean;

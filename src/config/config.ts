@@ -7,9 +7,10 @@ import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/w
 import { linkFaults, withoutLinkSecrets } from './auth-links.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
-import { allowedText, type ConfigLeaf, configLeaves, unknownKeyText } from './keys.js';
-import { configSchema, SECRET_KEYS } from './schema.js';
-import { isAuthenticated, resolveHosts } from './security.js';
+import { allowedText, type ConfigLeaf, isSecret, leafOf, unknownKeyText } from './keys.js';
+import { checkListenerKeys, checkListeners } from './listeners.js';
+import { configSchema } from './schema.js';
+import { resolveHosts } from './security.js';
 import { resolveServices } from './services.js';
 import { type Given, readAssignments, readEnvironment, readValues, readYaml } from './sources.js';
 
@@ -22,6 +23,8 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * | auth-links.ts | the keys inside the lists `auth.login` and `auth.rights` |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
+ * | listeners.ts | the listeners as a list, the access settings that apply to each, and their checks |
+ * | reload.ts | which changes a running node can take, and which need a restart |
  * | security.ts | the listeners' addresses, and the check that none is opened to other machines by accident |
  * | contradictions.ts | warnings about settings that defeat each other |
  * | services.ts | the modules that this node runs, and their effect on other keys |
@@ -57,21 +60,19 @@ export interface ConfigInput {
 
 const FILE_BYTES_MAX = 1024 * 1024;
 
-type Section = Record<string, unknown>;
-
 /** Returns the configuration for printing, with `(not shown)` in place of each secret. */
 export function withoutSecrets(config: Config): Config {
-  const shown = structuredClone(config);
-  for (const key of SECRET_KEYS) {
-    const path = key.split('.');
-    const name = path.pop()!;
-    const section = path.reduce((within, part) => within[part] as Section, shown as Section);
-    const value = section[name];
-    // The only secret lists are the chains of `auth`.
-    if (value !== undefined)
-      section[name] = Array.isArray(value) ? value.map(withoutLinkSecrets) : '(not shown)';
-  }
-  return shown;
+  return hideSecrets('', config) as Config;
+}
+
+function hideSecrets(key: string, value: unknown): unknown {
+  // The only secret lists are the chains of logins and rights.
+  if (isSecret(key)) return Array.isArray(value) ? value.map(withoutLinkSecrets) : value && '(not shown)';
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
+  const prefix = key === '' ? '' : `${key}.`;
+  return Object.fromEntries(
+    Object.entries(value).map(([name, inner]) => [name, hideSecrets(prefix + name, inner)]),
+  );
 }
 
 /** Returns the default configuration, in which `auto` values are not resolved yet. */
@@ -92,10 +93,9 @@ export function loadConfig(input: ConfigInput): Config {
   given.push(...readEnvironment(input.env, faults), ...readAssignments(input.set, faults));
   given.push(...readValues(input.values ?? {}));
 
-  const leaves = configLeaves();
   const effective = new Map<string, { value: unknown; source: string }>();
   for (const entry of given) {
-    const leaf = leaves.get(entry.key);
+    const leaf = leafOf(entry.key);
     if (!leaf) {
       faults.push(unknownKeyText(entry.key, entry.source));
       continue;
@@ -104,6 +104,8 @@ export function loadConfig(input: ConfigInput): Config {
     if (outcome.kind === 'fault') faults.push(outcome.text);
     else effective.set(entry.key, { value: outcome.value, source: entry.source });
   }
+  failOn(faults);
+  checkListenerKeys(effective, faults);
   failOn(faults);
 
   const config = configSchema.parse(nest(effective));
@@ -155,15 +157,14 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   for (const reading of readings) {
     const parsed = leaf.schema.safeParse(reading);
     if (!parsed.success) continue;
-    const isSecret = SECRET_KEYS.has(leaf.key);
-    if (!isSecret && String(reading).includes(UNREADABLE))
+    if (!isSecret(leaf.key) && String(reading).includes(UNREADABLE))
       return { kind: 'fault', text: `${leaf.key} (from ${source}) ${UNREADABLE_FAULT}` };
     return { kind: 'value', value: isPath(leaf.key) ? pathOf(String(parsed.data)) : parsed.data };
   }
-  const links = SECRET_KEYS.has(leaf.key) && leaf.key.startsWith('auth.') && readings.find(Array.isArray);
+  const links = /\bauth\.(login|rights)$/.test(leaf.key) && readings.find(Array.isArray);
   if (links)
     return { kind: 'fault', text: linkFaults(leaf.key, source, leaf.schema.safeParse(links).error!) };
-  const shown = SECRET_KEYS.has(leaf.key) ? '(not shown)' : JSON.stringify(value)?.slice(0, 200);
+  const shown = isSecret(leaf.key) ? '(not shown)' : JSON.stringify(value)?.slice(0, 200);
   return { kind: 'fault', text: `${leaf.key} is ${shown} (from ${source}), allowed is ${allowedText(leaf)}` };
 }
 
@@ -191,33 +192,8 @@ export function nest(effective: ReadonlyMap<string, { value: unknown }>): Record
 
 /** Checks the rules that involve several keys. */
 function crossCheck(config: Config, sourceOf: (key: string) => string, faults: string[]): void {
-  const { listeners, auth, limits, features } = config;
-  for (const kind of ['tls', 'wss'] as const) {
-    const listener = listeners[kind];
-    if (!listener.enabled) continue;
-    for (const name of ['certFile', 'keyFile'] as const) {
-      if (listener[name] === undefined) {
-        faults.push(
-          `listeners.${kind}.${name} is missing, listeners.${kind}.enabled (from ${sourceOf(`listeners.${kind}.enabled`)}) needs it`,
-        );
-      }
-    }
-  }
-  const certified = (['tls', 'wss'] as const).filter(
-    kind => listeners[kind].enabled && listeners[kind].clientCertificate !== 'off',
-  );
-  for (const kind of certified) {
-    if (listeners[kind].caFile !== undefined) continue;
-    faults.push(
-      `listeners.${kind}.caFile is missing, listeners.${kind}.clientCertificate is "${listeners[kind].clientCertificate}" (from ${sourceOf(`listeners.${kind}.clientCertificate`)})`,
-    );
-  }
-  const certificates = certified.length > 0 && auth.certificateLogin !== 'never';
-  if (auth.anonymous === false && !isAuthenticated(config) && !certificates) {
-    faults.push(
-      `auth.anonymous is false (from ${sourceOf('auth.anonymous')}) while neither auth.passwordFile nor auth.plugin is set, so nobody could connect`,
-    );
-  }
+  const { limits, features } = config;
+  checkListeners(config, sourceOf, faults);
   if (limits.connectBytesMax > limits.packetBytesMax) {
     const source = sourceOf('limits.connectBytesMax');
     if (source === 'the default') limits.connectBytesMax = limits.packetBytesMax;

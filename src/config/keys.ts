@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { configSchema } from './schema.js';
+import { configSchema, SECRET_KEYS } from './schema.js';
 
 /**
  * The keys of the configuration as a flat list, derived from the schema: for the table of docs/configuration.md, for
@@ -39,18 +39,60 @@ interface JsonType {
 
 let cached: ReadonlyMap<string, ConfigLeaf> | undefined;
 
+/** The step of a key that stands for any name, as in `listeners.NAME.port`. */
+const NAME = 'NAME';
+/** The standard listeners have these keys too, but they are listed only under `listeners.NAME`. */
+const LISTED_ONCE = /^listeners\.[a-z]+\.(kind|connectionsMax|tenant|auth\..*)$/;
+
 /** Returns every key, in the order of declaration. */
 export function configLeaves(): ReadonlyMap<string, ConfigLeaf> {
-  cached ??= new Map(walk('', configSchema).map(leaf => [leaf.key, leaf]));
+  cached ??= new Map(
+    walk('', configSchema)
+      .filter(({ key }) => !LISTED_ONCE.test(key))
+      .map(leaf => [leaf.key, leaf]),
+  );
   return cached;
 }
 
 function walk(prefix: string, schema: z.ZodType): ConfigLeaf[] {
-  const section = schema instanceof z.ZodPrefault ? schema.unwrap() : schema;
-  if (!(section instanceof z.ZodObject)) return [{ key: prefix, schema }];
-  return Object.entries(section.shape as Record<string, z.ZodType>).flatMap(([name, inner]) =>
+  const section = schema instanceof z.ZodPrefault ? (schema.unwrap() as z.ZodType) : schema;
+  const shape = shapeOf(section);
+  if (shape === undefined) return [{ key: prefix, schema }];
+  return Object.entries(shape).flatMap(([name, inner]) =>
     walk(prefix === '' ? name : `${prefix}.${name}`, inner),
   );
+}
+
+/** Returns the keys of a section, or undefined for a value. A section with several kinds has the keys of all of them. */
+function shapeOf(section: z.ZodType): Record<string, z.ZodType> | undefined {
+  if (section instanceof z.ZodDiscriminatedUnion) {
+    const shapes = (section.options as z.ZodObject[]).map(({ shape }) => shape);
+    const kind = z.enum(shapes.map(shape => shape.kind.value)).describe(shapes[0]!.kind.description);
+    return Object.assign({}, ...shapes, { kind });
+  }
+  if (!(section instanceof z.ZodObject)) return undefined;
+  const named = section.def.catchall as z.ZodType | undefined;
+  return named === undefined || named instanceof z.ZodNever
+    ? section.shape
+    : { ...section.shape, [NAME]: named };
+}
+
+/** Replaces the name in a key or section, such as `internal` in `listeners.internal.port`, by `NAME`. */
+export function withAnyName(key: string): string {
+  // Every object has a property `constructor`.
+  return key.replace(/^(\w+)\.(?!constructor\b)[a-z][a-z0-9_-]{0,31}(?=\.|$)/, `$1.${NAME}`);
+}
+
+/** Returns the declaration of a key, also of one in a named section. */
+export function leafOf(key: string): ConfigLeaf | undefined {
+  if (key.includes(`.${NAME}.`)) return undefined;
+  const leaf = configLeaves().get(key) ?? configLeaves().get(withAnyName(key));
+  return leaf && { key, schema: leaf.schema };
+}
+
+/** Returns whether no message or command may show the key's value. */
+export function isSecret(key: string): boolean {
+  return SECRET_KEYS.has(key) || SECRET_KEYS.has(withAnyName(key));
 }
 
 /** The table of all keys. */
@@ -93,8 +135,18 @@ function plain(value: unknown): string {
 
 /** Says that a key does not exist, and which one may be meant. */
 export function unknownKeyText(key: string, source: string): string {
-  const near = nearest(key, [...configLeaves().keys()]);
-  return `${key} (from ${source}) is not a key${near === undefined ? '' : `, did you mean ${near}?`}`;
+  const text = `${key} (from ${source}) is not a key`;
+  const [, name = ''] = key.split('.');
+  const keys = [...configLeaves().keys()];
+  const near = nearest(
+    key,
+    keys.map(one => one.replace(NAME, () => name)).filter(one => one !== key && leafOf(one)),
+  );
+  if (near !== undefined) return `${text}, did you mean ${near}?`;
+  const isBadName = leafOf(key) === undefined && keys.includes(key.replace(`.${name}.`, `.${NAME}.`));
+  return isBadName
+    ? `${text}, because a name is a lower-case letter and up to 31 of a-z, 0-9, _ and -`
+    : text;
 }
 
 /**

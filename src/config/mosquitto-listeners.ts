@@ -1,7 +1,8 @@
 import { isIPv6 } from 'node:net';
+import { type ListenerKind, STANDARD_LISTENERS } from './listeners.js';
 import type { Translation } from './mosquitto.js';
 import { firstWord, integerOf, isOn, type Listener, lastOf } from './mosquitto-conf.js';
-import { isLoopback, LISTENER_KINDS, type ListenerKind } from './security.js';
+import { isLoopback } from './security.js';
 
 /**
  * Maps mosquitto's listeners to ours. ShoalMQ has one listener of each kind and one set of `auth` keys, so each of
@@ -62,7 +63,7 @@ export function translateListeners(
   for (const key of ['passwordFile', 'aclFile', 'certificateLogin'] as const)
     if (shared?.[key] !== undefined) settings.set(`auth.${key}`, shared[key]);
   if (shared?.aclFile !== undefined) settings.set('auth.widerSubscriptions', 'filter');
-  for (const kind of LISTENER_KINDS) {
+  for (const kind of STANDARD_LISTENERS) {
     const candidate = placed.get(kind);
     if (candidate !== undefined) {
       writeListener(kind, candidate, result);

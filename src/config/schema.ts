@@ -40,6 +40,8 @@ export const SECRET_KEYS: ReadonlySet<string> = new Set([
   'events.webhook.token',
   'auth.login',
   'auth.rights',
+  'listeners.NAME.auth.login',
+  'listeners.NAME.auth.rights',
 ]);
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -86,31 +88,79 @@ const web = {
     .describe('Origin headers that are let in; an empty list lets all in'),
 };
 
-const listeners = z.strictObject({
-  tcp: z.strictObject({ enabled: enabled(true), host, port: port(1883), ...stream }).prefault({}),
-  tls: z
+const certificateLogin = z.enum(['fallback', 'always', 'never']);
+const widerSubscriptions = z.enum(['refuse', 'filter']);
+
+const access = {
+  connectionsMax: z
+    .number()
+    .int()
+    .min(1)
+    .max(100_000_000)
+    .optional()
+    .describe('open connections of this listener'),
+  tenant: text.max(255).optional().describe('the only tenant that this listener serves (docs/listeners.md)'),
+  auth: z
     .strictObject({
-      enabled: enabled(false),
-      host,
-      port: port(8883),
-      ...stream,
-      ...identity,
-      ...clientIdentity,
+      anonymous: z.boolean().optional().describe('auth.anonymous for this listener'),
+      passwordFile: text.optional().describe('replaces all sources of logins in auth'),
+      login: loginLinks.unwrap().optional().describe('replaces all sources of logins in auth'),
+      certificateLogin: certificateLogin.optional().describe('auth.certificateLogin for this listener'),
+      aclFile: text.optional().describe('replaces all sources of access rules in auth'),
+      rights: rightsLinks.unwrap().optional().describe('replaces all sources of access rules in auth'),
+      widerSubscriptions: widerSubscriptions.optional().describe('auth.widerSubscriptions for this listener'),
     })
     .prefault({}),
-  ws: z.strictObject({ enabled: enabled(true), host, port: port(8080), ...stream, ...web }).prefault({}),
-  wss: z
-    .strictObject({
+};
+
+const socket = {
+  socketFile: text.describe('path of the Unix socket'),
+  socketMode: z
+    .string()
+    .regex(/^0?[0-7]{3}$/)
+    .default('660')
+    .describe('permissions of the socket file, in octal'),
+};
+
+const anyPort = z.number().int().min(0).max(65_535).describe('port; 0 takes any free one');
+const secure = { ...identity, ...clientIdentity };
+
+/** Each of the four standard listeners has the name of its kind, and a default port. */
+const standard = <const Kind extends string, Shape extends z.ZodRawShape>(kind: Kind, shape: Shape) =>
+  z.strictObject({ kind: z.literal(kind).default(kind as never), ...shape, ...access });
+const named = <const Kind extends string, Shape extends z.ZodRawShape>(kind: Kind, shape: Shape) =>
+  z.strictObject({
+    kind: z.literal(kind).describe('kind of a further listener; NAME is any name in lower case'),
+    enabled: enabled(true),
+    ...shape,
+    ...access,
+  });
+
+export const namedListener = z.discriminatedUnion('kind', [
+  named('tcp', { host, port: anyPort, ...stream }),
+  named('tls', { host, port: anyPort, ...stream, ...secure }),
+  named('ws', { host, port: anyPort, ...stream, ...web }),
+  named('wss', { host, port: anyPort, ...stream, ...web, ...secure }),
+  named('unix', { ...socket, ...stream }),
+]);
+
+const listeners = z
+  .object({
+    tcp: standard('tcp', { enabled: enabled(true), host, port: port(1883), ...stream }).prefault({}),
+    tls: standard('tls', { enabled: enabled(false), host, port: port(8883), ...stream, ...secure }).prefault(
+      {},
+    ),
+    ws: standard('ws', { enabled: enabled(true), host, port: port(8080), ...stream, ...web }).prefault({}),
+    wss: standard('wss', {
       enabled: enabled(false),
       host,
       port: port(8443),
       ...stream,
       ...web,
-      ...identity,
-      ...clientIdentity,
-    })
-    .prefault({}),
-});
+      ...secure,
+    }).prefault({}),
+  })
+  .catchall(namedListener);
 
 const cluster = z.strictObject({
   enabled: z
@@ -388,17 +438,17 @@ export const configSchema = z.strictObject({
         .optional()
         .describe('let clients in without a user name; needed to serve other machines without passwords'),
       passwordFile: text.optional().describe('users and password hashes, written by "shoalmq passwd"'),
-      certificateLogin: choice(
-        ['fallback', 'always', 'never'],
-        'fallback',
-        'when a client certificate logs in its common name: unless the client sends a user name for the password file (fallback), always, or never, so that a password is needed as well; ignored by an authenticator in auth.plugin',
-      ),
+      certificateLogin: certificateLogin
+        .default('fallback')
+        .describe(
+          'when a client certificate logs in its common name: unless the client sends a user name for the password file (fallback), always, or never, so that a password is needed as well; ignored by an authenticator in auth.plugin',
+        ),
       aclFile: text.optional().describe('who may publish and subscribe where'),
-      widerSubscriptions: choice(
-        ['refuse', 'filter'],
-        'refuse',
-        'if a filter covers topics that the client may not read: refuse the subscription, or deliver only the allowed topics, as mosquitto does',
-      ),
+      widerSubscriptions: widerSubscriptions
+        .default('refuse')
+        .describe(
+          'if a filter covers topics that the client may not read: refuse the subscription, or deliver only the allowed topics, as mosquitto does',
+        ),
       plugin: text.optional().describe('JavaScript module with an authenticator or authorizer of your own'),
       login: loginLinks.describe(
         'sources of logins, tried in order; the first that knows the client decides (docs/logins.md)',

@@ -1,27 +1,22 @@
 import { ShoalError } from '../base/errors.js';
 import type { Config } from './config.js';
+import { authOf, isAuthenticated, isTls, listenersOf } from './listeners.js';
 
 /**
  * Keeps the broker safe by default: without authentication it is reachable only from its own machine, unless the
  * operator explicitly opens it.
  */
 
-export type ListenerKind = keyof Config['listeners'];
-
-export const LISTENER_KINDS: readonly ListenerKind[] = ['tcp', 'tls', 'ws', 'wss'];
-
-/** True when clients have to prove who they are on every listener. */
-export function isAuthenticated(config: Config): boolean {
-  const { passwordFile, plugin, login } = config.auth;
-  return passwordFile !== undefined || plugin !== undefined || login.length > 0;
-}
-
-/** Replaces the host `auto` of each listener, in place. */
+/**
+ * Replaces the host `auto` of each listener, in place. A listener that makes an exception for anonymous clients stays
+ * on loopback, like one without authentication.
+ */
 export function resolveHosts(config: Config): void {
-  const host = isAuthenticated(config) ? '0.0.0.0' : '127.0.0.1';
-  for (const kind of LISTENER_KINDS) {
-    const listener = config.listeners[kind];
-    if (listener.host === 'auto') listener.host = host;
+  for (const [name, listener] of Object.entries(config.listeners)) {
+    if (listener.kind === 'unix' || listener.host !== 'auto') continue;
+    const auth = authOf(config, { ...listener, name });
+    const isException = listener.auth.anonymous === true && auth.loginSection === 'auth';
+    listener.host = isAuthenticated(auth) && !isException ? '0.0.0.0' : '127.0.0.1';
   }
 }
 
@@ -32,14 +27,14 @@ export function resolveHosts(config: Config): void {
  * @throws ShoalError SHOAL_INSECURE_LISTENER naming the first such listener.
  */
 export function assertSecure(config: Config): void {
-  if (isAuthenticated(config) || config.auth.anonymous === true) return;
-  for (const kind of LISTENER_KINDS) {
-    const listener = config.listeners[kind];
-    if (!listener.enabled || isLoopback(listener.host)) continue;
-    if ('clientCertificate' in listener && listener.clientCertificate === 'required') continue;
+  for (const listener of listenersOf(config)) {
+    if (listener.kind === 'unix' || isLoopback(listener.host)) continue;
+    const auth = authOf(config, listener);
+    if (isAuthenticated(auth) || auth.anonymous === true) continue;
+    if (isTls(listener) && listener.clientCertificate === 'required') continue;
     throw new ShoalError(
       'SHOAL_INSECURE_LISTENER',
-      `listeners.${kind} would serve other machines on ${listener.host}:${listener.port} without any authentication`,
+      `listeners.${listener.name} would serve other machines on ${listener.host}:${listener.port} without any authentication`,
     );
   }
 }

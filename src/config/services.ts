@@ -1,5 +1,4 @@
 import type { Config } from './config.js';
-import { LISTENER_KINDS } from './security.js';
 
 /** The modules that a node must run itself unless it is in a cluster. */
 const NEEDED = ['mqtt', 'inbox', 'retain'] as const;
@@ -14,7 +13,7 @@ export function resolveServices(
   faults: string[],
 ): void {
   const { services, listeners, admin, cluster } = config;
-  if (!services.mqtt.enabled) for (const kind of LISTENER_KINDS) listeners[kind].enabled = false;
+  if (!services.mqtt.enabled) for (const listener of Object.values(listeners)) listener.enabled = false;
   if (!services.api.enabled) admin.enabled = false;
   checkGroups(config, sourceOf, faults);
   if (cluster.enabled === true) return;

@@ -2,8 +2,7 @@ import { createRequire } from 'node:module';
 import type { Node } from 'yaml';
 import { ShoalError } from '../base/errors.js';
 import { unquoted } from '../base/written-text.js';
-import { configLeaves } from './keys.js';
-import { SECRET_KEYS } from './schema.js';
+import { configLeaves, isSecret, leafOf, withAnyName } from './keys.js';
 
 /** A value that somebody gave for a key, not yet checked. */
 export interface Given {
@@ -40,12 +39,11 @@ export function readYaml(file: string, text: string, faults: string[]): Given[] 
     });
   }
   const given: Given[] = [];
-  const leaves = configLeaves();
   const visit = (prefix: string, raw: unknown, line: number, depth: number): void => {
     const node = isAlias(raw) ? raw.resolve(document) : (raw as Node | null | undefined);
     const source = `${file} line ${line}`;
     if (node === null || node === undefined || (isScalar(node) && node.value === null)) return;
-    if (isMap(node) && !leaves.has(prefix) && depth < DEPTH_MAX) {
+    if (isMap(node) && leafOf(prefix) === undefined && depth < DEPTH_MAX) {
       for (const { key, value } of node.items) {
         const name = String(isScalar(key) ? key.value : key);
         const start = isScalar(key) ? (key.range?.[0] ?? 0) : 0;
@@ -87,8 +85,8 @@ function yamlReadings(node: Node, value: unknown): unknown[] {
 }
 
 function isSection(key: string): boolean {
-  for (const leaf of configLeaves().keys()) if (leaf.startsWith(`${key}.`)) return true;
-  return false;
+  const starts = [`${key}.`, `${withAnyName(key)}.`];
+  return [...configLeaves().keys()].some(leaf => starts.some(start => leaf.startsWith(start)));
 }
 
 /**
@@ -104,11 +102,12 @@ export function readEnvironment(env: NodeJS.ProcessEnv, faults: string[]): Given
     if (value === undefined || !variable.toUpperCase().startsWith(ENV_PREFIX)) continue;
     const rest = variable.slice(ENV_PREFIX.length).toLowerCase();
     const flat = rest.replaceAll('__', '.');
-    const key = byFlatName.get(flat);
+    const named = byFlatName.get(withAnyName(flat).toLowerCase());
+    const key = named?.includes('.NAME.') ? named.replace('NAME', flat.split('.')[1]!) : byFlatName.get(flat);
     if (key !== undefined) {
       // Environment files from Windows leave a carriage return. A secret keeps it, because it may be part of the
       // secret.
-      const text = SECRET_KEYS.has(key) ? value : value.replace(/\r$/, '');
+      const text = isSecret(key) ? value : value.replace(/\r$/, '');
       given.push({ key, value: text, readings: readingsOf(text), source: variable });
     } else {
       const meant = byLetters.get(rest.replaceAll('_', ''));

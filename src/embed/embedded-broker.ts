@@ -15,7 +15,7 @@ export class EmbeddedBroker extends EventEmitter<BrokerEvents> implements Broker
 
   constructor(node: RunningNode, hooks: ProgramHooks) {
     super();
-    const portOf = (kind: string) => node.listeners.find(listener => listener.kind === kind)?.port;
+    const portOf = (name: string) => node.listeners.find(listener => listener.name === name)?.port;
     this.port = portOf('tcp') ?? 0;
     this.webSocketPort = portOf('ws');
     this.node = node;

@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import type { EventEmitter } from 'node:events';
 import type { Shard } from '../mqtt/shard.js';
 import type { Embedder } from '../node/threads/mqtt-worker.js';
+import type { Access } from '../plugin/access.js';
 import { checkedVerdict } from '../plugin/guard.js';
 import type { Auth } from '../plugin/io/auth.js';
 import {
@@ -45,12 +46,12 @@ export class ProgramHooks implements Embedder {
   }
 
   hooks(configured: Auth): Auth {
-    return {
-      ...configured,
-      authenticator: this.authenticatorOver(configured.authenticator),
-      authorizer: this.authorizerOver(configured.authorizer),
-      observer: this.observer,
-    };
+    const over = ({ authenticator, authorizer }: Access) => ({
+      authenticator: this.authenticatorOver(authenticator),
+      authorizer: this.authorizerOver(authorizer),
+    });
+    const byListener = new Map([...configured.byListener].map(([name, access]) => [name, over(access)]));
+    return { ...configured, ...over(configured), byListener, observer: this.observer };
   }
 
   /** Returns the public description of a client, or undefined for the program's own clients. */

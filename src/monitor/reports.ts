@@ -38,6 +38,7 @@ export interface NodeFigures extends Figures {
   readonly residentBytes: number;
   /** `path` is that of a WebSocket listener. */
   readonly listeners: readonly {
+    readonly name: string;
     readonly kind: string;
     readonly port: number;
     readonly path?: string | undefined;

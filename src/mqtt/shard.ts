@@ -1,11 +1,11 @@
 import type { Env, Log } from '../base/env.js';
 import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
-import { type Authenticator, type Authorizer, type Observer, permitAll } from '../plugin/plugin.js';
+import type { Observer } from '../plugin/plugin.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import type { TopicLimits } from '../topic/topic.js';
 import { BanCheck } from './auth/ban-check.js';
-import { type AuthVersions, currentAuthVersions } from './auth/recheck.js';
+import { ListenerAccess } from './auth/listener-access.js';
 import { REASON } from './codec/packet.js';
 import { ClientLog } from './connection/client-log.js';
 import type { Connection } from './connection/connection.js';
@@ -13,7 +13,7 @@ import { ConnectionTable, TICKS_PER_ROUND } from './connection/connection-table.
 import { Outbox } from './connection/outbox.js';
 import { PausedConnections } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
-import type { Gatherer, OnRejected, Peer, PeerHandler } from './connection/transport.js';
+import type { Accept, Gatherer, OnRejected } from './connection/transport.js';
 import type { ShardMonitor } from './monitor/shard-monitor.js';
 import type { Features, Limits, ShardOptions } from './mqtt.js';
 import { DisconnectLog } from './operator/disconnect-log.js';
@@ -38,7 +38,7 @@ import { WillNumbers } from './session/will.js';
 
 /**
  * The state of one mqtt thread: its connections, its sessions, and the objects that they share. The thread drives it by
- * calling `accept` for each socket, `onFrame` for each frame, `flushTurn` at the end of each turn that scheduled it,
+ * calling an acceptor for each socket, `onFrame` for each frame, `flushTurn` at the end of each turn that scheduled it,
  * and `tick` ten times a second.
  */
 export class Shard {
@@ -52,19 +52,13 @@ export class Shard {
   redirectReason = 0;
   readonly links: Links;
   readonly counters: CounterBlock;
-  readonly authenticator: Authenticator;
-  readonly authorizer: Authorizer;
-  readonly observer: Observer | null;
+  /** Accepts a client inside the process, under the hooks of `ShardOptions`. */
+  readonly accept: Accept;
+  observer: Observer | null;
   /** Null while no trace runs and events are off. */
   monitor: ShardMonitor | null = null;
   readonly takeConnect: () => boolean;
   readonly stored: StoredClients | undefined;
-  /** True if the authorizer allows everything, so that ACL checks can be skipped. */
-  readonly permitsAll: boolean;
-  /** True if the authorizer has a `decide` hook, which is called for each message and may be asynchronous. */
-  readonly hasAsyncAcl: boolean;
-  /** The versions of the ACL rules and of the users at the last tick. */
-  authVersions: AuthVersions;
   readonly caller: Caller;
   readonly outbox: Outbox;
   readonly sender: Sender;
@@ -83,6 +77,7 @@ export class Shard {
   readonly bans = new BanCheck(TICKS_PER_ROUND);
   readonly closingSessions = new ClosingSessions();
   readonly inboxConsumers = new InboxConsumers();
+  private readonly listeners = new Set<ListenerAccess>();
   private readonly frames: FrameDispatcher;
   private readonly paused = new PausedConnections();
   /** `egress` and `ingress` carry messages to and from other nodes. Both are null outside a cluster. */
@@ -111,14 +106,10 @@ export class Shard {
     this.wire = remote === undefined ? wire : new JoinedWire(wire, remote);
     this.counters = counters;
     this.keys = options.keys;
-    this.authenticator = options.authenticator;
-    this.authorizer = options.authorizer;
+    this.accept = this.acceptorOf(new ListenerAccess('local', options));
     this.observer = options.observer;
     this.takeConnect = options.takeConnect;
     this.stored = options.stored;
-    this.permitsAll = options.authorizer === permitAll;
-    this.hasAsyncAcl = options.authorizer.decide !== undefined;
-    this.authVersions = currentAuthVersions(this.authorizer, this.authenticator);
     this.schedule = options.schedule;
     this.caller = new Caller(this.wire, env.random.u32());
     this.outbox = new Outbox(this.schedule);
@@ -148,11 +139,36 @@ export class Shard {
 
   // -- connections -------------------------------------------------------------------------------------------
 
-  readonly accept = (peer: Peer): PeerHandler => {
-    const connection = this.connections.add(peer);
-    if (this.draining) connection.close(); // its TLS or WebSocket handshake ended after the listener had closed
-    return connection;
-  };
+  /** Returns the function that accepts the connections of a listener. */
+  acceptorOf(access: ListenerAccess): Accept {
+    this.listeners.add(access);
+    return peer => {
+      const connection = this.connections.add(peer, access);
+      // A TLS or WebSocket handshake may end after its listener has closed.
+      if (this.draining || !this.listeners.has(access)) connection.close();
+      return connection;
+    };
+  }
+
+  /** Disconnects the clients of a listener that a reload has removed. */
+  removeListener(access: ListenerAccess, willPolicy: WillPolicy): void {
+    this.listeners.delete(access);
+    this.beginTurn();
+    this.connections.disconnectListener(
+      access,
+      REASON.serverShuttingDown,
+      'the listener is closed',
+      willPolicy,
+    );
+    this.endTurn();
+  }
+
+  /** Takes the values of a reload. They are copied in place, so that they apply to open connections too. */
+  reconfigure(limits: Limits, features: Features, observer: Observer | null): void {
+    Object.assign(this.limits, limits);
+    Object.assign(this.features, features);
+    this.observer = observer;
+  }
 
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) => {
     this.clientLog.notAdmitted(remoteAddress, remotePort, why);
@@ -194,7 +210,7 @@ export class Shard {
   /** Checks the time-outs of a tenth of the connections, and updates the gauges once per round. */
   tick(): void {
     const nowMs = this.beginTurn();
-    this.authVersions = currentAuthVersions(this.authorizer, this.authenticator, this.authVersions);
+    for (const access of this.listeners) access.refresh();
     const part = this.ticks++ % TICKS_PER_ROUND;
     this.connections.sweep(part, nowMs);
     if (part === 0) this.readGauges();

@@ -10,6 +10,7 @@ import { type ApiSources, routeTable } from '../api/table.js';
 import type { Env } from '../base/env.js';
 import { isAdminExposed } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
+import { listenersOf } from '../config/listeners.js';
 import type { ControlPlane } from './control-plane.js';
 import { packageVersion } from './process/version.js';
 
@@ -49,18 +50,17 @@ export function serveApi(
     examine: async () => [...(await examine(env, control)), ...(isAdminExposed(config) ? [UNENCRYPTED] : [])],
     clients: control.clients,
     maintenance: control.maintenance,
+    reload: () => control.reloads.reload(),
     places: control.tenantMover.places,
     groups: control.groups.byName,
   };
   return createApiServer({ host: config.admin.host, gate, routes: routeTable(sources), log: env.log });
 }
 
-function webSocketListeners({
-  listeners,
-}: Config): ReturnType<ApiSources['dashboard']['webSocketListeners']> {
-  return (['ws', 'wss'] as const)
-    .filter(kind => listeners[kind].enabled)
-    .map(kind => ({ kind, port: listeners[kind].port, path: listeners[kind].path }));
+function webSocketListeners(config: Config): ReturnType<ApiSources['dashboard']['webSocketListeners']> {
+  return listenersOf(config)
+    .filter(listener => listener.kind === 'ws' || listener.kind === 'wss')
+    .map(({ kind, port, path }) => ({ kind, port, path }));
 }
 
 async function examine({ clock }: Env, { groups, tenantMover }: ControlPlane): Promise<Finding[]> {

@@ -30,6 +30,7 @@ import { ClusterStats, type StatsOptions } from './metrics/stats.js';
 import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
 import { type KvRelay, STANDALONE_STATUS } from './relay/relay.js';
+import type { Reloads } from './reload.js';
 import type { LinksControl } from './threads/links.js';
 import { ThreadQuestions } from './threads/questions.js';
 import type { Thread } from './threads/threads.js';
@@ -56,6 +57,7 @@ export interface ControlPlaneOptions {
   /** Called when an operator has evicted this node from its cluster. */
   readonly evicted: () => void;
   readonly stats: StatsOptions;
+  readonly reloads: Reloads;
 }
 
 /**
@@ -71,6 +73,7 @@ export class ControlPlane implements Closable {
   readonly stats: ClusterStats;
   readonly events: EventRelay;
   readonly traces: TraceAccess;
+  readonly reloads: Reloads;
   readonly questions = new ThreadQuestions();
   private readonly clientAccess: ClientAccess;
   /** Undefined on a standalone node. */
@@ -96,6 +99,7 @@ export class ControlPlane implements Closable {
     this.env = env;
     this.options = options;
     this.mqtt = mqtt;
+    this.reloads = options.reloads;
     const lost = () => this.cluster?.view().lost.map(({ name }) => name) ?? [];
     this.stats = scope.own(new ClusterStats(options.stats, lost));
     this.events = scope.own(new EventRelay(config.events, mqtt));

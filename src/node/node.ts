@@ -6,6 +6,7 @@
  * | control-plane.ts | the main thread's services: client ids, the relay of stores, the list of other nodes |
  * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
+ * | node-listeners.ts, reload.ts | the sockets of the listeners; the reload of the configuration |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, draining, the tenant mover |
@@ -40,7 +41,6 @@ import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../admin/io/http.js';
 import type { Env, Log } from '../base/env.js';
-import { ShoalError } from '../base/errors.js';
 import {
   CONNECTIONS,
   CONNECTIONS_MAX,
@@ -48,15 +48,16 @@ import {
   LOOP_UTILIZATION,
   STORE_FULL,
   THREAD_RESTARTS,
+  TRANSPORT_INDEX,
   total,
 } from '../base/metrics.js';
 import { type Closable, Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
-import { LISTENER_KINDS, type ListenerKind } from '../config/security.js';
+import { authSettingsOf } from '../config/listeners.js';
+import type { ReloadReport } from '../config/reload.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
-import { openSharedPort, type SharedPort } from '../mqtt/io/shared-port.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
 import type { AdminListener } from './admin-port.js';
@@ -68,15 +69,17 @@ import type { NodeStatus } from './metrics/server.js';
 import { announceSys } from './metrics/sys-topics.js';
 import { startVitals, type Vitals } from './metrics/vitals.js';
 import { configOf, groupsOf, modulesOf } from './modules.js';
+import { NodeListeners } from './node-listeners.js';
 import { dieBy } from './process/die.js';
 import { DiskWatch } from './process/disk-watch.js';
 import { connectionsThatFit, watchDescriptors } from './process/file-limit.js';
 import { listenerHint } from './process/hint.js';
 import { PersistentClock } from './process/persistent-clock.js';
+import { Reloads } from './reload.js';
 import { cpuShare } from './threads/cpus.js';
 import { ThreadInputs } from './threads/inputs.js';
-import { webSocketsOf } from './threads/listeners.js';
-import type { AdmissionInput, OpenListener } from './threads/mqtt-worker.js';
+import type { OpenListener } from './threads/listeners.js';
+import type { AdmissionInput } from './threads/mqtt-worker.js';
 import { planThreads, type ThreadPlan } from './threads/plan.js';
 import {
   errorOf,
@@ -90,13 +93,10 @@ import { Watchdog } from './threads/watchdog.js';
 
 /** A broker that accepts clients. */
 export interface RunningNode {
-  readonly listeners: readonly {
-    readonly kind: ListenerKind;
-    readonly host: string;
-    readonly port: number;
+  readonly listeners: readonly (OpenListener & {
     /** A command or URL with which a user can try the listener. */
     readonly hint: string;
-  }[];
+  })[];
   /** Port of the metrics server; 0 when it is off. */
   readonly metricsPort: number;
   /** Undefined when the administration port is off. */
@@ -105,6 +105,8 @@ export interface RunningNode {
   readonly clusterAddress: string | undefined;
   /** Returns false when the node must be restarted, as `/healthz` does. */
   isHealthy(): boolean;
+  /** Applies the changes of the configuration that need no restart. If it rejects, nothing has changed. */
+  reload(): Promise<ReloadReport>;
   /** Disconnects the clients, flushes the storage and ends all threads. */
   stop(): Promise<void>;
 }
@@ -112,7 +114,7 @@ export interface RunningNode {
 const CLOCK = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
 const RANDOM = { u32: () => randomBytes(4).readUInt32LE(0) };
 const MAIN = 0;
-const TRANSPORTS = LISTENER_KINDS.length;
+const TRANSPORTS = Object.keys(TRANSPORT_INDEX).length;
 const SAMPLE_MS = 1000;
 const RESTARTS_MAX = 5;
 const RESTART_WINDOW_MS = 60_000;
@@ -122,9 +124,15 @@ const RESTART_DELAY_MS = 1000;
  * Starts a node. If it cannot serve, it closes everything again and throws a ShoalError.
  *
  * @param openPool creates the pool that runs the threads' tasks. The default uses worker threads.
+ * @param read loads the configuration again, for a reload.
  */
-export async function startNode(config: Config, log: Log, openPool?: OpenPool): Promise<RunningNode> {
-  const node = new Node(config, log, openPool ?? (await import('./pool.js')).openPool);
+export async function startNode(
+  config: Config,
+  log: Log,
+  openPool?: OpenPool,
+  read?: () => Config,
+): Promise<RunningNode> {
+  const node = new Node(config, log, openPool ?? (await import('./pool.js')).openPool, read);
   try {
     return await node.start();
   } catch (error) {
@@ -157,8 +165,9 @@ class Node {
     () => this.threads,
     thread => this.die(thread),
   );
-  private opened: readonly OpenListener[] = [];
-  private readonly shared = new Map<ListenerKind, SharedPort>();
+  private readonly listeners: NodeListeners;
+  /** The number of connections that the limit of open files allows. */
+  private connectionsFitting = Number.POSITIVE_INFINITY;
   private ready = false;
   private disk: DiskWatch | undefined;
   /** One watch for each store group. */
@@ -168,7 +177,7 @@ class Node {
   private readonly env: Env;
   private time!: PersistentClock;
 
-  constructor(config: Config, log: Log, openPool: OpenPool) {
+  constructor(config: Config, log: Log, openPool: OpenPool, read: (() => Config) | undefined) {
     this.openPool = openPool;
     const stores = groupsOf(config).map(group => configOf(config, group));
     const isKept = stores.some(({ storage }) => storage.kind === 'disk');
@@ -193,6 +202,7 @@ class Node {
       hashSeed: randomBytes(4).readInt32LE(0),
     });
     this.env = { clock: CLOCK, log, random: RANDOM };
+    this.listeners = new NodeListeners(mqtt, log);
     this.quorumWatches = stores.map(() => this.scope.own(new QuorumWatch(log)));
     this.control = this.scope.own(
       new ControlPlane({
@@ -210,10 +220,11 @@ class Node {
           env: this.env,
           block: this.block,
           threads: this.threads,
-          listeners: () => this.opened,
+          listeners: () => this.listeners.all,
           hasQuorum: () => this.noQuorumReason === undefined,
           isReady: () => this.status().ready,
         },
+        reloads: this.openReloads(config, read),
         fullDisk: () => this.disk?.fault(),
         evicted: () => {
           for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
@@ -222,12 +233,24 @@ class Node {
     );
   }
 
+  private openReloads(loaded: Config, read: (() => Config) | undefined): Reloads {
+    return new Reloads(loaded, read, {
+      config: this.config,
+      env: this.env,
+      listeners: this.listeners,
+      mqtt: () => this.threadsOf('mqtt'),
+      isSteady: () => this.ready && this.stopping === undefined && this.down.size === 0,
+      sendRecords: thread => this.control.sendRecords(thread),
+      admission: () => this.limitConnections(),
+    });
+  }
+
   async start(): Promise<RunningNode> {
     const { config, scope, log, env, control } = this;
     this.watchdog.start();
     this.time = scope.own(new PersistentClock(await this.openData(), log));
     // Read once here, so that a bad file is one error and not one per thread.
-    if (this.plan.mqtt > 0) await (await openAuth(config, env)).close();
+    if (this.plan.mqtt > 0) await (await openAuth(authSettingsOf(config), env)).close();
     const vitals = scope.own(startVitals(this.block));
     scope.own(watchDescriptors(log));
     const sampling = setInterval(() => sampleRings(control.mesh, this.block), SAMPLE_MS);
@@ -243,6 +266,7 @@ class Node {
     await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread)));
     await cluster?.start();
     const admin = config.admin.enabled === true ? await this.openAdmin() : undefined;
+    this.connectionsFitting = connectionsThatFit(this.plan.mqtt);
     this.limitConnections();
     // Listeners open only after the match thread has learned the subscriptions of other nodes.
     const known = cluster && this.threadsOf('match')[0]?.next('open');
@@ -250,21 +274,23 @@ class Node {
     if (known !== undefined) await this.unlessDead(known);
     await this.unlessDead(stored);
     await this.unlessDead(control.tenantMover.start());
-    await this.openShared();
-    for (const thread of this.threadsOf('mqtt')) this.opened = await this.listen(thread);
+    await scope.own(this.listeners).bind(config);
+    for (const thread of this.threadsOf('mqtt')) await this.listen(thread);
     if (this.plan.mqtt > 0) scope.own(this.startSys());
     this.ready = true;
     return {
-      listeners: this.opened.map(({ kind, host, port }) => ({
+      listeners: this.listeners.all.map(({ name, kind, host, port }) => ({
+        name,
         kind,
         host,
         port,
-        hint: listenerHint(config, kind, host, port),
+        hint: listenerHint(config, name, host, port),
       })),
       metricsPort: metrics?.port ?? 0,
       admin,
       clusterAddress: cluster?.address,
       isHealthy: () => this.status().healthy,
+      reload: () => control.reloads.reload(),
       stop: () => (this.stopping ??= this.stop()),
     };
   }
@@ -290,15 +316,16 @@ class Node {
    * Lowers the connection limit so that it is reached before file descriptors run out
    * (`ListenerCounters.acceptErrors`).
    */
-  private limitConnections(): void {
+  private limitConnections(): AdmissionInput {
     const { connectionsMax } = this.config.limits;
-    const fitting = connectionsThatFit(this.plan.mqtt);
+    const fitting = this.connectionsFitting;
     this.admission = {
       ...this.admission,
       connectionsMax: Math.min(connectionsMax, fitting),
       isLimitedByOpenFiles: fitting < connectionsMax,
     };
     this.block.values[CONNECTIONS_MAX] = this.admission.connectionsMax;
+    return this.admission;
   }
 
   // -- threads -----------------------------------------------------------------------------------------------
@@ -349,41 +376,10 @@ class Node {
     await Promise.race([settled, ...deaths]);
   }
 
-  /** Binds ports on the main thread, so that they outlive any mqtt thread. uWebSockets.js shares its port by itself. */
-  private async openShared(): Promise<void> {
-    const { listeners } = this.config;
-    for (const kind of LISTENER_KINDS) {
-      if (!listeners[kind].enabled) continue;
-      const webSockets = webSocketsOf(this.config, kind);
-      if (webSockets !== undefined) this.log.info({ listener: kind, ...webSockets }, 'WebSockets are served');
-      if (webSockets?.library === 'uWebSockets.js') continue;
-      const port = await openSharedPort(kind, listeners[kind].host, listeners[kind].port);
-      if (port !== undefined) this.shared.set(kind, this.scope.own(port));
-    }
-  }
-
-  /** Returns a new file descriptor of each shared port, for one mqtt thread. */
-  private async descriptors(): Promise<OpenListener[]> {
-    const opened: OpenListener[] = [];
-    for (const [kind, shared] of this.shared) {
-      const { host } = this.config.listeners[kind];
-      opened.push({ kind, host, port: shared.port, fd: await shared.descriptor() });
-    }
-    return opened;
-  }
-
-  private async listen(thread: Thread): Promise<readonly OpenListener[]> {
-    const answer = thread.next('listening', 'listen-failed');
-    const others = this.opened.filter(({ kind }) => !this.shared.has(kind));
+  private listen(thread: Thread): Promise<void> {
     this.control.sendRecords(thread);
     thread.send({ kind: 'traces', traces: this.control.traces.hub.threadTraces });
-    thread.send({ kind: 'listen', opened: [...(await this.descriptors()), ...others] });
-    const died = thread.ended.then(() => {
-      throw new Error(`thread ${thread.name} ended before it listened`);
-    });
-    const report = await Promise.race([answer, died]);
-    if (report.kind === 'listen-failed') throw new ShoalError(report.code, report.message);
-    return this.opened.length > 0 ? this.opened : report.opened;
+    return this.listeners.listen(thread);
   }
 
   private onEnd(thread: Thread, error: unknown): void {
@@ -427,6 +423,7 @@ class Node {
     const recent = (this.deaths.get(dead) ?? []).filter(atMs => nowMs - atMs < RESTART_WINDOW_MS);
     this.deaths.set(dead, [...recent, nowMs]);
     if (recent.length > 0) await new Promise(resolve => setTimeout(resolve, RESTART_DELAY_MS));
+    await this.control.reloads.settled();
     for (const { peer } of threads) this.memory.renew(peer);
     const others = this.threads.filter(other => !threads.includes(other));
     for (const { peer } of threads) {
@@ -458,7 +455,9 @@ class Node {
       ...this.threads.map(({ name, block }) => ({ thread: name, block })),
     ];
     const { cluster, groups } = this.control;
-    const more = cluster === undefined ? [] : [...cluster.metrics, ...kvMetrics(...groups.all)];
+    const { listenerMetrics } = await import('./metrics/listeners.js');
+    const more = listenerMetrics(this.listeners, this.config);
+    if (cluster !== undefined) more.push(...cluster.metrics, ...kvMetrics(...groups.all));
     return openMetricsServer({ host, port, threads, status: () => this.status(), more });
   }
 

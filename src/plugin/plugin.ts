@@ -72,7 +72,10 @@ export interface AuthRequest {
   readonly password: Uint8Array | undefined;
   /** 3 is MQTT 3.1, 4 is 3.1.1, 5 is 5. */
   readonly protocolVersion: number;
+  /** A Unix socket counts as `tcp`, and has an empty `remoteAddress`. */
   readonly transport: 'tcp' | 'tls' | 'ws' | 'wss';
+  /** The name of the listener through which the client has come. */
+  readonly listener?: string;
   readonly remoteAddress: string;
   readonly remotePort: number;
   readonly certificate: CertificateInfo | undefined;
@@ -120,6 +123,10 @@ export interface Terms {
 export interface Grant extends Terms {
   /** The name of the link that admitted the client, such as `auth.login[0] (jwt)`. */
   readonly link: string;
+  /** Identifies the link by its settings, so that a reload can tell whether it still exists. */
+  readonly source: string;
+  /** True if the login named no tenant, and the client has joined that of its listener. */
+  readonly hasListenerTenant?: boolean;
   /** This object stays the same when the client authenticates again. */
   readonly peer: { readonly remoteAddress: string; readonly commonName: string };
 }
@@ -196,6 +203,11 @@ export interface Authorizer {
     qos: number,
     retain?: boolean,
   ): boolean | Promise<boolean>;
+  /**
+   * Lets a built-in authorizer say until which monotonic time its last `decide`, if that returned true at once, holds
+   * for an equal question.
+   */
+  decidedUntilMs?(): number;
   /**
    * Lets a built-in authorizer forget what `decide` has said about filters other than the client's `count` present
    * ones. It is called before each SUBSCRIBE.

@@ -1,7 +1,7 @@
 import type { Subject } from '../plugin/chain/stored-rules.js';
 import { readRules } from '../plugin/chain/topic-rules.js';
 import { type Credentials, isWholeHash, joinLogin, loginFault, parseScram } from '../plugin/credentials.js';
-import type { StoredAccess } from '../plugin/io/auth.js';
+import type { StoredAccess } from '../plugin/io/sources.js';
 import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
 import { prefixOf, type RecordChange, type RecordKind, readRecord } from './records.js';
 

@@ -16,7 +16,7 @@ afterEach(() => command?.kill());
 async function waiting(stop: string, timeoutMs: number, within: string[] = []): Promise<RunningCommand> {
   expect(existsSync(MODULE), 'the build comes before the tests').toBe(true);
   const source = `import { stopOnSignal } from '${MODULE}';
-    stopOnSignal(${stop}, ${timeoutMs}, ${QUIET});
+    stopOnSignal(${stop}, ${timeoutMs}, ${QUIET}, async () => {});
     setInterval(() => {}, 1000);
     process.on('SIGTERM', () => process.stdout.write('term'));
     process.stdout.write('ready');`;

@@ -172,7 +172,9 @@ describe('configTable', () => {
     for (const row of rows) {
       expect(row.meaning, row.key).not.toBe('');
       expect(row.type, row.key).not.toMatch(/undefined/);
-      if (row.default !== '' && row.default !== '[]') load(undefined, {}, [`${row.key}=${row.default}`]);
+      const isNamed = row.key.includes('.NAME.');
+      if (row.default !== '' && row.default !== '[]' && !isNamed)
+        load(undefined, {}, [`${row.key}=${row.default}`]);
     }
     expect(rows.find(({ key }) => key === 'listeners.tcp.port')).toEqual({
       key: 'listeners.tcp.port',

@@ -56,6 +56,7 @@ const connection = z.object({
   address: z.string(),
   port: z.number(),
   transport: z.enum(['tcp', 'tls', 'ws', 'wss']),
+  listener: z.string().describe('The name of the listener.'),
   protocolVersion: z.number().describe('3 is MQTT 3.1, 4 is 3.1.1, 5 is 5.'),
   cleanStart: z.boolean(),
   keepAliveSeconds: z.number(),

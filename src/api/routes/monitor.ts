@@ -29,7 +29,9 @@ const stats = z.object({
       uptimeMs: z.number(),
       utilization: z.number().describe('The share of time for which the busiest thread works, from 0 to 1.'),
       residentBytes: z.number(),
-      listeners: z.array(z.object({ kind: z.string(), port: z.number(), path: z.string().optional() })),
+      listeners: z.array(
+        z.object({ name: z.string(), kind: z.string(), port: z.number(), path: z.string().optional() }),
+      ),
     }),
   ),
   missing,

@@ -4,9 +4,10 @@ import { ShoalError } from '../../base/errors.js';
 import { withHome } from '../../base/io/written-file.js';
 import { UNREAD_REMEDY, writtenText } from '../../base/written-text.js';
 import { type Config, loadConfig, nest } from '../../config/config.js';
+import { listenersOf } from '../../config/listeners.js';
 import { type Translation, translate } from '../../config/mosquitto.js';
 import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mosquitto-conf.js';
-import { assertSecure, LISTENER_KINDS } from '../../config/security.js';
+import { assertSecure } from '../../config/security.js';
 import { yaml } from '../../config/sources.js';
 import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/migrate/mosquitto-db.js';
 import { createLog } from '../../node/process/log.js';
@@ -149,8 +150,7 @@ async function checkStart(
   { problems, notes }: Findings,
 ): Promise<void> {
   const config = loadConfig({ set: [], env: {}, values: Object.fromEntries(settings) });
-  if (!LISTENER_KINDS.some(kind => config.listeners[kind].enabled))
-    problems.push('no listener is open, so no client can connect');
+  if (listenersOf(config).length === 0) problems.push('no listener is open, so no client can connect');
   assertSecure(config);
   const { passwordFile, aclFile } = config.auth;
   const logins =

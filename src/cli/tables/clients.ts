@@ -100,6 +100,7 @@ function connectionRows(connection: Connection): string[][] {
     connection;
   const protocol = [
     `MQTT ${PROTOCOLS[connection.protocolVersion]} over ${transport}`,
+    ...(connection.listener === transport ? [] : [`listener ${connection.listener}`]),
     keepAliveSeconds === 0 ? 'no keep-alive' : `keep-alive ${keepAliveSeconds} s`,
     ...(packetBytesMax === undefined ? [] : [`packets up to ${packetBytesMax} bytes`]),
   ];

@@ -141,6 +141,7 @@ function ConnectionCard({ client: { connection } }: { readonly client: ClientDet
           User: user === '' ? 'anonymous' : <Name text={user} />,
           Address: port === 0 ? address : `${address}, port ${port}`,
           Node: connection.node,
+          Listener: connection.listener,
           Protocol: `${protocolName(connection.protocolVersion)}, ${connection.transport}`,
           Connected: <When atMs={connection.connectedAtMs} />,
           'Last packet': <When atMs={connection.lastReceivedAtMs} />,

@@ -1,6 +1,7 @@
 import { type Action, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';
 import type { PublishView } from '../codec/publish-view.js';
+import type { Connection } from '../connection/connection.js';
 import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
@@ -15,7 +16,7 @@ export type Decision = boolean | null;
  * Returns the authorizer's decision on a topic or filter, or true if it has no `decide` hook. An error is a refusal.
  */
 export function decide(
-  { authorizer, log }: Shard,
+  { access: { authorizer }, shard: { log } }: Connection,
   identity: Identity,
   action: Action,
   topic: string,
@@ -39,22 +40,23 @@ export function decide(
  * Returns the authorizer's decision on each filter. Invalid filters pass, because the caller refuses them as invalid.
  */
 export function decideFilters(
-  shard: Shard,
+  connection: Connection,
   identity: Identity,
   requests: readonly { readonly filter: string; readonly qos: number }[],
 ): readonly Decision[] | Promise<readonly Decision[]> {
-  if (!shard.hasAsyncAcl) return [];
+  const { shard, access } = connection;
+  if (!access.hasAsyncAcl) return [];
   const answers = requests.map(({ filter: text, qos }) => {
     const parsed = parseFilter(text, shard.topicLimits);
-    return parsed.kind === 'invalid' || decide(shard, identity, 'subscribe', parsed.filter, qos);
+    return parsed.kind === 'invalid' || decide(connection, identity, 'subscribe', parsed.filter, qos);
   });
   const isOpen = answers.some(answer => answer instanceof Promise);
   return isOpen ? Promise.all(answers) : (answers as Decision[]);
 }
 
 /** Lets the authorizer forget its decisions on filters that the session no longer has. */
-export function pruneDecisions({ shard, identity, subscriptions }: Session): void {
-  shard.authorizer.prune?.(identity, subscriptions.size, () =>
+export function pruneDecisions({ shard, connection, identity, subscriptions }: Session): void {
+  connection.access.authorizer.prune?.(identity, subscriptions.size, () =>
     Array.from(subscriptions.filters(), text => (parseFilter(text, shard.topicLimits) as Filter).filter),
   );
 }

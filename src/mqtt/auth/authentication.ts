@@ -3,6 +3,7 @@ import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
 import { type AuthDecision, type AuthRequest, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
 import { type AuthPacket, type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
+import type { AuthVersions } from './listener-access.js';
 
 export type Accepted = Extract<AuthDecision, { kind: 'accept' }>;
 
@@ -13,6 +14,8 @@ export interface AuthHandshake {
   readonly isOver: boolean;
   /** The authentication method that CONNECT named, or null. */
   readonly authMethod: string | null;
+  /** The listener's hooks when the handshake began. */
+  readonly authVersions: AuthVersions;
   /** The authenticator's state while the client's next AUTH is awaited, otherwise null. */
   exchange: object | null;
   /** The number of AUTH challenges so far. */
@@ -25,7 +28,7 @@ export interface AuthHandshake {
 export function authenticate(handshake: AuthHandshake, packet: ConnectPacket): void {
   const { connection } = handshake;
   callAuthenticator(handshake, () =>
-    connection.shard.authenticator.authenticate(requestOf(connection, packet)),
+    handshake.authVersions.hooks.authenticator.authenticate(requestOf(connection, packet)),
   );
 }
 
@@ -43,19 +46,20 @@ export function continueAuthentication(handshake: AuthHandshake, packet: AuthPac
     );
   handshake.exchange = null;
   connection.pauseForConnect();
-  const { authenticator } = connection.shard;
+  const { authenticator } = handshake.authVersions.hooks;
   callAuthenticator(handshake, () =>
     authenticator.continue(exchange, packet.authenticationData ?? undefined),
   );
 }
 
-function requestOf({ remote }: Connection, packet: ConnectPacket): AuthRequest {
+function requestOf({ remote, access }: Connection, packet: ConnectPacket): AuthRequest {
   return {
     clientId: packet.clientId,
     userName: packet.userName ?? undefined,
     password: packet.password ?? undefined,
     protocolVersion: packet.version,
     transport: remote.transport,
+    listener: access.name,
     remoteAddress: remote.remoteAddress,
     remotePort: remote.remotePort,
     certificate: remote.certificate,

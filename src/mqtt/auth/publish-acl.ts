@@ -6,8 +6,15 @@ const DECISIONS_MAX = 1024;
 /** An authorizer may decide differently for each combination of QoS (0 to 2) and RETAIN. */
 const VARIANTS = 6;
 
-/** Caches the authorizer's decisions on where one client may publish, until the authorizer's `version` changes. */
+interface Permit {
+  readonly topic: Topic;
+  readonly variant: number;
+  readonly untilMs: number;
+}
+
+/** Caches the authorizer's decisions on where one client may publish, until the authorizer or its `version` changes. */
 export class PublishAcl {
+  private authorizer: Authorizer | null = null;
   private version = -1;
   /**
    * Maps a topic to a bit mask: the low bits mark the variants that were decided, the high bits those that are allowed.
@@ -15,6 +22,9 @@ export class PublishAcl {
   private known = new Map<Topic, number>();
   private lastTopic: Topic | null = null;
   private lastVariant = 0;
+  /** The topics that `Authorizer.decide` has allowed for a while. Null until it has allowed the first. */
+  private decided: Map<Topic, Permit> | null = null;
+  private lastPermit: Permit | null = null;
 
   mayPublish(
     authorizer: Authorizer,
@@ -23,8 +33,8 @@ export class PublishAcl {
     qos: number,
     retain: boolean,
   ): boolean {
-    if (this.version !== authorizer.version) this.forget(authorizer.version);
-    const variant = 1 << (qos * 2 + (retain ? 1 : 0));
+    this.follow(authorizer);
+    const variant = variantOf(qos, retain);
     if (this.lastTopic === topic && this.lastVariant === variant) return true;
     let bits = this.known.get(topic) ?? 0;
     if ((bits & variant) === 0) {
@@ -39,10 +49,40 @@ export class PublishAcl {
     return true;
   }
 
+  /** Returns whether an earlier answer of `Authorizer.decide` still allows this message. */
+  isDecided(authorizer: Authorizer, topic: Topic, qos: number, retain: boolean, nowMs: number): boolean {
+    this.follow(authorizer);
+    const permit = this.lastPermit?.topic === topic ? this.lastPermit : this.decided?.get(topic);
+    if (permit === undefined) return false;
+    this.lastPermit = permit;
+    return permit.variant === variantOf(qos, retain) && nowMs < permit.untilMs;
+  }
+
+  /** Keeps the answer with which `Authorizer.decide` has just allowed a message, if the authorizer says for how long. */
+  keepDecision(authorizer: Authorizer, topic: Topic, qos: number, retain: boolean): boolean {
+    const untilMs = authorizer.decidedUntilMs?.() ?? 0;
+    if (untilMs === 0) return false;
+    if (this.decided === null || this.decided.size >= DECISIONS_MAX) this.decided = new Map();
+    this.lastPermit = { topic, variant: variantOf(qos, retain), untilMs };
+    this.decided.set(topic, this.lastPermit);
+    return true;
+  }
+
+  private follow(authorizer: Authorizer): void {
+    if (this.authorizer === authorizer && this.version === authorizer.version) return;
+    this.authorizer = authorizer;
+    this.forget(authorizer.version);
+  }
+
   /** Clears the cache, because the rules or the client's identity have changed. */
   forget(version = -1): void {
     this.version = version;
     this.known = new Map();
     this.lastTopic = null;
+    this.decided = this.lastPermit = null;
   }
+}
+
+function variantOf(qos: number, retain: boolean): number {
+  return 1 << (qos * 2 + (retain ? 1 : 0));
 }

@@ -26,8 +26,8 @@ export class ReadAcl {
   private mayRead(topic: string): boolean {
     const known = this.known.get(topic);
     if (known !== undefined) return known;
-    const { shard, identity } = this.session;
-    const includes = shard.authorizer.maySubscribe(identity, topic, 0);
+    const { connection, identity } = this.session;
+    const includes = connection.access.authorizer.maySubscribe(identity, topic, 0);
     if (this.known.size >= TOPICS_MAX) this.known = new Map();
     this.known.set(topic, includes);
     return includes;

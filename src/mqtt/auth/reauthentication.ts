@@ -1,12 +1,18 @@
+import type { Access } from '../../plugin/access.js';
 import { type AuthDecision, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
 import { type AuthPacket, REASON } from '../codec/packet.js';
 import type { Session } from '../session/session.js';
 import { reidentify } from './recheck.js';
 
-/** An AUTH exchange in progress on an open connection. */
-interface Exchange {
-  readonly exchange: object;
+interface Attempt {
+  /** The listener's hooks when the re-authentication began. */
+  readonly hooks: Access;
   readonly steps: number;
+}
+
+/** An AUTH exchange in progress on an open connection. */
+interface Exchange extends Attempt {
+  readonly exchange: object;
 }
 
 const exchanges = new WeakMap<Session, Exchange>();
@@ -16,7 +22,7 @@ const exchanges = new WeakMap<Session, Exchange>();
  * result must be the connection's present identity, because the session, subscriptions and permissions belong to it.
  */
 export function reauthenticate(session: Session, packet: AuthPacket): void {
-  const { connection, shard, authMethod } = session;
+  const { connection, authMethod } = session;
   if (authMethod === null || packet.authenticationMethod !== authMethod)
     return connection.fail(
       REASON.protocolError,
@@ -33,6 +39,7 @@ export function reauthenticate(session: Session, packet: AuthPacket): void {
       password: undefined,
       protocolVersion: 5,
       transport: remote.transport,
+      listener: connection.access.name,
       remoteAddress: remote.remoteAddress,
       remotePort: remote.remotePort,
       certificate: remote.certificate,
@@ -41,16 +48,17 @@ export function reauthenticate(session: Session, packet: AuthPacket): void {
       authData: data,
       established: session.identity,
     };
-    return decide(session, () => shard.authenticator.authenticate(request), 0);
+    const { hooks } = connection.access.versions;
+    return decide(session, () => hooks.authenticator.authenticate(request), { hooks, steps: 0 });
   }
   const pending = exchanges.get(session);
   if (pending === undefined)
     return connection.fail(REASON.protocolError, 'MQTT-4.12.0-3', 'AUTH does not continue an exchange');
   exchanges.delete(session);
-  decide(session, () => shard.authenticator.continue(pending.exchange, data), pending.steps);
+  decide(session, () => pending.hooks.authenticator.continue(pending.exchange, data), pending);
 }
 
-function decide(session: Session, ask: () => AuthDecision | Promise<AuthDecision>, steps: number): void {
+function decide(session: Session, ask: () => AuthDecision | Promise<AuthDecision>, attempt: Attempt): void {
   const { connection, shard } = session;
   const failed = (error: unknown) => {
     shard.log.error({ err: error }, 'the authenticator failed');
@@ -60,7 +68,7 @@ function decide(session: Session, ask: () => AuthDecision | Promise<AuthDecision
   // The hook always runs inside a promise, so that a throw and a rejection take the same path.
   Promise.resolve()
     .then(ask)
-    .then(decision => onDecision(session, decision, steps))
+    .then(decision => onDecision(session, decision, attempt))
     .catch(failed)
     .finally(() => {
       connection.controlEnded();
@@ -68,7 +76,7 @@ function decide(session: Session, ask: () => AuthDecision | Promise<AuthDecision
     });
 }
 
-function onDecision(session: Session, decision: AuthDecision, steps: number): void {
+function onDecision(session: Session, decision: AuthDecision, { hooks, steps }: Attempt): void {
   if (session.ended) return;
   const { connection, identity } = session;
   const authenticationMethod = session.authMethod!;
@@ -85,7 +93,7 @@ function onDecision(session: Session, decision: AuthDecision, steps: number): vo
   if (decision.kind === 'continue') {
     if (steps >= EXCHANGE_STEPS_MAX)
       return connection.fail(REASON.notAuthorized, '4.12', 'authentication takes too many steps');
-    exchanges.set(session, { exchange: decision.exchange, steps: steps + 1 });
+    exchanges.set(session, { exchange: decision.exchange, hooks, steps: steps + 1 });
     const reasonCode = REASON.continueAuthentication;
     const authenticationData = Buffer.from(decision.data);
     return connection.sendAuth({ reasonCode, authenticationMethod, authenticationData });
@@ -95,6 +103,12 @@ function onDecision(session: Session, decision: AuthDecision, steps: number): vo
       REASON.notAuthorized,
       '4.12.1',
       're-authentication must keep the tenant and user of CONNECT',
+    );
+  if (hooks !== connection.access.versions.hooks)
+    return connection.fail(
+      REASON.serverBusy,
+      '4.12.1',
+      'the configuration was reloaded during the authentication',
     );
   const { attributes = {}, grant } = decision;
   reidentify(session, { ...identity, attributes, ...(grant && { grant }) });

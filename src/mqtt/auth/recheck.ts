@@ -1,41 +1,87 @@
-import type { Authenticator, Authorizer, Identity } from '../../plugin/plugin.js';
+import { identityAfterReload } from '../../plugin/access.js';
+import type { Identity } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';
 import { REASON } from '../codec/packet.js';
 import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 import { drop } from '../session/subscribe.js';
+import { decide, decideFilters, whenDecided } from './async-acl.js';
+import type { AuthVersions } from './listener-access.js';
 import { ReadAcl } from './read-acl.js';
 
-/** The versions of the ACL rules and of the users. The object is replaced only when one of them changes. */
-export interface AuthVersions {
-  readonly rules: number;
-  readonly users: number;
-}
-
-/** Returns the current versions, or `before` itself if they are unchanged. */
-export function currentAuthVersions(
-  authorizer: Authorizer,
-  authenticator: Authenticator,
-  before?: AuthVersions,
-): AuthVersions {
-  const rules = authorizer.version;
-  const users = authenticator.version ?? 0;
-  return before?.rules === rules && before.users === users ? before : { rules, users };
-}
-
-/** Checks a session again after the rules or users have changed. The client is disconnected if its user was deleted. */
+/**
+ * Checks a session again after its listener's rules, users or hooks have changed. The client is disconnected if its
+ * login is no longer valid.
+ */
 export function recheck(session: Session, now: AuthVersions): void {
-  const { shard, identity, authVersions: before } = session;
-  const { authorizer, authenticator } = shard;
+  const { authVersions: before, connection } = session;
+  const { authorizer, authenticator } = now.hooks;
+  const isReloaded = before.hooks !== now.hooks;
   session.authVersions = now;
-  if (before.users !== now.users && authenticator.isKnown?.(identity) === false)
-    return session.connection.fail(
-      REASON.notAuthorized,
-      'rights',
-      'the user no longer exists, or has another password',
-    );
-  if (before.rules === now.rules || authorizer.changedFor?.(identity, before.rules) === false) return;
+  if (isReloaded && !keepLogin(session, before, now))
+    return disconnect(session, 'the source of the login is no longer configured');
+  const { identity } = session;
+  if ((isReloaded || before.users !== now.users) && authenticator.isKnown?.(identity) === false)
+    return disconnect(session, 'the user no longer exists, or has another password');
+  if (before.hooks.authorizer !== authorizer) {
+    if (connection.access.hasAsyncAcl) decideAgain(session);
+    else recheckRights(session);
+  } else if (before.rules !== now.rules && authorizer.changedFor?.(identity, before.rules) !== false)
+    recheckRights(session);
+}
+
+function disconnect(session: Session, why: string): void {
+  withdrawForbiddenWill(session);
+  session.connection.fail(REASON.notAuthorized, 'rights', why);
+}
+
+function keepLogin(session: Session, before: AuthVersions, now: AuthVersions): boolean {
+  const { remoteAddress, certificate } = session.connection.remote;
+  const peer = { remoteAddress, commonName: certificate?.commonName ?? '' };
+  const identity = identityAfterReload(session.identity, peer, before.hooks, now.hooks);
+  if (identity !== undefined) session.identity = identity;
+  return identity !== undefined;
+}
+
+/** Asks a new authorizer about the session's filters and will, as at the CONNECT of a resumed session. */
+function decideAgain(session: Session): void {
+  const { shard, connection, identity, subscriptions, will } = session;
+  const { authorizer } = connection.access;
+  const requests = Array.from(subscriptions.filters(), filter => ({
+    filter,
+    qos: subscriptions.get(filter)!.qos,
+  }));
+  const answers = Promise.all([
+    decideFilters(connection, identity, requests),
+    will === null || decide(connection, identity, 'publish', will.topic, will.qos, will.retain),
+  ]);
+  whenDecided(shard, answers, ([filters, mayKeepWill]) => {
+    if (session.ended || connection.access.authorizer !== authorizer) return;
+    if (mayKeepWill === false) session.will = null;
+    // A subscription must not be dropped because a server is down, and cannot stay unchecked.
+    if (mayKeepWill === null || filters.includes(null))
+      return connection.fail(
+        REASON.implementationSpecificError,
+        '4.13',
+        'the rights cannot be checked now',
+        'drop-will',
+      );
+    for (const [at, { filter }] of requests.entries())
+      if (filters[at] === false && subscriptions.get(filter) !== undefined) drop(session, filter);
+    recheckRights(session);
+  });
+}
+
+function recheckRights(session: Session): void {
+  withdrawForbiddenWill(session);
   recheckSubscriptions(session);
+}
+
+/** A session without a will discards the stored copy when its connection ends. */
+function withdrawForbiddenWill(session: Session): void {
+  const { will, identity, connection } = session;
+  if (will !== null && !connection.access.authorizer.mayPublish(identity, will.topic, will.qos, will.retain))
+    session.will = null;
 }
 
 /** Disconnects a client whose login has expired, and returns whether it has. */
@@ -49,7 +95,7 @@ export function closeIfExpired({ identity: { grant }, shard, connection }: Sessi
 export function reidentify(session: Session, identity: Identity): void {
   session.identity = identity;
   session.publishAcl?.forget();
-  if (!session.shard.permitsAll) recheckSubscriptions(session);
+  if (!session.connection.access.permitsAll) recheckRights(session);
 }
 
 /**
@@ -58,12 +104,13 @@ export function reidentify(session: Session, identity: Identity): void {
  */
 export function recheckSubscriptions(session: Session): void {
   const { shard, identity, subscriptions, tenant, router } = session;
+  const { authorizer } = session.connection.access;
   const wasRestricted = session.readAcl !== null;
   const ordinary: string[] = [];
   let isRestricted = false;
   for (const text of subscriptions.filters()) {
     const filter = parseFilter(text, shard.topicLimits) as Filter;
-    const isWider = !shard.authorizer.maySubscribe(identity, filter.filter, subscriptions.get(text)!.qos);
+    const isWider = !authorizer.maySubscribe(identity, filter.filter, subscriptions.get(text)!.qos);
     isRestricted ||= isWider;
     if (filter.kind !== 'shared') ordinary.push(filter.filter);
     else if (isWider) drop(session, text);

@@ -45,13 +45,13 @@ export function releaseThreadSlots(memory: SharedArrayBuffer, thread: number): v
 export class Admission implements ConnectionSlots {
   /** The number of connections that this thread has refused at the limit. */
   refused = 0;
-  private readonly limits: AdmissionLimits;
+  private limits!: AdmissionLimits;
   private readonly nowNs: () => bigint;
   private readonly refusalsMax: number;
   private readonly words: Int32Array;
   private readonly own: number;
   private readonly due: BigInt64Array;
-  private readonly intervalNs: bigint;
+  private intervalNs = 0n;
   private refusals = 0;
 
   /** `nowNs` is a monotonic clock in nanoseconds that all threads share. */
@@ -62,12 +62,17 @@ export class Admission implements ConnectionSlots {
     nowNs: () => bigint,
     refusalsMax = REFUSALS_MAX,
   ) {
-    this.limits = limits;
     this.nowNs = nowNs;
     this.refusalsMax = refusalsMax;
     this.words = new Int32Array(memory);
     this.own = (1 + thread) * LINE_WORDS;
     this.due = new BigInt64Array(memory, 0, 1);
+    this.setLimits(limits);
+  }
+
+  /** A lower limit closes no connection. */
+  setLimits(limits: AdmissionLimits): void {
+    this.limits = limits;
     this.intervalNs = BigInt(Math.floor(NANOSECONDS / limits.connectRatePerSecondMax));
   }
 
@@ -76,6 +81,11 @@ export class Admission implements ConnectionSlots {
     if (this.taken <= this.limits.connectionsMax) return SLOT.ADMITTED;
     Atomics.sub(this.words, this.own, 1);
     this.refused++;
+    return this.takeRefusal();
+  }
+
+  /** Returns a slot in which a client is told that it is refused, if one is free. */
+  takeRefusal(): Slot {
     if (this.refusals >= this.refusalsMax) return SLOT.NONE;
     this.refusals++;
     return SLOT.REFUSAL;

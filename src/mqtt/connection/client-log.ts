@@ -77,5 +77,5 @@ function nameOf(connection: Connection): object {
   const { remoteAddress, remotePort, transport } = connection.remote;
   const { clientId, user } = connection.client;
   const login = connection.session?.identity.grant?.link;
-  return { clientId, user, login, remoteAddress, remotePort, transport };
+  return { clientId, user, login, remoteAddress, remotePort, transport, listener: connection.access.name };
 }

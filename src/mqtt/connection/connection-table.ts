@@ -1,4 +1,5 @@
 import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
+import type { ListenerAccess } from '../auth/listener-access.js';
 import { closeIfExpired, recheck } from '../auth/recheck.js';
 import { REASON } from '../codec/packet.js';
 import type { WillPolicy } from '../session/disconnect.js';
@@ -36,8 +37,8 @@ export class ConnectionTable {
   }
 
   /** Creates the connection for an accepted socket. */
-  add(peer: Peer): Connection {
-    const connection = new Connection(this.shard, peer, this.nextId());
+  add(peer: Peer, access: ListenerAccess): Connection {
+    const connection = new Connection(this.shard, peer, this.nextId(), access);
     connection.index = this.list.push(connection) - 1;
     this.byId.set(connection.id, connection);
     this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[peer.transport]]! += 1;
@@ -57,7 +58,7 @@ export class ConnectionTable {
   /** Checks the time-outs and permissions of the connections whose id modulo `TICKS_PER_ROUND` is `part`. */
   sweep(part: number, nowMs: number): void {
     const { list } = this;
-    const { authVersions, limits, bans } = this.shard;
+    const { limits, bans } = this.shard;
     const checksBans = bans.takeSweep();
     // The loop runs backwards, because closing a connection moves the last one into its position.
     for (let i = list.length - 1; i >= 0; i--) {
@@ -67,7 +68,8 @@ export class ConnectionTable {
       const silentMs = nowMs - connection.lastReceivedMs;
       const { session } = connection;
       if (session !== null && closeIfExpired(session)) continue;
-      if (session !== null && session.authVersions !== authVersions) recheck(session, authVersions);
+      const { versions } = connection.access;
+      if (session !== null && session.authVersions !== versions) recheck(session, versions);
       if (session === null) {
         if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
       } else if (connection.isPaused) {
@@ -100,6 +102,12 @@ export class ConnectionTable {
       if (left-- <= 0) break;
       connection.disconnect(reasonCode, why, willPolicy);
     }
+  }
+
+  /** Disconnects the clients of one listener. */
+  disconnectListener(access: ListenerAccess, reasonCode: number, why: string, willPolicy: WillPolicy): void {
+    for (const connection of this.list.filter(one => one.access === access))
+      connection.disconnect(reasonCode, why, willPolicy);
   }
 
   closeAll(): void {

@@ -9,6 +9,7 @@ import {
   VIOLATIONS,
 } from '../../base/metrics.js';
 import { continueAuthentication } from '../auth/authentication.js';
+import type { ListenerAccess } from '../auth/listener-access.js';
 import { reauthenticate } from '../auth/reauthentication.js';
 import { Decoder, type PacketSink } from '../codec/decoder.js';
 import {
@@ -60,6 +61,7 @@ const BUFFERS_MAX = 2;
  */
 export class Connection extends ConnectionStats implements PeerHandler, PacketSink, Receiver {
   readonly shard: Shard;
+  readonly access: ListenerAccess;
   peer: Peer | null;
   readonly remote: Peer;
   /** Identifies this connection to other threads. It is unique within the shard. */
@@ -89,9 +91,10 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** True once the client has sent DISCONNECT. */
   sentDisconnect = false;
 
-  constructor(shard: Shard, peer: Peer, id: number) {
+  constructor(shard: Shard, peer: Peer, id: number, access: ListenerAccess) {
     super();
     this.shard = shard;
+    this.access = access;
     this.peer = this.remote = peer;
     this.id = id;
     this.decoder = new Decoder(shard.limits);
@@ -142,8 +145,8 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.countMessagesReceived(view.qos, 1);
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
-    if (this.shard.hasAsyncAcl) decidePublish(this.session, view);
-    else receivePublish(this.session, view);
+    if (this.access.hasAsyncAcl) decidePublish(this.session, view);
+    else receivePublish(this.session, view, true);
   }
 
   onAck(type: number, packetId: number, reasonCode: number): void {

@@ -58,7 +58,7 @@ export class NetListener implements Listener, NetPeerOwner {
 
   async listen(): Promise<void> {
     const { host, port, backlog, fd } = this.#options;
-    const address = await resolveHost(this.transport, host, port);
+    const address = fd === undefined && (await resolveHost(this.transport, host, port));
     await new Promise<void>((resolve, reject) => {
       const failed = (error: NodeJS.ErrnoException): void => {
         reject(listenError(this.transport, host, port, error.code ?? 'EUNKNOWN', error));
@@ -68,7 +68,7 @@ export class NetListener implements Listener, NetPeerOwner {
         this.#server.off('error', failed);
         resolve();
       };
-      if (fd === undefined) this.#server.listen({ host: address, port, backlog, exclusive: true }, listening);
+      if (address) this.#server.listen({ host: address, port, backlog, exclusive: true }, listening);
       else this.#server.listen({ fd, backlog, exclusive: true }, listening);
     });
     // Later errors are failed accepts; libuv goes on accepting after them.

@@ -1,5 +1,5 @@
 /**
- * Shares one TCP port between several threads, each with its own descriptor.
+ * Shares one TCP port or Unix socket between several threads, each with its own descriptor.
  *
  * Threads share a port by accepting on the same socket. If they shared the descriptor too, the first thread to close
  * its listener, or to die, would close it for all, and the others would hold a number that soon means another file.
@@ -19,10 +19,12 @@
  * described above.
  */
 import { closeSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
+import { chmod, lstat, mkdtemp, rm } from 'node:fs/promises';
+import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { getSystemErrorName } from 'node:util';
+import { ShoalError } from '../../base/errors.js';
 import { listenError } from '../../base/listen-error.js';
 import { resolveHost } from './listening.js';
 import {
@@ -45,10 +47,12 @@ interface PipeHandle {
   listen(backlog: number): number;
   connect(request: object, path: string): number;
   readStart(): number;
-  writeUtf8String(request: WriteRequest, text: string, handle: TcpHandle): number;
+  writeUtf8String(request: WriteRequest, text: string, handle: BoundHandle): number;
   close(done?: () => void): void;
   unref(): void;
 }
+
+type BoundHandle = TcpHandle | PipeHandle;
 
 interface PipeBinding {
   readonly Pipe: new (kind: number) => PipeHandle;
@@ -66,12 +70,12 @@ const abandoned: object[] = [];
 export class SharedPort {
   readonly host: string;
   readonly port: number;
-  readonly #socket: TcpHandle;
+  readonly #socket: BoundHandle;
   readonly #passage: DescriptorPassage;
   #last: Promise<unknown> = Promise.resolve();
   #closed = false;
 
-  constructor(host: string, port: number, socket: TcpHandle, passage: DescriptorPassage) {
+  constructor(host: string, port: number, socket: BoundHandle, passage: DescriptorPassage) {
     this.host = host;
     this.port = port;
     this.#socket = socket;
@@ -130,6 +134,44 @@ export async function openSharedPort(
   return new SharedPort(host, bound, socket, passage);
 }
 
+/**
+ * Binds a Unix socket for several threads. Its file is removed when the result is closed. A socket file that a killed
+ * process has left is replaced, and any other file is not. Throws SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED.
+ */
+export async function openSharedSocket(what: string, path: string, mode: number): Promise<SharedPort> {
+  const failure = (why: string) =>
+    new ShoalError('SHOAL_LISTEN_FAILED', `${what}: cannot listen on ${path} (${why})`, {
+      remedy: 'Name a socketFile that does not exist, in a folder to which this user can write.',
+    });
+  if ((await lstat(path).catch(() => undefined))?.isSocket()) {
+    if (!(await isAbandoned(path)))
+      throw new ShoalError('SHOAL_LISTEN_IN_USE', `${what}: ${path} is in use by another program`);
+    await rm(path, { force: true }).catch(() => undefined);
+  }
+  const passage = loadTcpBinding() && (await openPassage());
+  if (passage === undefined) throw failure('this Node.js cannot share a Unix socket between threads');
+  const { Pipe, constants } = internalBinding('pipe_wrap') as unknown as PipeBinding;
+  const socket = new Pipe(constants.SERVER);
+  const shared = new SharedPort(path, 0, socket, passage);
+  const status = socket.bind(path);
+  // Nobody can connect before the mode is set, because the socket does not listen yet.
+  const fault =
+    status === 0 ? await chmod(path, mode).catch(({ code }) => String(code)) : getSystemErrorName(status);
+  if (fault === undefined) return shared;
+  await shared.close();
+  throw failure(fault);
+}
+
+function isAbandoned(path: string): Promise<boolean> {
+  return new Promise(resolve => {
+    const probe = connect(path, () => {
+      probe.destroy();
+      resolve(false);
+    });
+    probe.once('error', ({ code }: NodeJS.ErrnoException) => resolve(code === 'ECONNREFUSED'));
+  });
+}
+
 /** A Unix socket from this thread to itself, through which a descriptor comes out duplicated. */
 class DescriptorPassage {
   readonly #entry: PipeHandle;
@@ -140,7 +182,7 @@ class DescriptorPassage {
     this.#exit = exit;
   }
 
-  duplicate(handle: TcpHandle): Promise<number> {
+  duplicate(handle: BoundHandle): Promise<number> {
     return new Promise((resolve, reject) => {
       const timer = setTimeout(
         () => reject(new Error('a duplicated descriptor did not arrive in time')),

@@ -9,7 +9,6 @@ import {
   wantedEvents,
 } from '../../monitor/events.js';
 import { REASON, type SubscriptionRequest } from '../codec/packet.js';
-import type { TransportName } from '../connection/transport.js';
 import { Publication } from '../publish/publication.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
@@ -23,8 +22,6 @@ export type Ending = Pick<Disconnect, 'by' | 'reasonCode' | 'reason'>;
 export interface ClientEventOptions {
   readonly node: string;
   readonly settings: EventSettings;
-  /** Returns the port of a listener. */
-  readonly portOf: (transport: TransportName) => number | undefined;
   /** Hands events to the main thread, which has the webhook. */
   readonly post: (events: readonly ClientEvent[]) => void;
 }
@@ -85,10 +82,10 @@ export class ClientEvents {
     }));
   }
 
-  private connectionFields({ connection: { remote, version, connectedAtMs } }: Session): object {
+  private connectionFields({ connection: { remote, access, version, connectedAtMs } }: Session): object {
     return {
       ipaddress: remote.remoteAddress,
-      sockport: this.options.portOf(remote.transport),
+      sockport: access.port,
       proto_name: version === 3 ? 'MQIsdp' : 'MQTT',
       proto_ver: version,
       connected_at: Math.floor(connectedAtMs),

@@ -26,6 +26,7 @@ import { type ClientKey, compareText, lookUpSlice, readSlice, type Slice } from 
 import { Message } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { matches, parseFilter } from '../../topic/topic.js';
+import type { ListenerAccess } from '../auth/listener-access.js';
 import { REASON } from '../codec/packet.js';
 import { AWAITING } from '../session/inflight-out.js';
 import type { Session } from '../session/session.js';
@@ -165,28 +166,37 @@ export class ConnectionReader {
     const session = shard.sessions.get(request);
     const last = shard.disconnects.lastDisconnect(request);
     const identity = session?.identity ?? last?.identity;
+    const access = session?.connection.access ?? last?.access;
     const refused = session?.connection.refusedFilter ?? undefined;
     return {
       limits: { packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy },
       seenAtMs: session === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
       inflight: session === undefined ? [] : inflightOf(session),
-      denial: identity && this.denialOf(identity, request.topic),
-      refused: refused && this.explainRefused(identity!, refused.filter, refused.reasonCode),
+      denial: identity && this.denialOf(access!, identity, request.topic),
+      refused: refused && this.explainRefused(access!, identity!, refused.filter, refused.reasonCode),
       isOutputFull: session?.connection.isFull ?? false,
     };
   }
 
-  private denialOf(identity: Identity, filter: string | undefined): string | undefined {
-    const { authorizer } = this.shard;
+  private denialOf(
+    { authorizer }: ListenerAccess,
+    identity: Identity,
+    filter: string | undefined,
+  ): string | undefined {
     if (filter === undefined || authorizer.maySubscribe(identity, filter, 0)) return undefined;
     return authorizer.explain?.(identity, filter) ?? 'the authorizer denies it';
   }
 
-  private explainRefused(identity: Identity, filter: string, reasonCode: number): Inspection['refused'] {
+  private explainRefused(
+    access: ListenerAccess,
+    identity: Identity,
+    filter: string,
+    reasonCode: number,
+  ): Inspection['refused'] {
     const result = filterResult('subscribe', filter, reasonCode);
     const parsed = parseFilter(filter, this.shard.topicLimits);
     if (reasonCode !== REASON.notAuthorized || parsed.kind === 'invalid') return result;
-    return { ...result, reason: this.denialOf(identity, parsed.filter) ?? result.reason };
+    return { ...result, reason: this.denialOf(access, identity, parsed.filter) ?? result.reason };
   }
 }
 
@@ -247,6 +257,7 @@ function connectionViewOf(session: Session): ConnectionView {
     address: remote.remoteAddress,
     port: remote.remotePort,
     transport: remote.transport,
+    listener: connection.access.name,
     protocolVersion: connection.version,
     cleanStart: connection.cleanStart,
     keepAliveSeconds: connection.silenceMsMax / 1500,

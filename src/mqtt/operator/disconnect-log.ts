@@ -1,6 +1,7 @@
 import type { Disconnect } from '../../clients/clients.js';
 import type { ClientKey } from '../../clients/scan.js';
 import type { Identity } from '../../plugin/plugin.js';
+import type { ListenerAccess } from '../auth/listener-access.js';
 import type { Connection } from '../connection/connection.js';
 import type { CloseCause } from '../connection/transport.js';
 
@@ -15,6 +16,8 @@ const UNKNOWN_TENANT = '';
 export interface DisconnectRecord extends Omit<Disconnect, 'node'> {
   /** The client's identity, which tells its permissions. A refused client has none. */
   readonly identity?: Identity;
+  /** The hooks of the listener that the client has used last. */
+  readonly access?: ListenerAccess;
 }
 
 /**
@@ -32,7 +35,16 @@ export class DisconnectLog {
     const { identity } = connection.session;
     const { remoteAddress: address } = connection.remote;
     const atMs = connection.shard.wallMs();
-    this.disconnects.set(identity, { atMs, by, reasonCode, reason, user: identity.user, address, identity });
+    this.disconnects.set(identity, {
+      atMs,
+      by,
+      reasonCode,
+      reason,
+      user: identity.user,
+      address,
+      identity,
+      access: connection.access,
+    });
   }
 
   /** Records that the socket has closed without a DISCONNECT. */

@@ -7,7 +7,7 @@ import {
 } from '../../base/metrics.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
-import type { AuthVersions } from '../auth/recheck.js';
+import type { AuthVersions } from '../auth/listener-access.js';
 import { encodeConnack, encodeUnsupportedVersion } from '../codec/encoder.js';
 import {
   CONNACK,
@@ -39,11 +39,11 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   private accepted: Accepted | null = null;
   private opener: SessionOpener | null = null;
   /** The versions from before the login, so that a change during the handshake is checked afterwards. */
-  private readonly authVersions: AuthVersions;
+  readonly authVersions: AuthVersions;
 
   constructor(connection: Connection) {
     this.connection = connection;
-    this.authVersions = connection.shard.authVersions;
+    this.authVersions = connection.access.versions;
   }
 
   /** Returns the client id and user name for the log, as far as the handshake has established them. */
@@ -82,7 +82,9 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     if (!connection.remote.admitted)
       return this.refuse(
         REASON.quotaExceeded,
-        'the broker has as many connections as limits.connectionsMax allows',
+        connection.access.isLimited
+          ? 'the listener or the broker has as many connections as its connectionsMax allows'
+          : 'the broker has as many connections as limits.connectionsMax allows',
       );
     if (shard.redirectReason > 0)
       return this.refuse(shard.redirectReason, 'this node takes no new clients now');

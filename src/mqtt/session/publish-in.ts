@@ -1,7 +1,7 @@
 /** The broker as the receiver of a client's messages: PUBLISH and PUBREL come in, and PUBACK, PUBREC and PUBCOMP go out. */
 import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
-import { decide, notifyPublished, whenDecided } from '../auth/async-acl.js';
+import { type Decision, decide, notifyPublished, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import { PUBACK, PUBCOMP, PUBREC, REASON } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
@@ -13,8 +13,11 @@ import type { Topic } from '../tenant.js';
 import { InflightIn } from './inflight-in.js';
 import type { Session } from './session.js';
 
-/** Checks a client's PUBLISH and submits it for routing. Reading pauses if too much is pending afterwards. */
-export function receivePublish(session: Session, view: PublishView): void {
+/**
+ * Checks a client's PUBLISH and submits it for routing. Reading pauses if too much is pending afterwards. `mayBurst` is
+ * false if the authorizer must see the next message too.
+ */
+export function receivePublish(session: Session, view: PublishView, mayBurst: boolean): void {
   const { connection, shard } = session;
   const { limits } = shard;
   if (view.qos > limits.qosMax)
@@ -33,7 +36,7 @@ export function receivePublish(session: Session, view: PublishView): void {
     return refusePublish(session, view, REASON.topicNameInvalid);
   }
   if (topic.isReserved) return deny(session, view, topic);
-  if (!shard.permitsAll && !mayPublish(session, topic, view.qos, view.retain === 1))
+  if (!connection.access.permitsAll && !mayPublish(session, topic, view.qos, view.retain === 1))
     return deny(session, view, topic);
   if (view.payloadFormat === 1 && !isUtf8Payload(view)) {
     shard.counters.values[DROPS + DROP.PAYLOAD_FORMAT]! += 1;
@@ -43,7 +46,7 @@ export function receivePublish(session: Session, view: PublishView): void {
   if (shard.observer !== null) notifyPublished(session, view, topic);
   const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
-  if (view.packetEnd < view.burstLimit && !isTraced && allowsBursts(topic, view.qos))
+  if (view.packetEnd < view.burstLimit && mayBurst && !isTraced && allowsBursts(topic, view.qos))
     beginBurst(session, publication, view);
   if (view.qos === 2 && session.inboxConsumer !== null)
     publication.markAttachment = session.inboxConsumer.attachment;
@@ -57,8 +60,8 @@ export function receivePublish(session: Session, view: PublishView): void {
  * Extends a publication into a burst, within the client's limits. No burst is formed if a plugin must see each message.
  */
 function beginBurst(session: Session, publication: Publication, view: PublishView): void {
-  const { observer, hasAsyncAcl, limits, counters } = session.shard;
-  if (observer !== null || hasAsyncAcl || !session.dispatchesAtOnce(publication.topic!)) return;
+  const { observer, limits, counters } = session.shard;
+  if (observer !== null || !session.dispatchesAtOnce(publication.topic!)) return;
   const inbound = view.qos > 0 ? session.inflightIn : null;
   const capacity = Math.min(
     limits.pendingPublishMax - session.pendingCount,
@@ -71,13 +74,31 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
 }
 
 /**
- * Asks `Authorizer.decide` before it handles a PUBLISH. Reading pauses until the answer arrives, so `view` stays valid.
+ * Asks `Authorizer.decide` before it handles a PUBLISH, unless an earlier answer still holds. Reading
+ * pauses until the answer arrives, so `view` stays valid.
  */
 export function decidePublish(session: Session, view: PublishView): void {
-  const { connection, shard, identity } = session;
+  const { connection, identity } = session;
   const topic = session.topics.of(view);
-  const answer =
-    topic === null || decide(shard, identity, 'publish', topic.name, view.qos, view.retain === 1);
+  if (topic === null) return session.ended ? undefined : receivePublish(session, view, false);
+  const { authorizer } = connection.access;
+  const { qos } = view;
+  const retain = view.retain === 1;
+  const acl = (session.publishAcl ??= new PublishAcl());
+  if (acl.isDecided(authorizer, topic, qos, retain, connection.lastReceivedMs))
+    return receivePublish(session, view, true);
+  const answer = decide(connection, identity, 'publish', topic.name, qos, retain);
+  if (answer === true) return receivePublish(session, view, acl.keepDecision(authorizer, topic, qos, retain));
+  awaitDecision(session, view, topic, answer);
+}
+
+function awaitDecision(
+  session: Session,
+  view: PublishView,
+  topic: Topic,
+  answer: Decision | Promise<Decision>,
+): void {
+  const { connection, shard } = session;
   if (answer instanceof Promise) {
     connection.memory.keep();
     connection.pauseForAuthorizer();
@@ -86,11 +107,11 @@ export function decidePublish(session: Session, view: PublishView): void {
     if (session.ended) return;
     // MQTT 3 can only acknowledge a message, which would lose it. The client sends it again after it has reconnected.
     if (isAllowed === null && view.qos > 0 && connection.version < 5) {
-      logDenial(session, view, topic!);
+      logDenial(session, view, topic);
       return connection.fail(REASON.implementationSpecificError, '4.13', 'the rights cannot be checked now');
     }
     session.isRefused = !isAllowed;
-    receivePublish(session, view);
+    receivePublish(session, view, false);
     session.isRefused = false;
     connection.resumeAfterAuthorizer();
   });
@@ -136,7 +157,13 @@ function retainAgain(session: Session, view: PublishView, topic: Topic): void {
 function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean): boolean {
   if (session.isRefused) return false;
   session.publishAcl ??= new PublishAcl();
-  return session.publishAcl.mayPublish(session.shard.authorizer, session.identity, topic, qos, retain);
+  return session.publishAcl.mayPublish(
+    session.connection.access.authorizer,
+    session.identity,
+    topic,
+    qos,
+    retain,
+  );
 }
 
 function logDenial(
@@ -147,7 +174,7 @@ function logDenial(
   shard.clientLog.denied(connection, tenant.name, 'publish', topic.name, () =>
     topic.isReserved
       ? undefined
-      : shard.authorizer.explain?.(identity, topic.name, 'publish', qos, retain === 1),
+      : connection.access.authorizer.explain?.(identity, topic.name, 'publish', qos, retain === 1),
   );
 }
 

@@ -88,7 +88,7 @@ export class SessionOpener {
     const detail =
       isReserved(topic) && action === 'publish'
         ? undefined
-        : connection.shard.authorizer.explain?.(identity, topic, action, qos, retain);
+        : connection.access.authorizer.explain?.(identity, topic, action, qos, retain);
     if (decision === null)
       handshake.refuse(REASON.serverUnavailable, 'the rights cannot be checked now', undefined, detail);
     else
@@ -101,13 +101,13 @@ export class SessionOpener {
   }
 
   private mayPublishWill(): Decision | Promise<Decision> {
-    const { identity } = this;
+    const { identity, connection } = this;
     const { will } = this.packet;
     if (will === null) return true;
-    const { shard } = this.connection;
     const { topic, qos, retain } = will;
-    if (isReserved(topic) || !shard.authorizer.mayPublish(identity, topic, qos, retain)) return false;
-    return decide(shard, identity, 'publish', topic, qos, retain);
+    if (isReserved(topic) || !connection.access.authorizer.mayPublish(identity, topic, qos, retain))
+      return false;
+    return decide(connection, identity, 'publish', topic, qos, retain);
   }
 
   private claimId(): void {
@@ -211,7 +211,7 @@ export class SessionOpener {
     this.isAwaitingReply = false;
     this.session = session;
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
-    whenDecided(shard, decideFilters(shard, identity, requests), decided => {
+    whenDecided(shard, decideFilters(connection, identity, requests), decided => {
       if (this.handshake.isOver) return;
       // A stored subscription must not be dropped because a server is down.
       const open = requests[decided.lastIndexOf(null)];
@@ -237,7 +237,8 @@ export class SessionOpener {
   attachStored(session: Session): void {
     for (const { filter, parsed, options, subscriptionId } of this.stored)
       attach(session, filter, parsed, options, subscriptionId);
-    if (!session.shard.permitsAll) recheckSubscriptions(session); // The rules or the user may have changed.
+    // The rules, the user or the listener may have changed.
+    if (!this.connection.access.permitsAll) recheckSubscriptions(session);
     for (const { filter } of this.refused) drop(session, filter);
   }
 

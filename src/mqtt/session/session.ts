@@ -1,8 +1,8 @@
 import { STATUS } from '../../contract/contract.js';
 import type { Identity } from '../../plugin/plugin.js';
+import type { AuthVersions } from '../auth/listener-access.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { ReadAcl } from '../auth/read-acl.js';
-import type { AuthVersions } from '../auth/recheck.js';
 import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { Publication } from '../publish/publication.js';
@@ -77,7 +77,7 @@ export class Session extends Publisher {
     this.connection = connection;
     this.tenant = tenant;
     this.identity = identity;
-    this.authVersions = shard.authVersions;
+    this.authVersions = connection.access.versions;
     this.clientId = identity.clientId;
     this.supportsReasonCodes = connection.version === 5;
     this.sourceKey = shard.sourceKeyOf(identity.clientId);

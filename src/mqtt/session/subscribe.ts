@@ -128,7 +128,7 @@ export class Subscribing extends Control {
     const { session, packet } = this;
     (session.retainedFeed ??= new RetainedFeed(session)).beginSubscribe();
     pruneDecisions(session);
-    const answers = decideFilters(session.shard, session.identity, packet.subscriptions);
+    const answers = decideFilters(session.connection, session.identity, packet.subscriptions);
     whenDecided(session.shard, answers, decided => {
       this.decided = decided;
       super.begin();
@@ -260,7 +260,8 @@ function refusal(
   id: number,
   isDecided: Decision = true,
 ): number {
-  const { features, limits, authorizer, counters } = session.shard;
+  const { features, limits, counters } = session.shard;
+  const { authorizer } = session.connection.access;
   const code = unsupported(features, filter);
   if (code !== 0 || filter.kind === 'invalid') return code;
   if (id !== 0 && !features.subscriptionIdentifiers) return REASON.subscriptionIdentifiersNotSupported;

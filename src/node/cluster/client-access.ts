@@ -48,9 +48,16 @@ export class ClientAccess implements ClusterPart {
           levelBytesMax: limits.topicLevelBytesMax,
           topicBytesMax: limits.topicBytesMax,
         },
-        packetBytesMax: limits.packetBytesMax,
-        qosMax: limits.qosMax,
-        retain: features.retain,
+        // A reload changes these three.
+        get packetBytesMax() {
+          return limits.packetBytesMax;
+        },
+        get qosMax() {
+          return limits.qosMax;
+        },
+        get retain() {
+          return features.retain;
+        },
       },
       nodes: () => this.nodes(),
       lost,

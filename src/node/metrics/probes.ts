@@ -3,6 +3,7 @@ import { X509Certificate } from 'node:crypto';
 import { readFile, statfs } from 'node:fs/promises';
 import { totalmem } from 'node:os';
 import type { Config } from '../../config/config.js';
+import { isTls, listenersOf } from '../../config/listeners.js';
 import type { CertificateReading, DiskReading, MemoryReading } from '../../monitor/alarms.js';
 
 export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isFull'> | undefined> {
@@ -29,9 +30,9 @@ export async function probeCertificates({
   rpc,
   admin,
 }: Config): Promise<CertificateReading[]> {
+  const secure = listenersOf({ listeners }).filter(isTls);
   const files = {
-    'listeners.tls.certFile': listeners.tls.enabled ? listeners.tls.certFile : undefined,
-    'listeners.wss.certFile': listeners.wss.enabled ? listeners.wss.certFile : undefined,
+    ...Object.fromEntries(secure.map(({ name, certFile }) => [`listeners.${name}.certFile`, certFile])),
     'cluster.tls.certFile': cluster.tls.certFile,
     'rpc.tls.certFile': rpc.tls.certFile,
     'admin.tls.certFile': admin.tls.certFile,

@@ -35,7 +35,7 @@ import type { NodeState } from '../../monitor/monitor.js';
 import type { Figures } from '../../monitor/reports.js';
 import { groupsOf } from '../modules.js';
 import { packageVersion } from '../process/version.js';
-import type { OpenListener } from '../threads/mqtt-worker.js';
+import type { OpenListener } from '../threads/listeners.js';
 import type { Thread } from '../threads/threads.js';
 import { probeCertificates, probeDisk, probeMemory } from './probes.js';
 
@@ -127,11 +127,10 @@ export class Sampler {
         uptimeMs: Math.round(process.uptime() * 1_000),
         utilization: rounded(Math.max(...blocks.map(({ values }) => values[LOOP_UTILIZATION]!))),
         residentBytes: process.memoryUsage.rss(),
-        listeners: listeners().map(({ kind, port }) => ({
-          kind,
-          port,
-          path: kind === 'ws' || kind === 'wss' ? config.listeners[kind].path : undefined,
-        })),
+        listeners: listeners().map(({ name, kind, port }) => {
+          const settings = config.listeners[name];
+          return { name, kind, port, path: settings && 'path' in settings ? settings.path : undefined };
+        }),
       },
       offlineSessions: total(blocks, SESSIONS + CONNECTED_KINDS),
       stores: groupsOf(config).map((group, at) => {

@@ -2,20 +2,22 @@ import { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import type { Config } from '../../config/config.js';
-import type { ListenerKind } from '../../config/security.js';
+import { authOf, isTls } from '../../config/listeners.js';
 
 /** Returns a hint for trying a listener: a command to paste, or a call of MQTT.js for WebSockets. */
-export function listenerHint(config: Config, kind: ListenerKind, host: string, port: number): string {
-  const certificate = kind === 'tls' || kind === 'wss' ? config.listeners[kind].certFile : undefined;
-  const { name, authority } = trusted(certificate, reachable(host));
-  const user =
-    config.auth.passwordFile === undefined && config.auth.login.length === 0 ? '' : ' -u USER -P PASSWORD';
-  if (kind === 'ws' || kind === 'wss') {
+export function listenerHint(config: Config, listener: string, host: string, port: number): string {
+  const settings = { ...config.listeners[listener]!, name: listener };
+  const { name, authority } = trusted(isTls(settings) ? settings.certFile : undefined, reachable(host));
+  const { passwordFile, login } = authOf(config, settings);
+  const isOpen = (passwordFile === undefined && login.length === 0) || settings.auth.anonymous === true;
+  const user = isOpen ? '' : ' -u USER -P PASSWORD';
+  if (settings.kind === 'ws' || settings.kind === 'wss') {
     const authority = name.includes(':') ? `[${name}]` : name;
-    return `MQTT.js: mqtt.connect('${kind}://${authority}:${port}${config.listeners[kind].path}')`;
+    return `MQTT.js: mqtt.connect('${settings.kind}://${authority}:${port}${settings.path}')`;
   }
-  const secure = kind === 'tls' ? ` --cafile ${authority}` : '';
-  return `mosquitto_sub -h ${name} -p ${port}${secure}${user} -t 'demo/#' -v`;
+  const address = settings.kind === 'unix' ? `--unix ${host}` : `-h ${name} -p ${port}`;
+  const secure = settings.kind === 'tls' ? ` --cafile ${authority}` : '';
+  return `mosquitto_sub ${address}${secure}${user} -t 'demo/#' -v`;
 }
 
 /** Returns a host name that the listener's certificate covers, and the CA file with which a client verifies it. */

@@ -57,3 +57,8 @@ export function createLog(settings: Config['log'], thread: string, stream?: Node
   );
   return logger;
 }
+
+/** Changes the level of a log that {@link createLog} has made. */
+export function setLogLevel(log: Log, level: Config['log']['level']): void {
+  (log as Logger).level = level;
+}

@@ -12,8 +12,10 @@ const EVENTS = 4;
 /** Copies the counters of a thread's listeners into its counter block, and logs refused clients once a minute. */
 export class ListenerWatch {
   private readonly admission: Admission;
-  private readonly input: AdmissionInput;
+  input: AdmissionInput;
   private readonly log: Log;
+  /** The counts that have been added to the block so far, because several listeners share a transport. */
+  private readonly added = new WeakMap<Listener, readonly number[]>();
   private reported = 0;
   private reportedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -24,12 +26,13 @@ export class ListenerWatch {
   }
 
   sample(listeners: readonly Listener[], { values }: CounterBlock, nowMs: number): void {
-    for (const { transport, counters } of listeners) {
-      const base = LISTENER_EVENTS + TRANSPORT_INDEX[transport] * EVENTS;
-      values[base] = counters.accepted;
-      values[base + 1] = counters.refusedAtLimit;
-      values[base + 2] = counters.handshakeFailed;
-      values[base + 3] = counters.acceptErrors;
+    for (const listener of listeners) {
+      const { accepted, refusedAtLimit, handshakeFailed, acceptErrors } = listener.counters;
+      const counts = [accepted, refusedAtLimit, handshakeFailed, acceptErrors];
+      const base = LISTENER_EVENTS + TRANSPORT_INDEX[listener.transport] * EVENTS;
+      const before = this.added.get(listener);
+      for (const [at, count] of counts.entries()) values[base + at]! += count - (before?.[at] ?? 0);
+      this.added.set(listener, counts);
     }
     const refused = this.admission.refused - this.reported;
     if (refused === 0 || nowMs - this.reportedAtMs < LOG_MS) return;

@@ -1,21 +1,20 @@
-import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { readWritten } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
-import { LISTENER_KINDS, type ListenerKind } from '../../config/security.js';
-import type {
-  Accept,
-  ConnectionSlots,
-  Listener,
-  ListenerOptions,
-  OnRejected,
-} from '../../mqtt/connection/transport.js';
+import {
+  isTls,
+  type ListenerKind,
+  type ListenerSettings,
+  listenersOf,
+  type TlsListenerSettings,
+} from '../../config/listeners.js';
+import type { Accept, Listener, ListenerOptions } from '../../mqtt/connection/transport.js';
 import { listenTcp } from '../../mqtt/io/tcp.js';
 import { listenTls } from '../../mqtt/io/tls.js';
 import { checkTlsFiles, type TlsFiles } from '../../mqtt/io/tls-files.js';
 import { chooseWebSockets, listenWs, type WebSocketChoice } from '../../mqtt/io/ws.js';
-import type { OpenListener } from './mqtt-worker.js';
-import { TlsRenewal } from './tls-renewal.js';
+
+/** Opens the socket of one configured listener in an mqtt thread. */
 
 /** The time-out for the PROXY header and the TLS handshake. */
 const HANDSHAKE_TIMEOUT_MS = 10_000;
@@ -27,50 +26,45 @@ const PASSPHRASE_BYTES_MAX = 4096;
 const WS_HELD_BYTES = 4 * 1024 * 1024;
 const WS_HELD_TOTAL_BYTES = 256 * 1024 * 1024;
 
-/**
- * Opens the configured listeners in this thread. A listener in `opened` reuses that descriptor or port, and the others
- * bind their own. If one fails, the listeners opened so far are closed and the error is rethrown.
- */
-export async function openListeners(
-  config: Config,
-  accept: Accept,
-  slots: ConnectionSlots,
-  opened: readonly OpenListener[],
-  onRejected: OnRejected,
-): Promise<Listener[]> {
-  const listeners: Listener[] = [];
-  try {
-    for (const kind of LISTENER_KINDS) {
-      if (!config.listeners[kind].enabled) continue;
-      const shared = opened.find(other => other.kind === kind);
-      listeners.push(await open(config, kind, accept, { slots, onRejected }, shared));
-    }
-  } catch (error) {
-    await Promise.all(listeners.map(listener => listener.destroy()));
-    throw error;
-  }
-  return listeners;
+/** The address of a listener. A Unix socket has its path as `host`, and the port 0. */
+export interface OpenListener {
+  readonly name: string;
+  readonly kind: ListenerKind;
+  readonly host: string;
+  readonly port: number;
+}
+
+/** The part of a listener that all threads share. */
+export interface SharedListener extends OpenListener {
+  /** The memory from `listenerMemory`. */
+  readonly memory: SharedArrayBuffer;
+  /** The descriptor to accept on, or -1 if the thread binds `port` itself. */
+  readonly fd: number;
+  /** True if the main thread or another mqtt thread has the port already. */
+  readonly isBound: boolean;
 }
 
 /** Checks that the certificates and keys of the TLS listeners are readable and match. Throws SHOAL_TLS_CERTIFICATE. */
 export async function checkListenerFiles(config: Config): Promise<void> {
-  for (const kind of ['tls', 'wss'] as const)
-    if (config.listeners[kind].enabled) await checkTlsFiles(await tlsFiles(config, kind));
+  for (const listener of listenersOf(config).filter(isTls)) await checkTlsFiles(await tlsFiles(listener));
 }
 
-async function open(
-  config: Config,
-  kind: ListenerKind,
+/** One WebSocket message may hold several packets, and an oversized packet must get its reason code (0x95). */
+export function messageBytesFor({ packetBytesMax, connectBytesMax }: Config['limits']): number {
+  return 2 * Math.max(packetBytesMax, connectBytesMax);
+}
+
+export async function openListener(
+  settings: ListenerSettings,
+  limits: Config['limits'],
+  { host, port, fd, isBound }: SharedListener,
   accept: Accept,
   about: Pick<ListenerOptions, 'slots' | 'onRejected'>,
-  shared: OpenListener | undefined,
 ): Promise<Listener> {
-  const { limits } = config;
-  const settings = config.listeners[kind];
   const common = {
-    host: settings.host,
-    port: shared?.port ?? settings.port,
-    fd: shared === undefined || shared.fd < 0 ? undefined : shared.fd,
+    host,
+    port,
+    fd: fd < 0 ? undefined : fd,
     ...about,
     endTimeoutMs: END_TIMEOUT_MS,
     backlog: settings.backlog,
@@ -78,66 +72,53 @@ async function open(
     handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS,
     tcpKeepAliveSeconds: TCP_KEEP_ALIVE_SECONDS,
   };
-  if (kind === 'ws' || kind === 'wss') {
-    const web = config.listeners[kind];
-    return listenWs(
-      {
-        ...common,
-        path: web.path,
-        // One WebSocket message may hold several packets, and an oversized packet must get its reason code (0x95).
-        messageBytesMax: 2 * Math.max(limits.packetBytesMax, limits.connectBytesMax),
-        heldBytesMax: Math.max(WS_HELD_BYTES, limits.packetBytesMax),
-        heldTotalBytesMax: WS_HELD_TOTAL_BYTES,
-        origins: web.origins,
-        addressHeader: web.trustForwardedFor ? 'x-forwarded-for' : undefined,
-        exclusive: shared === undefined,
-        tls: kind === 'wss' ? await tlsFiles(config, kind) : undefined,
-        requestClientCertificate: clientCertificate(config, kind),
-      },
-      accept,
-      webSocketsOf(config, kind)!.library,
-    );
-  }
-  if (kind === 'tcp') return listenTcp(common, accept);
-  const requestClientCertificate = clientCertificate(config, kind);
-  return listenTls({ ...common, tls: await tlsFiles(config, kind), requestClientCertificate }, accept);
+  if (settings.kind === 'unix') return listenTcp({ ...common, tcpKeepAliveSeconds: 0 }, accept, 'net');
+  if (settings.kind === 'tcp') return listenTcp(common, accept);
+  const requestClientCertificate = clientCertificate(settings);
+  if (settings.kind === 'tls')
+    return listenTls({ ...common, tls: await tlsFiles(settings), requestClientCertificate }, accept);
+  return listenWs(
+    {
+      ...common,
+      path: settings.path,
+      messageBytesMax: messageBytesFor(limits),
+      heldBytesMax: Math.max(WS_HELD_BYTES, limits.packetBytesMax),
+      heldTotalBytesMax: WS_HELD_TOTAL_BYTES,
+      origins: settings.origins,
+      addressHeader: settings.trustForwardedFor ? 'x-forwarded-for' : undefined,
+      exclusive: !isBound,
+      tls: settings.kind === 'wss' ? await tlsFiles(settings) : undefined,
+      requestClientCertificate,
+    },
+    accept,
+    webSocketsOf(settings)!.library,
+  );
 }
 
-function clientCertificate(config: Config, kind: ListenerKind): 'off' | 'optional' | 'required' {
-  return kind === 'tls' || kind === 'wss' ? config.listeners[kind].clientCertificate : 'off';
+function clientCertificate(settings: ListenerSettings): 'off' | 'optional' | 'required' {
+  return isTls(settings) ? settings.clientCertificate : 'off';
 }
 
-/** Returns the WebSocket library that serves a listener, or undefined for TCP and TLS listeners. */
-export function webSocketsOf(config: Config, kind: ListenerKind): WebSocketChoice | undefined {
-  if (kind !== 'ws' && kind !== 'wss') return undefined;
-  const { proxyProtocol, library } = config.listeners[kind];
-  if (library === 'ws') return { library, reason: `listeners.${kind}.library is ws` };
-  const { certFile, keyFile } = config.listeners.wss;
-  const pemFiles = kind === 'ws' ? [] : [certFile, keyFile].filter(path => path !== undefined);
-  const requestClientCertificate = clientCertificate(config, kind);
-  return chooseWebSockets({ proxyProtocol, requestClientCertificate, pemFiles });
+/** Returns the WebSocket library that serves a listener, or undefined for other kinds. */
+export function webSocketsOf(settings: ListenerSettings): WebSocketChoice | undefined {
+  if (settings.kind !== 'ws' && settings.kind !== 'wss') return undefined;
+  const { name, proxyProtocol, library } = settings;
+  if (library === 'ws') return { library, reason: `listeners.${name}.library is ws` };
+  const pemFiles = isTls(settings)
+    ? [settings.certFile, settings.keyFile].filter(path => path !== undefined)
+    : [];
+  return chooseWebSockets({ proxyProtocol, requestClientCertificate: clientCertificate(settings), pemFiles });
 }
 
-async function tlsFiles(config: Config, kind: 'tls' | 'wss'): Promise<TlsFiles> {
-  const { certFile, keyFile, passphraseFile, caFile } = config.listeners[kind];
+export async function tlsFiles(settings: TlsListenerSettings): Promise<TlsFiles> {
+  const { name, certFile, keyFile, passphraseFile, caFile } = settings;
   if (certFile === undefined || keyFile === undefined)
     throw new ShoalError(
       'SHOAL_TLS_CERTIFICATE',
-      `listeners.${kind} is enabled without listeners.${kind}.certFile and listeners.${kind}.keyFile`,
+      `listeners.${name} is enabled without listeners.${name}.certFile and listeners.${name}.keyFile`,
     );
   const passphrase = passphraseFile === undefined ? undefined : await readPassphrase(passphraseFile);
   return { keyFile, certificateFile: certFile, authorityFile: caFile, passphrase };
-}
-
-/** Reloads the certificates of the TLS listeners whenever their files change. */
-export function renewCertificates(config: Config, listeners: readonly Listener[], log: Log): TlsRenewal[] {
-  return listeners.flatMap(listener => {
-    const kind = listener.transport;
-    if (kind !== 'tls' && kind !== 'wss') return [];
-    const { certFile, keyFile, caFile, passphraseFile } = config.listeners[kind];
-    const paths = [certFile, keyFile, caFile, passphraseFile].filter(path => path !== undefined);
-    return [new TlsRenewal(listener, () => tlsFiles(config, kind), paths, log)];
-  });
 }
 
 async function readPassphrase(file: string): Promise<string> {

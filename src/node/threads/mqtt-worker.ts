@@ -7,14 +7,13 @@ import { SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
 import { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import type { Config } from '../../config/config.js';
-import type { ListenerKind } from '../../config/security.js';
+import { authSettingsOf } from '../../config/listeners.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import type { EventBatch } from '../../monitor/events.js';
 import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
-import type { Listener } from '../../mqtt/connection/transport.js';
 import { ShardMonitor } from '../../mqtt/monitor/shard-monitor.js';
 import { shardResponder } from '../../mqtt/operator/responder.js';
 import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
@@ -31,7 +30,7 @@ import type { LinkMemory, MeshPart } from '../../shard/shard.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
-import { createLog } from '../process/log.js';
+import { createLog, setLogLevel } from '../process/log.js';
 import { HashPool } from './hash-pool.js';
 import {
   type LinksControl,
@@ -40,8 +39,9 @@ import {
   listenForLinks,
   ThreadLinks,
 } from './links.js';
+import { ListenerSet } from './listener-set.js';
 import { ListenerWatch } from './listener-watch.js';
-import { openListeners, renewCertificates } from './listeners.js';
+import type { SharedListener } from './listeners.js';
 import { OwnClients } from './own-clients.js';
 import { type AnswerReport, type QuestionControl, QuestionServer } from './questions.js';
 
@@ -75,21 +75,16 @@ export interface AdmissionInput {
   readonly isLimitedByOpenFiles: boolean;
 }
 
-/** The bound address of a listener, and its descriptor for the other mqtt threads. */
-export interface OpenListener {
-  readonly kind: ListenerKind;
-  readonly host: string;
-  readonly port: number;
-  readonly fd: number;
-}
-
 export type MqttControl =
   | LinksControl
   | QuestionControl
   /** Publish these events of the stores on `$SYS`. */
   | EventBatch
-  /** Open the listeners, and reuse the descriptors and ports in `opened`. */
-  | { readonly kind: 'listen'; readonly opened: readonly OpenListener[] }
+  | { readonly kind: 'listen'; readonly listener: SharedListener }
+  /** Open the hooks of this configuration, and use it for the listeners that are added before `end-reload`. */
+  | { readonly kind: 'prepare-reload'; readonly config: Config }
+  /** Put the prepared configuration in force with these limits, or discard it. The thread answers with `reloaded`. */
+  | { readonly kind: 'end-reload'; readonly isCommitted: boolean; readonly admission: AdmissionInput }
   | { readonly kind: 'peer-replaced'; readonly peer: number; readonly link: LinkMemory }
   | { readonly kind: 'peer-removed'; readonly peer: number }
   /** The store thread of each tenant that is not in the default group. */
@@ -119,8 +114,11 @@ export type MqttReport =
   | EventBatch
   | ({ readonly kind: 'traced' } & TraceBatch)
   | { readonly kind: 'ready' }
-  | { readonly kind: 'listening'; readonly opened: readonly OpenListener[] }
-  | { readonly kind: 'listen-failed'; readonly code: ErrorCode; readonly message: string }
+  | { readonly kind: 'listening'; readonly port: number; readonly fd: number }
+  | { readonly kind: 'prepared' }
+  | { readonly kind: 'reloaded' }
+  /** Answers `listen` or `prepare-reload`. */
+  | { readonly kind: 'refused'; readonly code: ErrorCode; readonly message: string }
   | { readonly kind: 'drained' };
 
 /** A program that embeds the broker, as the broker's single mqtt thread sees it. */
@@ -154,7 +152,7 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
     log,
   };
   const hashing = new HashPool(input.hashThreads, input.cpu >= 0);
-  const configured = await openAuth(input.config, env, hashing.check);
+  const configured = await openAuth(authSettingsOf(input.config), env, hashing.check);
   const auth = embedder?.hooks(configured) ?? configured;
   const port = input.remote === undefined ? undefined : await listenForLinks(input.config);
   const worker = new MqttWorker(input, env, auth, port, embedder);
@@ -171,9 +169,11 @@ class MqttWorker {
   readonly stopped: Promise<void>;
   private readonly port: MessagePort;
   private readonly env: Env;
-  private readonly config: Config;
+  private config: Config;
   private readonly counters: CounterBlock;
-  private readonly auth: Auth;
+  private auth: Auth;
+  /** The configuration and hooks of a reload that is not committed yet. */
+  private prepared: { readonly config: Config; readonly auth: Auth } | undefined;
   private readonly mesh: Mesh;
   private readonly links: ThreadLinks | undefined;
   private readonly ownClients: OwnClients | undefined;
@@ -185,8 +185,7 @@ class MqttWorker {
   private readonly admission: Admission;
   private readonly watch: ListenerWatch;
   private readonly questions: QuestionServer;
-  private listeners: Listener[] = [];
-  private renewals: Closable[] = [];
+  private readonly listeners: ListenerSet;
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
   private readonly onUncaught = (error: unknown) => this.fail(error);
@@ -240,6 +239,7 @@ class MqttWorker {
       takeConnect: this.admission.takeConnect,
       schedule: () => this.loop.schedule(),
     });
+    this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.monitor = this.openMonitor();
     this.mesh.onDrained = () => this.shard.onDrained();
     this.loop = new TurnLoop(this.mesh, () => {
@@ -262,7 +262,6 @@ class MqttWorker {
     return new ShardMonitor(this.shard, batch => this.post({ kind: 'traced', ...batch }), {
       node: this.config.node.name,
       settings: this.config.events,
-      portOf: kind => this.listeners.find(({ transport }) => transport === kind)?.port,
       post: events => this.post({ kind: 'events', events }),
     });
   }
@@ -304,13 +303,20 @@ class MqttWorker {
     this.shard.tick();
     this.shard.monitor?.tick();
     sampleRings(this.mesh, this.counters);
-    this.watch.sample(this.listeners, this.counters, performance.now());
+    const listeners = [...this.listeners.listeners, ...this.listeners.takeRetired()];
+    this.watch.sample(listeners, this.counters, performance.now());
   };
 
   private readonly onControl = (control: MqttControl): void => {
     switch (control.kind) {
       case 'listen':
-        this.listen(control.opened);
+        this.answer(this.listen(control.listener));
+        return;
+      case 'prepare-reload':
+        this.answer(this.prepareReload(control.config));
+        return;
+      case 'end-reload':
+        this.endReload(control).catch(this.fail);
         return;
       case 'peer-replaced':
         this.mesh.replace(control.peer, control.link);
@@ -354,21 +360,49 @@ class MqttWorker {
     }
   };
 
-  private listen(opened: readonly OpenListener[]): void {
-    openListeners(this.config, this.shard.accept, this.admission, opened, this.shard.notAdmitted).then(
-      listeners => {
-        this.listeners = listeners;
-        this.renewals = renewCertificates(this.config, listeners, this.env.log);
-        this.post({
-          kind: 'listening',
-          opened: listeners.map(({ transport, host, port, fd }) => ({ kind: transport, host, port, fd })),
-        });
-      },
+  private answer(report: Promise<MqttReport>): void {
+    report.then(
+      done => this.post(done),
       error => {
         if (!(error instanceof ShoalError)) return this.fail(error);
-        this.post({ kind: 'listen-failed', code: error.code, message: error.message });
+        this.post({ kind: 'refused', code: error.code, message: error.message });
       },
     );
+  }
+
+  private async listen(shared: SharedListener): Promise<MqttReport> {
+    const { config = this.config, auth = this.auth } = this.prepared ?? {};
+    const { port, fd } = await this.listeners.open(shared, config, auth);
+    return { kind: 'listening', port, fd };
+  }
+
+  private async prepareReload(config: Config): Promise<MqttReport> {
+    this.prepared = { config, auth: await this.auth.reopen(authSettingsOf(config)) };
+    return { kind: 'prepared' };
+  }
+
+  private async endReload({
+    isCommitted,
+    admission,
+  }: Extract<MqttControl, { kind: 'end-reload' }>): Promise<void> {
+    const { prepared } = this;
+    const unused = isCommitted ? this.auth : prepared?.auth;
+    this.prepared = undefined;
+    if (isCommitted) this.commit(prepared!.config, prepared!.auth, admission);
+    await this.listeners.apply(this.config, this.auth, this.willPolicy);
+    await unused?.close();
+    if (isCommitted) await this.auth.reload();
+    this.post({ kind: 'reloaded' });
+  }
+
+  private commit(config: Config, auth: Auth, admission: AdmissionInput): void {
+    const { limits, features, log } = config;
+    this.config = config;
+    this.auth = auth;
+    this.shard.reconfigure(limits, features, auth.observer);
+    this.admission.setLimits({ ...limits, connectionsMax: admission.connectionsMax });
+    this.watch.input = admission;
+    setLogLevel(this.env.log, log.level);
   }
 
   /**
@@ -389,7 +423,7 @@ class MqttWorker {
   }
 
   private async drain(): Promise<void> {
-    await Promise.all(this.listeners.map(listener => listener.close()));
+    await this.listeners.stopAccepting();
     this.shard.drain(this.willPolicy);
     const polling = setInterval(() => {
       if (!this.shard.idle) return;
@@ -403,12 +437,12 @@ class MqttWorker {
     clearInterval(this.timer);
     this.questions.close();
     await this.vitals.close();
-    for (const renewal of this.renewals) renewal.close();
-    await Promise.all(this.listeners.map(listener => listener.destroy()));
+    await this.listeners.destroy();
     this.links?.close();
     this.loop.close();
     this.mesh.flush();
     this.mesh.close();
+    await this.prepared?.auth.close();
     await this.auth.close();
     this.port.close();
     process.off('uncaughtException', this.onUncaught);

@@ -117,6 +117,18 @@ export class Thread {
     });
   }
 
+  /** Sends a request and resolves with its answer. Rejects if the thread refuses it, or ends first. */
+  async ask<K extends Report['kind']>(request: Control, kind: K): Promise<Extract<Report, { kind: K }>> {
+    const answer: Promise<Report> = this.next<K | 'refused'>(kind, 'refused');
+    this.send(request);
+    const died = this.ended.then(() => {
+      throw new Error(`thread ${this.name} ended before it answered ${request.kind}`);
+    });
+    const report = await Promise.race([answer, died]);
+    if (report.kind === 'refused') throw new ShoalError(report.code, report.message);
+    return report as Extract<Report, { kind: K }>;
+  }
+
   /** Stops the thread. If it has not ended within `timeoutMs`, it is terminated and an error is logged. */
   async stop(timeoutMs: number): Promise<void> {
     this.send({ kind: 'stop' });

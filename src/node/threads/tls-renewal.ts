@@ -11,6 +11,7 @@ const CHECK_MS = 1000;
  * certificate are written one after the other, so a change is applied only when two checks in a row see the same files.
  */
 export class TlsRenewal implements Closable {
+  private readonly name: string;
   private readonly listener: Listener;
   private readonly read: () => Promise<TlsFiles>;
   private readonly paths: readonly string[];
@@ -21,7 +22,14 @@ export class TlsRenewal implements Closable {
   private isChecking = false;
 
   /** `paths` are all files that `read` and the listener read. */
-  constructor(listener: Listener, read: () => Promise<TlsFiles>, paths: readonly string[], log: Log) {
+  constructor(
+    name: string,
+    listener: Listener,
+    read: () => Promise<TlsFiles>,
+    paths: readonly string[],
+    log: Log,
+  ) {
+    this.name = name;
     this.listener = listener;
     this.read = read;
     this.paths = paths;
@@ -43,18 +51,21 @@ export class TlsRenewal implements Closable {
   }
 
   private async renew(now: string): Promise<void> {
-    const { transport, port } = this.listener;
+    const {
+      name,
+      listener: { port },
+    } = this;
     this.applied = now;
     try {
       await this.listener.renewTls?.(await this.read());
       this.log.info(
-        { listener: transport, port, files: this.paths },
+        { listener: name, port, files: this.paths },
         'new connections see the changed certificate',
       );
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
       this.log.error(
-        { listener: transport, port, reason },
+        { listener: name, port, reason },
         'a changed certificate cannot be used; the previous one stays in force',
       );
     }

@@ -5,6 +5,8 @@ const KEY_LENGTH_MAX = 1024;
 
 /** Keeps answers for a while, and lets equal questions that are under way share one request. Failures are not kept. */
 export class AnswerCache<Answer> {
+  /** The monotonic time at which the answer ends that `get` has last returned at once. */
+  lastUntilMs = 0;
   private readonly clock: Clock;
   private readonly keptMs: number;
   private readonly entriesMax: number;
@@ -23,7 +25,10 @@ export class AnswerCache<Answer> {
   get(key: string, request: () => Promise<Answer>): Answer | Promise<Answer> {
     const entry = this.young.get(key) ?? this.old.get(key);
     const nowMs = this.clock.monotonicMs();
-    if (entry !== undefined && nowMs < entry.untilMs) return entry.answer;
+    if (entry !== undefined && nowMs < entry.untilMs) {
+      this.lastUntilMs = entry.untilMs;
+      return entry.answer;
+    }
     let pending = this.underWay.get(key);
     if (pending === undefined) {
       pending = request()

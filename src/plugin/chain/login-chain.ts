@@ -15,7 +15,13 @@ import {
 export interface LoginLink {
   /** The link's name in the log, such as `auth.login[0] (jwt)`. */
   readonly name: string;
+  /** See `Grant.source`. */
+  readonly source: string;
   readonly authenticator: LinkAuthenticator;
+  /** The only tenant that the link's listener serves. */
+  readonly tenant?: string | undefined;
+  /** True if a login of the default tenant is meant for that tenant, and so cannot join the listener's. */
+  readonly namesTenants?: boolean;
   /** True if the link decides on every client, whatever `hasUser` says. */
   readonly isFinal?: boolean;
 }
@@ -79,8 +85,10 @@ export class LoginChain implements Authenticator {
 
   /** Asks only the link that admitted the client. */
   isKnown(identity: Identity): boolean {
-    const link = this.links.find(({ name }) => name === identity.grant?.link);
-    return link?.authenticator.isKnown?.(identity) ?? true;
+    const { grant } = identity;
+    const link = this.links.find(({ source }) => source === grant?.source);
+    const admitted = grant?.hasListenerTenant ? { ...identity, tenant: DEFAULT_TENANT } : identity;
+    return link?.authenticator.isKnown?.(admitted) ?? true;
   }
 }
 
@@ -94,7 +102,17 @@ function decidedBy(link: LoginLink, request: AuthRequest, decision: AuthDecision
     };
   const { established, remoteAddress, certificate } = request;
   const peer = established?.grant?.peer ?? { remoteAddress, commonName: certificate?.commonName ?? '' };
-  return { ...decision, grant: { ...decision.terms, link: link.name, peer } };
+  const grant = { ...decision.terms, link: link.name, source: link.source, peer };
+  const { tenant = decision.tenant } = link;
+  if (tenant === decision.tenant) return { ...decision, grant };
+  if (decision.tenant === DEFAULT_TENANT && (!link.namesTenants || isAnonymous(request)))
+    return { ...decision, tenant, grant: { ...grant, hasListenerTenant: true } };
+  const tenants = `${JSON.stringify(decision.tenant)}, but the listener serves only ${JSON.stringify(tenant)}`;
+  return wrongLogin(`${link.name}: the login belongs to the tenant ${tenants}`);
+}
+
+function isAnonymous(request: AuthRequest): boolean {
+  return showsNothing(request) && request.certificate === undefined;
 }
 
 /** Returns whether a client sends no user name, password or authentication method. */

@@ -24,6 +24,8 @@ export interface RightsSource {
   check(question: Question): Verdict | 'ask';
   /** Throws or rejects with an {@link UnavailableError} if there is no answer. */
   ask?(question: Question): Verdict | Promise<Verdict>;
+  /** Returns the monotonic time until which the last answer that `ask` gave at once is kept. */
+  answeredUntilMs?(): number;
   /** Stands in for `ask` where a filter is checked that the link has not allowed. The default is `pass`. */
   readonly otherwise?: 'deny' | 'pass';
   /** Names the rule by which the link denies. */
@@ -63,6 +65,7 @@ export class RightsChain implements Authorizer {
   private readonly history = new Map<number, readonly number[]>();
   private latest: readonly number[];
   private changes = 0;
+  private untilMs = 0;
 
   constructor(links: readonly RightsLink[], takesWider: boolean) {
     this.links = links;
@@ -70,8 +73,14 @@ export class RightsChain implements Authorizer {
     this.latest = links.map(({ source }) => source.version);
     this.history.set(0, this.latest);
     if (links.some(({ source }) => source.ask !== undefined))
-      this.decide = (identity, action, topic, qos, retain = false) =>
-        this.askFrom(0, { identity, action, topic, qos, retain });
+      this.decide = (identity, action, topic, qos, retain = false) => {
+        this.untilMs = Number.POSITIVE_INFINITY;
+        return this.askFrom(0, { identity, action, topic, qos, retain });
+      };
+  }
+
+  decidedUntilMs(): number {
+    return this.untilMs;
   }
 
   get version(): number {
@@ -151,6 +160,7 @@ export class RightsChain implements Authorizer {
       if (verdict === 'deny' && isSubscription) continue;
       if (verdict === 'deny') return this.deny(question, denialBy(link, question));
       const answer = link.source.ask!(question);
+      this.untilMs = Math.min(this.untilMs, link.source.answeredUntilMs?.() ?? 0);
       if (typeof answer === 'string') return this.onAnswer(at, question, answer);
       return answer.then(
         settled => this.onAnswer(at, question, settled),

@@ -116,6 +116,7 @@ export async function openHttpRights(
   return {
     version: 0,
     check: () => 'ask',
+    answeredUntilMs: () => cache.lastUntilMs,
     ask(question) {
       const { identity } = question;
       let key = clientKeys.get(identity);

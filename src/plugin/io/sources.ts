@@ -3,15 +3,23 @@ import { pathToFileURL } from 'node:url';
 import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { withHome } from '../../base/io/written-file.js';
-import type { Scope } from '../../base/scope.js';
+import { type Closable, Scope } from '../../base/scope.js';
 import { AclAuthorizer } from '../acl.js';
 import { parseAcl } from '../acl-file.js';
+import type { StoredRules } from '../chain/stored-rules.js';
 import { parsePasswords } from '../credentials.js';
 import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../guard.js';
 import type { Hooks } from '../plugin.js';
 import type { PasswordAuthenticator, PasswordOptions } from './password.js';
 import type { PasswordCheck } from './password-hash.js';
+import type { StoredUsers } from './stored-users.js';
 import { type Watch, WatchedFile } from './watched-file.js';
+
+/** The thread's copies of the users and rules that are stored in the cluster. Each exists once a chain has used it. */
+export interface StoredAccess {
+  users?: StoredUsers;
+  rules?: StoredRules;
+}
 
 export interface AuthLimits {
   readonly authVerificationsMax: number;
@@ -20,28 +28,73 @@ export interface AuthLimits {
   readonly authCacheSeconds: number;
 }
 
-/** Opens the files and plugins that the keys and links of `auth` name. They are closed with `scope`. */
-export class Sources {
-  readonly env: Env;
+/** The owner of everything that one source opens. */
+export interface Resources {
   readonly scope: Scope;
+  readonly watch: Watch;
+}
+
+interface Shared {
+  readonly opened: Promise<unknown>;
+  readonly scope: Scope;
+  readonly files: WatchedFile[];
+  /** The number of `Sources` that use it. */
+  users: number;
+}
+
+/**
+ * Opens the files, servers and plugins that one configuration names. A source with equal settings is opened once: for
+ * all listeners, and also for the configuration that a reload brings, so that its caches and connections stay.
+ */
+export class Sources implements Closable {
+  readonly env: Env;
+  readonly stored: StoredAccess;
   private readonly limits: AuthLimits;
   private readonly check: PasswordCheck | undefined;
-  private readonly files: WatchedFile[] = [];
-  private readonly plugins = new Map<string, Hooks>();
+  private readonly all: Map<string, Shared>;
+  private readonly used = new Map<string, Shared>();
 
-  constructor(limits: AuthLimits, env: Env, scope: Scope, check?: PasswordCheck) {
+  constructor(limits: AuthLimits, env: Env, check?: PasswordCheck, previous?: Sources) {
     this.check = check;
     this.limits = limits;
     this.env = env;
-    this.scope = scope;
+    this.all = previous?.all ?? new Map();
+    this.stored = previous?.stored ?? {};
   }
 
-  readonly watch: Watch = async (path, apply) => {
-    this.files.push(this.scope.own(await WatchedFile.open(withHome(path), apply, this.env.log)));
-  };
+  /** Returns the source that `settings` identify, and calls `open` if it is not open yet. */
+  shared<T>(settings: unknown, open: (resources: Resources) => T | Promise<T>): Promise<T> {
+    const key = JSON.stringify(settings);
+    let shared = this.all.get(key);
+    if (shared === undefined) {
+      const scope = new Scope();
+      const files: WatchedFile[] = [];
+      const watch: Watch = async (path, apply) => {
+        files.push(scope.own(await WatchedFile.open(withHome(path), apply, this.env.log)));
+      };
+      shared = { opened: Promise.resolve({ scope, watch }).then(open), scope, files, users: 0 };
+      this.all.set(key, shared);
+    }
+    if (!this.used.has(key)) shared.users++;
+    this.used.set(key, shared);
+    return shared.opened as Promise<T>;
+  }
 
+  /** Checks the files for changes now. */
   async reload(): Promise<void> {
-    await Promise.all(this.files.map(file => file.poll()));
+    await Promise.all([...this.used.values()].flatMap(({ files }) => files.map(file => file.poll())));
+  }
+
+  /** Closes the sources that no other configuration uses. */
+  close(): Promise<void> {
+    const unused = new Scope();
+    for (const [key, shared] of this.used) {
+      if (--shared.users > 0) continue;
+      this.all.delete(key);
+      unused.own(shared.scope);
+    }
+    this.used.clear();
+    return unused.close();
   }
 
   passwordOptions(anonymous = false): PasswordOptions {
@@ -56,33 +109,36 @@ export class Sources {
     };
   }
 
-  async passwordFile(file: string, anonymous = false): Promise<PasswordAuthenticator> {
-    const { PasswordAuthenticator } = await import('./password.js');
-    const passwords = new PasswordAuthenticator(new Map(), this.passwordOptions(anonymous), this.env.clock);
-    await this.watch(file, text => passwords.replace(parsePasswords(text, file)));
-    return passwords;
-  }
-
-  async aclFile(file: string, takesWider = false): Promise<AclAuthorizer> {
-    const rules = new AclAuthorizer(parseAcl('', file), takesWider);
-    await this.watch(file, text => {
-      const acl = parseAcl(text, file);
-      for (const note of acl.notes) this.env.log.warn({ file }, note);
-      rules.replace(acl);
+  passwordFile(file: string, anonymous = false): Promise<PasswordAuthenticator> {
+    return this.shared(['passwordFile', file, anonymous], async ({ watch }) => {
+      const { PasswordAuthenticator } = await import('./password.js');
+      const passwords = new PasswordAuthenticator(new Map(), this.passwordOptions(anonymous), this.env.clock);
+      await watch(file, text => passwords.replace(parsePasswords(text, file)));
+      return passwords;
     });
-    return rules;
   }
 
-  /** Returns the guarded hooks of a plugin. A module that is named several times is opened and closed once. */
-  async plugin(plugin: string): Promise<Hooks> {
+  aclFile(file: string, takesWider = false): Promise<AclAuthorizer> {
+    return this.shared(['aclFile', file, takesWider], async ({ watch }) => {
+      const rules = new AclAuthorizer(parseAcl('', file), takesWider);
+      await watch(file, text => {
+        const acl = parseAcl(text, file);
+        for (const note of acl.notes) this.env.log.warn({ file }, note);
+        rules.replace(acl);
+      });
+      return rules;
+    });
+  }
+
+  /** Returns the guarded hooks of a plugin. */
+  plugin(plugin: string): Promise<Hooks> {
     const path = resolve(withHome(plugin));
-    if (!this.plugins.has(path)) {
+    return this.shared(['plugin', path], async ({ scope }) => {
       const loaded = await loadHooks(plugin, path);
-      this.scope.own({ close: () => closeHooks(loaded, this.env.log) });
+      scope.own({ close: () => closeHooks(loaded, this.env.log) });
       checkHooks(loaded, plugin);
-      this.plugins.set(path, guardHooks(loaded, this.env));
-    }
-    return this.plugins.get(path)!;
+      return guardHooks(loaded, this.env);
+    });
   }
 }
 

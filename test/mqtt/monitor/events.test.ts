@@ -14,7 +14,6 @@ function open(settings: object, options: BrokerOptions = {}): () => ClientEvent[
   const monitor = new ShardMonitor(broker.shards[0], () => undefined, {
     node: 'a',
     settings: { ...defaultConfig().events, ...settings },
-    portOf: () => 1883,
     post: events => posted.push(...events),
   });
   return () => {
@@ -40,7 +39,7 @@ it("reports a client's connection and subscriptions with the fields of EMQX", ()
   client.disconnect();
   const common = { node: 'a', tenant: 'default', clientid: 'c', username: 'u', protocol: 'mqtt' };
   expect(take()).toMatchObject([
-    { ...common, event: 'connected', proto_ver: 5, sockport: 1883, keepalive: 30, expiry_interval: 60 },
+    { ...common, event: 'connected', proto_ver: 5, keepalive: 30, expiry_interval: 60 },
     { ...common, event: 'subscribed', topic: 'a/#', subopts: { qos: 1, nl: 0, rap: 0, rh: 0 } },
     { ...common, event: 'unsubscribed', topic: 'a/#' },
     { ...common, event: 'disconnected', reason: 'normal' },

@@ -1,0 +1,32 @@
+import type { Command } from 'commander';
+import { askAdmin } from '../../admin/io/client.js';
+import type { ReloadReport } from '../../config/reload.js';
+import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+
+const HELP = `
+  $ shoalmq reload --config shoalmq.yaml
+
+The node reads the file with which it was started; --config only finds the node. SIGHUP has the same effect.
+Each node of a cluster is reloaded by itself. A file with a mistake changes nothing, and the command exits with 1.`;
+
+/** Defines the command `shoalmq reload`. */
+export function addReloadCommand(program: Command, reader: ConfigReader): void {
+  asking(
+    program.command('reload').description("apply the changes of a running node's configuration file"),
+    reader,
+  )
+    .option('--json', 'print JSON')
+    .addHelpText('after', HELP)
+    .action(async (options: AskingOptions & { json?: true }) => {
+      const report = await askAdmin<ReloadReport>(portOf(options, reader), 'POST', '/api/v1/config/reload');
+      print(options.json ? JSON.stringify(report) : reportText(report));
+    });
+}
+
+function reportText({ applied, needRestart }: ReloadReport): string {
+  const lines = [
+    ...applied.map(key => `applied        ${key}`),
+    ...needRestart.map(key => `needs restart  ${key}`),
+  ];
+  return lines.length === 0 ? 'no key has changed' : lines.join('\n');
+}

@@ -1,0 +1,55 @@
+import type { Access } from '../../plugin/access.js';
+import { type Authenticator, type Authorizer, permitAll } from '../../plugin/plugin.js';
+
+/** The hooks of a listener with the versions of their rules and users. The object is replaced when any of them changes. */
+export interface AuthVersions {
+  readonly hooks: Access;
+  readonly rules: number;
+  readonly users: number;
+}
+
+/** The hooks in force for the connections of one listener. A reload replaces the hooks, and the object stays. */
+export class ListenerAccess {
+  /** The name of the listener. */
+  readonly name: string;
+  /** The bound port, or 0 if there is none. */
+  port = 0;
+  /** True if the listener has a connection limit of its own. */
+  isLimited = false;
+  authenticator!: Authenticator;
+  authorizer!: Authorizer;
+  /** True if the authorizer allows everything, so that ACL checks can be skipped. */
+  permitsAll = false;
+  /** True if the authorizer has a `decide` hook, which is called for each message and may be asynchronous. */
+  hasAsyncAcl = false;
+  private last!: AuthVersions;
+
+  constructor(name: string, hooks: Access) {
+    this.name = name;
+    this.use(hooks);
+  }
+
+  /** Puts other hooks in force. Connected clients are checked against them within a second. */
+  use(hooks: Access): void {
+    const { authenticator, authorizer } = hooks;
+    this.authenticator = authenticator;
+    this.authorizer = authorizer;
+    this.permitsAll = authorizer === permitAll;
+    this.hasAsyncAcl = authorizer.decide !== undefined;
+    if (this.last?.hooks !== hooks) this.last = versionsOf(hooks);
+  }
+
+  /** The versions at the last {@link refresh}. */
+  get versions(): AuthVersions {
+    return this.last;
+  }
+
+  refresh(): void {
+    const now = versionsOf(this.last.hooks);
+    if (now.rules !== this.last.rules || now.users !== this.last.users) this.last = now;
+  }
+}
+
+function versionsOf(hooks: Access): AuthVersions {
+  return { hooks, rules: hooks.authorizer.version, users: hooks.authenticator.version ?? 0 };
+}

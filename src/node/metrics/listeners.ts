@@ -1,0 +1,37 @@
+import type { Config } from '../../config/config.js';
+import { type ListenerCounts, listenerCounts } from '../../mqtt/connection/listener-slots.js';
+import type { NodeListeners } from '../node-listeners.js';
+import { collected, type Values } from './cluster.js';
+import type { CollectedMetric } from './prometheus.js';
+
+/** Returns the metrics that have the name of a listener as their label. They are sums over all threads. */
+export function listenerMetrics(listeners: NodeListeners, config: Config): CollectedMetric[] {
+  const counts = (count: keyof ListenerCounts) => (): Values =>
+    listeners.all.map(({ name, memory }) => [{ listener: name }, listenerCounts(memory)[count]]);
+  const limits = (): Values =>
+    listeners.all.flatMap(({ name }) => {
+      const limit = config.listeners[name]?.connectionsMax;
+      return limit === undefined ? [] : [[{ listener: name }, limit] as const];
+    });
+  return [
+    collected('gauge', 'shoalmq_listener_connections', 'Open connections of a listener.', counts('open')),
+    collected(
+      'gauge',
+      'shoalmq_listener_connections_max',
+      'The connectionsMax of a listener that has one.',
+      limits,
+    ),
+    collected(
+      'counter',
+      'shoalmq_listener_admitted_total',
+      'Connections within the limits.',
+      counts('admitted'),
+    ),
+    collected(
+      'counter',
+      'shoalmq_listener_refused_total',
+      'Connections above the limit of the listener or of the node.',
+      counts('refused'),
+    ),
+  ];
+}

@@ -1,0 +1,90 @@
+import type { Log } from '../base/env.js';
+import type { Closable } from '../base/scope.js';
+import type { Config } from '../config/config.js';
+import { type ListenerSettings, listenersOf } from '../config/listeners.js';
+import { listenerMemory } from '../mqtt/connection/listener-slots.js';
+import { openSharedPort, openSharedSocket, type SharedPort } from '../mqtt/io/shared-port.js';
+import { messageBytesFor, type SharedListener, webSocketsOf } from './threads/listeners.js';
+import type { Thread } from './threads/threads.js';
+
+interface Entry {
+  shared: SharedListener;
+  /** Undefined where the threads share the port by themselves, as uWebSockets.js does. */
+  readonly socket: SharedPort | undefined;
+  /** The largest WebSocket message, which is fixed when the listener opens. Undefined for other kinds. */
+  readonly messageBytesMax: number | undefined;
+}
+
+/** The listeners as the main thread sees them. It binds their sockets, so that they outlive any mqtt thread. */
+export class NodeListeners implements Closable {
+  private readonly threads: number;
+  private readonly log: Log;
+  private readonly entries = new Map<string, Entry>();
+
+  constructor(threads: number, log: Log) {
+    this.threads = threads;
+    this.log = log;
+  }
+
+  get all(): SharedListener[] {
+    return Array.from(this.entries.values(), ({ shared }) => shared);
+  }
+
+  /** Binds the listeners of a configuration that are not bound yet, and returns their names. */
+  async bind(config: Config): Promise<string[]> {
+    const added = listenersOf(config).filter(({ name }) => !this.entries.has(name));
+    for (const settings of added) {
+      const { name, kind } = settings;
+      const socket = await this.socketOf(settings);
+      const { host, port } = socket ?? (settings as Exclude<ListenerSettings, { kind: 'unix' }>);
+      const memory = listenerMemory(this.threads);
+      this.entries.set(name, {
+        shared: { name, kind, host, port, memory, fd: -1, isBound: socket !== undefined },
+        socket,
+        messageBytesMax: 'path' in settings ? messageBytesFor(config.limits) : undefined,
+      });
+    }
+    return added.map(({ name }) => name);
+  }
+
+  private async socketOf(settings: ListenerSettings): Promise<SharedPort | undefined> {
+    const { name } = settings;
+    if (settings.kind === 'unix')
+      return openSharedSocket(name, settings.socketFile, Number.parseInt(settings.socketMode, 8));
+    const webSockets = webSocketsOf(settings);
+    if (webSockets !== undefined) this.log.info({ listener: name, ...webSockets }, 'WebSockets are served');
+    return webSockets?.library === 'uWebSockets.js'
+      ? undefined
+      : openSharedPort(name, settings.host, settings.port);
+  }
+
+  /** Lets a thread accept on the named listeners. They open one by one, so that a failure leaves no descriptor unowned. */
+  async listen(thread: Thread, names: readonly string[] = [...this.entries.keys()]): Promise<void> {
+    for (const name of names) {
+      const entry = this.entries.get(name)!;
+      const { shared, socket } = entry;
+      const listener = { ...shared, fd: (await socket?.descriptor()) ?? shared.fd };
+      const { port, fd } = await thread.ask({ kind: 'listen', listener }, 'listening');
+      if (!shared.isBound) entry.shared = { ...shared, port, fd, isBound: true };
+    }
+  }
+
+  /** Returns the WebSocket listeners whose largest message is too small for the largest packet. */
+  tooNarrowFor({ packetBytesMax }: Config['limits']): string[] {
+    return [...this.entries]
+      .filter(([, { messageBytesMax = packetBytesMax }]) => messageBytesMax < packetBytesMax)
+      .map(([name]) => name);
+  }
+
+  /** Closes the sockets of the listeners that a configuration does not have. */
+  async keepOnly(config: Config | undefined): Promise<void> {
+    const kept = new Set(config && listenersOf(config).map(({ name }) => name));
+    const removed = [...this.entries].filter(([name]) => !kept.has(name));
+    for (const [name] of removed) this.entries.delete(name);
+    await Promise.all(removed.map(([, { socket }]) => socket?.close()));
+  }
+
+  close(): Promise<void> {
+    return this.keepOnly(undefined);
+  }
+}

@@ -1,0 +1,142 @@
+import type { Env } from '../base/env.js';
+import { ShoalError } from '../base/errors.js';
+import type { Config } from '../config/config.js';
+import { authSettingsOf } from '../config/listeners.js';
+import { copyKey, planReload, type ReloadReport } from '../config/reload.js';
+import { openAuth } from '../plugin/io/auth.js';
+import type { NodeListeners } from './node-listeners.js';
+import { setLogLevel } from './process/log.js';
+import { checkListenerFiles } from './threads/listeners.js';
+import type { AdmissionInput } from './threads/mqtt-worker.js';
+import type { Thread } from './threads/threads.js';
+
+/** A part of the main thread that follows the configuration. */
+export interface ReloadSubscriber {
+  /** Throws a ShoalError if the part could not use this configuration. Nothing changes then. */
+  check?(next: Config): Promise<void>;
+  /** Called when the node's configuration has changed in place. It must not fail. */
+  apply(config: Config): void;
+}
+
+/** The parts of a node that a reload changes. */
+export interface ReloadedNode {
+  /** The configuration that the node's parts share, and with which a thread is restarted. */
+  readonly config: Config;
+  readonly env: Env;
+  readonly listeners: NodeListeners;
+  readonly mqtt: () => readonly Thread[];
+  /** Returns false while the node starts or stops, or a thread is down. */
+  readonly isSteady: () => boolean;
+  readonly sendRecords: (thread: Thread) => void;
+  /** Returns the connection limits that follow from the present configuration. */
+  readonly admission: () => AdmissionInput;
+}
+
+/**
+ * Reloads the configuration of a running node in two phases. First the files are read, the added ports are bound, and
+ * each mqtt thread opens the new hooks beside the old ones. If any of that fails, all of it is undone. The second phase
+ * only exchanges values, and cannot fail.
+ */
+export class Reloads {
+  private readonly node: ReloadedNode;
+  private readonly read: (() => Config) | undefined;
+  private readonly subscribers: ReloadSubscriber[] = [];
+  /** The values in force as they were loaded, without the node's adjustments. */
+  private running: Config;
+  private last: Promise<unknown> = Promise.resolve();
+  private waiting: Promise<ReloadReport> | undefined;
+
+  /** `read` loads the configuration from the sources of the start. An embedded broker has none. */
+  constructor(loaded: Config, read: (() => Config) | undefined, node: ReloadedNode) {
+    this.running = structuredClone(loaded);
+    this.read = read;
+    this.node = node;
+  }
+
+  subscribe(subscriber: ReloadSubscriber): void {
+    this.subscribers.push(subscriber);
+  }
+
+  /** Reloads after any reload under way, and logs the outcome. All callers that wait for that share one reload. */
+  reload(): Promise<ReloadReport> {
+    this.waiting ??= this.last.then(() => {
+      this.waiting = undefined;
+      return this.runLogged();
+    });
+    this.last = this.waiting.catch(() => undefined);
+    return this.waiting;
+  }
+
+  /** Resolves when no reload is under way, so that a restarted thread sees all of a reload or none of it. */
+  async settled(): Promise<void> {
+    await this.last;
+  }
+
+  private async runLogged(): Promise<ReloadReport> {
+    const { log } = this.node.env;
+    try {
+      const report = await this.run();
+      log.info({ applied: report.applied }, 'the configuration is reloaded');
+      if (report.needRestart.length > 0)
+        log.warn({ keys: report.needRestart }, 'some changed keys keep their old values until a restart');
+      return report;
+    } catch (error) {
+      const fields =
+        error instanceof ShoalError ? { code: error.code, reason: error.message } : { err: error };
+      log.error(fields, 'the configuration is not reloaded, and nothing has changed');
+      throw error;
+    }
+  }
+
+  private async run(): Promise<ReloadReport> {
+    const { node, subscribers } = this;
+    if (this.read === undefined)
+      throw new ShoalError('SHOAL_CONFIG_UNREADABLE', 'an embedded broker has no configuration to reload', {
+        remedy: 'Close the broker, and start it with other options.',
+      });
+    this.assertSteady();
+    const { config, applied, needRestart } = planReload(this.running, this.read());
+    await checkListenerFiles(config);
+    if (node.mqtt().length > 0) await (await openAuth(authSettingsOf(config), node.env)).close();
+    for (const subscriber of subscribers) await subscriber.check?.(config);
+    try {
+      const added = await node.listeners.bind(config);
+      for (const thread of node.mqtt()) {
+        await thread.ask({ kind: 'prepare-reload', config }, 'prepared');
+        // A chain may now use stored users or rules for the first time.
+        if (applied.some(key => /^(auth|listeners)\./.test(key))) node.sendRecords(thread);
+      }
+      for (const thread of node.mqtt()) await node.listeners.listen(thread, added);
+      this.assertSteady();
+    } catch (error) {
+      await this.end(false);
+      throw error;
+    }
+    this.running = config;
+    for (const key of applied) copyKey(key, config, node.config);
+    setLogLevel(node.env.log, config.log.level);
+    await this.end(true);
+    for (const subscriber of subscribers) subscriber.apply(node.config);
+    const narrow = node.listeners.tooNarrowFor(config.limits);
+    return {
+      applied,
+      needRestart: [...needRestart, ...narrow.map(name => `limits.packetBytesMax for listeners.${name}`)],
+    };
+  }
+
+  private assertSteady(): void {
+    if (this.node.isSteady()) return;
+    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the node is starting or stopping, or restarts a thread', {
+      remedy: 'Reload again when the node is ready.',
+    });
+  }
+
+  private async end(isCommitted: boolean): Promise<void> {
+    const { node } = this;
+    const admission = node.admission();
+    const request = { kind: 'end-reload', isCommitted, admission } as const;
+    // A thread that dies now is restarted with the configuration in force.
+    await Promise.allSettled(node.mqtt().map(thread => thread.ask(request, 'reloaded')));
+    await node.listeners.keepOnly(this.running);
+  }
+}

@@ -1,0 +1,116 @@
+import type { Log } from '../../base/env.js';
+import type { Config } from '../../config/config.js';
+import { isTls, type ListenerSettings, listenersOf } from '../../config/listeners.js';
+import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
+import type { Admission } from '../../mqtt/connection/admission.js';
+import { ListenerSlots } from '../../mqtt/connection/listener-slots.js';
+import type { Listener } from '../../mqtt/connection/transport.js';
+import type { WillPolicy } from '../../mqtt/session/disconnect.js';
+import type { Shard } from '../../mqtt/shard.js';
+import type { Auth } from '../../plugin/io/auth.js';
+import { openListener, type SharedListener, tlsFiles } from './listeners.js';
+import { TlsRenewal } from './tls-renewal.js';
+
+interface Entry {
+  readonly listener: Listener;
+  readonly access: ListenerAccess;
+  readonly slots: ListenerSlots;
+  readonly renewal: TlsRenewal | undefined;
+}
+
+/** The listeners of one mqtt thread. */
+export class ListenerSet {
+  private readonly shard: Shard;
+  private readonly admission: Admission;
+  private readonly log: Log;
+  private readonly entries = new Map<string, Entry>();
+  /** The removed listeners whose last connections are still closing. */
+  private readonly retiring = new Set<Listener>();
+
+  constructor(shard: Shard, admission: Admission, log: Log) {
+    this.shard = shard;
+    this.admission = admission;
+    this.log = log;
+  }
+
+  get listeners(): Listener[] {
+    return Array.from(this.entries.values(), ({ listener }) => listener);
+  }
+
+  async open(shared: SharedListener, config: Config, auth: Auth): Promise<Listener> {
+    const { shard } = this;
+    const { name } = shared;
+    const settings = listenersOf(config).find(one => one.name === name)!;
+    const access = new ListenerAccess(name, auth.byListener.get(name)!);
+    const slots = new ListenerSlots(this.admission, shared.memory, shard.links.shard);
+    setLimit({ access, slots }, settings);
+    const about = { slots, onRejected: shard.notAdmitted };
+    try {
+      const listener = await openListener(settings, config.limits, shared, shard.acceptorOf(access), about);
+      access.port = listener.port;
+      this.entries.set(name, { listener, access, slots, renewal: this.renewalOf(settings, listener) });
+      return listener;
+    } catch (error) {
+      shard.removeListener(access, 'keep-will');
+      throw error;
+    }
+  }
+
+  /** Reloads the certificate of a TLS listener whenever its files change. */
+  private renewalOf(settings: ListenerSettings, listener: Listener): TlsRenewal | undefined {
+    if (!isTls(settings)) return undefined;
+    const { name, certFile, keyFile, caFile, passphraseFile } = settings;
+    const paths = [certFile, keyFile, caFile, passphraseFile].filter(path => path !== undefined);
+    return new TlsRenewal(name, listener, () => tlsFiles(settings), paths, this.log);
+  }
+
+  /** Gives the open listeners their hooks and limits from a configuration, and closes those that it does not have. */
+  async apply(config: Config, auth: Auth, willPolicy: WillPolicy): Promise<void> {
+    const configured = new Map(listenersOf(config).map(settings => [settings.name, settings]));
+    const closing: Promise<void>[] = [];
+    for (const [name, entry] of this.entries) {
+      const settings = configured.get(name);
+      if (settings === undefined) closing.push(this.retire(entry, willPolicy));
+      else {
+        entry.access.use(auth.byListener.get(name)!);
+        setLimit(entry, settings);
+      }
+    }
+    await Promise.all(closing);
+  }
+
+  private retire({ listener, access, renewal }: Entry, willPolicy: WillPolicy): Promise<void> {
+    this.entries.delete(access.name);
+    this.retiring.add(listener);
+    renewal?.close();
+    this.shard.removeListener(access, willPolicy);
+    return listener.close();
+  }
+
+  /** Destroys the removed listeners whose clients have all gone, and returns them. */
+  takeRetired(): Listener[] {
+    const retired = [...this.retiring].filter(({ connections }) => connections === 0);
+    for (const listener of retired) {
+      this.retiring.delete(listener);
+      void listener.destroy();
+    }
+    return retired;
+  }
+
+  async stopAccepting(): Promise<void> {
+    await Promise.all(this.listeners.map(listener => listener.close()));
+  }
+
+  async destroy(): Promise<void> {
+    for (const { renewal } of this.entries.values()) renewal?.close();
+    await Promise.all([...this.listeners, ...this.retiring].map(listener => listener.destroy()));
+  }
+}
+
+function setLimit(
+  { access, slots }: Pick<Entry, 'access' | 'slots'>,
+  { connectionsMax }: ListenerSettings,
+): void {
+  slots.connectionsMax = connectionsMax;
+  access.isLimited = connectionsMax !== undefined;
+}

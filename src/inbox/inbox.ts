@@ -51,10 +51,16 @@ import { estimateHints } from './state/tenant-state.js';
  * | state/deadlines.ts | the index of expiries, will delays and pending deletions |
  * | state/insertion.ts | putting a message into the queues of its receivers |
  * | state/delivered-set.ts | the clients that already have a message |
+ * | state/progress.ts | the number, members and receivers of a message that takes several entries |
  * | state/publisher-dedup.ts | QoS 2 and message order across several ranges |
  * | state/import.ts, state/rekey.ts | importing sessions, and converting the keys of older releases |
  * | service/service.ts | the requests of mqtt threads |
  * | service/range-router.ts | routing commands to ranges |
+ * | service/delivery.ts, service/insert-total.ts | the steps of a message whose tenant spans several ranges |
+ * | service/publisher-lines.ts | the order of a publisher's commands during those steps |
+ * | service/group-members.ts | drawing a stored member of a shared group from several ranges |
+ * | service/note-sweep.ts | deleting the QoS 2 notes that no release has removed |
+ * | service/replicated-delivery.ts | the steps of such a message below range version 7 |
  * | service/dispatcher.ts | pushing queued messages to this node's connections |
  * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
  * | service/stored-filters.ts | telling match threads which filters stored sessions subscribe to |
@@ -108,7 +114,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.meta = new RangeMeta(rangeId);
     this.placements = this.meta.placements;
     this.publishers = new PublisherDedup(sessions, this.meta);
-    this.lifecycle = new SessionLifecycle(sessions, this.meta, applyListener);
+    this.lifecycle = new SessionLifecycle(sessions, this.meta, this.publishers, applyListener);
     this.queue = new Queue(sessions, this.meta, this.publishers, applyListener.queued);
     this.insertion = new Insertion(sessions, this.meta, this.publishers, this.queue);
     this.importProgress = new ImportProgress(SERVICE.SESSIONS, rangeId);
@@ -170,6 +176,10 @@ export class InboxCoprocessor implements Coprocessor {
         return this.importer.addQueued(input, writer);
       case INBOX_COMMAND.INSERT_PART:
         return insertion.insertPart(input, writer, output);
+      case INBOX_COMMAND.BEGIN:
+        return insertion.begin(input, writer, output);
+      case INBOX_COMMAND.BEGIN_WILL:
+        return insertion.beginWill(input, writer, output);
       case INBOX_COMMAND.RELEASE_PART:
         return this.publishers.releasePart(input, writer, output);
       case INBOX_COMMAND.MARK:

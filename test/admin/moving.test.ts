@@ -140,15 +140,16 @@ describe('a tenant that is moved', () => {
         subscribe(old.store, attach(old.store, { clientId }).attachment, to('t', 2));
       const once = message('t', 'x', { qos: 2 });
       const from = ({ store }: Group) => ({
-        source: attach(store, { clientId: 'pat' }).attachment,
+        source: attach(store, { clientId: 'bob' }).attachment,
         packetId: 7,
       });
       const request = insertRequest(once, from(old));
       old.store.ranges.inbox.proposer.ranges[1].proposeInOrder = () => undefined;
       old.store.ask(1, OP.INBOX_INSERT, request);
+      old.store.settle();
       old.restart();
       await cluster.move('gold');
-      expect(attach(young.store, { clientId: 'pat' }).received).toEqual([]);
+      expect(attach(young.store, { clientId: 'bob' }).received).toEqual([]);
       expect(insert(young.store, once, from(young)).receivers).toBe(1);
       for (const clientId of ['ann', 'zoe']) expect(waiting(young, clientId)).toEqual(['1:x']);
     },

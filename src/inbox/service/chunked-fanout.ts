@@ -1,30 +1,68 @@
-import type { ByteReader } from '../../base/bytes.js';
-import { ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { STATUS } from '../../contract/contract.js';
-import { InsertReader, readInserted, writeInserted } from '../../contract/inbox-messages.js';
+import { InsertReader } from '../../contract/inbox-messages.js';
+import { readInsertSpans, type Span } from '../../contract/spans.js';
+import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
+import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import { InboxKeys } from '../state/keys.js';
 import type { Sessions } from '../state/sessions.js';
+import { boundAt, type Chunk, EVERYBODY, keysOfChunk } from '../state/subscriber-chunks.js';
+import { InsertTotal } from './insert-total.js';
+import { READ } from './read-kinds.js';
 
 /** An INBOX_INSERT request that is proposed in chunks. */
 interface FanoutJob {
-  readonly number: number;
   /** The thread that waits for the reply, or -1 if that thread is gone. */
   peer: number;
   readonly callId: number;
   readonly body: Buffer;
   readonly tenant: string;
   readonly topic: string;
-  /** The client ids that separate the chunks. They may be undefined until the job reaches the front of the queue. */
+  /** True if the chunk with the open end marks a QoS 2 message as received, so that it must come last. */
+  readonly isMarked: boolean;
+  readonly total: InsertTotal;
+  /** The number of sections that have not ended. */
+  open: number;
+  /** The status of the first failure, and whether it was a time-out. */
+  status: number;
+  isTimedOut: boolean;
+}
+
+/** The part of a job for the clients of one line. The first and the last section of a job have open ends. */
+interface Section extends Chunk {
+  readonly job: FanoutJob;
+  /** The keys whose range is asked for the bounds, or undefined if this store's memory is. */
+  readonly keys: Boundary | undefined;
+  /** The client ids that separate the chunks. They may be undefined until the section reaches the front of its line. */
   bounds: readonly string[] | undefined;
   chunksDone: number;
-  receivers: number;
-  dropped: number;
-  readonly named: { readonly clientId: string; readonly result: number }[];
+}
+
+/** The sections that wait for the clients of one range, or of a whole tenant. */
+interface Line extends Chunk {
+  readonly tenant: string;
+  readonly sections: Fifo<Section>;
+  /** The number of sections for each topic. */
+  readonly topics: Map<string, number>;
+  /** True while the next step of the first section is due or under way. */
+  isBusy: boolean;
+}
+
+/** The clients of one range that a message concerns. */
+interface Share extends Chunk {
+  readonly keys: Boundary | undefined;
+  readonly bounds: readonly string[] | undefined;
 }
 
 export interface ChunkedFanoutOptions {
   /** The approximate number of sessions per chunk. Only tests override the default. */
   readonly chunkSessions: number | undefined;
+  readonly reads: () => RangeReads;
+  /** Returns the boundaries of the ranges that overlap `span`, in key order. */
+  readonly boundariesIn: (span: Boundary) => readonly Boundary[];
+  /** Returns the sessions of the local replicas, or undefined if the ranges do not understand chunks. */
+  readonly sessions: () => Sessions | undefined;
   /**
    * Proposes the request for the client ids in [from, to), where '' is an open end. `applied` or `timedOut` follows.
    */
@@ -33,8 +71,9 @@ export interface ChunkedFanoutOptions {
    * Returns true if ranges record the progress of a chunked QoS 2 message. Otherwise the message must be one log entry.
    */
   readonly tracksChunks: () => boolean;
-  readonly isMovedOut: (tenant: string) => boolean;
   readonly reply: (peer: number, callId: number, body: Uint8Array) => void;
+  /** Refuses a message whose tenant is moving, after the delay that keeps its publisher from repeating it at once. */
+  readonly refuseLater: (peer: number, callId: number) => void;
 }
 
 /** Queuing a message for this many sessions takes about 10 ms (perf/micro/store.bench.ts). */
@@ -48,28 +87,38 @@ const HELD_BYTES_MAX = 64 * 1024 * 1024;
  */
 const PAUSE_TURNS = 2;
 
-const SINGLE_CHUNK: readonly string[] = [];
+const NONE: readonly never[] = [];
+const KEYS = new InboxKeys();
 
 /**
  * Splits a message for very many stored sessions into one log entry per chunk of clients, because a single entry would
  * stall all other requests. Other requests get a turn between two chunks. The publisher gets its reply after the last
  * chunk.
  *
- * One message is processed at a time, and later messages on its topic wait behind it, so each session receives a
- * publisher's messages on a topic in order. A client that subscribes or unsubscribes meanwhile may or may not get the
- * message, as if it had acted before or after the publish.
+ * The weights of a message's spans say whether it may be that wide, and each range of such a span is asked for its
+ * bounds. A message without spans is judged by the local replicas, which then hold its tenant unless it is small.
+ *
+ * Each range has a line, in which one message is processed at a time, so ranges work side by side and a stalled range
+ * holds only its own line. Later messages on a waiting topic join the lines too, and a line waits for older lines that
+ * overlap it, so each session receives a publisher's messages on a topic in order even while ranges split and merge. A
+ * client that subscribes or unsubscribes meanwhile may or may not get the message, as if it had acted before or after
+ * the publish.
  */
 export class ChunkedFanout {
   private readonly options: ChunkedFanoutOptions;
   private readonly chunkSessions: number;
-  private readonly waiting = new Fifo<FanoutJob>();
+  /** The lines of each tenant, oldest first. */
+  private readonly lines = new Map<string, Line[]>();
+  /** The lines whose next chunk waits for its turn. */
+  private readonly due = new Fifo<Line>();
+  /** The lines whose chunks are under way, by the chunk's number. */
+  private readonly proposed = new Map<number, Line>();
   private heldBytes = 0;
   /** The number of turns that must end before the next chunk is proposed. */
   private pauseTurns = 0;
   private lastNumber = 0;
   private readonly insert = new InsertReader();
-  private readonly reader = new Reader();
-  private readonly answer = new ByteWriter(256);
+  private readonly reader = new ByteReader();
 
   constructor(options: ChunkedFanoutOptions) {
     this.options = options;
@@ -85,93 +134,211 @@ export class ChunkedFanout {
     return this.pauseTurns > 0;
   }
 
-  /** Proposes the next chunk once its pause is over. Call it after each turn of the store. */
-  turned(sessions: Sessions | undefined): void {
-    if (this.pauseTurns > 0 && --this.pauseTurns === 0) this.propose(sessions);
-  }
+  // -- Taking messages -----------------------------------------------------------------------------------------
 
   /**
    * Takes over an INBOX_INSERT, copying `body`. Returns false if the caller should propose it as one command: no
-   * message on its topic is waiting, and it has few receivers or `sessions` is undefined.
+   * message on its topic is waiting, and it has few receivers.
    */
-  take(peer: number, callId: number, body: ByteReader, sessions: Sessions | undefined): boolean {
-    const { insert, waiting } = this;
-    const { tenant, isForAll, packetId } = insert.over(this.reader.over(body.bytes, body.position, body.end));
-    // This cheap check spares most messages a second match against the subscriptions.
-    if (waiting.length === 0 && !sessions?.subscribersOf(tenant)?.mayReach(this.chunkSessions)) return false;
-    if (this.options.isMovedOut(tenant)) return false;
+  take(peer: number, callId: number, body: ByteReader): boolean {
+    const { insert, reader, options, chunkSessions } = this;
+    const { tenant, isForAll, packetId } = insert
+      .over(reader.over(body.bytes, body.position, body.end))
+      .readRest();
+    const spans = readInsertSpans(reader).subscribers;
+    // These cheap checks spare most messages a second match against the subscriptions.
+    const mayBeWide =
+      spans.length > 0
+        ? spans.some(span => this.isWide(span))
+        : options.sessions()?.subscribersOf(tenant)?.mayReach(chunkSessions) === true;
+    if (!mayBeWide && this.lines.size === 0) return false;
     const { topic } = insert;
-    const isChunked = isForAll && (packetId === 0 || this.options.tracksChunks());
-    let bounds: readonly string[] | undefined = isChunked ? undefined : SINGLE_CHUNK;
-    if (!this.hasJobFor(tenant, topic)) {
-      bounds = isChunked ? this.chunkBounds(tenant, topic, sessions) : SINGLE_CHUNK;
+    const isBehind = this.lines.get(tenant)?.some(({ topics }) => topics.has(topic)) === true;
+    const isChunked = isForAll && (packetId === 0 || options.tracksChunks());
+    if (!isBehind && !(mayBeWide && isChunked)) return false;
+    let shares: readonly Share[] = [{ ...EVERYBODY, keys: undefined, bounds: isChunked ? undefined : NONE }];
+    if (isChunked && spans.length > 0) shares = this.sharesOf(tenant, spans);
+    else if (!isBehind) {
+      const bounds = this.localBounds(tenant, topic);
       if (bounds.length === 0) return false;
+      shares = [{ ...EVERYBODY, keys: undefined, bounds }];
     }
-    const bytes = body.bytes.subarray(body.position, body.end);
-    const job = { number: ++this.lastNumber, peer, callId, body: Buffer.from(bytes), tenant, topic, bounds };
-    waiting.push({ ...job, chunksDone: 0, receivers: 0, dropped: 0, named: [] });
-    this.heldBytes += bytes.length;
-    // Computing the chunk bounds was enough work for this turn.
-    if (waiting.length === 1) this.pauseTurns = PAUSE_TURNS;
+    const kept = Buffer.from(body.bytes.subarray(body.position, body.end));
+    const state = { total: new InsertTotal(), open: shares.length, status: STATUS.OK, isTimedOut: false };
+    this.add({ peer, callId, body: kept, tenant, topic, isMarked: packetId !== 0, ...state }, shares);
     return true;
   }
 
-  private hasJobFor(tenant: string, topic: string): boolean {
-    const { waiting } = this;
-    for (let i = 0; i < waiting.length; i++) {
-      const other = waiting.at(i)!;
-      if (other.topic === topic && other.tenant === tenant) return true;
+  private isWide({ weight }: Span): boolean {
+    return weight >= 2 * this.chunkSessions;
+  }
+
+  private localBounds(tenant: string, topic: string): readonly string[] {
+    return this.options.sessions()?.subscribersOf(tenant)?.chunkBounds(topic, this.chunkSessions) ?? NONE;
+  }
+
+  /** Divides a tenant's clients at the boundaries of its ranges, and returns the shares that overlap the spans. */
+  private sharesOf(tenant: string, spans: readonly Span[]): Share[] {
+    const all = KEYS.ofTenant(tenant);
+    const ranges = this.options.boundariesIn(all);
+    const cuts = ranges.map(({ start }, at) => (at === 0 ? '' : boundAt(start)));
+    return ranges.flatMap((range, at) => {
+      const chunk = { from: cuts[at]!, to: cuts[at + 1] ?? '' };
+      if (chunk.from === cuts[at + 1]) return [];
+      const keys = keysOfChunk(tenant, chunk, all);
+      const wanted = spans.filter(span => overlap(span, keys));
+      const bounds = wanted.some(span => this.isWide(span)) ? undefined : NONE;
+      return wanted.length === 0 ? [] : [{ ...chunk, keys: intersection(range, all), bounds }];
+    });
+  }
+
+  private add(job: FanoutJob, shares: readonly Share[]): void {
+    const { tenant, topic } = job;
+    const lines = this.lines.get(tenant) ?? [];
+    this.lines.set(tenant, lines);
+    this.heldBytes += job.body.length;
+    shares.forEach(({ from, to, keys, bounds }, at) => {
+      let line = lines.findLast(other => chunksOverlap(other, { from, to }));
+      if (line?.from !== from || line.to !== to)
+        lines.push((line = { tenant, from, to, sections: new Fifo(), topics: new Map(), isBusy: false }));
+      const ends = { from: at === 0 ? '' : from, to: at === shares.length - 1 ? '' : to };
+      line.sections.push({ job, ...ends, keys, bounds, chunksDone: 0 });
+      line.topics.set(topic, (line.topics.get(topic) ?? 0) + 1);
+    });
+    this.schedule(tenant);
+  }
+
+  // -- Proposing chunks ----------------------------------------------------------------------------------------
+
+  /** Removes the empty lines of a tenant, and makes those due that can take their next step. */
+  private schedule(tenant: string): void {
+    const lines = this.lines.get(tenant)!.filter(({ sections }) => sections.length > 0);
+    if (lines.length > 0) this.lines.set(tenant, lines);
+    else this.lines.delete(tenant);
+    for (const line of lines) {
+      if (line.isBusy || lines.find(other => chunksOverlap(other, line)) !== line) continue;
+      const section = line.sections.at(0)!;
+      if (marksNext(section) && section.job.open > 1) continue;
+      line.isBusy = true;
+      this.due.push(line);
+      this.pauseTurns ||= PAUSE_TURNS;
     }
-    return false;
   }
 
-  private chunkBounds(tenant: string, topic: string, sessions: Sessions | undefined): readonly string[] {
-    return sessions?.subscribersOf(tenant)?.chunkBounds(topic, this.chunkSessions) ?? SINGLE_CHUNK;
-  }
-
-  /** Proposes the next chunk of the oldest job. */
-  private propose(sessions: Sessions | undefined): void {
-    const job = this.waiting.at(0)!;
-    const { number, tenant, topic, body, chunksDone } = job;
-    job.bounds ??= this.chunkBounds(tenant, topic, sessions);
-    this.options.propose(number, job.bounds[chunksDone - 1] ?? '', job.bounds[chunksDone] ?? '', body);
-  }
-
-  /** Adds the range's output for one chunk to its job, and replies after the last chunk or a failure. */
-  applied(number: number, output: ByteReader): void {
-    const job = this.waiting.at(0);
-    if (job?.number !== number) return;
-    const status = output.u8();
-    if (status === STATUS.OK) {
-      const { receivers, dropped, named } = readInserted(output);
-      job.receivers += receivers;
-      job.dropped += dropped;
-      job.named.push(...named);
+  /** Takes the next step once its pause is over. Call it after each turn of the store. */
+  turned(): void {
+    if (this.pauseTurns === 0 || --this.pauseTurns > 0) return;
+    const line = this.due.shift()!;
+    if (this.due.length > 0) this.pauseTurns = PAUSE_TURNS;
+    const section = line.sections.at(0)!;
+    const { job, from, to, keys, chunksDone } = section;
+    if (keys !== undefined && section.bounds === undefined) return this.readBounds(line, section, keys);
+    const bounds = (section.bounds ??= this.localBounds(job.tenant, job.topic));
+    if (marksNext(section) && job.status !== STATUS.OK) {
+      this.endSection(line, job.status);
+      return this.resume(line);
     }
-    if (status !== STATUS.OK || ++job.chunksDone > job.bounds!.length) this.end(status);
-    if (this.waiting.length > 0) this.pauseTurns = PAUSE_TURNS;
+    this.proposed.set(++this.lastNumber, line);
+    this.options.propose(this.lastNumber, bounds[chunksDone - 1] ?? from, bounds[chunksDone] ?? to, job.body);
+  }
+
+  private readBounds(line: Line, section: Section, span: Boundary): void {
+    const { tenant, topic } = section.job;
+    const body = new ByteWriter(64).text(tenant).text(topic).u32(this.chunkSessions).view();
+    this.options.reads().ask({ kind: READ.BOUNDS, span, body }, answer => {
+      if (answer === undefined) return this.timeOut(line);
+      const bounds: string[] = [];
+      for (const reader = new ByteReader(answer.body); reader.remaining > 0; ) bounds.push(reader.text());
+      section.bounds = bounds.filter(bound => bound > line.from && (line.to === '' || bound < line.to));
+      this.resume(line);
+    });
+  }
+
+  private resume(line: Line): void {
+    line.isBusy = false;
+    this.schedule(line.tenant);
+  }
+
+  // -- Results -------------------------------------------------------------------------------------------------
+
+  /** Adds the ranges' output for one chunk to its job. An output that was lost is undefined. */
+  applied(number: number, output: ByteReader | undefined): void {
+    const line = this.proposed.get(number);
+    if (line === undefined) return;
+    this.proposed.delete(number);
+    const section = line.sections.at(0)!;
+    const status = output?.u8() ?? STATUS.UNAVAILABLE;
+    if (status === STATUS.OK) section.job.total.add(output!);
+    if (status !== STATUS.OK || ++section.chunksDone > section.bounds!.length) this.endSection(line, status);
+    this.resume(line);
+  }
+
+  timedOut(number: number): void {
+    const line = this.proposed.get(number);
+    this.proposed.delete(number);
+    if (line !== undefined) this.timeOut(line);
   }
 
   /**
-   * Fails all waiting jobs when a chunk times out. Otherwise they could overtake the message when its publisher sends
-   * it again.
+   * Fails all sections of a line and of the lines that wait for it. Otherwise they could overtake the message when its
+   * publisher sends it again.
    */
-  timedOut(number: number): void {
-    if (this.waiting.at(0)?.number === number) while (this.waiting.length > 0) this.end(STATUS.NO_QUORUM);
+  private timeOut(line: Line): void {
+    for (const other of this.lines.get(line.tenant)!)
+      while (chunksOverlap(other, line) && other.sections.length > 0) {
+        other.sections.at(0)!.job.isTimedOut = true;
+        this.endSection(other, STATUS.NO_QUORUM);
+      }
+    this.resume(line);
   }
 
-  /** Removes the oldest job and sends its reply. */
-  private end(status: number): void {
-    const job = this.waiting.shift()!;
+  /** Removes the first section of a line, and replies if it was the last of its job. */
+  private endSection({ sections, topics }: Line, status: number): void {
+    const { job } = sections.shift()!;
+    const left = topics.get(job.topic)! - 1;
+    if (left === 0) topics.delete(job.topic);
+    else topics.set(job.topic, left);
+    if (job.status === STATUS.OK) job.status = status;
+    if (--job.open > 0) return;
     this.heldBytes -= job.body.length;
-    const answer = this.answer.reset().u8(status);
-    if (status === STATUS.OK) writeInserted(answer, job);
-    if (job.peer >= 0 && job.callId !== 0) this.options.reply(job.peer, job.callId, answer.view());
+    const { peer, callId } = job;
+    if (peer < 0 || callId === 0) return;
+    if (job.status === STATUS.NO_QUORUM && !job.isTimedOut) this.options.refuseLater(peer, callId);
+    else
+      this.options.reply(
+        peer,
+        callId,
+        job.status === STATUS.OK ? job.total.reply() : Uint8Array.of(job.status),
+      );
   }
 
   /** Drops the replies for a thread that has died. Its messages are still delivered. */
   peerLost(peer: number): void {
-    const { waiting } = this;
-    for (let i = 0; i < waiting.length; i++) if (waiting.at(i)!.peer === peer) waiting.at(i)!.peer = -1;
+    for (const { sections } of [...this.lines.values()].flat())
+      for (let at = 0; at < sections.length; at++) {
+        const { job } = sections.at(at)!;
+        if (job.peer === peer) job.peer = -1;
+      }
   }
+}
+
+/** Returns true if a section's next chunk completes the mark of a QoS 2 message. */
+function marksNext({ job, to, bounds, chunksDone }: Section): boolean {
+  return job.isMarked && to === '' && chunksDone === bounds?.length;
+}
+
+function chunksOverlap(one: Chunk, other: Chunk): boolean {
+  return (one.to === '' || other.from < one.to) && (other.to === '' || one.from < other.to);
+}
+
+/** Answers READ.BOUNDS with the client ids that cut a topic's subscribers in the asked span into chunks. */
+export function serveBounds({ span, body, answer }: ServedRead, sessions: Sessions): void {
+  const reader = new ByteReader(body);
+  const tenant = reader.text();
+  const isMeant = (clientId: string) => contains(span, KEYS.client(tenant, clientId));
+  const writer = new ByteWriter(256);
+  for (const bound of sessions.subscribersOf(tenant)?.chunkBounds(reader.text(), reader.u32(), isMeant) ??
+    NONE)
+    writer.text(bound);
+  answer(writer.view());
 }

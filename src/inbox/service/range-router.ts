@@ -1,85 +1,64 @@
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
-import {
-  type Addressee,
-  InsertReader,
-  isToBeDrawn,
-  readInserted,
-  writeAddressees,
-  writeInserted,
-} from '../../contract/inbox-messages.js';
+import { InsertReader } from '../../contract/inbox-messages.js';
+import { readInsertSpans } from '../../contract/spans.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
 import { isMovedOutInAny } from '../../kv/coprocessor/placements.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, onlyKey, wholeService } from '../../kv/kv.js';
+import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type {
   CommandEncoder,
   Outputs,
   RangeProposer,
   RangeRequest,
 } from '../../kv/propose/range-proposer.js';
+import type { RangeReads } from '../../kv/propose/range-reads.js';
+import { NUMBERED_VERSION } from '../../kv/replicated/records.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND, INSERTED, OWNER_BYTES } from '../state/commands.js';
-import {
-  bytesOf,
-  type DeliveredSet,
-  hasNoReceivers,
-  join,
-  NO_RECEIVERS,
-  readDeliveredSet,
-  unserved,
-} from '../state/delivered-set.js';
-import { withMembers } from '../state/insertion.js';
 import { type Client, InboxKeys } from '../state/keys.js';
-import { type SessionInstance, type Stamp, writeStamp } from '../state/publisher-dedup.js';
-import type { Session } from '../state/session.js';
-import type { Sessions } from '../state/sessions.js';
+import type { Stamp } from '../state/publisher-dedup.js';
+import { nameOf, type Sessions } from '../state/sessions.js';
 import { type Chunk, EVERYBODY } from '../state/subscriber-chunks.js';
+import { Delivery, type DeliveryContext } from './delivery.js';
+import { sweepPublishers } from './note-sweep.js';
+import { KeyCommand, PublisherLines } from './publisher-lines.js';
+import { ReplicatedDelivery } from './replicated-delivery.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 /** The number of attachment numbers that one NUMBERS command reserves. */
 const ATTACHMENT_BLOCK = 1024;
-const EMPTY_COMMAND: CommandEncoder = () => undefined;
+/** The commands of a connection that must not overtake its messages. */
+const IN_ORDER: ReadonlySet<number> = new Set([
+  INBOX_COMMAND.SUBSCRIBE,
+  INBOX_COMMAND.UNSUBSCRIBE,
+  INBOX_COMMAND.DETACH,
+]);
 
 interface RouterContext {
   readonly engine: KvReader;
+  readonly reads: RangeReads;
   readonly nowMs: () => number;
+  readonly monotonicMs: () => number;
+  /** Answers a command as one that has timed out. */
+  readonly timedOut: (caller: number, callId: number, command: ByteReader) => unknown;
 }
 
-/** The progress of an INSERT for a tenant that spans several ranges. */
-interface Delivery {
-  readonly routed: RangeRequest;
-  readonly tenant: string;
-  readonly stamp: Stamp | undefined;
-  readonly chunk: Chunk;
-  /**
-   * The clients that got the message while the tenant was in one range or in another group. Only the publisher's
-   * session records them.
-   */
-  readonly delivered: DeliveredSet;
-  /** The offset of the request's body in the command. */
-  readonly bodyAt: number;
-  /** The outputs that the ranges have returned so far. */
-  readonly collected: Uint8Array[];
+/** A connection of this gateway that owns a session. */
+interface Attached extends Omit<Stamp, 'nowMs'> {
+  readonly attachment: number;
 }
 
 /**
  * Routes inbox commands when the service has several ranges. Most commands concern one client, or a tenant within one
- * range.
+ * range, and are forwarded unchanged.
  *
- * A message for a tenant that spans several ranges goes to all of them, because only a range knows its current
- * subscribers.
- *
- * 1. Each range queues the message for its subscribers. A range refuses the message if it knows a later connection of
- *    the publisher, and skips the clients that already have a QoS 2 message or a will (inbox/state/publisher-dedup.ts,
- *    inbox/state/delivered-set.ts).
- * 2. The local replicas are now as recent as the message, so this node chooses the members of shared groups and
- *    addresses the message to them by name.
- * 3. The publisher's session marks a QoS 2 message as received. Until then, a node treats a retransmission as a new
- *    message.
- *
- * A QoS 2 release takes the same path: first all ranges, and then the publisher's session.
+ * A message for a tenant that spans several ranges goes to those that overlap its spans (delivery.ts). Some of its steps
+ * wait for an answer, so the publisher's later messages, subscriptions and DETACH pass through a line that keeps their
+ * order (publisher-lines.ts). Acknowledgements and PUBREL need no order among those, and a PUBREL must not fall behind
+ * the BEGIN of the next message with its packet id, so they never wait.
  */
 export class RangeRouter {
   private readonly proposer: RangeProposer<InboxCoprocessor>;
@@ -88,16 +67,36 @@ export class RangeRouter {
   private readonly keys = new InboxKeys();
   private readonly reader = new ByteReader();
   private readonly insertion = new InsertReader();
-  private readonly scratch = new ByteWriter(256);
   /** The blocks of attachment numbers that the first range has reserved for this store. */
   private readonly blocks: { next: number; readonly last: number }[] = [];
-  /** The number of multi-range requests in flight, by attachment. */
-  private readonly open = new Map<number, number>();
+  private readonly lines = new PublisherLines();
+  /** The connections whose further messages are refused, because they have detached or are about to be closed. */
+  private readonly closed = new WeakMap<Attached, number>();
+  private readonly deliveryContext: DeliveryContext;
+  private readonly replicated: ReplicatedDelivery;
 
   constructor(proposer: RangeProposer<InboxCoprocessor>, sessions: Sessions, context: RouterContext) {
     this.proposer = proposer;
     this.sessions = sessions;
     this.context = context;
+    this.replicated = new ReplicatedDelivery(proposer, context.engine, () => this.loadedSessions);
+    this.deliveryContext = {
+      proposer,
+      reads: context.reads,
+      directory: proposer.directory,
+      monotonicMs: context.monotonicMs,
+      refuse: request => this.refuse(request),
+      close: attachment => this.close(attachment),
+    };
+  }
+
+  /** True if commands must be routed even with a single range, because earlier ones are in their publishers' lines. */
+  get hasLines(): boolean {
+    return !this.lines.isEmpty;
+  }
+
+  private get isNumbered(): boolean {
+    return this.proposer.directory.version >= NUMBERED_VERSION;
   }
 
   /** Returns the up-to-date sessions, or undefined while a range has no local replica. */
@@ -115,7 +114,7 @@ export class RangeRouter {
     const { proposer } = this;
     const { command } = routed;
     const body = this.reader.over(command, 1);
-    if (proposer.countIn(ALL) === 1) return proposer.forward(routed, ALL.start);
+    if (proposer.countIn(ALL) === 1 && !this.hasLines) return proposer.forward(routed, ALL.start);
     switch (command[0]) {
       case INBOX_COMMAND.INSERT:
         return this.insert(routed, EVERYBODY, body.position);
@@ -153,7 +152,7 @@ export class RangeRouter {
     return this.sessions.tenantStates.get(tenant)?.span ?? this.keys.ofTenant(tenant);
   }
 
-  private attachedAs(attachment: number): Session | undefined {
+  private attachedAs(attachment: number): Attached | undefined {
     return (this.loadedSessions ?? this.sessions).attached.get(attachment);
   }
 
@@ -211,15 +210,27 @@ export class RangeRouter {
       // The local replica may be behind, and nobody retries a DETACH or an ACKED, so send the command to all ranges.
       return this.broadcast(routed, ALL);
     }
-    const span = this.spanOf(session.tenant);
-    if (kind === INBOX_COMMAND.RELEASED && proposer.countIn(span) > 1)
-      this.release(routed, session, body.u16());
-    else if (kind === INBOX_COMMAND.DETACH && this.open.has(session.attachment))
-      // Two empty rounds put the DETACH behind the last step of every message that the client has sent.
-      proposer.scatter(routed, span, EMPTY_COMMAND, () =>
-        proposer.scatter(routed, span, EMPTY_COMMAND, () => this.broadcast(routed, span)),
-      );
-    else proposer.forward(routed, this.keys.client(session.tenant, session.clientId));
+    const { tenant, clientId, attachment } = session;
+    const span = this.spanOf(tenant);
+    const line = IN_ORDER.has(kind!) && this.hasLines ? this.lines.find(nameOf(tenant, clientId)) : undefined;
+    const isDetach = kind === INBOX_COMMAND.DETACH;
+    if (isDetach) this.close(attachment);
+    if (line !== undefined && (isDetach || line.hasWaiting)) {
+      const key = onlyKey(this.keys.client(tenant, clientId));
+      line.add(new KeyCommand(routed, attachment, isDetach, () => this.sendTo(routed, key)));
+      line.advance();
+    } else if (kind === INBOX_COMMAND.RELEASED && !this.isNumbered && proposer.countIn(span) > 1) {
+      const from = { request: routed, tenant, tenantSpan: span, stamp: this.stampOf(session) };
+      this.replicated.release(from, attachment, body.u16());
+    } else if (isDetach && this.replicated.hasOpen(attachment))
+      this.replicated.afterOpen(routed, span, () => this.broadcast(routed, span));
+    else proposer.forward(routed, this.keys.client(tenant, clientId));
+  }
+
+  /** Sends a command unchanged to the range of `key`. Unlike a forwarded one, it is not routed again after a split. */
+  private sendTo(routed: RangeRequest, key: Boundary): void {
+    const done = ([output]: Outputs) => this.proposer.finish(routed, output);
+    this.proposer.scatter(routed, key, writer => writer.raw(routed.command), done);
   }
 
   /** Sends a command unchanged to all ranges in `span`. It succeeds unless all of them answer GONE. */
@@ -229,180 +240,54 @@ export class RangeRouter {
     this.proposer.scatter(routed, span, writer => writer.raw(routed.command), done);
   }
 
-  // -- Tenants in several ranges -------------------------------------------------------------------------------
+  // -- Messages ------------------------------------------------------------------------------------------------
 
-  private stampOf(
-    routed: RangeRequest,
-    { tenant, clientId, instance, attachment, lastAttachment }: Session,
-  ): Stamp {
-    const { open } = this;
-    open.set(attachment, (open.get(attachment) ?? 0) + 1);
-    routed.onEnd = () => {
-      if (open.get(attachment) === 1) open.delete(attachment);
-      else open.set(attachment, open.get(attachment)! - 1);
-    };
+  private stampOf({ tenant, clientId, instance, lastAttachment }: Attached): Stamp {
     return { tenant, clientId, instance, lastAttachment, nowMs: this.context.nowMs() };
   }
 
-  /**
-   * Returns true if the publisher's session shows a later connection. The ranges' own records lack any connection that
-   * was made before they split.
-   */
-  private isSuperseded(stamp: Stamp | undefined): boolean {
-    const session = stamp && this.loadedSessions?.load(stamp.tenant, stamp.clientId, this.context.engine);
-    return session !== undefined && session.lastAttachment > stamp!.lastAttachment;
-  }
-
-  /**
-   * Also checks every range's publisher records for a later connection, because the session's replica may be behind.
-   */
-  private isSupersededAnywhere(stamp: Stamp | undefined): boolean {
-    if (stamp === undefined) return false;
-    const { engine } = this.context;
-    return (
-      this.isSuperseded(stamp) ||
-      this.proposer.coprocessors.some(one => one.publishers.knowsLater(stamp, engine))
-    );
-  }
-
-  /** Sends a command to all ranges in `span` on behalf of a connection, and calls `done` if none of them refuses. */
-  private step(
-    { routed, tenant, stamp }: Pick<Delivery, 'routed' | 'tenant' | 'stamp'>,
-    span: Boundary,
-    write: CommandEncoder,
-    done: (outputs: Outputs) => void,
-  ): void {
-    const unlessSuperseded: CommandEncoder = (writer, scope, range) =>
-      this.isSuperseded(stamp) || write(writer, scope, range);
-    this.proposer.scatter(routed, span, unlessSuperseded, outputs => {
-      const refusal = outputs.find(output => output !== undefined && output[0] !== STATUS.OK);
-      if (refusal !== undefined) return this.end(routed, refusal[0] ?? STATUS.GONE);
-      if (!outputs.includes(undefined)) return done(outputs);
-      // A lost output may have been a refusal.
-      if (this.loadedSessions === undefined || this.isSupersededAnywhere(stamp))
-        this.end(routed, STATUS.UNAVAILABLE);
-      else if (isMovedOutInAny(this.proposer.coprocessors, tenant)) this.end(routed, STATUS.NO_QUORUM);
-      else done(outputs);
-    });
-  }
-
-  private mark(
-    routed: RangeRequest,
-    stamp: Stamp,
-    packetId: number,
-    isReceived: boolean,
-    done: () => void,
-  ): void {
-    const { tenant, clientId } = stamp;
-    const write: CommandEncoder = writer =>
-      writeStamp(writer.u8(INBOX_COMMAND.MARK), stamp)
-        .u16(packetId)
-        .u8(isReceived ? 1 : 0);
-    this.step({ routed, tenant, stamp }, onlyKey(this.keys.client(tenant, clientId)), write, done);
-  }
-
-  private release(routed: RangeRequest, session: Session, packetId: number): void {
-    const { tenant } = session;
-    const stamp = this.stampOf(routed, session);
-    const write: CommandEncoder = writer =>
-      writeStamp(writer.u8(INBOX_COMMAND.RELEASE_PART), stamp).u16(packetId);
-    this.step({ routed, tenant, stamp }, this.spanOf(tenant), write, () =>
-      this.mark(routed, stamp, packetId, false, () => this.end(routed, STATUS.OK)),
-    );
-  }
-
-  private requestOf({ command }: RangeRequest, bodyAt: number): InsertReader {
-    return this.insertion.over(this.reader.over(command, bodyAt));
-  }
-
-  private insert(routed: RangeRequest, chunk: Chunk, bodyAt: number): void {
-    const request = this.requestOf(routed, bodyAt);
-    const { tenant, source, packetId, isForAll } = request;
-    const span = this.spanOf(tenant);
-    if (this.proposer.countIn(span) === 1) return this.proposer.forward(routed, span.start);
+  private insert(request: RangeRequest, chunk: Chunk, bodyAt: number): void {
+    const { proposer, lines } = this;
+    const body = this.insertion.over(this.reader.over(request.command, bodyAt));
+    const { tenant, source } = body;
+    const tenantSpan = this.spanOf(tenant);
+    const isInOneRange = proposer.countIn(tenantSpan) === 1;
+    if (isInOneRange && lines.isEmpty) return proposer.forward(request, tenantSpan.start);
     const session = source === 0 ? undefined : this.attachedAs(source);
-    if (source !== 0 && session === undefined) return this.end(routed, STATUS.GONE);
-    if (isMovedOutInAny(this.proposer.coprocessors, tenant)) return this.end(routed, STATUS.NO_QUORUM);
-    const stamp = session && this.stampOf(routed, session);
-    const isMarked = stamp !== undefined && packetId !== 0;
-    const delivered = isMarked
-      ? readDeliveredSet(this.context.engine.get(this.keys.received(session!, packetId)))
-      : NO_RECEIVERS;
-    const delivery: Delivery = { routed, tenant, stamp, chunk, delivered, bodyAt, collected: [] };
-    const answer = () => this.proposer.finish(routed, this.sumOf(delivery.collected));
-    const last =
-      isMarked && chunk.to === '' ? () => this.mark(routed, stamp, packetId, true, answer) : answer;
-    const { addressees, will } = request.readRest();
-    if (chunk.from !== '' || addressees.length === 0) this.deliver(delivery, isForAll, [], last);
-    // One round suffices if no member must be chosen. A second round could put a retained message behind a newer one.
-    else if (!isMarked && will === 0 && !addressees.some(isToBeDrawn))
-      this.deliver(delivery, isForAll, addressees, last);
-    else this.deliver(delivery, isForAll, [], () => this.deliverNamed(delivery, last));
+    if (source !== 0 && (session === undefined || this.closed.get(session) === source))
+      return this.end(request, STATUS.GONE);
+    const name = nameOf(tenant, session?.clientId ?? body.publisher);
+    if (isInOneRange && !lines.find(name)?.hasWaiting) return proposer.forward(request, tenantSpan.start);
+    const insert = { request, bodyAt, chunk, tenant, tenantSpan, stamp: session && this.stampOf(session) };
+    if (!this.isNumbered) return this.replicated.insert(insert);
+    body.readRest();
+    const spans = readInsertSpans(this.reader);
+    // The wills that sweepers publish name no publisher, and need no order among themselves.
+    const line = lines.open(body.will !== 0 && body.publisher === '' ? `${body.will}` : name);
+    new Delivery(this.deliveryContext, line, insert, body, spans).start(body, spans, lines.isFull);
   }
 
-  private deliver(
-    delivery: Delivery,
-    isForAll: boolean,
-    targets: readonly Addressee[],
-    done: () => void,
-  ): void {
-    const { routed, tenant, stamp, chunk, delivered, bodyAt, collected } = delivery;
-    const { messageAt, messageEnd, will } = this.requestOf(routed, bodyAt).readRest();
-    const write: CommandEncoder = (writer, { start, end }) => {
-      writeStamp(writer.u8(INBOX_COMMAND.INSERT_PART).blob(start).blob(end), stamp);
-      writer
-        .text(chunk.from)
-        .text(chunk.to)
-        .raw(routed.command, bodyAt, messageAt - 1);
-      writer.u8(isForAll ? 1 : 0).raw(routed.command, messageAt, messageEnd);
-      writeAddressees(writer, targets, will, !hasNoReceivers(delivered));
-      if (!hasNoReceivers(delivered)) writer.raw(bytesOf(delivered));
-    };
-    this.step(delivery, this.spanOf(tenant), write, outputs => {
-      for (const output of outputs) collected.push(output ?? INSERTED);
-      done();
-    });
+  private close(attachment: number): void {
+    const session = this.attachedAs(attachment);
+    if (session !== undefined) this.closed.set(session, attachment);
   }
 
-  private deliverNamed(delivery: Delivery, done: () => void): void {
-    const { routed, tenant, stamp, bodyAt } = delivery;
-    const { loadedSessions } = this;
-    if (loadedSessions === undefined) return this.end(routed, STATUS.UNAVAILABLE);
-    const request = this.requestOf(routed, bodyAt).readRest();
-    const { packetId, will, addressees } = request;
-    const { engine } = this.context;
-    const deliveredSets = this.proposer.coprocessors.map(({ publishers, meta }) =>
-      stamp === undefined
-        ? readDeliveredSet(meta.wills.get(will, engine))
-        : publishers.deliveredOf(stamp, packetId, engine),
-    );
-    const left = unserved(deliveredSets.reduce(join, delivery.delivered), addressees);
-    if (left.length === 0) done();
-    else
-      this.deliver(delivery, false, withMembers(left, loadedSessions.subscribersOf(tenant), request), done);
+  private refuse(request: RangeRequest): void {
+    const { caller, callId, command } = request;
+    request.mustApply = false;
+    request.caller = NO_CALLER;
+    this.context.timedOut(caller, callId, new ByteReader(command));
+    request.end();
   }
 
-  /** Sums the INSERT outputs of several ranges into one. The result is valid until the next call. */
-  private sumOf(collected: readonly Uint8Array[]): Uint8Array {
-    const all = collected.map(output => readInserted(this.reader.over(output, 1)));
-    writeInserted(this.scratch.reset().u8(STATUS.OK), {
-      receivers: all.reduce((sum, { receivers }) => sum + receivers, 0),
-      dropped: all.reduce((sum, { dropped }) => sum + dropped, 0),
-      named: all.some(({ dropped }) => dropped > 0) ? all.flatMap(({ named }) => named) : [],
-    });
-    return this.scratch.view();
+  /** Stops reporting results to a thread that is gone. */
+  forget(caller: number): void {
+    this.lines.forget(caller);
   }
 
-  /** Proposes to delete obsolete publisher records. One store calls it about once a second, while it has all ranges. */
+  /** Proposes to delete obsolete publisher entries. One store calls it about once a second. */
   sweep(): void {
-    const { engine, nowMs } = this.context;
-    const hasEnded = (publisher: SessionInstance) =>
-      this.coprocessorFor(publisher)!.meta.newest >= publisher.instance &&
-      this.sessions.load(publisher.tenant, publisher.clientId, engine)?.instance !== publisher.instance;
-    for (const { publishers, meta } of this.proposer.coprocessors) {
-      const command = this.scratch.reset().u8(INBOX_COMMAND.FORGET);
-      publishers.sweep(engine, nowMs(), hasEnded, command);
-      if (command.length > 1) this.proposer.submitTo(meta.boundary.start, command.copy());
-    }
+    const { proposer, context } = this;
+    for (const coprocessor of proposer.coprocessors) sweepPublishers({ ...context, proposer }, coprocessor);
   }
 }

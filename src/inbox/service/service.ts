@@ -21,7 +21,6 @@ import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
 import {
   DELAYED_REFUSALS_MAX,
   type DelayedRefusal,
-  isMovedOutInAny,
   type Placements,
 } from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
@@ -38,9 +37,12 @@ import { ATTACH, type SessionEnd } from '../state/lifecycle.js';
 import type { InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import { nameOf, Sessions } from '../state/sessions.js';
-import { ChunkedFanout } from './chunked-fanout.js';
+import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
 import { Dispatcher } from './dispatcher.js';
+import { serveMember } from './group-members.js';
+import { serveNote } from './note-sweep.js';
 import { RangeRouter } from './range-router.js';
+import { READ } from './read-kinds.js';
 import { StoredFilters } from './stored-filters.js';
 import { Sweeper } from './sweeper.js';
 
@@ -162,8 +164,11 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
         this.proposer.begin(SELF, number).u8(INBOX_COMMAND.INSERT_CHUNK).text(from).text(to).raw(body);
         this.proposer.end();
       },
-      tracksChunks: () => this.proposer.version >= ONCE_VERSION,
-      isMovedOut: tenant => isMovedOutInAny(this.proposer.coprocessors, tenant),
+      tracksChunks: () => this.proposer.directory.version >= ONCE_VERSION,
+      reads: () => this.reads,
+      boundariesIn: span => this.proposer.boundariesIn(span),
+      sessions: () => (this.proposer.directory.version >= CHUNKS_VERSION ? this.localSessions : undefined),
+      refuseLater: (peer, callId) => this.refuseLater(peer, callId),
       reply: (peer, callId, body) => this.replyWith(peer, callId, body),
     });
     const { queueMessagesMax, queueBytesMax, queueDropPolicy } = limits;
@@ -179,7 +184,15 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.reads = reads;
     this.proposer = proposer;
     this.readBarrier = readBarrier;
-    this.router = new RangeRouter(proposer, this.memory, this.options);
+    const timedOut = this.timedOut.bind(this);
+    this.router = new RangeRouter(proposer, this.memory, { ...this.options, reads, timedOut });
+    reads.serve(READ.MEMBER, read => serveMember(read, this.localSessions));
+    reads.serve(READ.BOUNDS, read => serveBounds(read, this.localSessions));
+    reads.serve(READ.NOTE, read => serveNote(read, this.localSessions, this.options.engine));
+  }
+
+  get mustRoute(): boolean {
+    return this.router.hasLines;
   }
 
   /** Returns the up-to-date sessions, or undefined while a range has no local replica. */
@@ -251,19 +264,10 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const isFull = this.proposer.isFull || (this.fanout.isFull && kind === INBOX_COMMAND.INSERT);
     if (isFull && CANCELLABLE.has(kind)) return this.reply(peer, callId, STATUS.NO_QUORUM);
     if (kind === INBOX_COMMAND.ATTACH) return this.attach(peer, callId, body);
-    if (kind === INBOX_COMMAND.INSERT && this.takesInChunks(peer, callId, body)) return;
+    if (kind === INBOX_COMMAND.INSERT && this.fanout.take(peer, callId, body)) return;
     const command = this.proposer.begin(peer, callId).u8(kind);
     command.raw(body.bytes, body.position, body.end);
     this.proposer.end(op === OP.INBOX_ACKED);
-  }
-
-  private takesInChunks(peer: number, callId: number, body: ByteReader): boolean {
-    return this.fanout.take(
-      peer,
-      callId,
-      body,
-      this.proposer.version >= CHUNKS_VERSION ? this.sessions : undefined,
-    );
   }
 
   private attach(peer: number, callId: number, body: ByteReader): void {
@@ -310,9 +314,12 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     if (peer === SELF || callId === 0) return;
     const { bytes, position, end } = output ?? this.router.inferOutput(kind, command);
     // The tenant is moving, or has moved, to another store group.
-    if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM)
-      this.refused.push({ peer, callId, dueMs: this.options.monotonicMs() + TIMINGS.refuseAfterMs });
+    if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM) this.refuseLater(peer, callId);
     else this.out.reply(peer, callId, bytes, position, end);
+  }
+
+  private refuseLater(peer: number, callId: number): void {
+    this.refused.push({ peer, callId, dueMs: this.options.monotonicMs() + TIMINGS.refuseAfterMs });
   }
 
   private chunkApplied(number: number, command: ByteReader, output: ByteReader | undefined): void {
@@ -419,7 +426,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Sends the replies, pushes and wills that a turn has produced. Call it after each turn of the store. */
   turned(): void {
     const { sessions, options, out } = this;
-    this.fanout.turned(sessions);
+    this.fanout.turned();
     if (sessions !== undefined) {
       if (!this.hasStarted) this.begin();
       this.dispatcher.settled(sessions, options.engine);
@@ -511,6 +518,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Detaches the sessions and drops the pending requests of an mqtt thread that has died. */
   peerLost(peer: number): void {
     this.proposer.forget(peer);
+    this.router.forget(peer);
     this.sweeper.peerLost(peer, this.out);
     this.fanout.peerLost(peer);
     this.parked.take(one => one.peer === peer);

@@ -55,15 +55,28 @@ export const INBOX_COMMAND = {
   ATTACH_AS: 21,
   /**
    * Inserts a message for the clients between two keys. Layout: blob start, blob end, Stamp, the fields of INSERT_CHUNK
-   * with all group members already chosen, optional DeliveredSet.
+   * with all group members already chosen, optional Progress (progress.ts).
    */
   INSERT_PART: 22,
-  /** Forgets which clients have a released QoS 2 message. Layout: Stamp, u16 packet id [u8 STATUS]. */
+  /**
+   * Removes a range's note of a QoS 2 message. Layout: Stamp, u16 packet id, from version 7 on the message's u53 number
+   * [u8 STATUS].
+   */
   RELEASE_PART: 23,
   /** Sets or clears a session's QoS 2 received mark. Layout: Stamp, u16 packet id, u8 isReceived [u8 STATUS]. */
   MARK: 24,
   /** Deletes publisher entries unless their values have changed. Layout: any number of (blob name, blob value). */
   FORGET: 25,
+  /**
+   * Numbers a QoS 2 message and records its members of shared groups, unless an earlier attempt has. Layout: u53
+   * attachment, u16 packet id, Members [u8 STATUS, Progress unless the mark is complete].
+   */
+  BEGIN: 26,
+  /**
+   * Records a will's members of shared groups in the first range of its tenant, unless an earlier attempt has. Layout:
+   * tenant, u53 will number, u53 nowMs, Members [u8 STATUS, Progress].
+   */
+  BEGIN_WILL: 27,
 } as const;
 
 /** The size of the ATTACH fields before the request: store, incarnation, claim and newest known number. */

@@ -23,9 +23,14 @@ export function hasNoReceivers({ spans, named }: DeliveredSet): boolean {
   return spans.length + named.length === 0;
 }
 
+/** Takes the place of a set's count if the header of a Progress (progress.ts) precedes the set. */
+export const HAS_HEADER = 0xffff_ffff;
+
 export function readDeliveredSet(value: Uint8Array | undefined): DeliveredSet {
   if (value === undefined || value.length === 0) return NO_RECEIVERS;
   const reader = new ByteReader(copyOf(value));
+  if (reader.u32() === HAS_HEADER) reader.blob();
+  else reader.position = 0;
   const spans = Array.from({ length: reader.u32() }, () => ({ start: reader.blob(), end: reader.blob() }));
   const named: string[] = [];
   while (reader.remaining > 0) named.push(reader.text());

@@ -3,25 +3,24 @@ import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import { type Addressee, InsertOutcome, InsertReader, isToBeDrawn } from '../../contract/inbox-messages.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
-import { copyOf } from '../../kv/keys.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
 import { COPIES_VERSION } from '../../kv/replicated/records.js';
+import { type DeliveredSet, hasServed, join, memberName, NO_RECEIVERS, unserved } from './delivered-set.js';
 import {
-  bytesOf,
-  type DeliveredSet,
-  hasServed,
-  join,
-  memberName,
-  NO_RECEIVERS,
-  readDeliveredSet,
-  unserved,
-} from './delivered-set.js';
+  addMembers,
+  deliveredIn,
+  NO_PROGRESS,
+  type Progress,
+  progressBytes,
+  readMembers,
+  readProgress,
+} from './progress.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-import { type Chunk, EVERYBODY } from './subscriber-chunks.js';
+import { type Chunk, EVERYBODY, keysOfChunk } from './subscriber-chunks.js';
 import type { Subscribers } from './subscribers.js';
 
 /** Puts a message into the queue of every matching session that has not received it before (delivered-set.ts). */
@@ -42,7 +41,8 @@ export class Insertion {
 
   /**
    * Applies an INSERT for the subscribers within `chunk`. The first chunk of a message also serves its addressees, and
-   * the last one marks its QoS 2 packet id as received.
+   * the last one marks its QoS 2 packet id as received. If the range holds only a part of the tenant, the message has
+   * neither addressees nor chunks.
    */
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
     const { source, tenant, packetId, will } = this.request.over(input).readRest(this.meta.hasOnceVersion);
@@ -53,12 +53,9 @@ export class Insertion {
     if (session !== undefined && packetId !== 0) this.insertAndMark(session, chunk, writer);
     else if (will === 0) this.deliver(tenant, chunk, NO_RECEIVERS, writer);
     else {
-      const delivered = readDeliveredSet(this.meta.wills.get(will, writer));
-      this.noteWill(
-        delivered,
-        this.deliveredOf(chunk, this.deliver(tenant, chunk, delivered, writer)),
-        writer,
-      );
+      const before = readProgress(this.meta.wills.get(will, writer));
+      const served = this.deliver(tenant, chunk, before.delivered, writer);
+      this.noteWill(before, this.deliveredOf(chunk, served), writer);
     }
     outcome.end(STATUS.OK);
   }
@@ -66,12 +63,46 @@ export class Insertion {
   private insertAndMark(session: Session, chunk: Chunk, writer: KvWriter): void {
     const { keys } = this.sessions;
     const { packetId } = this.request;
-    const mark = writer.get(keys.received(session, packetId));
-    if (mark?.length === 0) return;
-    const delivered = join(readDeliveredSet(mark), this.publishers.deliveredOf(session, packetId, writer));
-    const served = this.deliver(session.tenant, chunk, delivered, writer);
-    const note = chunk.to === '' ? NO_BYTES : bytesOf(join(delivered, this.deliveredOf(chunk, served)));
-    writer.put(keys.received(session, packetId), note);
+    const stored = writer.get(keys.received(session, packetId));
+    if (stored?.length === 0) return;
+    const mark = readProgress(stored);
+    const noted = deliveredIn(this.publishers.noteOf(session, packetId, writer), mark.number);
+    const before = join(mark.delivered, noted);
+    const served = this.deliver(session.tenant, chunk, before, writer);
+    const value =
+      chunk.to === ''
+        ? NO_BYTES
+        : progressBytes({ ...mark, delivered: join(before, this.deliveredOf(chunk, served)) });
+    writer.put(keys.received(session, packetId), value);
+  }
+
+  /** Applies BEGIN, the first step of a QoS 2 message for several ranges (inbox/service/delivery.ts). */
+  begin(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
+    const { sessions, meta } = this;
+    const session = sessions.attachedIn(meta, input.u53());
+    const packetId = input.u16();
+    output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
+    if (session === undefined) return;
+    const stored = writer.get(sessions.keys.received(session, packetId));
+    if (stored?.length === 0) return;
+    const mark = readProgress(stored);
+    const number = mark.number || meta.nextNumber();
+    const value = progressBytes({ ...mark, number, members: addMembers(mark.members, readMembers(input)) });
+    writer.put(sessions.keys.received(session, packetId), value);
+    output.raw(value);
+  }
+
+  /** Applies BEGIN_WILL, which makes all attempts to publish a will address the same members. */
+  beginWill(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
+    const { wills, placements } = this.meta;
+    const isMovedOut = placements.isMovedOut(input.text());
+    output.u8(isMovedOut ? STATUS.NO_QUORUM : STATUS.OK);
+    if (isMovedOut) return;
+    const [will, nowMs] = [input.u53(), input.u53()];
+    const before = readProgress(wills.get(will, writer));
+    const value = progressBytes({ ...before, members: addMembers(before.members, readMembers(input)) });
+    wills.put(will, nowMs, value, writer);
+    output.raw(value);
   }
 
   /** Queues the message for its subscribers and addressees, and returns the addressees that were served. */
@@ -82,7 +113,14 @@ export class Insertion {
     writer: KvWriter,
   ): readonly Addressee[] {
     const { request } = this;
-    if (request.isForAll) this.toSubscribers(tenant, chunk, this.clientFilter(tenant, delivered), writer);
+    const state = this.sessions.tenantStates.get(tenant);
+    if (request.isForAll && state !== undefined)
+      this.toSubscribers(
+        tenant,
+        chunk,
+        this.clientFilter(tenant, delivered, this.meta.partOf(state.span)),
+        writer,
+      );
     if (chunk.from !== '' || request.addressees.length === 0) return NONE;
     const served = withMembers(
       unserved(delivered, request.addressees),
@@ -94,8 +132,7 @@ export class Insertion {
   }
 
   /**
-   * Applies an INSERT_PART, which serves some clients of a tenant that spans several ranges
-   * (inbox/service/range-router.ts).
+   * Applies an INSERT_PART, which serves some clients of a tenant that spans several ranges (inbox/service/delivery.ts).
    */
   insertPart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { publishers, meta, sessions } = this;
@@ -109,16 +146,28 @@ export class Insertion {
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
     if (meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
     const isMarked = stamp !== undefined && packetId !== 0;
-    const delivered = isMarked
-      ? join(publishers.deliveredOf(stamp, packetId, writer), readDeliveredSet(input.raw(input.remaining)))
-      : readDeliveredSet(will === 0 ? undefined : meta.wills.get(will, writer));
+    const before = readProgress(
+      isMarked ? input.raw(input.remaining) : will === 0 ? undefined : meta.wills.get(will, writer),
+    );
+    const { number } = before;
+    // A gateway that has not learned of version 7 would leave a note that no PUBREL removes.
+    if (isMarked && number === 0 && meta.hasNumberedVersion) return outcome.end(STATUS.UNAVAILABLE);
+    const note = isMarked ? publishers.noteOf(stamp, packetId, writer) : NO_PROGRESS;
+    if (note.number > number) return outcome.end(STATUS.GONE);
+    const delivered = join(before.delivered, deliveredIn(note, number));
     if (isForAll) this.toSubscribers(tenant, chunk, this.clientFilter(tenant, delivered, scope), writer);
     const served = addressees.filter(
       one => contains(scope, sessions.keys.client(tenant, one.clientId)) && !hasServed(delivered, one),
     );
     this.toAddressees(tenant, served, writer);
-    if (isMarked) publishers.addDelivered(stamp, packetId, this.deliveredOf(chunk, served, scope), writer);
-    else if (will !== 0) this.noteWill(delivered, this.deliveredOf(chunk, served, scope), writer);
+    if (isMarked)
+      publishers.addNote(
+        stamp,
+        packetId,
+        { number, delivered: this.deliveredOf(chunk, served, scope) },
+        writer,
+      );
+    else if (will !== 0) this.noteWill(before, this.deliveredOf(chunk, served, scope), writer);
     outcome.end(STATUS.OK);
   }
 
@@ -151,19 +200,18 @@ export class Insertion {
   }
 
   /** Returns the set of clients to which the current request has delivered the message. */
-  private deliveredOf({ from, to }: Chunk, served: readonly Addressee[], within?: Boundary): DeliveredSet {
+  private deliveredOf(chunk: Chunk, served: readonly Addressee[], within?: Boundary): DeliveredSet {
     const { tenant, isForAll } = this.request;
-    const { keys } = this.sessions;
-    const scope = within ?? keys.ofTenant(tenant);
-    const start = from === '' ? scope.start : copyOf(keys.client(tenant, from));
-    const span = { start, end: to === '' ? scope.end : copyOf(keys.client(tenant, to)) };
+    const scope = within ?? this.sessions.keys.ofTenant(tenant);
+    const span = keysOfChunk(tenant, chunk, scope);
     const spans = isForAll && overlap(span, scope) ? [intersection(span, scope)] : [];
     return { spans, named: served.map(memberName) };
   }
 
-  private noteWill(before: DeliveredSet, now: DeliveredSet, writer: KvWriter): void {
+  private noteWill(before: Progress, now: DeliveredSet, writer: KvWriter): void {
     const { will, message } = this.request;
-    this.meta.wills.put(will, message.publishedAtMs, bytesOf(join(before, now)), writer);
+    const value = progressBytes({ ...before, delivered: join(before.delivered, now) });
+    this.meta.wills.put(will, message.publishedAtMs, value, writer);
   }
 }
 

@@ -21,7 +21,7 @@ import type { Boundary } from '../../kv/kv.js';
  * | d instance q seq | u8 QoS, u8 flags, u8 s, s × u32 subscription ids, Message | a queued or in-flight message |
  * | d instance o seq | empty | PUBREC has arrived, and PUBREL is owed |
  * | d instance r packet id | empty | a QoS 2 publish was received, and its PUBREL was not |
- * | d instance r packet id | DeliveredSet (delivered-set.ts) | only these clients have the QoS 2 message so far |
+ * | d instance r packet id | Progress (progress.ts) | a partial mark: not all receivers have the QoS 2 message yet |
  * | w instance | text client id, Message | the will |
  * | l instance | text client id, Message | a will that has fired and is being published |
  * | v due instance | client id | the time at which the will fires |

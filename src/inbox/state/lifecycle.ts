@@ -17,6 +17,7 @@ import { readWillNumber } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
 import { DATA, KIND, type SessionAddress } from './keys.js';
+import type { PublisherDedup } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type Session } from './session.js';
 import { nameOf, type Sessions } from './sessions.js';
@@ -57,9 +58,11 @@ export interface LifecycleListener {
 export class SessionLifecycle {
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
+  private readonly publishers: PublisherDedup;
   private readonly listener: LifecycleListener;
 
-  constructor(sessions: Sessions, meta: RangeMeta, listener: LifecycleListener) {
+  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, listener: LifecycleListener) {
+    this.publishers = publishers;
     this.meta = meta;
     this.sessions = sessions;
     this.listener = listener;
@@ -87,7 +90,7 @@ export class SessionLifecycle {
       output.u8(ATTACH.SUPERSEDED);
       return;
     }
-    if (session?.isAttached) this.listener.sessionLost(session.attachment);
+    if (session?.isAttached) this.lose(session, nowMs, writer);
     if (session !== undefined && (cleanStart || session.isExpired(nowMs))) {
       this.listener.sessionEnded(session, session.isExpired(nowMs) ? 'expired' : 'discarded');
       this.end(session, writer);
@@ -110,6 +113,12 @@ export class SessionLifecycle {
     this.sessions.addAttached(session);
     this.storeRequest(session, request, input, writer);
     this.answer(output, session, isPresent, writer);
+  }
+
+  /** Takes a session from a connection that has not detached. */
+  private lose(session: Session, nowMs: number, writer: KvWriter): void {
+    this.listener.sessionLost(session.attachment);
+    this.publishers.fence(session, nowMs, writer);
   }
 
   private storeRequest(session: Session, request: AttachRequest, will: ByteReader, writer: KvWriter): void {
@@ -201,7 +210,7 @@ export class SessionLifecycle {
     for (const session of [...this.sessions.attached.values()]) {
       if (!isAffected(session) || !this.meta.holds(session)) continue;
       session.sentSeq = session.nextSeq - 1;
-      this.listener.sessionLost(session.attachment);
+      this.lose(session, nowMs, writer);
       this.detachSession(session, nowMs, graceMs, writer);
     }
   }

@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
-import { compareKeys, localKey, prefixEnd, SERVICE } from '../../kv/keys.js';
+import { compareKeys, kindAt, localKey, prefixEnd, SERVICE, tenantOf } from '../../kv/keys.js';
 import {
   type Boundary,
   contains,
@@ -11,16 +11,11 @@ import {
   overlap,
   type RangeSplit,
 } from '../../kv/kv.js';
-import {
-  bytesOf,
-  type DeliveredSet,
-  hasNoReceivers,
-  join,
-  NO_RECEIVERS,
-  readDeliveredSet,
-} from './delivered-set.js';
+import { type DeliveredSet, hasNoReceivers, join } from './delivered-set.js';
 import type { Client } from './keys.js';
+import { foldNotes, NO_PROGRESS, type Note, progressBytes, readProgress } from './progress.js';
 import type { RangeMeta } from './range-meta.js';
+import { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
 /** Identifies one session of a client, as distinct from the client's earlier and later sessions. */
@@ -62,14 +57,25 @@ const KIND_PUBLISHER = 0x70;
 const KNOWN_MS = 3_600_000;
 const SWEPT_MAX = 512;
 
+/** A publisher entry, as a FORGET command names it. */
+export interface PublisherEntry {
+  readonly name: Uint8Array;
+  readonly value: Uint8Array;
+}
+
+export interface SweptNote extends PublisherEntry, SessionInstance {
+  readonly packetId: number;
+  readonly number: number;
+}
+
 /**
  * Deduplicates and orders the messages of persistent publishers whose tenant spans several ranges. A node may die when
  * only some ranges have a message, and the client then sends the message again through another node.
  *
  * Entries follow the prefix `L s range 0x70`, and the rest of the key is the entry's name.
  * - text tenant, text client id → u53 lastAttachment, u53 nowMs. Commands from earlier connections are refused.
- * - text tenant, text client id, u53 instance, u16 packet id → the DeliveredSet of an unreleased QoS 2 message, limited
- *   to this range's keys.
+ * - text tenant, text client id, u53 instance, u16 packet id → the note of a QoS 2 message: its number, and the
+ *   clients in this range's keys that have it (progress.ts).
  */
 export class PublisherDedup {
   private readonly sessions: Sessions;
@@ -95,7 +101,7 @@ export class PublisherDedup {
     return this.key.reset().raw(this.span.start).text(tenant).text(clientId);
   }
 
-  private deliveredKey(publisher: SessionInstance, packetId: number): Uint8Array {
+  private noteKey(publisher: SessionInstance, packetId: number): Uint8Array {
     return this.keyOf(publisher).u53(publisher.instance).u16(packetId).view();
   }
 
@@ -113,60 +119,78 @@ export class PublisherDedup {
     return true;
   }
 
+  /**
+   * Refuses the later commands of a connection that loses its session without a DETACH, because its gateway may still
+   * have messages of it. While the tenant lies in one range, its next connection leaves no stamp, so the halves of a
+   * later split would not know that connection otherwise.
+   */
+  fence(session: Session, nowMs: number, writer: KvWriter): void {
+    if (!this.meta.hasNumberedVersion) return;
+    const value = this.value.reset().u53(session.lastAttachment + 1);
+    writer.put(this.keyOf(session).view(), value.u53(nowMs).view());
+    this.mayHaveAny = true;
+  }
+
   knowsLater(stamp: Stamp, reader: KvReader): boolean {
     return lastOf(reader.get(this.keyOf(stamp).view())) > stamp.lastAttachment;
   }
 
-  deliveredOf(publisher: SessionInstance, packetId: number, reader: KvReader): DeliveredSet {
-    return this.mayHaveAny
-      ? readDeliveredSet(reader.get(this.deliveredKey(publisher, packetId)))
-      : NO_RECEIVERS;
+  noteOf(publisher: SessionInstance, packetId: number, reader: KvReader): Note {
+    return this.mayHaveAny ? readProgress(reader.get(this.noteKey(publisher, packetId))) : NO_PROGRESS;
   }
 
-  /** Adds clients to the delivered set of a QoS 2 message. */
-  addDelivered(publisher: SessionInstance, packetId: number, more: DeliveredSet, writer: KvWriter): void {
-    this.widen(this.deliveredKey(publisher, packetId), more, writer);
+  /** Adds clients to the note of a QoS 2 message, or replaces the note of an earlier message with its packet id. */
+  addNote(publisher: SessionInstance, packetId: number, more: Note, writer: KvWriter): void {
+    this.widen(this.noteKey(publisher, packetId), more, writer);
   }
 
-  private widen(key: Uint8Array, more: DeliveredSet, writer: KvWriter): void {
-    this.putDelivered(key, join(readDeliveredSet(writer.get(key)), more), writer);
+  private widen(key: Uint8Array, more: Note, writer: KvWriter): void {
+    const { number, delivered } = readProgress(writer.get(key));
+    if (more.number > number) this.putNote(key, more.number, more.delivered, writer);
+    else if (more.number === number) this.putNote(key, number, join(delivered, more.delivered), writer);
   }
 
-  private putDelivered(key: Uint8Array, delivered: DeliveredSet, writer: KvWriter): void {
+  private putNote(key: Uint8Array, number: number, delivered: DeliveredSet, writer: KvWriter): void {
     if (hasNoReceivers(delivered)) writer.remove(key);
-    else writer.put(key, bytesOf(delivered));
+    else writer.put(key, progressBytes({ ...NO_PROGRESS, number, delivered }));
   }
 
   release(publisher: SessionInstance, packetId: number, writer: KvWriter): void {
-    if (this.mayHaveAny) writer.remove(this.deliveredKey(publisher, packetId));
+    if (this.mayHaveAny) writer.remove(this.noteKey(publisher, packetId));
   }
 
+  /** Applies RELEASE_PART. With a number it may come at any time, so it leaves the note of a later message alone. */
   releasePart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const stamp = readStamp(input)!;
-    const isAdmitted = this.admits(stamp, writer);
-    if (isAdmitted) this.release(stamp, input.u16(), writer);
-    output.u8(isAdmitted ? STATUS.OK : STATUS.GONE);
+    const packetId = input.u16();
+    const isNumbered = input.remaining > 0;
+    const isDue = isNumbered
+      ? this.noteOf(stamp, packetId, writer).number <= input.u53()
+      : this.admits(stamp, writer);
+    if (isDue) this.release(stamp, packetId, writer);
+    output.u8(isDue || isNumbered ? STATUS.OK : STATUS.GONE);
   }
 
   // -- Garbage collection --------------------------------------------------------------------------------------
 
-  /** Checks the next few publisher entries, and writes the obsolete ones into the body of a FORGET command. */
-  sweep(
-    reader: KvReader,
-    nowMs: number,
-    hasEnded: (publisher: SessionInstance) => boolean,
-    command: ByteWriter,
-  ): void {
-    if (!this.mayHaveAny) return;
+  /**
+   * Reads the next few publisher entries. Returns the stamps that have expired, and the notes, of which only their
+   * publisher's range knows whether they are still needed.
+   */
+  sweep(reader: KvReader, nowMs: number): { expired: PublisherEntry[]; notes: SweptNote[] } {
     const { start, end } = this.span;
-    const entries = entriesIn(reader, { start: this.nextSwept, end }, SWEPT_MAX);
+    const entries = this.mayHaveAny ? entriesIn(reader, { start: this.nextSwept, end }, SWEPT_MAX) : [];
     this.nextSwept = entries[SWEPT_MAX - 1]?.[0] ?? start;
+    const expired: PublisherEntry[] = [];
+    const notes: SweptNote[] = [];
     for (const [key, value] of entries) {
+      const entry = { name: key.subarray(start.length), value };
       const publisher = readName(key, start.length);
-      const isOld =
-        publisher.instance === 0 ? new ByteReader(value, 8).u53() + KNOWN_MS < nowMs : hasEnded(publisher);
-      if (isOld) command.blob(key, start.length).blob(value);
+      if (publisher.instance !== 0)
+        notes.push({ ...entry, ...publisher, number: readProgress(value).number });
+      else if (new ByteReader(value, 8).u53() + KNOWN_MS < nowMs) expired.push(entry);
     }
+    return { expired, notes };
   }
 
   forget(input: ByteReader, writer: KvWriter): void {
@@ -179,8 +203,34 @@ export class PublisherDedup {
   // -- Splits and merges ---------------------------------------------------------------------------------------
 
   split({ lower, upper, child }: RangeSplit, writer: KvWriter): void {
+    const isInTenant = kindAt(upper.start) > 0 && kindAt(upper.start) < upper.start.length;
+    if (isInTenant && this.meta.hasNumberedVersion) this.fold(tenantOf(upper.start), spanOf(child), writer);
     this.narrow(this.span, lower, writer);
     this.narrow(spanOf(child), upper, writer);
+  }
+
+  /**
+   * Moves the notes without a number into their publishers' marks when a tenant is first split. From version 7 on a
+   * PUBREL reaches only the publisher's range, so such a note in another range would swallow the next message.
+   */
+  private fold(tenant: string, copies: Boundary, writer: KvWriter): void {
+    const { keys } = this.sessions;
+    if (this.meta.partOf(keys.ofTenant(tenant)) !== undefined) return;
+    for (const [key, value] of entriesIn(writer, this.span)) {
+      const name = { ...readName(key, this.span.start.length), isByClient: true };
+      const note = name.tenant === tenant && name.instance !== 0 ? readProgress(value) : undefined;
+      if (note?.number !== 0) continue;
+      writer.remove(key);
+      writer.remove(Buffer.concat([copies.start, key.subarray(this.span.start.length)]));
+      const record = writer.get(keys.session(name));
+      const session = record && new Session(tenant, name.clientId).read(new ByteReader(record));
+      if (session?.instance !== name.instance) continue;
+      const stored = writer.get(keys.received(session, name.packetId));
+      if (stored?.length === 0) continue;
+      const mark = readProgress(stored);
+      const delivered = foldNotes(mark, [note])!;
+      writer.put(keys.received(session, name.packetId), progressBytes({ ...mark, delivered }));
+    }
   }
 
   /**
@@ -191,14 +241,14 @@ export class PublisherDedup {
     for (const [key, value] of entriesIn(writer, entries)) {
       const { tenant, instance } = readName(key, entries.start.length);
       if (instance === 0) continue;
-      const delivered = readDeliveredSet(value);
+      const { number, delivered } = readProgress(value);
       const spans = delivered.spans
         .filter(span => overlap(span, boundary))
         .map(span => intersection(span, boundary));
       const named = delivered.named.filter(clientId =>
         contains(boundary, this.sessions.keys.client(tenant, clientId)),
       );
-      this.putDelivered(key, { spans, named }, writer);
+      this.putNote(key, number, { spans, named }, writer);
     }
   }
 
@@ -207,13 +257,13 @@ export class PublisherDedup {
     for (const [absorbedKey, value] of entriesIn(writer, from)) {
       const key = Buffer.concat([this.span.start, absorbedKey.subarray(from.start.length)]);
       if (readName(absorbedKey, from.start.length).instance !== 0)
-        this.widen(key, readDeliveredSet(value), writer);
+        this.widen(key, readProgress(value), writer);
       else if (lastOf(value) > lastOf(writer.get(key))) writer.put(key, value);
     }
   }
 }
 
-/** Returns the delivered sets that a range holds for a session's unreleased QoS 2 messages. */
+/** Returns the notes that a range holds for a session's QoS 2 messages. */
 export function deliveredSetsIn(
   range: number,
   { tenant, clientId, instance }: SessionInstance,
@@ -222,7 +272,7 @@ export function deliveredSetsIn(
   const start = new ByteWriter(128).raw(spanOf(range).start).text(tenant).text(clientId).u53(instance).view();
   return entriesIn(reader, { start, end: prefixEnd(start) }).map(([key, value]) => ({
     packetId: new ByteReader(key, start.length).u16(),
-    delivered: readDeliveredSet(value),
+    ...readProgress(value),
   }));
 }
 
@@ -231,10 +281,12 @@ function spanOf(range: number): Boundary {
   return { start, end: prefixEnd(start) };
 }
 
-/** Parses the name of a publisher entry. The instance is 0 unless the entry holds a DeliveredSet. */
-function readName(key: Uint8Array, at: number): SessionInstance {
+/** Parses the name of a publisher entry. The instance is 0 unless the entry holds a note. */
+function readName(key: Uint8Array, at: number): SessionInstance & { readonly packetId: number } {
   const name = new ByteReader(key, at);
-  return { tenant: name.text(), clientId: name.text(), instance: name.remaining > 0 ? name.u53() : 0 };
+  const client = { tenant: name.text(), clientId: name.text() };
+  if (name.remaining === 0) return { ...client, instance: 0, packetId: 0 };
+  return { ...client, instance: name.u53(), packetId: name.u16() };
 }
 
 function lastOf(value: Uint8Array | undefined): number {

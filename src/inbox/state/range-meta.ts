@@ -4,9 +4,9 @@ import { WillDedup } from '../../kv/coprocessor/will-dedup.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
-import { ONCE_VERSION } from '../../kv/replicated/records.js';
-import { bytesOf, join, readDeliveredSet } from './delivered-set.js';
+import { NUMBERED_VERSION, ONCE_VERSION } from '../../kv/replicated/records.js';
 import { type Client, InboxKeys } from './keys.js';
+import { joinProgress, progressBytes, readProgress } from './progress.js';
 
 const KIND_COUNTER = 0x6e;
 const ALL = wholeService(SERVICE.SESSIONS);
@@ -19,7 +19,7 @@ const ALL = wholeService(SERVICE.SESSIONS);
 export class RangeMeta {
   readonly rangeId: number;
   readonly placements: Placements;
-  /** The wills that the range has received recently, each with its DeliveredSet. */
+  /** The wills that the range has received recently, each with its Progress. */
   readonly wills: WillDedup;
   boundary = ALL;
   version = 0;
@@ -41,6 +41,10 @@ export class RangeMeta {
     return this.version >= ONCE_VERSION;
   }
 
+  get hasNumberedVersion(): boolean {
+    return this.version >= NUMBERED_VERSION;
+  }
+
   get isFirst(): boolean {
     return this.has(ALL.start);
   }
@@ -51,6 +55,11 @@ export class RangeMeta {
 
   holds(client: Client): boolean {
     return this.isOnly || this.has(this.keys.client(client.tenant, client.clientId));
+  }
+
+  /** Returns the range's boundary if other ranges hold a part of `span`, and otherwise undefined. */
+  partOf(span: Boundary): Boundary | undefined {
+    return this.isOnly || covers(this.boundary, span) ? undefined : this.boundary;
   }
 
   /** Allocates `count` numbers and returns the last of them. */
@@ -76,7 +85,7 @@ export class RangeMeta {
     this.nextNumber(Math.max(0, this.newestOf(absorbed, writer) - this.newest));
     this.finish(writer);
     this.wills.absorb(absorbed, writer, (own, other) =>
-      bytesOf(join(readDeliveredSet(own), readDeliveredSet(other))),
+      progressBytes(joinProgress(readProgress(own), readProgress(other))),
     );
   }
 

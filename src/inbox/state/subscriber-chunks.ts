@@ -1,3 +1,8 @@
+import { readUtf8 } from '../../base/short-text.js';
+import { copyOf, kindAt } from '../../kv/keys.js';
+import type { Boundary } from '../../kv/kv.js';
+import { InboxKeys } from './keys.js';
+
 /** The client ids in [from, to), compared by UTF-16 code units. An empty string leaves that end open. */
 export interface Chunk {
   readonly from: string;
@@ -5,6 +10,29 @@ export interface Chunk {
 }
 
 export const EVERYBODY: Chunk = { from: '', to: '' };
+
+/**
+ * Matches the tail of a client id from its first code unit above U+D7FF. A chunk bound without this tail separates
+ * client ids by code units exactly as it separates their keys by bytes, on which a DeliveredSet relies.
+ */
+const HIGH_REST = /[\ud800-\uffff].*/s;
+const KEYS = new InboxKeys();
+
+/** Returns a chunk bound at or just below a client id. */
+export function boundOf(clientId: string): string {
+  return clientId.replace(HIGH_REST, '');
+}
+
+/** Returns a chunk bound at or just below a range's boundary that lies among the clients of a tenant. */
+export function boundAt(key: Uint8Array): string {
+  return boundOf(readUtf8(key, kindAt(key) + 1));
+}
+
+/** Returns the keys of a chunk's clients. Its open ends are those of `all`. */
+export function keysOfChunk(tenant: string, { from, to }: Chunk, all: Boundary): Boundary {
+  const start = from === '' ? all.start : copyOf(KEYS.client(tenant, from));
+  return { start, end: to === '' ? all.end : copyOf(KEYS.client(tenant, to)) };
+}
 
 /**
  * Caches the subscriptions that match a topic, bucketed by client id. A message for very many sessions takes one log

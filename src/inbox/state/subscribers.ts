@@ -11,7 +11,7 @@ import {
   parseFilter,
 } from '../../topic/topic.js';
 import { TopicTrie } from '../../topic/trie.js';
-import { type Chunk, SubscriberChunks } from './subscriber-chunks.js';
+import { boundOf, type Chunk, SubscriberChunks } from './subscriber-chunks.js';
 
 /** The members of a shared group that have persistent sessions. */
 interface Group {
@@ -157,10 +157,10 @@ export class Subscribers {
   }
 
   /** Returns client ids that cut a topic's subscribers into chunks of about `count`, or none below twice that many. */
-  chunkBounds(topic: string, count: number): readonly string[] {
+  chunkBounds(topic: string, count: number, isMeant?: (clientId: string) => boolean): readonly string[] {
     const matched: string[] = [];
     this.trie.match(topic, matched);
-    return boundsOf(matched, count);
+    return boundsOf(isMeant === undefined ? matched : matched.filter(text => isMeant(clientOf(text))), count);
   }
 
   /**
@@ -222,7 +222,13 @@ export class Subscribers {
   }
 
   /** Chooses a member of a shared group. All members have equal chances, and `source` seeds the choice. */
-  pick(key: string, source: number, qos: number, isRetained: boolean): MatchedSession | undefined {
+  pick(
+    key: string,
+    source: number,
+    qos: number,
+    isRetained: boolean,
+    isMeant?: (clientId: string) => boolean,
+  ): MatchedSession | undefined {
     const members = this.groups.get(key)?.members;
     if (members === undefined) return undefined;
     // Integer hashes, with ties broken by client id, make every replica choose the same member.
@@ -231,6 +237,7 @@ export class Subscribers {
     for (const clientId of members.keys()) {
       const draw = hashText(clientId, source) >>> 0;
       if (draw < bestDraw || (draw === bestDraw && clientId > best!)) continue;
+      if (isMeant?.(clientId) === false) continue;
       best = clientId;
       bestDraw = draw;
     }
@@ -242,18 +249,13 @@ export class Subscribers {
 const CACHED_TOPICS_MAX = 16;
 const SECTION_SUBSCRIPTIONS = 1000;
 const SAMPLES_PER_CHUNK = 32;
-/**
- * Matches the tail of a client id from its first code unit above U+D7FF. A chunk bound without this tail separates
- * client ids by code units exactly as it separates their keys by bytes, on which a DeliveredSet relies.
- */
-const HIGH_REST = /[\ud800-\uffff].*/s;
 
 function boundsOf(texts: readonly string[], count: number): readonly string[] {
   if (texts.length < 2 * count) return [];
   // Sort only a sample, because sorting all client ids would take longer than applying a chunk.
   const step = Math.ceil(count / SAMPLES_PER_CHUNK);
   const sample: string[] = [];
-  for (let i = 0; i < texts.length; i += step) sample.push(clientOf(texts[i]!).replace(HIGH_REST, ''));
+  for (let i = 0; i < texts.length; i += step) sample.push(boundOf(clientOf(texts[i]!)));
   sample.sort();
   const bounds: string[] = [];
   const chunk = Math.ceil(count / step);

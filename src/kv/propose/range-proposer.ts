@@ -22,6 +22,8 @@ export interface RangeProposerOwner extends ProposalQueueOwner {
    * changed since the command was submitted.
    */
   route(request: RangeRequest): void;
+  /** True if commands must be routed even while the service has a single range. */
+  readonly mustRoute?: boolean;
 }
 
 /** A command that is being routed to the ranges that it concerns. */
@@ -216,7 +218,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   /** Starts a command. The caller writes the command to the returned writer and then calls `end`. */
   begin(caller: number, callId: number): ByteWriter {
     const { rangeQueues, staged } = this;
-    if (rangeQueues.length === 1) return rangeQueues[0]!.queue.begin(caller, callId);
+    if (rangeQueues.length === 1 && !this.owner.mustRoute) return rangeQueues[0]!.queue.begin(caller, callId);
     staged.caller = caller;
     staged.callId = callId;
     return staged.command.reset();
@@ -224,7 +226,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
 
   end(canWait = false): void {
     const { rangeQueues, staged } = this;
-    if (rangeQueues.length === 1) rangeQueues[0]!.queue.end(canWait);
+    if (rangeQueues.length === 1 && !this.owner.mustRoute) rangeQueues[0]!.queue.end(canWait);
     else this.owner.route(new RangeRequest(staged.caller, staged.callId, staged.command.copy(), canWait));
   }
 
@@ -238,6 +240,11 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     let count = 0;
     for (const { boundary } of this.rangeQueues) if (overlap(boundary, span)) count++;
     return count;
+  }
+
+  /** Returns the boundaries of the ranges that overlap `span`, in key order. */
+  boundariesIn(span: Boundary): Boundary[] {
+    return this.rangeQueues.map(({ boundary }) => boundary).filter(boundary => overlap(boundary, span));
   }
 
   /**

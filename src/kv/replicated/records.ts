@@ -54,6 +54,8 @@ export const RANGE_VERSION = 7;
 /** From this range version on, a store without a replica uses a range of sessions through its leader. */
 export const GATEWAY_VERSION = 7;
 export const COPIES_VERSION = 7;
+/** From this range version on, a QoS 2 message for several ranges has a number (inbox/service/delivery.ts). */
+export const NUMBERED_VERSION = 7;
 export const ONCE_VERSION = 6;
 export const SPLIT_VERSION = 5;
 export const SPLIT_NEEDS_UPGRADE = 'all nodes must run this release first';

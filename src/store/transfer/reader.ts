@@ -3,9 +3,10 @@ import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { Subscription } from '../../contract/subscription.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
-import { type DeliveredSet, join, NO_RECEIVERS, readDeliveredSet } from '../../inbox/state/delivered-set.js';
+import type { DeliveredSet } from '../../inbox/state/delivered-set.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/state/import.js';
 import { DATA, InboxKeys, KIND, type SessionAddress } from '../../inbox/state/keys.js';
+import { foldNotes, type Note, readProgress } from '../../inbox/state/progress.js';
 import { deliveredSetsIn } from '../../inbox/state/publisher-dedup.js';
 import { Session } from '../../inbox/state/session.js';
 import type { KvReader } from '../../kv/engine/engine.js';
@@ -69,7 +70,7 @@ export interface StatePart {
  * A client's unreleased QoS 2 messages by packet id, each with its delivered set, or undefined if all receivers have
  * it.
  */
-type Marks = Map<number, DeliveredSet | undefined>;
+type Marks = Map<number, Note | undefined>;
 type Entry = readonly [key: Uint8Array, value: Uint8Array];
 
 /**
@@ -218,14 +219,14 @@ export class StoredState {
     ranges: readonly number[],
   ): Map<number, DeliveredSet> {
     const partlyDelivered = new Map<number, DeliveredSet>();
-    const add = (packetId: number, delivered: DeliveredSet) =>
-      partlyDelivered.set(packetId, join(partlyDelivered.get(packetId) ?? NO_RECEIVERS, delivered));
-    for (const range of ranges)
-      for (const { packetId, delivered } of deliveredSetsIn(range, address, this.engine))
-        add(packetId, delivered);
-    for (const [packetId, delivered] of marks)
-      if (delivered === undefined) partlyDelivered.delete(packetId);
-      else add(packetId, delivered);
+    const notes = new Map<number, Note[]>([...marks.keys()].map(packetId => [packetId, []]));
+    for (const note of ranges.flatMap(range => deliveredSetsIn(range, address, this.engine)))
+      notes.set(note.packetId, [...(notes.get(note.packetId) ?? []), note]);
+    for (const [packetId, all] of notes) {
+      const mark = marks.get(packetId);
+      const delivered = marks.has(packetId) && mark === undefined ? undefined : foldNotes(mark, all);
+      if (delivered !== undefined) partlyDelivered.set(packetId, delivered);
+    }
     return partlyDelivered;
   }
 
@@ -256,7 +257,7 @@ export class StoredState {
         const view = this.reader.over(value);
         subscriptions.push({ filter: readUtf8(key, at), options: view.u8(), subscriptionId: view.u32() });
       } else if (kind === DATA.RECEIVED)
-        marks.set((key[at]! << 8) | key[at + 1]!, value.length === 0 ? undefined : readDeliveredSet(value));
+        marks.set((key[at]! << 8) | key[at + 1]!, value.length === 0 ? undefined : readProgress(value));
       else if (kind === DATA.OWED) owed.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);
       else if (kind === DATA.QUEUED) {

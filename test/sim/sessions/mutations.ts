@@ -21,7 +21,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the receipt of a QoS 2 message is not recorded',
     scenario: 'session-crashes',
     caught: { scenario: 'session-crashes', seed: 206, hosts: 3, forMs: 60_000 },
-    edits: [edit('src/inbox/state/insertion', 'writer.put(keys.received(session, packetId), note);', '')],
+    edits: [edit('src/inbox/state/insertion', 'writer.put(keys.received(session, packetId), value);', '')],
   },
   {
     name: 'own-settings',
@@ -155,8 +155,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/inbox/service/chunked-fanout',
-        '++job.chunksDone > job.bounds!.length',
-        '++job.chunksDone >= job.bounds!.length',
+        '++section.chunksDone > section.bounds!.length',
+        '++section.chunksDone >= section.bounds!.length',
       ),
     ],
   },
@@ -197,29 +197,20 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'a range does not record which sessions have received a QoS 2 message from another range',
     scenario: 'session-ambushes',
     caught: { scenario: 'session-squall', seed: 212 },
-    edits: [edit('src/inbox/state/insertion', 'publishers.addDelivered(stamp, packetId,', 'void (')],
+    edits: [edit('src/inbox/state/insertion', 'publishers.addNote(stamp, packetId,', 'void (')],
   },
   {
     name: 'shares-forgotten',
     about: 'a session does not record which chunks of a fan-out have received its QoS 2 message',
     scenario: 'session-ambushes',
-    edits: [edit('src/inbox/state/insertion', 'join(readDeliveredSet(mark),', 'join(NO_RECEIVERS,')],
+    edits: [edit('src/inbox/state/insertion', 'join(mark.delivered, noted)', 'noted')],
   },
   {
     name: 'will-forgotten',
     about: 'a range does not record which sessions have received a will',
     scenario: 'session-ambushes',
     caught: { scenario: 'session-ambushes', seed: 202 },
-    edits: [edit('src/inbox/state/insertion', 'bytesOf(join(before, now))', 'bytesOf(before)')],
-  },
-  {
-    name: 'reach-kept',
-    about: 'only the range of the publisher releases a packet id',
-    scenario: 'session-peace',
-    caught: { scenario: 'session-peace', seed: 201, hosts: 3, forMs: 15_000 },
-    edits: [
-      edit('src/inbox/state/publisher-dedup', 'this.release(stamp, input.u16(), writer);', 'input.u16();'),
-    ],
+    edits: [edit('src/inbox/state/insertion', 'join(before.delivered, now)', 'before.delivered')],
   },
   {
     name: 'attachments-collide',

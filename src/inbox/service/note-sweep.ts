@@ -1,0 +1,63 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { onlyKey } from '../../kv/kv.js';
+import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import type { InboxCoprocessor } from '../inbox.js';
+import { INBOX_COMMAND } from '../state/commands.js';
+import { InboxKeys } from '../state/keys.js';
+import { readProgress } from '../state/progress.js';
+import type { PublisherEntry } from '../state/publisher-dedup.js';
+import type { Sessions } from '../state/sessions.js';
+import { READ } from './read-kinds.js';
+
+/** A question that is not answered within one sweep is asked again when the sweeps return to its note. */
+const ANSWER_MS = 1000;
+const KEYS = new InboxKeys();
+
+export interface SweepContext {
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly reads: RangeReads;
+  readonly engine: KvReader;
+  readonly nowMs: () => number;
+}
+
+/**
+ * Checks the next few publisher entries of a range, and proposes to delete the obsolete ones. A note is left over if
+ * its gateway died before the release, or if a later attempt did not reach its range. It is obsolete once a READ has
+ * shown that no partial mark has its number, because a number never returns to a mark.
+ */
+export function sweepPublishers(context: SweepContext, { publishers, meta }: InboxCoprocessor): void {
+  const { expired, notes } = publishers.sweep(context.engine, context.nowMs());
+  const key = meta.boundary.start;
+  const obsolete: PublisherEntry[] = [];
+  let open = notes.length;
+  forget(context, key, expired);
+  for (const note of notes) {
+    const { tenant, clientId, instance, packetId, number } = note;
+    const body = new ByteWriter(64).text(tenant).text(clientId).u53(instance).u16(packetId).u53(number);
+    const span = onlyKey(KEYS.client(tenant, clientId));
+    context.reads.ask({ kind: READ.NOTE, span, body: body.view(), timeoutMs: ANSWER_MS }, answer => {
+      if (answer?.body[0] === 0) obsolete.push(note);
+      if (--open === 0) forget(context, key, obsolete);
+    });
+  }
+}
+
+function forget({ proposer }: SweepContext, key: Uint8Array, entries: readonly PublisherEntry[]): void {
+  if (entries.length === 0) return;
+  const command = new ByteWriter(256).u8(INBOX_COMMAND.FORGET);
+  for (const { name, value } of entries) command.blob(name).blob(value);
+  proposer.submitTo(key, command.view());
+}
+
+/** Answers READ.NOTE with 1 if the note is still needed. A note without a number lasts as long as its session. */
+export function serveNote({ body, answer }: ServedRead, sessions: Sessions, engine: KvReader): void {
+  const reader = new ByteReader(body);
+  const session = sessions.load(reader.text(), reader.text(), engine);
+  const [instance, packetId, number] = [reader.u53(), reader.u16(), reader.u53()];
+  const isNeeded =
+    session?.instance === instance &&
+    (number === 0 || readProgress(engine.get(KEYS.received(session, packetId))).number === number);
+  answer(Uint8Array.of(Number(isNeeded)));
+}

@@ -45,7 +45,10 @@ export interface RangeRow {
   readonly leader: StoreName | null;
   readonly members: readonly MemberRow[];
   readonly bytes: number;
+  readonly sessions: number;
+  /** The commands that each replica applies in a second, and the fraction of a thread's time that they take. */
   readonly writesPerSecond: number;
+  readonly applyShare: number;
   readonly queriesPerSecond: number;
   /** The key at which the service would split the range, or empty if there is none. */
   readonly splitAt: string;
@@ -91,6 +94,10 @@ export interface StoreRow extends StoreName {
    */
   readonly sole: 0;
   readonly bytes: number;
+  /** The `node.zone` of the store's node, or an empty string. */
+  readonly zone: string;
+  /** The sessions in the store's replicas. */
+  readonly sessions: number;
 }
 
 export const STORE_STATES = ['alive', 'draining', 'lost'] as const;
@@ -162,7 +169,7 @@ function stateOf(view: ClusterView, { range, changing, members }: ReplicaStatus,
 
 function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {
   const { range, boundary, epoch, level, genesis, pristine, load } = replica;
-  const { bytes, writesPerSecond, queriesPerSecond, splitKey } = load;
+  const { bytes, sessions, writesPerSecond, applyMicros, queriesPerSecond, splitKey } = load;
   const { start, end } = boundary;
   return {
     id: formatRange(range),
@@ -177,7 +184,9 @@ function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'm
     genesis: genesis.toString(36),
     pristine,
     bytes,
+    sessions,
     writesPerSecond,
+    applyShare: applyMicros / 1e6,
     queriesPerSecond,
     splitAt: keyWords(splitKey),
   };
@@ -233,7 +242,7 @@ function byKey(one: RangeRow, other: RangeRow): number {
 
 export function storesReport(view: ClusterView, ownStores: readonly number[], nowMs: number): StoresReport {
   const stores = view.stores.map((status): StoreRow => {
-    const { store, alive, draining, sinceMs, cores, services, replicas } = status;
+    const { store, alive, draining, sinceMs, cores, zone, services, replicas } = status;
     return {
       ...nameOf(status),
       state: !alive ? 'lost' : draining ? 'draining' : 'alive',
@@ -245,6 +254,8 @@ export function storesReport(view: ClusterView, ownStores: readonly number[], no
       replicas: replicas.length,
       sole: 0,
       bytes: replicas.reduce((sum, { load }) => sum + load.bytes, 0),
+      zone,
+      sessions: replicas.reduce((sum, { load }) => sum + load.sessions, 0),
     };
   });
   return { stores: stores.sort((one, other) => (sortKeyOf(one) < sortKeyOf(other) ? -1 : 1)) };

@@ -239,6 +239,14 @@ export const STORE_FAILURES = counter('store_failures_total', 'Write transaction
 export const STORE_FULL = gauge('store_full', 'Whether the disk is full and nothing more is stored: 1 or 0.');
 export const KV_REPLICAS = gauge('kv_replicas', 'Replicas of ranges that are shared with other stores.');
 export const KV_LEADERS = gauge('kv_leaders', 'Shared ranges that are led here.');
+export const KV_SESSIONS = gauge('kv_sessions', 'Stored sessions in the replicas of this store.');
+export const KV_QUEUED_BYTES = gauge(
+  'kv_queued_bytes',
+  'Size of the queued messages in the replicas of this store.',
+);
+export const KV_ENTRIES = counter('kv_applied_entries_total', 'Log entries that this store has applied.');
+export const KV_COMMANDS = counter('kv_applied_commands_total', 'Commands in the applied log entries.');
+export const KV_APPLY_SECONDS = counter('kv_apply_seconds_total', 'Time spent on applying log entries.');
 export const KV_FRAMES_DROPPED = counter(
   'kv_frames_dropped_total',
   'Frames for other stores that were dropped in their own thread.',

@@ -412,6 +412,13 @@ export const configSchema = z.strictObject({
     .strictObject({
       name: text.max(255).default('auto').describe('name of this node; auto is the host name'),
       dataDir: text.default('./data').describe('directory of the databases; made if missing'),
+      zone: z
+        .string()
+        .max(128)
+        .default('')
+        .describe(
+          'failure domain of this node; with three zones or more, the voters of a range are in different ones',
+        ),
     })
     .prefault({}),
   threads: z

@@ -22,11 +22,11 @@ import { KIND } from './state/keys.js';
 import { type LifecycleListener, SessionLifecycle } from './state/lifecycle.js';
 import { PublisherDedup } from './state/publisher-dedup.js';
 import { Queue, type QueuedSink } from './state/queue.js';
+import { hintsOf } from './state/range-hints.js';
 import { RangeMeta } from './state/range-meta.js';
 import { rekey } from './state/rekey.js';
 import type { Sessions } from './state/sessions.js';
 import { RangeTally } from './state/tallies.js';
-import { estimateHints } from './state/tenant-state.js';
 
 /**
  * Component `inbox` stores persistent sessions, their subscriptions and their queued messages. contract/inbox.ts
@@ -43,6 +43,8 @@ import { estimateHints } from './state/tenant-state.js';
  * | state/lifecycle.ts | attaching, detaching and ending sessions; wills |
  * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
  * | state/tallies.ts | the totals of each range and tenant |
+ * | state/session-loader.ts | reading and forgetting the sessions of ranges that arrive and leave |
+ * | state/range-hints.ts, state/client-sample.ts | a range's size, and the key at which to split it |
  * | state/client-walk.ts | scans that skip queued messages |
  * | state/queue.ts | queued messages and QoS 2 state |
  * | state/queue-lengths.ts | the index of the queues that are not empty |
@@ -123,7 +125,7 @@ export class InboxCoprocessor implements Coprocessor {
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions } = this;
-    sessions.refresh(writer, writer);
+    sessions.refresh(writer);
     sessions.journal.endMessage();
     sessions.tallies.current = this.tally;
     this.apply(input, writer, output);
@@ -250,7 +252,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.sessions.tallies.recount(this.tally, boundary);
     if (isReshaped) return;
     this.applyListener.reset();
-    this.sessions.invalidate(boundary);
+    this.sessions.loader.need(boundary);
   }
 
   setLevel(version: number): void {
@@ -266,13 +268,12 @@ export class InboxCoprocessor implements Coprocessor {
   // -- Splits and merges ---------------------------------------------------------------------------------------
 
   hints(): RangeHints {
-    const { meta, lastHints } = this;
-    const hints = estimateHints(this.sessions.tenantStates.values(), meta.boundary, span =>
-      this.applyListener.rangesIn(span),
-    );
-    const splitKey = meta.version < SPLIT_VERSION ? NO_HINTS.splitKey : hints.splitKey;
-    if (lastHints.bytes !== hints.bytes || compareKeys(lastHints.splitKey, splitKey) !== 0)
-      this.lastHints = { ...hints, splitKey };
+    const { tally, lastHints } = this;
+    const hints = hintsOf(this.meta, tally, this.sessions.sample);
+    const isSame = hints.bytes === lastHints.bytes && hints.sessions === lastHints.sessions;
+    // Callers poll until they get the same object twice, so an unfinished count returns a new one.
+    if (!tally.isExact || !isSame || compareKeys(lastHints.splitKey, hints.splitKey) !== 0)
+      this.lastHints = hints;
     return this.lastHints;
   }
 
@@ -309,6 +310,4 @@ export interface ApplyListener extends LifecycleListener {
    * Reports that a range was reloaded from storage. Derived state must be dropped, and all filters are announced again.
    */
   reset(): void;
-  /** Returns the number of ranges that overlap `span`. */
-  rangesIn(span: Boundary): number;
 }

@@ -8,6 +8,7 @@ import { compareKeys, copyOf } from './keys.js';
  *
  *   kv.ts          key intervals, and the `Coprocessor` interface through which a service interprets a range
  *   keys.ts        the key layout: service, tenant, kind, rest
+ *   key-spans.ts   sets of key intervals
  *   engine/        `Engine`, an ordered byte map with one write transaction at a time, and `MemoryEngine`
  *   io/            `LmdbEngine`, and the data directory with its lock
  *   raft/          Raft as a pure state machine
@@ -101,6 +102,19 @@ export interface StoreJournal {
   isComplete(span: Boundary, snapshot: KvReader): boolean;
 }
 
+/**
+ * Holds in memory what it has read from the keys of a store's ranges (inbox/state/session-loader.ts). `load` and
+ * `release` each do one turn's work, and return true when nothing is left to do.
+ */
+export interface StoreCache {
+  /** Reads the keys of a snapshot that has been placed, before its range is opened. */
+  load(span: Boundary, writer: KvWriter): boolean;
+  /** Forgets keys before they are deleted. They must not change until it returns true. */
+  release(span: Boundary, writer: KvWriter): boolean;
+  /** Reports a failed transaction. All ranges are reset after it, except for the `kept` ones. */
+  failed(kept: readonly Boundary[]): void;
+}
+
 export interface RangeSplit {
   readonly lower: Boundary;
   readonly upper: Boundary;
@@ -111,13 +125,15 @@ export interface RangeSplit {
 export interface RangeHints {
   /** The total size of the keys and values. */
   readonly bytes: number;
+  /** The number of stored sessions, or 0 if the service has none. */
+  readonly sessions: number;
   /** The number of receivers of the busiest topic, or 0 if the service has no topics. */
   readonly fanOut: number;
   /** The best key to split at, which keeps related keys together. It is empty if the range cannot be split. */
   readonly splitKey: Uint8Array;
 }
 
-export const NO_HINTS: RangeHints = { bytes: 0, fanOut: 0, splitKey: NO_BYTES };
+export const NO_HINTS: RangeHints = { bytes: 0, sessions: 0, fanOut: 0, splitKey: NO_BYTES };
 
 /** Returns the interval that holds all keys of a service. */
 export function wholeService(service: number): Boundary {

@@ -147,8 +147,7 @@ export class StoreRanges {
     );
     const seed = env.random.u32();
     this.upgradeSession = randomU53(env.random) || 1;
-    // The inbox must exist before the store opens, because opening loads its ranges. It gets the store's id afterwards.
-    const self = { id: 0 };
+    const self = { id: 0 }; // The inbox must exist before the store opens and loads its ranges.
     this.inbox = new InboxService({
       engine,
       journal: this.journal,
@@ -181,6 +180,7 @@ export class StoreRanges {
       send: sendFrame,
       sink: this.sink,
       journal: this.journal,
+      cache: this.inbox.memory.loader,
       ...tuning,
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });

@@ -78,7 +78,7 @@ describe('ranges', () => {
     for (const [word, value] of Object.entries({ SERVICE: 'map', STATE: 'degraded', VOTERS: 'apply-0@a' }))
       expect(lines[1]!.slice(columns!.indexOf(word))).toMatch(new RegExp(`^${value}`));
     expect(lines[1]).toContain('apply-0@a apply-0@b apply-0@c(lost) +apply-0@d');
-    expect(lines[2]).toMatch(/no quorum +- +apply-0@c\(lost\) +1 +3\.0 GiB +12\/s +1\.5\/s$/);
+    expect(lines[2]).toMatch(/no quorum +- +apply-0@c\(lost\) +1 +3\.0 GiB +12\/s +1\.5\/s +- +-$/);
     // What a key holds must not steer a terminal.
     expect(lines.join('')).not.toContain('\u001b');
   });
@@ -90,6 +90,8 @@ const pictureLoad = {
   queriesPerSecond: 1.5,
   queryMicros: 0,
   fanOut: 0,
+  sessions: 0,
+  applyMicros: 0,
   splitKey: new Uint8Array(),
   epochSinceMs: 0,
 };
@@ -123,7 +125,7 @@ describe('stores', () => {
       ['apply-0@c', 'lost', 0, 1, false],
     ]);
     const text = storesText({ stores });
-    expect(text).toMatch(/^\* {2}apply-0@a +1 +alive +60 s +map +1 +1 +2\.0 KiB +2$/m);
+    expect(text).toMatch(/^\* {2}apply-0@a +1 +alive +60 s +map +1 +1 +2\.0 KiB +2 +- +-$/m);
     expect(text).toMatch(/3 stores, 1 lost; \* are those of the asked node\.$/);
   });
 

@@ -136,7 +136,7 @@ describe('orders', () => {
     await ask('POST /kv/transfer', { range, to: (await ranges())[0]!.members[0]!.name });
     const { balancers } = (await ask('GET /kv/balancers')).body as BalancersReport;
     const resting = balancers.filter(row => row.resting.length === 4).map(({ name }) => name);
-    expect(resting).toEqual(['split', 'merge', 'leader-spread', 'placement']);
+    expect(resting).toEqual(['split', 'merge', 'spread', 'leader-spread', 'placement']);
   });
 
   it('are refused with the reason when they are invalid', async () => {

@@ -213,11 +213,11 @@ describe('a tenant in several ranges', () => {
 });
 
 describe('a range of sessions', () => {
-  it('proposes splits between tenants, and refuses to split within a client', () => {
+  it('proposes splits between tenants or at the median client, and refuses to split within a client', () => {
     const store = new StoreHarness();
     const [range] = store.ranges.inbox.proposer.coprocessors;
     for (const clientId of 'abcd') attach(store, { clientId });
-    expect(range.hints().splitKey).toHaveLength(0);
+    expect([range.hints().sessions, keyWords(range.hints().splitKey)]).toEqual([4, 'acme/c']);
     for (const tenant of 'wxyz') attach(store, { clientId: 'a', tenant });
     expect(keyWords(range.hints().splitKey)).toBe('w');
     split(store, 'acme/b\0s', 'acme\0s');

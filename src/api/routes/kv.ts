@@ -38,7 +38,9 @@ const rangeRow = z.object({
   leader: storeName.nullable(),
   members: z.array(storeName.extend({ role: z.enum(['voter', 'learner']), alive: z.boolean() })),
   bytes: z.number(),
+  sessions: z.number(),
   writesPerSecond: z.number(),
+  applyShare: z.number(),
   queriesPerSecond: z.number(),
   splitAt: z.string(),
 });
@@ -52,6 +54,8 @@ const storeRow = storeName.extend({
   leads: z.number(),
   replicas: z.number(),
   bytes: z.number(),
+  zone: z.string(),
+  sessions: z.number(),
 });
 
 const balancerRow = z.object({

@@ -21,8 +21,10 @@ const RANGE_HEADER = [
   'SIZE',
   'WRITES',
   'READS',
+  'SESSIONS',
+  'BUSY',
 ];
-const RANGE_NUMBERS: ReadonlySet<number> = new Set([7, 8, 9, 10]);
+const RANGE_NUMBERS: ReadonlySet<number> = new Set([7, 8, 9, 10, 11, 12]);
 
 /** A line for each range, with a summary below them. */
 export function rangesText({ ranges }: RangesReport): string {
@@ -53,6 +55,8 @@ function rangeCells(row: RangeRow): string[] {
     bytesText(bytes),
     rateText(row.writesPerSecond),
     rateText(row.queriesPerSecond),
+    row.sessions ? String(row.sessions) : NONE,
+    row.applyShare ? `${(row.applyShare * 100).toFixed(1)}%` : NONE,
   ];
 }
 
@@ -60,8 +64,21 @@ function memberText({ name, alive }: MemberRow): string {
   return alive ? name : `${name}(lost)`;
 }
 
-const STORE_HEADER = ['', 'STORE', 'ID', 'STATE', 'FOR', 'TAKES', 'LEADS', 'REPLICAS', 'SIZE', 'CORES'];
-const STORE_NUMBERS: ReadonlySet<number> = new Set([4, 6, 7, 8, 9]);
+const STORE_HEADER = [
+  '',
+  'STORE',
+  'ID',
+  'STATE',
+  'FOR',
+  'TAKES',
+  'LEADS',
+  'REPLICAS',
+  'SIZE',
+  'CORES',
+  'SESSIONS',
+  'ZONE',
+];
+const STORE_NUMBERS: ReadonlySet<number> = new Set([4, 6, 7, 8, 9, 10]);
 
 export function storesText({ stores }: StoresReport): string {
   if (stores.length === 0) return 'No store has reported yet; try again in a moment.';
@@ -76,6 +93,8 @@ export function storesText({ stores }: StoresReport): string {
     String(row.replicas),
     bytesText(row.bytes),
     String(row.cores),
+    row.sessions ? String(row.sessions) : NONE,
+    row.zone || NONE,
   ]);
   const lost = stores.filter(({ state }) => state === 'lost').length;
   const words = lost === 0 ? '' : `, ${lost} lost`;
@@ -119,7 +138,7 @@ export function rulesText({ rules }: RulesReport): string {
 
 const RULE_TEXTS: Readonly<Record<string, string>> = {
   voters: 'voters of a range, an odd number',
-  learners: 'learners of a range; -1: one on each store that has no voter',
+  learners: 'learners of a range; -1: one on each node that has no voter',
   replaceAfterMs: 'a store that is lost for this long is replaced, if another can take its place',
   deadAfterMs: 'a member is removed after its store has been alive this long without the replica',
   bootstrapAfterMs: 'a service without a range gets its first one after one to two times this delay',
@@ -128,6 +147,11 @@ const RULE_TEXTS: Readonly<Record<string, string>> = {
   splitWritesPerSecond: 'a range with more writes per second is split',
   splitQueryMicros: 'a range whose reads take longer is split',
   splitFanOut: 'a range with a topic that has more receivers is split',
+  splitSessions: 'a range with more sessions is split, if there are more stores than replicas',
+  splitSessionBytes: 'a range of sessions larger than this is split, if there are more stores than replicas',
+  splitApplyShare:
+    'a range of sessions that takes more of a thread is split, if there are more stores than replicas',
+  spreadSessions: 'a range with this many sessions is split if the stores cannot be loaded evenly otherwise',
   rangesPerCoreMax: 'a store that leads this many ranges per core splits no more of them',
   mergeBytes: 'two cold neighbouring ranges that are together smaller than this are merged',
   mergeWritesPerSecond: 'two neighbouring ranges are cold if together they have fewer writes per second',

@@ -191,10 +191,22 @@ function Ranges({ ranges }: RangesReport): VNode {
           cell: ({ state }) => <Badge tone={RANGE_TONES[state]}>{state.replace('-', ' ')}</Badge>,
         },
         ...stores.map(columnOf),
+        {
+          title: 'Sessions',
+          cell: ({ service, sessions }) => (service === 'sessions' ? count(sessions) : null),
+          isNumber: true,
+          isOptional: true,
+        },
         { title: 'Size', cell: ({ bytes }) => size(bytes), isNumber: true, isOptional: true },
         {
           title: 'Writes/s',
           cell: range => compact(range.writesPerSecond),
+          isNumber: true,
+          isOptional: true,
+        },
+        {
+          title: 'Busy',
+          cell: ({ applyShare }) => `${Math.round(applyShare * 100)} %`,
           isNumber: true,
           isOptional: true,
         },

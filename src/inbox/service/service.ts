@@ -24,7 +24,6 @@ import {
   type Placements,
 } from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
-import type { Boundary } from '../../kv/kv.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
@@ -145,6 +144,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       options.journal,
       options.hashKeys,
       (tenant, want) => this.filters.changed(tenant, want),
+      () => this.reset(),
       options.stored,
     );
     const submit = (write: (command: ByteWriter) => void) => this.submit(write);
@@ -246,7 +246,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     if (sessions === undefined) return;
     values[SESSIONS + 2] = this.proposer.leadsFirst ? sessions.count - sessions.attached.size : 0;
     values[QUEUED] = sessions.messages;
-    values[QUEUED_BYTES] = sessions.bytes;
+    values[QUEUED_BYTES] = this.proposer.coprocessors.reduce((sum, { tally }) => sum + tally.total.bytes, 0);
   }
 
   // -- Requests ------------------------------------------------------------------------------------------------
@@ -396,10 +396,6 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   readonly queued = (session: Session, seq: number, bytes: Uint8Array, start: number, end: number): void => {
     this.dispatcher.queued(session, seq, bytes, start, end);
   };
-
-  rangesIn(span: Boundary): number {
-    return this.proposer.countIn(span);
-  }
 
   sessionLost(attachment: number): void {
     this.lost.push(attachment);

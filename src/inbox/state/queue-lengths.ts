@@ -5,6 +5,10 @@ const RANKED_QUEUES_MAX = 500_000;
 export class QueueLengths {
   private readonly lengths = new Map<string, number>();
 
+  of(clientId: string): number {
+    return this.lengths.get(clientId) ?? 0;
+  }
+
   set(clientId: string, length: number): void {
     if (length === 0) this.lengths.delete(clientId);
     else this.lengths.set(clientId, length);

@@ -6,34 +6,37 @@ import { PHASE, PLACEMENT_FILTER, type Placement } from '../../contract/placemen
 import type { StoredClients } from '../../contract/stored-clients.js';
 import type { Subscription } from '../../contract/subscription.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
-import { kindAt, prefixEnd, readOrdered53, SERVICE, tenantOf } from '../../kv/keys.js';
-import { type Boundary, contains, entriesIn, intersection, overlap, wholeService } from '../../kv/kv.js';
+import { prefixEnd, tenantOf } from '../../kv/keys.js';
+import { type Boundary, entriesIn, intersection, overlap } from '../../kv/kv.js';
 import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
-import { clientOf, recordsByClient, walkClients } from './client-walk.js';
+import { ClientSample } from './client-sample.js';
+import { recordsByClient } from './client-walk.js';
 import type { QueueJournal } from './journal.js';
-import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES, type SessionAddress } from './keys.js';
+import { type Client, DATA, InboxKeys, KIND, type SessionAddress } from './keys.js';
 import type { RangeMeta } from './range-meta.js';
 import { Session } from './session.js';
+import { type EntryVisitor, SessionLoader } from './session-loader.js';
 import { type FilterSink, Subscribers } from './subscribers.js';
 import { Tallies } from './tallies.js';
 import { TenantState } from './tenant-state.js';
 
 /** Detached sessions are evicted from memory after this many sessions have been loaded. */
 const DETACHED_MAX = 50_000;
-const ALL = wholeService(SERVICE.SESSIONS);
 
 /** A will that has fired and is being published. Its client id cannot attach until the will has been published. */
 export type FiredWill = SessionAddress;
 
 /**
- * Caches the sessions of all ranges of a store, writes changed records once per transaction, and keeps totals. Data
- * about a range that has no local replica is meaningless, and is reloaded when the replica arrives.
+ * Caches the sessions of all ranges of a store, writes changed records once per transaction, and keeps totals. It
+ * may hold part of a range that is arriving or leaving (session-loader.ts), so every user keeps to a range's boundary.
  */
 export class Sessions {
   readonly keys = new InboxKeys();
   readonly journal: QueueJournal;
   readonly tallies: Tallies;
+  readonly loader: SessionLoader;
+  readonly sample = new ClientSample();
   readonly tenantStates = new Map<string, TenantState>();
   /** The wills that are being published, by {@link nameOf} and then by instance. */
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
@@ -44,10 +47,9 @@ export class Sessions {
   /** A shared scratch buffer for encoding values. Each use overwrites the previous one. */
   readonly value = new ByteWriter(1024);
   readonly reader = new ByteReader();
-  /** The total number of sessions, and the number and size of their queued messages. */
+  /** The total number of sessions, and of their queued messages. */
   count = 0;
   messages = 0;
-  bytes = 0;
   private readonly hashKeys: HashKeys;
   private readonly onFilter: FilterSink;
   private readonly stored: StoredClients | undefined;
@@ -55,16 +57,22 @@ export class Sessions {
   private dirty: Session[] = [];
   /** The number of sessions that were loaded since the cache was last trimmed. */
   private loaded = 0;
-  /** The key spans whose tenants must be reloaded from storage. */
-  private stale: Boundary[] = [];
 
-  /** `stored` is given only on a node without a cluster. */
-  constructor(journal: QueueJournal, hashKeys: HashKeys, onFilter: FilterSink, stored?: StoredClients) {
+  /** `onCleared` is called after `clear`. `stored` is given only to the only store of a node without a cluster. */
+  constructor(
+    journal: QueueJournal,
+    hashKeys: HashKeys,
+    onFilter: FilterSink,
+    onCleared: () => void,
+    stored?: StoredClients,
+  ) {
     this.journal = journal;
     this.tallies = new Tallies(journal);
     this.hashKeys = hashKeys;
     this.onFilter = onFilter;
+    this.loader = new SessionLoader(this, onCleared);
     this.stored = stored;
+    stored?.clear();
   }
 
   private tenantStateOf(tenant: string): TenantState {
@@ -110,11 +118,12 @@ export class Sessions {
     isByClient: boolean,
     reader: KvReader,
   ): Session | undefined {
-    const record = reader.get(this.keys.session({ tenant, clientId, isByClient }));
+    const key = this.keys.session({ tenant, clientId, isByClient });
+    const record = this.loader.has(key) ? reader.get(key) : undefined;
     return record && this.cache(this.sessionOf(tenant, clientId, isByClient, record));
   }
 
-  private sessionOf(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): Session {
+  sessionOf(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): Session {
     const session = new Session(tenant, clientId).read(this.reader.over(record));
     session.isByClient = isByClient;
     return this.journal.restore(session);
@@ -136,16 +145,20 @@ export class Sessions {
 
   /** Deletes a session's record and removes its subscriptions from the index. Its other entries stay in storage. */
   remove(session: Session, writer: KvWriter): void {
-    const tenantState = this.tenantStateOf(session.tenant);
     // All replicas must delete the same entries in the same steps, whatever their journals hold.
     this.journal.writeTail(session, writer);
     this.removeAttached(session);
     for (const subscription of this.subscriptions(session, writer)) this.unsubscribed(session, subscription);
     writer.remove(this.keys.session(session));
-    tenantState.byClient.delete(session.clientId);
-    this.countSession(session, -1);
+    this.drop(session);
     this.tallies.ended(session);
     session.hasEnded = true;
+  }
+
+  private drop(session: Session): void {
+    const tenantState = this.tenantStateOf(session.tenant);
+    tenantState.byClient.delete(session.clientId);
+    this.countSession(session, -1);
     if (tenantState.isEmpty) this.tenantStates.delete(session.tenant);
   }
 
@@ -156,7 +169,11 @@ export class Sessions {
     tally.messages += sign * queueMessages;
     tally.bytes += sign * queueBytes;
     const tenantState = this.tenantStateOf(tenant);
-    this.add(tenantState, sign, sign * queueMessages, sign * queueBytes);
+    tenantState.count += sign;
+    this.count += sign;
+    this.messages += sign * queueMessages;
+    if (sign > 0) this.sample.add(session);
+    else this.sample.remove(session);
     tenantState.queueLengths.set(clientId, sign > 0 ? queueMessages : 0);
     if (!isByClient) tenantState.byInstance += sign;
     if (sign > 0) this.stored?.add(clientId);
@@ -169,7 +186,7 @@ export class Sessions {
     session.queueBytes += bytes;
     assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'the totals of a queue are never negative');
     const tenantState = this.tenantStateOf(session.tenant);
-    this.add(tenantState, 0, messages, bytes);
+    this.messages += messages;
     const tally = this.tallies.of(session);
     tally.messages += messages;
     tally.bytes += bytes;
@@ -180,15 +197,6 @@ export class Sessions {
   writeThrough(session: Session, writer: KvWriter): void {
     this.journal.writeTail(session, writer);
     this.touch(session);
-  }
-
-  private add(tenantState: TenantState, count: number, messages: number, bytes: number): void {
-    tenantState.count += count;
-    tenantState.messages += messages;
-    tenantState.bytes += bytes;
-    this.count += count;
-    this.messages += messages;
-    this.bytes += bytes;
   }
 
   /** Marks a session to be written at the end of the transaction. */
@@ -222,6 +230,10 @@ export class Sessions {
 
   removeDue(key: Uint8Array, writer: KvWriter): void {
     writer.remove(key);
+    this.dropDue(key);
+  }
+
+  private dropDue(key: Uint8Array): void {
     const tenantState = this.tenantStates.get(tenantOf(key));
     tenantState?.removeDue(key);
     if (tenantState?.isEmpty) this.tenantStates.delete(tenantState.tenant);
@@ -241,7 +253,7 @@ export class Sessions {
     return out;
   }
 
-  private subscriptionOf(key: Uint8Array, filterAt: number, value: Uint8Array): Subscription {
+  subscriptionOf(key: Uint8Array, filterAt: number, value: Uint8Array): Subscription {
     const view = this.reader.over(value);
     return { filter: readUtf8(key, filterAt), options: view.u8(), subscriptionId: view.u32() };
   }
@@ -314,108 +326,42 @@ export class Sessions {
       for (const [clientId, session] of byClient) if (!session.isAttached) byClient.delete(clientId);
   }
 
-  /**
-   * Invalidates the cached state for a span of keys. The next `refresh` reloads it, so that start-up reads the entries
-   * only once however many ranges open.
-   */
-  invalidate(boundary: Boundary): void {
-    this.dirty = this.dirty.filter(session => !contains(boundary, this.keys.session(session)));
-    // The `StoredClients` filter that other threads read can only be rebuilt as a whole.
+  /** Reads the ranges that have been opened since the last call. It must be called before any other use. */
+  refresh(reader: KvReader): void {
+    this.loader.refresh(reader);
+  }
+
+  readonly loading: EntryVisitor = {
+    session: (session, subscriptions) => {
+      this.countSession(session, 1);
+      if (session.isAttached) this.attached.set(session.attachment, this.cache(session));
+      if (session.isWillDeferred) this.deferredWills.set(nameOf(session.tenant, session.clientId), session);
+      for (const subscription of subscriptions) this.subscribed(session, subscription);
+    },
+    deadline: key => this.tenantStateOf(tenantOf(key)).addDue(key),
+    firedWill: will => this.addFiredWill(will),
+  };
+
+  readonly forgetting: EntryVisitor = {
+    session: (session, subscriptions) => {
+      this.attached.delete(session.attachment);
+      this.deferredWills.delete(nameOf(session.tenant, session.clientId));
+      for (const subscription of subscriptions) this.unsubscribed(session, subscription);
+      // The record lacks the changes of a tail that the journal has discarded.
+      session.queueMessages = this.tenantStateOf(session.tenant).queueLengths.of(session.clientId);
+      this.drop(session);
+    },
+    deadline: key => this.dropDue(key),
+    firedWill: will => this.dropFiredWill(will),
+  };
+
+  /** Drops everything from memory. */
+  clear(): void {
+    for (const all of [this.tenantStates, this.firedWills, this.attached, this.deferredWills]) all.clear();
+    this.sample.clear();
     this.stored?.clear();
-    this.stale.push(this.stored === undefined ? boundary : ALL);
-  }
-
-  /**
-   * Reloads invalidated tenants, and must be called before any other use. Pass `writer` inside a transaction, in which
-   * other ranges may have changed sessions.
-   */
-  refresh(reader: KvReader, writer?: KvWriter): void {
-    if (this.stale.length === 0) return;
-    if (writer !== undefined) this.finish(writer);
-    const stale = this.stale.splice(0);
-    const isStale = (span: Boundary) => stale.some(one => overlap(one, span));
-    this.forget(isStale);
-    for (let { start } = ALL; ; ) {
-      const [first] = entriesIn(reader, { start, end: ALL.end }, 1);
-      if (first === undefined) return;
-      const tenant = tenantOf(first[0]);
-      const span = this.keys.ofTenant(tenant);
-      if (isStale(span)) {
-        if (first[0][kindAt(first[0])] !== KIND.CLIENTS) this.readByInstance(tenant, reader);
-        this.readByClient(tenant, reader);
-      }
-      start = span.end;
-    }
-  }
-
-  private forget(isStale: (span: Boundary) => boolean): void {
-    const { tenantStates, attached, deferredWills, firedWills } = this;
-    for (const tenantState of tenantStates.values()) {
-      if (!isStale(tenantState.span)) continue;
-      this.add(tenantState, -tenantState.count, -tenantState.messages, -tenantState.bytes);
-      tenantStates.delete(tenantState.tenant);
-    }
-    for (const [attachment, { tenant }] of attached)
-      if (!tenantStates.has(tenant)) attached.delete(attachment);
-    for (const [name, { tenant }] of deferredWills) if (!tenantStates.has(tenant)) deferredWills.delete(name);
-    for (const [name, wills] of firedWills)
-      for (const { tenant } of wills.values())
-        if (isStale(this.keys.ofTenant(tenant))) firedWills.delete(name);
-  }
-
-  private readByClient(tenant: string, reader: KvReader): void {
-    // Subscription entries sort before their session's record, and some may belong to sessions that have ended.
-    const filters: { clientId: string; instance: number; subscription: Subscription }[] = [];
-    walkClients(reader, this.keys.ofKind(tenant, KIND.CLIENTS), (key, at, value) => {
-      const dataAt = at + 1 + NUMBER_BYTES;
-      if (key[at] === KIND.SESSION) {
-        const session = this.register(this.sessionOf(tenant, clientOf(key, at), true, value));
-        for (const { clientId, instance, subscription } of filters.splice(0))
-          if (instance === session.instance && clientId === session.clientId)
-            this.subscribed(session, subscription);
-      } else if (key[at] !== KIND.DATA) this.registerOther(tenant, key, at, value);
-      else if (key[dataAt] === DATA.FILTER) {
-        const subscription = this.subscriptionOf(key, dataAt + 1, value);
-        filters.push({ clientId: clientOf(key, at), instance: readOrdered53(key, at + 1), subscription });
-      }
-      return true;
-    });
-  }
-
-  private readByInstance(tenant: string, reader: KvReader): void {
-    const start = this.keys.ofKind(tenant, KIND.DATA).end;
-    const at = kindAt(start);
-    const found: Session[] = [];
-    reader.scan(start, this.keys.ofKind(tenant, KIND.CLIENTS).start, (key, value) => {
-      if (key[at] === KIND.SESSION)
-        found.push(this.register(this.sessionOf(tenant, readUtf8(key, at + 1), false, value)));
-      else this.registerOther(tenant, key, at, value);
-      return true;
-    });
-    for (const session of found)
-      for (const subscription of this.subscriptions(session, reader)) this.subscribed(session, subscription);
-  }
-
-  private register(session: Session): Session {
-    this.countSession(session, 1);
-    if (session.isAttached) this.attached.set(session.attachment, this.cache(session));
-    if (session.isWillDeferred) this.deferredWills.set(nameOf(session.tenant, session.clientId), session);
-    return session;
-  }
-
-  /** Loads a deadline or fired-will entry. `at` is the offset of the entry's kind in its key. */
-  private registerOther(tenant: string, key: Uint8Array, at: number, value: Uint8Array): void {
-    const kind = key[at];
-    if (kind === KIND.EXPIRY || kind === KIND.WILL_DUE || kind === KIND.GARBAGE)
-      this.tenantStateOf(tenant).addDue(key);
-    if (kind !== KIND.FIRED_WILL) return;
-    const clientId = this.reader.over(value).text();
-    this.addFiredWill({
-      tenant,
-      clientId,
-      instance: readOrdered53(key, at + 1),
-      isByClient: at > kindAt(key),
-    });
+    this.dirty = [];
+    this.count = this.messages = 0;
   }
 }
 

@@ -8,6 +8,7 @@ import { placement } from './placement.js';
 import { redundant } from './redundant.js';
 import { replicaCount } from './replica-count.js';
 import { split } from './split.js';
+import { spread } from './spread.js';
 import { upgrade } from './upgrade.js';
 
 /** The balancers in order of priority: missing replicas come before surplus ones, and safety before optimisation. */
@@ -19,6 +20,7 @@ export const BALANCERS: readonly Balancer[] = [
   upgrade,
   split,
   merge,
+  spread,
   leaderSpread,
   placement,
 ];
@@ -50,7 +52,7 @@ export class BalancerLoop {
   private nextMs = 0;
   private restingUntilMs = 0;
   /** The input of the last poll, which produced nothing to do before `nextMs`. */
-  private seen: Pick<BalancerInput, 'view' | 'rules'> | undefined;
+  private seen: Pick<BalancerInput, 'view' | 'rules' | 'hostsLevel'> | undefined;
 
   constructor(balancers: readonly Balancer[] = BALANCERS) {
     this.slots = balancers.map(balancer => ({
@@ -74,10 +76,11 @@ export class BalancerLoop {
   decide(seen: BalancerInput): Command | undefined {
     const { nowMs } = seen;
     if (this.active !== undefined || nowMs < this.restingUntilMs) return undefined;
-    const isSeen = seen.view === this.seen?.view && seen.rules === this.seen.rules;
+    const { view, rules, hostsLevel } = seen;
+    const isSeen =
+      view === this.seen?.view && rules === this.seen.rules && hostsLevel === this.seen.hostsLevel;
     if (isSeen && nowMs < this.nextMs) return undefined;
-    this.seen = { view: seen.view, rules: seen.rules };
-    const input = { ...seen, view: seen.view };
+    this.seen = { view, rules, hostsLevel };
     this.nextMs = nowMs + RECHECK_MS;
     for (const slot of this.slots) {
       if (!slot.running) continue;
@@ -85,7 +88,7 @@ export class BalancerLoop {
         this.nextMs = Math.min(this.nextMs, slot.restsUntilMs);
         continue;
       }
-      const decision = slot.balancer.decide(input);
+      const decision = slot.balancer.decide(seen);
       if (decision.kind === 'content') continue;
       if (decision.kind === 'later') {
         this.nextMs = Math.min(this.nextMs, Math.max(decision.atMs, nowMs + 1));
@@ -150,7 +153,7 @@ export class BalancerLoop {
 }
 
 const OPTIONAL: ReadonlySet<string> = new Set(
-  [split, merge, leaderSpread, placement].map(({ name }) => name),
+  [split, merge, spread, leaderSpread, placement].map(({ name }) => name),
 );
 
 interface Slot {

@@ -13,7 +13,8 @@ import type { Rules } from './rules.js';
  * | dead-replica.ts | removes a member whose store is up but does not hold the replica |
  * | replica-count.ts | keeps voters and learners at the configured numbers, and replaces those on lost stores |
  * | leader-spread.ts | evens out the number of ranges that stores lead, and moves leaders off draining stores |
- * | placement.ts | moves a replica from the store with the highest cost to the one with the lowest |
+ * | placement.ts | moves a replica of another service from the store with the highest cost to the one with the lowest |
+ * | spread.ts | moves and splits ranges of sessions until no store has much more than its share (shares.ts) |
  * | split.ts | splits a range that is too large, too busy or too slow, or has too large a fan-out |
  * | merge.ts | merges cold neighbours, after moving them to the same stores and the same leader |
  * | upgrade.ts | raises a range's version once all stores support the next one |
@@ -22,7 +23,7 @@ import type { Rules } from './rules.js';
  * store-statuses.ts builds the view from the statuses that stores publish (own-status.ts, status-codec.ts) and the
  * operators' overrides (rules-entry.ts). store-manager.ts executes commands for one store. order-codec.ts and orders.ts
  * handle an operator's orders, departure.ts predicts the effect of draining a node, and arrival.ts tells when a node
- * that has started has taken its place.
+ * that has started has taken its place. failure-domains.ts keeps the replicas of a range on different nodes and zones.
  *
  * ## Which store decides
  *
@@ -57,6 +58,8 @@ export interface BalancerInput {
   readonly nowMs: number;
   /** The boundaries of all services, which ranges must cover. */
   readonly services: readonly Boundary[];
+  /** The highest range version that all nodes can follow, including those without a store. */
+  readonly hostsLevel: number;
   /** A random number in [0, 1), fixed for this store and process, that staggers the delays of different stores. */
   readonly jitter: number;
 }

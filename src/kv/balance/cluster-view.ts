@@ -1,4 +1,4 @@
-import { latin1, SERVICE } from '../keys.js';
+import { compareKeys, latin1, SERVICE } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 
@@ -24,6 +24,10 @@ export interface StoreStatus {
   readonly cores: number;
   /** The store's human-readable name, which is empty until the store's own entry has arrived. */
   readonly name: string;
+  /** A number that is equal for the stores of one process. */
+  readonly node: number;
+  /** The `node.zone` of the store's node, or an empty string. */
+  readonly zone: string;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports (RANGE_VERSION in replicated/records.ts). */
@@ -75,10 +79,15 @@ export interface Silence {
   readonly sinceMs: number;
 }
 
-/** A range's load, averaged over {@link LOAD_WINDOW_MS}. On a follower, all figures except `bytes` are zero. */
+/** A range's load, averaged over {@link LOAD_WINDOW_MS}. On a follower, the rates are zero. */
 export interface RangeLoad {
   readonly bytes: number;
+  /** The number of stored sessions. */
+  readonly sessions: number;
+  /** The commands that each replica applies in a second. */
   readonly writesPerSecond: number;
+  /** The microseconds of each second that a replica spends on applying them. */
+  readonly applyMicros: number;
   readonly queriesPerSecond: number;
   readonly queryMicros: number;
   /** The number of receivers of the busiest topic, for ranges that hold subscriptions. */
@@ -90,6 +99,24 @@ export interface RangeLoad {
 }
 
 export const LOAD_WINDOW_MS = 30_000;
+
+export const LOAD_FIGURES = [
+  'bytes',
+  'sessions',
+  'writesPerSecond',
+  'applyMicros',
+  'queriesPerSecond',
+  'queryMicros',
+  'fanOut',
+] as const;
+
+export type LoadFigure = (typeof LOAD_FIGURES)[number];
+
+/** Returns whether two loads have the same figures and the same split key. */
+export function isSameLoad(one: Omit<RangeLoad, 'epochSinceMs'>, other: typeof one): boolean {
+  for (const figure of LOAD_FIGURES) if (one[figure] !== other[figure]) return false;
+  return one.splitKey === other.splitKey || compareKeys(one.splitKey, other.splitKey) === 0;
+}
 
 /** Estimates what a replica costs its store. An idle replica costs 1, so that many idle replicas still add up. */
 export function cost({ writesPerSecond, queriesPerSecond }: RangeLoad): number {
@@ -117,6 +144,8 @@ export class Leaders {
   private readonly byEnd = new Map<string, Leadership[]>();
   /** The number of distinct bootstraps among the ranges that have a leader. */
   readonly geneses: number;
+  /** The leaders of the ranges of sessions, in key order. */
+  readonly sessions: readonly Leadership[];
 
   constructor({ stores }: ClusterView) {
     const geneses = new Set<number>();
@@ -136,6 +165,9 @@ export class Leaders {
       addTo(this.byStart, start, leadership);
       addTo(this.byEnd, end, leadership);
     }
+    this.sessions = [...this.all]
+      .filter(({ replica }) => serviceOf(replica) === SERVICE.SESSIONS)
+      .sort((one, other) => compareKeys(one.replica.boundary.start, other.replica.boundary.start));
   }
 
   /** Returns the leader of a range. If two replicas claim to lead, the one with the later term wins. */
@@ -225,6 +257,12 @@ export const SPREAD_VERSION = 7;
 export function isEverywhere(replica: Pick<ReplicaStatus, 'boundary' | 'level'>): boolean {
   const service = serviceOf(replica);
   return service === SERVICE.RETAINED || (service === SERVICE.SESSIONS && replica.level < SPREAD_VERSION);
+}
+
+/** Returns whether all ranges of sessions have reached {@link SPREAD_VERSION}, as far as their leaders are known. */
+export function isSpreadVersion(view: ClusterView): boolean {
+  const { sessions } = leadersOf(view);
+  return sessions.length > 0 && !sessions.some(({ replica }) => isEverywhere(replica));
 }
 
 /** Returns the sorted stores of the members that have the given role. */

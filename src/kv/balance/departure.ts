@@ -6,10 +6,12 @@ import {
   leadersOf,
   MEMBER,
   type ReplicaStatus,
+  type StoreStatus,
   serviceOf,
   statusOf,
   storesOf,
 } from './cluster-view.js';
+import { domainsOf } from './failure-domains.js';
 import { replicaCount } from './replica-count.js';
 
 /** The effect on ranges of draining and stopping some stores, usually those of one node. */
@@ -51,7 +53,7 @@ export function departure(
     const staying = voters.filter(store => !leaving.includes(store));
     const votes = voters.length - staying.length;
     const candidates = eligible(view, service).filter(({ store }) => !leaving.includes(store));
-    const free = candidates.filter(({ store }) => !voters.includes(store)).length;
+    const free = freeNodes(view, candidates, staying);
     const movable = isForGood && candidates.length > 0 ? votes : Math.min(votes, free);
     const moving = areMoved ? movable : 0;
     const living = staying.filter(store => staysToVote(view, store, replica.range)).length;
@@ -82,9 +84,18 @@ function isAwaited(view: ClusterView, replica: ReplicaStatus, leaving: readonly 
   const draining = voters
     .map(store => statusOf(view, store))
     .filter(one => one?.alive && one.draining).length;
-  const free = eligible(view, serviceOf(replica)).filter(({ store }) => !voters.includes(store));
-  const isServed = (takers: number) => (living + Math.min(draining, takers)) * 2 > voters.length;
-  return isServed(free.length) && !isServed(free.filter(({ store }) => !leaving.includes(store)).length);
+  const open = eligible(view, serviceOf(replica));
+  const isServed = (takers: readonly StoreStatus[]) =>
+    (living + Math.min(draining, freeNodes(view, takers, voters))) * 2 > voters.length;
+  return isServed(open) && !isServed(open.filter(({ store }) => !leaving.includes(store)));
+}
+
+/** Returns the number of nodes among `candidates` that can take a vote, because they have none of the `voters`. */
+function freeNodes(view: ClusterView, candidates: readonly StoreStatus[], voters: readonly number[]): number {
+  const domains = domainsOf(view);
+  return domains.countNodes(
+    candidates.map(({ store }) => store).filter(store => !domains.sharesNode(store, voters)),
+  );
 }
 
 /** Returns the view as it would be if the given stores were draining. */

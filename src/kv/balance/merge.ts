@@ -1,5 +1,24 @@
-import { type Balancer, type BalancerInput, type Decision, NO_ACTION, sooner } from './balancer.js';
-import { type Leadership, leadersOf, ledBy, MEMBER, type ReplicaStatus, storesOf } from './cluster-view.js';
+import { SERVICE } from '../keys.js';
+import {
+  type Balancer,
+  type BalancerInput,
+  type Command,
+  type Decision,
+  NO_ACTION,
+  sooner,
+} from './balancer.js';
+import {
+  eligible,
+  type Leadership,
+  leadersOf,
+  ledBy,
+  MEMBER,
+  type ReplicaStatus,
+  serviceOf,
+  storesOf,
+} from './cluster-view.js';
+import { sharesOf } from './shares.js';
+import { isLoadFixed, SPREAD_SHARE_MIN, sessionSize, sessionWork } from './split.js';
 
 /**
  * Merges two adjacent ranges whose combined load is low. The upper range's leader first moves it to the lower range's
@@ -8,19 +27,36 @@ import { type Leadership, leadersOf, ledBy, MEMBER, type ReplicaStatus, storesOf
  */
 export const merge: Balancer = {
   name: 'merge',
-  decide(input): Decision {
-    let decision: Decision = NO_ACTION;
-    for (const replica of ledBy(input.view, input.self)) {
-      const upper = neighbour(input, replica, 'upper');
-      const lower = neighbour(input, replica, 'lower');
-      const step =
-        (upper && intoLower(input, replica, upper)) || (lower && towards(input, lower, replica)) || NO_ACTION;
-      if (step.kind === 'later') decision = sooner(decision, step);
-      else if (step.kind !== 'content') return step;
-    }
-    return decision;
-  },
+  decide: input => mergeStep(input, (lower, upper) => coldFrom(input, lower, upper)),
 };
+
+/** Returns the earliest time at which two neighbours may merge, or undefined if they are to stay apart. */
+type MergeTime = (lower: ReplicaStatus, upper: ReplicaStatus) => number | undefined;
+
+/** Returns this store's next step towards the merges that `timeOf` asks for. */
+export function mergeStep(input: BalancerInput, timeOf: MergeTime): Decision {
+  let decision: Decision = NO_ACTION;
+  for (const replica of ledBy(input.view, input.self)) {
+    const upper = neighbour(input, replica, 'upper');
+    const lower = neighbour(input, replica, 'lower');
+    const steps = [
+      { atMs: upper && timeOf(replica, upper.replica), step: () => intoLower(input, replica, upper!) },
+      { atMs: lower && timeOf(lower.replica, replica), step: () => towards(input, lower!, replica) },
+    ];
+    for (const { atMs, step } of steps) {
+      if (atMs === undefined) continue;
+      if (atMs > input.nowMs) decision = sooner(decision, { kind: 'later', atMs });
+      const command = atMs > input.nowMs ? undefined : step();
+      if (command !== undefined) return command;
+    }
+  }
+  return decision;
+}
+
+export function isDueToMerge(input: BalancerInput, lower: ReplicaStatus, upper: ReplicaStatus): boolean {
+  const atMs = coldFrom(input, lower, upper);
+  return atMs !== undefined && atMs <= input.nowMs;
+}
 
 /** Returns the leader of the adjacent range, if that range has the same service and genesis and is not changing. */
 function neighbour(
@@ -37,41 +73,56 @@ function neighbour(
 }
 
 function intoLower(
-  input: BalancerInput,
+  { self }: BalancerInput,
   lower: ReplicaStatus,
   { status, replica }: Leadership,
-): Decision | undefined {
-  if (status.store !== input.self || !sameStores(lower, replica)) return undefined;
+): Command | undefined {
+  if (status.store !== self || !sameStores(lower, replica)) return undefined;
   // A merge needs every replica, so the upper range would be frozen in vain.
   if (lower.silent.length + replica.silent.length > 0) return undefined;
-  const wait = coldFrom(input, lower, replica);
-  if (wait === undefined) return undefined;
-  if (wait > input.nowMs) return { kind: 'later', atMs: wait };
   const { range, epoch } = lower;
   return { kind: 'merge', range, epoch, upper: replica.range, upperEpoch: replica.epoch };
 }
 
-function towards(input: BalancerInput, lower: Leadership, upper: ReplicaStatus): Decision | undefined {
-  const { status, replica } = lower;
-  const wait = coldFrom(input, replica, upper);
-  if (wait === undefined) return undefined;
-  if (wait > input.nowMs) return { kind: 'later', atMs: wait };
+function towards(
+  { self, view }: BalancerInput,
+  { status, replica }: Leadership,
+  upper: ReplicaStatus,
+): Command | undefined {
   const { range, membersAt, term, silent } = upper;
   if (!sameStores(replica, upper)) {
     const voters = storesOf(replica.members, MEMBER.VOTER);
+    // The lower range is about to lose such a voter itself.
+    const open = eligible(view, serviceOf(upper));
+    if (!voters.every(voter => open.some(({ store }) => store === voter))) return undefined;
     return { kind: 'change', range, membersAt, voters, learners: storesOf(replica.members, MEMBER.LEARNER) };
   }
-  if (status.store === input.self || silent.length > 0) return undefined;
+  if (status.store === self || silent.length > 0) return undefined;
   return { kind: 'transfer', range, term, to: status.store };
 }
 
-/** Returns the earliest time at which two ranges may merge, or undefined if they are too large or too busy. */
-function coldFrom({ rules }: BalancerInput, one: ReplicaStatus, other: ReplicaStatus): number | undefined {
-  const writes = one.load.writesPerSecond + other.load.writesPerSecond;
-  if (one.load.bytes + other.load.bytes >= rules.mergeBytes || writes >= rules.mergeWritesPerSecond)
-    return undefined;
+function coldFrom(input: BalancerInput, one: ReplicaStatus, other: ReplicaStatus): number | undefined {
+  const { rules } = input;
+  if (one.load.bytes + other.load.bytes >= rules.mergeBytes) return undefined;
   if (one.load.fanOut + other.load.fanOut >= rules.splitFanOut / 2) return undefined;
+  const isFixed = isLoadFixed(input, one);
+  const writes = isFixed ? 0 : one.load.writesPerSecond + other.load.writesPerSecond;
+  if (writes >= rules.mergeWritesPerSecond) return undefined;
+  if (!isFixed && serviceOf(one) === SERVICE.SESSIONS && !areSessionsFew(input, one, other)) return undefined;
   return Math.max(one.load.epochSinceMs, other.load.epochSinceMs) + rules.settleMs;
+}
+
+/** Returns whether two ranges of sessions together are below half of every limit of split.ts and spread.ts. */
+function areSessionsFew(input: BalancerInput, one: ReplicaStatus, other: ReplicaStatus): boolean {
+  const { rules } = input;
+  const isBelowHalf = (measure: typeof sessionSize) =>
+    measure(one.load, rules) + measure(other.load, rules) < 1 / 2;
+  if (!isBelowHalf(sessionSize) || !isBelowHalf(sessionWork)) return false;
+  if (one.load.sessions + other.load.sessions < rules.spreadSessions / 2) return true;
+  const shares = sharesOf(input);
+  const upper = shares.ofRange(other);
+  const shareMax = (shares.fairMin * SPREAD_SHARE_MIN) / 2;
+  return shares.isComplete && shares.ofRange(one).every((share, at) => share + upper[at]! < shareMax);
 }
 
 function sameStores(one: ReplicaStatus, other: ReplicaStatus): boolean {

@@ -12,6 +12,7 @@ import {
   statusOf,
   storesOf,
 } from './cluster-view.js';
+import { domainsOf, mayMove } from './failure-domains.js';
 import type { OrderAnswer, RangeOrder } from './order-codec.js';
 
 /** The store and the manager's functions that executing an order needs. */
@@ -99,7 +100,7 @@ function split(
   const name = formatRange(range);
   if (key.length === 0)
     return refused(
-      `range ${name} has no suitable split key, because it holds too little or only one tenant's sessions: name a key to split it at`,
+      `range ${name} has no suitable split key, because it holds too little: name a key to split it at`,
     );
   if (Buffer.compare(start, key) >= 0 || Buffer.compare(key, end) >= 0)
     return refused(`that key is not inside range ${name}; it would be the first one of the upper half`);
@@ -166,6 +167,11 @@ function move(
   if (why !== undefined) return refused(why);
   if (statusOf(view, to)?.services.includes(descriptor.service) !== true)
     return refused(`${formatStore(view, to)} does not take ranges of this service`);
+  if (!mayMove(view, members, from, to)) {
+    const others = members.map(({ store }) => store).filter(store => store !== from);
+    const shared = domainsOf(view).sharesNode(to, others) ? 'node' : 'zone';
+    return refused(`another replica of range ${name} is in the same ${shared} as ${formatStore(view, to)}`);
+  }
   const moved = members.map(member => (member.store === from ? { ...member, store: to } : member));
   const voters = storesOf(moved, MEMBER.VOTER);
   const living = voters.filter(store => statusOf(view, store)?.alive === true);

@@ -1,12 +1,22 @@
 import type { ReplicaId } from '../raft/configuration.js';
 import { type Descriptor, ROLE } from '../replicated/descriptor.js';
 import type { Replica } from '../replicated/replica.js';
-import { MEMBER, type Member, type RangeLoad, type ReplicaStatus, type Silence } from './cluster-view.js';
+import { type ApplyLoad, ApplyMeter } from './apply-meter.js';
+import {
+  isSameLoad,
+  MEMBER,
+  type Member,
+  type RangeLoad,
+  type ReplicaStatus,
+  type Silence,
+} from './cluster-view.js';
 
 export interface StatusSources {
-  /** Returns the local load of a range. The caller adds `epochSinceMs`. */
-  loadOf(range: number): Omit<RangeLoad, 'epochSinceMs'>;
+  loadOf(range: number): ReportedLoad;
 }
+
+/** The part of a range's load that its coprocessor and its readers know. */
+export type ReportedLoad = Omit<RangeLoad, 'epochSinceMs' | keyof ApplyLoad>;
 
 /** A replica's cached status, and the inputs that it was built from. */
 interface Known {
@@ -26,6 +36,7 @@ interface Known {
 export class OwnStatus {
   private readonly sources: StatusSources;
   private readonly byRange = new Map<number, Known>();
+  private readonly meter = new ApplyMeter();
   private list: readonly ReplicaStatus[] = [];
   private scans = 0;
 
@@ -80,7 +91,7 @@ export class OwnStatus {
         changing: changing || merging !== undefined,
         catchingUp: replica.isCatchingUp,
         restored: replica.raft.isRestored,
-        load: { ...this.sources.loadOf(range), epochSinceMs },
+        load: { ...this.loadOf(replica, nowMs), epochSinceMs },
         silent: NOBODY_SILENT,
       },
     };
@@ -89,13 +100,17 @@ export class OwnStatus {
     return known;
   }
 
+  private loadOf(replica: Replica, nowMs: number): ReportedLoad & ApplyLoad {
+    return { ...this.sources.loadOf(replica.rangeId), ...this.meter.of(replica, nowMs) };
+  }
+
   /** Updates the status of a replica whose descriptor has not changed. */
   private renew(known: Known, replica: Replica, nowMs: number): void {
     const { status } = known;
     const leads = replica.isLeader;
     const { term, isRestored: restored } = replica.raft;
     const catchingUp = replica.isCatchingUp;
-    const load = this.sources.loadOf(status.range);
+    const load = this.loadOf(replica, nowMs);
     const silent = silentOf(known, replica, nowMs);
     if (
       status.leads === leads &&
@@ -103,7 +118,7 @@ export class OwnStatus {
       status.catchingUp === catchingUp &&
       status.restored === restored &&
       status.replica === replica.id &&
-      sameLoad(status.load, load) &&
+      isSameLoad(status.load, load) &&
       sameSilence(status.silent, silent)
     )
       return;
@@ -159,16 +174,5 @@ function sameSilence(one: readonly Silence[], other: readonly Silence[]): boolea
   return (
     one.length === other.length &&
     one.every(({ replica, sinceMs }, at) => replica === other[at]!.replica && sinceMs === other[at]!.sinceMs)
-  );
-}
-
-function sameLoad(one: RangeLoad, other: Omit<RangeLoad, 'epochSinceMs'>): boolean {
-  return (
-    one.bytes === other.bytes &&
-    one.writesPerSecond === other.writesPerSecond &&
-    one.queriesPerSecond === other.queriesPerSecond &&
-    one.queryMicros === other.queryMicros &&
-    one.fanOut === other.fanOut &&
-    (one.splitKey === other.splitKey || Buffer.compare(one.splitKey, other.splitKey) === 0)
   );
 }

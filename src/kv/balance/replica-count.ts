@@ -1,9 +1,11 @@
 import { SERVICE } from '../keys.js';
+import { MEMBERS_MAX } from '../replicated/descriptor.js';
 import { type Balancer, type BalancerInput, type Decision, NO_ACTION, sooner } from './balancer.js';
 import {
   costs,
   eligible,
   isEverywhere,
+  isSpreadVersion,
   leavesForGood,
   MEMBER,
   type ReplicaStatus,
@@ -13,6 +15,7 @@ import {
   storesOf,
   successorOf,
 } from './cluster-view.js';
+import { domainsOf, SAME_NODE } from './failure-domains.js';
 
 /**
  * Keeps a range's voters and learners at the numbers that the rules set. It replaces members on stores that are
@@ -21,7 +24,8 @@ import {
  * is a store that an operator has marked as leaving for good: the remaining stores then keep as many voters as they
  * can.
  *
- * For fully replicated services, a draining store keeps a learner, because it may be back shortly.
+ * No two members share a node, and voters are spread over the zones (failure-domains.ts). Of a range that every node
+ * holds, a draining store keeps a learner, because it may be back shortly.
  *
  * A membership change in progress is left alone unless one of its stores is lost. Otherwise the range would wait
  * forever for a new member that never arrives.
@@ -67,7 +71,7 @@ function isStranded(input: Situation, { members }: ReplicaStatus): boolean {
 }
 
 /** Returns whether a store is lost and no longer expected back. */
-function isGivenUp({ view, rules, nowMs }: Situation, status: StoreStatus): boolean {
+export function isGivenUp({ view, rules, nowMs }: Omit<Situation, 'self'>, status: StoreStatus): boolean {
   if (status.alive) return false;
   return nowMs - status.sinceMs >= rules.replaceAfterMs || successorOf(view, status) !== undefined;
 }
@@ -92,7 +96,8 @@ function votersWanted(
 ): readonly number[] {
   const { self, rules } = input;
   const now = storesOf(replica.members, MEMBER.VOTER);
-  const possible = oddUpTo(candidates.length);
+  const domains = domainsOf(input.view);
+  const possible = oddUpTo(domains.countNodes(candidates));
   const staying = now.filter(store => !leavesForGood(statusOf(input.view, store))).length;
   const kept = staying === now.length ? staying : oddUpTo(staying);
   const wanted = Math.max(Math.min(rules.voters, possible), Math.min(kept, rules.voters), 1);
@@ -109,13 +114,22 @@ function votersWanted(
     (a, b) => worth(b) - worth(a) || rank(candidates, a) - rank(candidates, b) || a - b,
   );
   const voters = ranked.slice(0, wanted);
+  /** Takes the first of the fresh stores that are least crowded among `others`, if that is less than `limit`. */
+  const take = (others: readonly number[], limit: number) => {
+    const crowdings = fresh.map(store => domains.crowding(store, others));
+    const least = Math.min(...crowdings);
+    return least < limit ? fresh.splice(crowdings.indexOf(least), 1)[0] : undefined;
+  };
   for (let i = voters.length - 1; i >= 0; i--) {
-    if (worth(voters[i]!) > 0) continue;
-    const successor = fresh.shift();
-    if (successor === undefined) break;
-    voters[i] = successor;
+    const voter = voters[i]!;
+    const others = voters.filter(other => other !== voter);
+    voters[i] = take(others, worth(voter) > 0 ? domains.crowding(voter, others) : SAME_NODE) ?? voter;
   }
-  while (voters.length < wanted && fresh.length > 0) voters.push(fresh.shift()!);
+  while (voters.length < wanted) {
+    const added = take(voters, SAME_NODE);
+    if (added === undefined) break;
+    voters.push(added);
+  }
   return voters.sort((a, b) => a - b);
 }
 
@@ -125,9 +139,11 @@ function learnersWanted(
   voters: readonly number[],
   candidates: readonly number[],
 ): readonly number[] {
-  const { rules } = input;
+  const { view, rules } = input;
   const service = serviceOf(replica);
-  const isOnAll = isEverywhere(replica) || (service === SERVICE.SESSIONS && rules.learners === -1);
+  const isOnAll =
+    isEverywhere(replica) ||
+    (service === SERVICE.SESSIONS && (rules.learners === -1 || !isSpreadVersion(view)));
   const kept = replica.members
     .filter(({ store }) => !voters.includes(store))
     .filter(({ store, role }) =>
@@ -136,9 +152,12 @@ function learnersWanted(
         : role === MEMBER.LEARNER && fitness(input, store, service) > 0,
     )
     .map(({ store }) => store);
-  const fresh = candidates.filter(store => !voters.includes(store) && !kept.includes(store));
-  const wanted = isOnAll ? kept.length + fresh.length : Math.max(0, rules.learners);
-  return [...kept, ...fresh].slice(0, wanted).sort((a, b) => a - b);
+  const wanted = isOnAll ? MEMBERS_MAX - voters.length : Math.max(0, rules.learners);
+  const learners: number[] = [];
+  for (const store of [...kept, ...candidates])
+    if (learners.length < wanted && !domainsOf(view).sharesNode(store, [...voters, ...learners]))
+      learners.push(store);
+  return learners.sort((a, b) => a - b);
 }
 
 /** Rates a member's store: 2 if it is healthy, 1 if it was lost recently, and 0 if it must be replaced. */

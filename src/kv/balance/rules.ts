@@ -4,7 +4,7 @@ export interface Rules {
    * The number of voters per range, which must be odd. With fewer live stores, the highest possible odd number is used.
    */
   readonly voters: number;
-  /** The number of learners per range. With -1, every store without a voter gets a learner. */
+  /** The number of learners per range. With -1, every node without a voter gets a learner. */
   readonly learners: number;
   /** The replicas of a store that has been lost for this long are replaced, if another store can take them. */
   readonly replaceAfterMs: number;
@@ -20,6 +20,13 @@ export interface Rules {
   readonly splitWritesPerSecond: number;
   readonly splitQueryMicros: number;
   readonly splitFanOut: number;
+  /** These three limits apply to ranges of sessions, and only while some store can do without a part of them. */
+  readonly splitSessions: number;
+  readonly splitSessionBytes: number;
+  /** The fraction of a thread's time that applying the commands of one range may take. */
+  readonly splitApplyShare: number;
+  /** A range with at least this many sessions is also split if the stores cannot be loaded evenly otherwise. */
+  readonly spreadSessions: number;
   /** A store stops splitting ranges once it leads this many per core. */
   readonly rangesPerCoreMax: number;
   /** Two adjacent ranges may merge if together they are below this size and below `mergeWritesPerSecond`. */
@@ -40,6 +47,10 @@ export const DEFAULT_RULES: Rules = {
   splitWritesPerSecond: 50_000,
   splitQueryMicros: 500,
   splitFanOut: 100_000,
+  splitSessions: 100_000,
+  splitSessionBytes: 256 * 1024 * 1024,
+  splitApplyShare: 0.25,
+  spreadSessions: 500,
   rangesPerCoreMax: 8,
   mergeBytes: 64 * 1024 * 1024,
   mergeWritesPerSecond: 500,
@@ -64,6 +75,10 @@ const BOUNDS: Readonly<Record<keyof Rules, Bounds>> = {
   splitWritesPerSecond: { min: 1, max: 1e9, whole: true },
   splitQueryMicros: { min: 1, max: 1e9, whole: true },
   splitFanOut: { min: 1, max: 1e9, whole: true },
+  splitSessions: { min: 2, max: 1e9, whole: true },
+  splitSessionBytes: { min: 1024, max: 2 ** 50, whole: true },
+  splitApplyShare: { min: 0.001, max: 1, whole: false },
+  spreadSessions: { min: 2, max: 1e9, whole: true },
   rangesPerCoreMax: { min: 1, max: 1000, whole: true },
   mergeBytes: { min: 0, max: 2 ** 50, whole: true },
   mergeWritesPerSecond: { min: 0, max: 1e9, whole: true },

@@ -1,6 +1,26 @@
-import { type Balancer, type Decision, NO_ACTION, sooner } from './balancer.js';
-import { LOAD_WINDOW_MS, ledBy, type RangeLoad, type ReplicaStatus, statusOf } from './cluster-view.js';
+import { SERVICE } from '../keys.js';
+import {
+  type Balancer,
+  type BalancerInput,
+  type Decision,
+  NO_ACTION,
+  type Split,
+  sooner,
+} from './balancer.js';
+import {
+  LOAD_WINDOW_MS,
+  ledBy,
+  type RangeLoad,
+  type ReplicaStatus,
+  type StoreStatus,
+  serviceOf,
+  statusOf,
+} from './cluster-view.js';
 import type { Rules } from './rules.js';
+import { sharesOf } from './shares.js';
+
+/** spread.ts splits no range that has less than this fraction of a store's fair share. */
+export const SPREAD_SHARE_MIN = 0.5;
 
 /**
  * Splits the range that exceeds one of its limits the most, at the key that its coprocessor suggests. The number of
@@ -8,17 +28,14 @@ import type { Rules } from './rules.js';
  */
 export const split: Balancer = {
   name: 'split',
-  decide({ self, view, rules, nowMs }): Decision {
-    const status = statusOf(view, self);
-    if (status === undefined) return NO_ACTION;
-    const leads = status.replicas.filter(replica => replica.leads).length;
-    if (leads >= status.cores * rules.rangesPerCoreMax) return NO_ACTION;
+  decide(input): Decision {
+    const { self, view, rules, nowMs } = input;
     let decision: Decision = NO_ACTION;
     let worst: ReplicaStatus | undefined;
     let worstExcess = 1;
     for (const replica of ledBy(view, self)) {
-      const excess = excessOf(replica.load, rules);
-      if (excess <= worstExcess || !isInside(replica)) continue;
+      const excess = excessOf(input, replica);
+      if (excess <= worstExcess || !canSplit(rules, statusOf(view, self)!, replica)) continue;
       // The load is averaged over a window, which must lie entirely after the last split or merge.
       const atMs = replica.load.epochSinceMs + LOAD_WINDOW_MS;
       if (nowMs < atMs) {
@@ -28,26 +45,62 @@ export const split: Balancer = {
       worst = replica;
       worstExcess = excess;
     }
-    if (worst === undefined) return decision;
-    return { kind: 'split', range: worst.range, epoch: worst.epoch, key: worst.load.splitKey };
+    return worst === undefined ? decision : splitOf(worst);
   },
 };
+
+export function splitOf({ range, epoch, load }: ReplicaStatus): Split {
+  return { kind: 'split', range, epoch, key: load.splitKey };
+}
+
+/** Returns whether a range has a key to split at, and its leader may lead another range. */
+export function canSplit(rules: Rules, leader: StoreStatus, { load, boundary }: ReplicaStatus): boolean {
+  return (
+    Buffer.compare(boundary.start, load.splitKey) < 0 &&
+    Buffer.compare(load.splitKey, boundary.end) < 0 &&
+    leader.replicas.filter(({ leads }) => leads).length < leader.cores * rules.rangesPerCoreMax
+  );
+}
+
+/** Returns whether all stores of a range apply its commands however it is split, so that its load is no reason to. */
+export function isLoadFixed(input: BalancerInput, replica: ReplicaStatus): boolean {
+  const service = serviceOf(replica);
+  return service === SERVICE.RETAINED || (service === SERVICE.SESSIONS && !sharesOf(input).canSpread);
+}
+
+/** Returns the size of a range of sessions, as a multiple of its limit. */
+export function sessionSize({ sessions, bytes }: RangeLoad, rules: Rules): number {
+  return Math.max(sessions / rules.splitSessions, bytes / rules.splitSessionBytes);
+}
+
+/** Returns the work of a range of sessions, as a multiple of its limit. */
+export function sessionWork({ applyMicros, writesPerSecond }: RangeLoad, rules: Rules): number {
+  return Math.max(applyMicros / 1e6 / rules.splitApplyShare, writesPerSecond / rules.splitWritesPerSecond);
+}
 
 /** Slow queries count only if they take this many microseconds per second in total, a tenth of a core. */
 const QUERY_MICROS_MIN = 100_000;
 
-function excessOf(load: RangeLoad, rules: Rules): number {
+function excessOf(input: BalancerInput, replica: ReplicaStatus): number {
+  const { rules } = input;
+  const { load } = replica;
   return Math.max(
     load.bytes / rules.splitBytes,
-    load.writesPerSecond / rules.splitWritesPerSecond,
+    load.fanOut / rules.splitFanOut,
     // A few slow queries are no load, and may be slow only because other work had the processor.
     load.queriesPerSecond * load.queryMicros >= QUERY_MICROS_MIN
       ? load.queryMicros / rules.splitQueryMicros
       : 0,
-    load.fanOut / rules.splitFanOut,
+    isLoadFixed(input, replica) ? 0 : movableExcessOf(input, replica),
   );
 }
 
-function isInside({ load: { splitKey }, boundary }: ReplicaStatus): boolean {
-  return Buffer.compare(boundary.start, splitKey) < 0 && Buffer.compare(splitKey, boundary.end) < 0;
+function movableExcessOf(input: BalancerInput, replica: ReplicaStatus): number {
+  const { rules } = input;
+  const { load } = replica;
+  if (serviceOf(replica) !== SERVICE.SESSIONS) return load.writesPerSecond / rules.splitWritesPerSecond;
+  // More ranges than stores would only make the batches of each smaller.
+  const { ranges, fair } = sharesOf(input);
+  const busy = ranges.filter(other => sessionWork(other.replica.load, rules) >= 1 / 2).length;
+  return Math.max(sessionSize(load, rules), busy < fair.size ? sessionWork(load, rules) : 0);
 }

@@ -4,7 +4,7 @@ import { RangeMember } from '../../schema/gen/range-member.js';
 import { ReplicaRecord } from '../../schema/gen/replica-record.js';
 import { StoreRecord } from '../../schema/gen/store-record.js';
 import type { MessageBuilder } from '../../schema/schema.js';
-import { MEMBER, type Member, type ReplicaStatus } from './cluster-view.js';
+import { LOAD_FIGURES, MEMBER, type Member, type ReplicaStatus } from './cluster-view.js';
 
 /**
  * The statuses are published in the shared map of the stores' agent, with one entry per store and one per replica, so
@@ -17,6 +17,11 @@ export type PublishedReplica = Omit<ReplicaStatus, 'range' | 'silent'>;
 export interface PublishedStore {
   /** The underlay's id of the host that runs the store, or {@link NO_HOST}. */
   readonly host: number;
+  /** The host that ran the store last. It differs from `host` only while the store's thread is dead. */
+  readonly node: number;
+  /** The store's number among the stores of its node and group. */
+  readonly thread: number;
+  readonly zone: string;
   readonly name: string;
   readonly cores: number;
   readonly draining: boolean;
@@ -74,7 +79,9 @@ const replicas = table<PublishedReplica>({
       level: found.level(),
       load: {
         bytes: found.bytes(),
+        sessions: found.sessions(),
         writesPerSecond: found.writesPerSecond(),
+        applyMicros: found.applyMicros(),
         queriesPerSecond: found.queriesPerSecond(),
         queryMicros: found.queryMicros(),
         fanOut: found.fanOut(),
@@ -117,19 +124,36 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
   ReplicaRecord.addLevel(builder, status.level);
   ReplicaRecord.addCatchingUp(builder, status.catchingUp);
   ReplicaRecord.addRestored(builder, status.restored);
+  ReplicaRecord.addSessions(builder, load.sessions);
+  ReplicaRecord.addApplyMicros(builder, load.applyMicros);
   return ReplicaRecord.endReplicaRecord(builder);
 }
 
 const stores = table<PublishedStore>({
-  write(builder, { host, name, cores, draining, services, level }) {
+  write(builder, { host, node, thread, zone, name, cores, draining, services, level }) {
     const words = builder.createString(name);
+    const place = builder.createString(zone);
     const taken = StoreRecord.createServicesVector(builder, services as number[]);
-    return StoreRecord.createStoreRecord(builder, host, words, cores, draining, taken, level);
+    return StoreRecord.createStoreRecord(
+      builder,
+      host,
+      words,
+      cores,
+      draining,
+      taken,
+      level,
+      node,
+      thread,
+      place,
+    );
   },
   read(buffer) {
     const found = StoreRecord.getRootAsStoreRecord(buffer);
     const store = {
       host: found.host(),
+      node: found.node() || found.host(),
+      thread: found.thread(),
+      zone: found.zone() ?? '',
       name: found.name() ?? '',
       cores: found.cores(),
       draining: found.draining(),
@@ -195,10 +219,10 @@ function memberOf(found: RangeMember | null): Member {
   return { replica: found?.replica() ?? 0, store: found?.store() ?? 0, role: found?.role() ?? -1 };
 }
 
-function isStore({ host, name, cores, services }: PublishedStore): boolean {
+function isStore({ host, node, zone, name, cores, services }: PublishedStore): boolean {
   return (
-    (host === NO_HOST || isId(host)) &&
-    name.length <= NAME_LENGTH_MAX &&
+    [host, node].every(id => id === NO_HOST || isId(id)) &&
+    [name, zone].every(({ length }) => length <= NAME_LENGTH_MAX) &&
     Number.isSafeInteger(cores) &&
     cores > 0 &&
     services.length <= SERVICES_MAX &&
@@ -208,7 +232,7 @@ function isStore({ host, name, cores, services }: PublishedStore): boolean {
 
 function isReplica(status: PublishedReplica): boolean {
   const { boundary, members, load } = status;
-  const figures = [load.bytes, load.writesPerSecond, load.queriesPerSecond, load.queryMicros, load.fanOut];
+  const figures = LOAD_FIGURES.map(figure => load[figure]);
   return (
     [status.epoch, status.replica, status.genesis].every(isId) &&
     [status.term, status.membersAt, load.epochSinceMs].every(isCount) &&

@@ -4,9 +4,10 @@ import { type MemberSpec, OUTCOME, raiseCommand } from '../replicated/commands.j
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
+import { RANGE_VERSION } from '../replicated/records.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
-import { eligible, leadersOf, MEMBER, type RangeLoad, statusOf } from './cluster-view.js';
+import { eligible, isSpreadVersion, leadersOf, MEMBER, statusOf } from './cluster-view.js';
 import {
   type BalancerReport,
   type DrainMode,
@@ -16,7 +17,7 @@ import {
   STAND_BACK_MS,
 } from './order-codec.js';
 import { executeOrder, formatCommand } from './orders.js';
-import { membersOf, OwnStatus } from './own-status.js';
+import { membersOf, OwnStatus, type ReportedLoad } from './own-status.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_OVERRIDES, type RuleOverrides, rulesOf } from './rules-entry.js';
 import type { PublishedStore } from './status-codec.js';
@@ -28,8 +29,7 @@ export interface StoreManagerOptions {
   readonly status: PublishedStore;
   /** The boundaries of all services, which ranges must cover. */
   readonly services: readonly Boundary[];
-  /** Returns the local load of a range. The caller adds `epochSinceMs`. */
-  loadOf(range: number): Omit<RangeLoad, 'epochSinceMs'>;
+  loadOf(range: number): ReportedLoad;
   /** Applies changes to the shared map. */
   publish(changes: readonly Publication[]): void;
 }
@@ -63,6 +63,8 @@ export class StoreManager {
   private readonly session: number;
   private readonly jitter: number;
   private status: PublishedStore;
+  private mayAccept = false;
+  private unready: { readonly of: PublishedStore; readonly shown: PublishedStore } | undefined;
   private lastSequence = 0;
   private rangeRequest: RangeRequest | undefined;
   private readonly ownStatus: OwnStatus;
@@ -72,6 +74,8 @@ export class StoreManager {
     | undefined;
   /** True once the node has joined its cluster, or has none to join. Key spaces must not be bootstrapped earlier. */
   isSettled = false;
+  /** The highest range version that all nodes can follow, including those without a store. */
+  hostsLevel = RANGE_VERSION;
 
   constructor(options: StoreManagerOptions) {
     const { store, env, status } = options;
@@ -88,24 +92,44 @@ export class StoreManager {
   setHost({ host, name, cores }: Pick<PublishedStore, 'host' | 'name' | 'cores'>): void {
     const { status } = this;
     if (host === status.host && name === status.name && cores === status.cores) return;
-    this.status = { ...status, host, name, cores };
+    this.status = { ...status, host, node: host, name, cores };
   }
 
   tick(): void {
     const { store, env, publish } = this.options;
     const nowMs = env.clock.monotonicMs();
-    this.statuses.setOwn(this.status, this.ownStatus.of(store.replicas, nowMs));
+    this.statuses.setOwn(this.shownStatus(), this.ownStatus.of(store.replicas, nowMs));
     const changes = this.statuses.publications();
     if (changes.length > 0) publish(changes);
     const view = this.statuses.view();
     this.settleRangeRequest(nowMs);
     this.applyOverrides();
     if (!this.isSettled) return;
-    const { jitter } = this;
+    const { jitter, hostsLevel } = this;
     const rules = this.rulesInEffect();
     const { services } = this.options;
-    const command = this.balancerLoop.decide({ self: store.id, view, rules, nowMs, services, jitter });
+    const command = this.balancerLoop.decide({
+      self: store.id,
+      view,
+      rules,
+      nowMs,
+      services,
+      hostsLevel,
+      jitter,
+    });
     if (command !== undefined) this.begin(command, nowMs);
+  }
+
+  /**
+   * Returns the status to publish. The further stores of a node accept nothing while every store would be given all
+   * sessions, which the balancers of older releases also do.
+   */
+  private shownStatus(): PublishedStore {
+    const { status } = this;
+    this.mayAccept ||= status.thread === 0 || isSpreadVersion(this.statuses.view());
+    if (this.mayAccept) return status;
+    if (this.unready?.of !== status) this.unready = { of: status, shown: { ...status, services: [] } };
+    return this.unready.shown;
   }
 
   private rulesInEffect(): Rules {

@@ -1,6 +1,13 @@
 import type { Clock } from '../../base/env.js';
 import { assertLevelSupported } from '../replicated/log-records.js';
-import type { ClusterView, RangeLoad, ReplicaStatus, StoreStatus } from './cluster-view.js';
+import {
+  type ClusterView,
+  isSameLoad,
+  LOAD_FIGURES,
+  type RangeLoad,
+  type ReplicaStatus,
+  type StoreStatus,
+} from './cluster-view.js';
 import { decodeOverrides, NO_OVERRIDES, RULES_KEY, type RuleOverrides } from './rules-entry.js';
 import {
   decodeReplica,
@@ -49,7 +56,8 @@ interface Published {
  * throughout, so that a store that crashes at every start is still replaced.
  *
  * The class also decides what to publish about the local store. Structural changes are published at once. Changes of
- * load are published only if they are large enough, and at a limited rate.
+ * load are published at a limited rate, and small ones more rarely. The view shows the local load as it was published,
+ * so that all stores decide by the same figures.
  */
 export class StoreStatuses {
   /** The local store's id, or 0 if this thread has no store. */
@@ -157,6 +165,11 @@ export class StoreStatuses {
     return this.known.get(store)?.store?.host ?? 0;
   }
 
+  /** Returns the store's number among the stores of its node. */
+  threadOf(store: number): number {
+    return this.known.get(store)?.store?.thread ?? 0;
+  }
+
   private knownOf(store: number, nowMs: number): Known {
     let known = this.known.get(store);
     if (known === undefined) this.known.set(store, (known = newKnown(nowMs, false)));
@@ -228,11 +241,20 @@ export class StoreStatuses {
       draining: store?.draining ?? false,
       cores: store?.cores ?? 1,
       name: store?.name ?? '',
+      node: store?.node || id,
+      zone: store?.zone ?? '',
       services: store?.services ?? [],
       level: store?.level ?? 0,
-      replicas: isSelf ? this.own : [...known.replicas.values()].sort((a, b) => a.range - b.range),
+      replicas: isSelf
+        ? this.own.map(this.asPublished)
+        : [...known.replicas.values()].sort((a, b) => a.range - b.range),
     };
   }
+
+  private readonly asPublished = (status: ReplicaStatus): ReplicaStatus => {
+    const load = this.published.get(status.range)?.load ?? status.load;
+    return load === status.load ? status : { ...status, load };
+  };
 
   /** Returns the deletions that remove a permanently lost store from the shared map. */
   deletionsFor(store: number): readonly Publication[] {
@@ -268,6 +290,7 @@ export class StoreStatuses {
     for (const range of this.leftBehind)
       changes.push({ key: replicaKey(this.self, range), bytes: undefined });
     this.leftBehind.clear();
+    if (changes.length > 0) this.changed(this.known.get(this.self)!);
     return changes;
   }
 
@@ -283,8 +306,8 @@ export class StoreStatuses {
     const form = before.status === status ? before.form : formOf(status);
     before.status = status;
     if (form === before.form) {
-      if (!differs(before.load, load)) return false;
-      const dueMs = before.atMs + LOAD_PUBLISH_MS;
+      if (isSameLoad(before.load, load)) return false;
+      const dueMs = before.atMs + (differs(before.load, load) ? LOAD_PUBLISH_MS : LOAD_REFRESH_MS);
       if (nowMs < dueMs) {
         this.loadDueMs = Math.min(this.loadDueMs, dueMs);
         return false;
@@ -307,7 +330,9 @@ export class StoreStatuses {
 
 /** A range's load is published at most once in this interval. */
 export const LOAD_PUBLISH_MS = 5000;
-/** The load is republished only if a figure has changed by more than this fraction and by more than `LOAD_FLOOR`. */
+/** A small change of a range's load is published after this long. */
+export const LOAD_REFRESH_MS = 20_000;
+/** A change is small unless a figure has changed by more than this fraction and by more than `LOAD_FLOOR`. */
 const LOAD_CHANGE_MIN = 0.1;
 const LOAD_FLOOR = 100;
 
@@ -327,18 +352,12 @@ function byId(one: StoreStatus, other: StoreStatus): number {
 /** Serialises the structural part of a status, which is everything except the load figures. */
 function formOf(replica: ReplicaStatus): string {
   const { range: _range, silent: _silent, load, boundary, ...rest } = replica;
-  const keys = [boundary.start, boundary.end, load.splitKey].map(key => Buffer.from(key).toString('latin1'));
-  return JSON.stringify([rest, keys, load.epochSinceMs]);
+  const keys = [boundary.start, boundary.end].map(key => Buffer.from(key).toString('latin1'));
+  return JSON.stringify([rest, keys, load.epochSinceMs, load.splitKey.length > 0]);
 }
 
 function differs(one: RangeLoad, other: RangeLoad): boolean {
-  return (
-    isOther(one.bytes, other.bytes) ||
-    isOther(one.writesPerSecond, other.writesPerSecond) ||
-    isOther(one.queriesPerSecond, other.queriesPerSecond) ||
-    isOther(one.queryMicros, other.queryMicros) ||
-    isOther(one.fanOut, other.fanOut)
-  );
+  return LOAD_FIGURES.some(figure => isOther(one[figure], other[figure]));
 }
 
 function isOther(one: number, other: number): boolean {

@@ -72,7 +72,7 @@ export class Attempts implements RangeSink {
     const store = this.store!;
     const { range, epoch, ask, session, sequence, lowest, body } = attempt;
     const replica = store.replica(range);
-    if (replica !== undefined) this.load.asked(range, ask === ASK.MUTATE);
+    if (replica !== undefined && ask !== ASK.MUTATE) this.load.asked(range);
     if (this.underWay >= ATTEMPTS_MAX) return answer(caller, sequence, OUTCOME.OVERLOADED);
     const descriptor = replica?.descriptor;
     if (descriptor === undefined || descriptor.epoch !== epoch) {

@@ -1,11 +1,10 @@
 import { LOAD_WINDOW_MS, type RangeLoad } from '../balance/cluster-view.js';
 
-/** The request rates of a range. */
-export type Load = Pick<RangeLoad, 'writesPerSecond' | 'queriesPerSecond' | 'queryMicros'>;
+/** The rate and duration of a range's queries. */
+export type Load = Pick<RangeLoad, 'queriesPerSecond' | 'queryMicros'>;
 
 interface Counts {
   sinceMs: number;
-  writes: number;
   queries: number;
   /** `runs` counts the queries that were actually executed, and `ranMs` is their total duration. */
   runs: number;
@@ -13,7 +12,7 @@ interface Counts {
   load: Load;
 }
 
-/** Measures the load of each active range, averaged over the last completed window. */
+/** Measures the queries of each active range, averaged over the last completed window. */
 export class LoadMeter {
   private readonly nowMs: () => number;
   private readonly byRange = new Map<number, Counts>();
@@ -22,10 +21,9 @@ export class LoadMeter {
     this.nowMs = nowMs;
   }
 
-  asked(range: number, isWrite: boolean): void {
+  asked(range: number): void {
     const counts = this.byRange.get(range) ?? this.begin(range);
-    if (isWrite) counts.writes++;
-    else counts.queries++;
+    counts.queries++;
   }
 
   /** Records the duration of an executed query. */
@@ -38,7 +36,7 @@ export class LoadMeter {
 
   private begin(range: number): Counts {
     if (this.byRange.size >= METERED_MAX) this.byRange.clear();
-    const counts = { sinceMs: this.nowMs(), writes: 0, queries: 0, runs: 0, ranMs: 0, load: IDLE };
+    const counts = { sinceMs: this.nowMs(), queries: 0, runs: 0, ranMs: 0, load: IDLE };
     this.byRange.set(range, counts);
     return counts;
   }
@@ -49,22 +47,21 @@ export class LoadMeter {
     const nowMs = this.nowMs();
     const tookMs = nowMs - counts.sinceMs;
     if (tookMs < LOAD_WINDOW_MS) return counts.load;
-    const { writes, queries, runs, ranMs } = counts;
-    if (writes + queries === 0) {
+    const { queries, runs, ranMs } = counts;
+    if (queries === 0) {
       this.byRange.delete(range);
       return IDLE;
     }
     counts.load = {
-      writesPerSecond: (writes * 1000) / tookMs,
       queriesPerSecond: (queries * 1000) / tookMs,
       queryMicros: runs === 0 ? 0 : (ranMs * 1000) / runs,
     };
     counts.sinceMs = nowMs;
-    counts.writes = counts.queries = counts.runs = counts.ranMs = 0;
+    counts.queries = counts.runs = counts.ranMs = 0;
     return counts.load;
   }
 }
 
 /** At this many ranges all counters are reset, which drops the ranges that no longer exist. */
 const METERED_MAX = 16_384;
-const IDLE: Load = { writesPerSecond: 0, queriesPerSecond: 0, queryMicros: 0 };
+const IDLE: Load = { queriesPerSecond: 0, queryMicros: 0 };

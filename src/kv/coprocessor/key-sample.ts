@@ -138,7 +138,7 @@ export class KeySample {
     if (isSame && !isWalking) return this.last;
     const splitKey = this.isChanged ? this.splitKey() : this.last.splitKey;
     this.isChanged = false;
-    this.last = { bytes: held, fanOut, splitKey };
+    this.last = { bytes: held, sessions: 0, fanOut, splitKey };
     return this.last;
   }
 

@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { KEY_BYTES_MAX, type KvReader, type KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, recordKey } from '../keys.js';
-import { overlap } from '../kv.js';
+import { overlap, type StoreCache } from '../kv.js';
 import type { SnapshotMeta } from '../raft/ready.js';
 import { type Descriptor, descriptorFault, readDescriptor, writeDescriptor } from './descriptor.js';
 import { readLevel, readSnapshotMeta, readVersion, writeSnapshotMeta } from './log-records.js';
@@ -67,7 +67,8 @@ const STAGE_CHUNKS_MAX = 16;
  *               staging area is cleared.
  *   CLEARING    All chunks are durable and Raft has accepted the snapshot, which from this transaction on replaces
  *               the replica's state and log. The old state, and any other key in the new boundary, is deleted in steps.
- *   PLACING     The staged records are moved to their real keys, one chunk at a time.
+ *   PLACING     The staged records are moved to their real keys, one chunk at a time, and the store's cache reads
+ *               them.
  *
  * A crash therefore leaves either the old state or everything needed to build the new one, and the steps resume from
  * the persisted progress. During the last two phases the replica votes and appends entries, because its log and hard
@@ -172,12 +173,13 @@ export class Install {
   }
 
   /** Performs one step of the installation, and returns true when the snapshot is fully installed. */
-  step(turn: Turn): boolean {
+  step(turn: Turn, cache?: StoreCache): boolean {
     const { writer } = turn;
     if (this.phase === PHASE.CLEARING) {
       let left = CLEAR_KEYS_MAX;
       while (this.clear.length > 0 && left > 0) {
-        const gone = removeSome(writer, this.clear[0]!, left);
+        const span = this.clear[0]!;
+        const gone = cache?.release(span, writer) === false ? left : removeSome(writer, span, left);
         if (gone < left) this.clear.shift();
         left -= gone;
       }
@@ -186,7 +188,7 @@ export class Install {
       if (left === 0) return false;
     }
     for (let at = 0; at < PLACE_CHUNKS_MAX && this.placed < this.total; at++) this.place(writer);
-    if (this.placed < this.total) {
+    if (this.placed < this.total || cache?.load(this.head!.descriptor.boundary, writer) === false) {
       this.save(writer);
       return false;
     }

@@ -5,7 +5,7 @@ import type { Env } from '../../base/env.js';
 import { isStorageFull } from '../../base/errors.js';
 import { VarintReader } from '../../base/varint.js';
 import type { KvWriter, SnapshotEngine } from '../engine/engine.js';
-import type { StoreJournal } from '../kv.js';
+import type { StoreCache, StoreJournal } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import { MESSAGE, type Message } from '../raft/message.js';
 import { RAFT_LIMITS, RAFT_TIMING, type RaftLimits, type RaftTiming } from '../raft/settings.js';
@@ -75,7 +75,9 @@ export class RaftStore implements ReplicaHost {
   readonly sink: RangeSink;
   readonly table: ReplicaTable;
   readonly journal: StoreJournal | undefined;
+  readonly cache: StoreCache | undefined;
   readonly identity: StoreIdentity;
+  readonly applied = { entries: 0, commands: 0, ms: 0 };
   private readonly outer: RangeSink;
   private readonly frames: Frames;
   private readonly sender: SnapshotSender;
@@ -112,6 +114,7 @@ export class RaftStore implements ReplicaHost {
     this.env = env;
     this.outer = sink;
     this.journal = options.journal;
+    this.cache = options.cache;
     this.timing = { ...RAFT_TIMING, ...options.timing };
     this.raftLimits = { ...RAFT_LIMITS, applyBytesMax: APPLY_BYTES_MAX, ...options.raftLimits };
     this.limits = { ...REPLICA_LIMITS, ...options.limits };
@@ -483,7 +486,7 @@ export class RaftStore implements ReplicaHost {
   private writeAll({ active, toDestroy, toCreate }: TurnBatch): void {
     const { current, table, journal } = this;
     if (journal?.hasWork) journal.step(current.writer);
-    table.garbage.step(current.writer);
+    table.garbage.step(current.writer, this.cache);
     for (const { replica, target } of toDestroy) table.destroy(replica, current.writer, target);
     for (const range of toCreate)
       if (this.replica(range.descriptor.id) === undefined) this.start(table.bootstrap(current.writer, range));
@@ -566,6 +569,7 @@ export class RaftStore implements ReplicaHost {
     this.awake.clear();
     this.driven.clear();
     this.journal?.replay(this.engine, true);
+    this.cache?.failed([...kept].map(({ descriptor }) => descriptor!.boundary));
     this.table.open(kept);
     for (const replica of this.replicas) if (!kept.has(replica)) this.start(replica);
     for (const replica of kept) this.touch(replica);

@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import type { Engine } from '../engine/engine.js';
-import type { Boundary, StoreJournal } from '../kv.js';
+import type { Boundary, StoreCache, StoreJournal } from '../kv.js';
 import { NOBODY, type ReplicaId } from '../raft/configuration.js';
 import { FEED } from '../raft/progress.js';
 import { Raft } from '../raft/raft.js';
@@ -55,6 +55,9 @@ export interface ReplicaHost {
   readonly sink: RangeSink;
   readonly table: ReplicaTable;
   readonly journal: StoreJournal | undefined;
+  readonly cache: StoreCache | undefined;
+  /** The totals of what all replicas have applied since the store opened. */
+  readonly applied: { entries: number; commands: number; ms: number };
   /** The ranges whose replicas have not caught up since a restore. */
   readonly restoredRanges: ReadonlySet<number>;
   storeOf(replica: Replica, id: ReplicaId): number;
@@ -273,17 +276,25 @@ export class Replica {
     if (install.isUnwanted) {
       if (install.discard(turn.writer)) this.install = undefined;
     } else if (!install.isCommitted) install.stage(turn.writer);
-    else if (install.step(turn)) {
+    else if (install.step(turn, this.host.cache)) {
       this.install = undefined;
       this.state = this.host.table.openState(this.rangeId, this.log);
     }
   }
 
   private applyQueue(turn: Turn): void {
-    const { queue } = this;
-    if (this.state === undefined) return;
+    const { queue, state } = this;
+    if (state === undefined || queue.length === 0) return;
+    const { env, applied } = this.host;
+    const { commands } = state;
+    const beganMs = env.clock.monotonicMs();
     let at = 0;
     while (at < queue.length && !this.isDestroyed && this.applyOne(queue[at]!, turn)) at++;
+    const tookMs = env.clock.monotonicMs() - beganMs;
+    state.applyMs += tookMs;
+    applied.entries += at;
+    applied.commands += state.commands - commands;
+    applied.ms += tookMs;
     this.queue = at === queue.length ? [] : queue.slice(at);
   }
 

@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
-import { ByteReader } from '../../base/bytes.js';
-import type { KvReader } from '../engine/engine.js';
+import { ByteReader, type ByteWriter } from '../../base/bytes.js';
+import type { KvReader, KvWriter } from '../engine/engine.js';
 import type { Coprocessor } from '../kv.js';
 import type { Configuration } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
@@ -29,6 +29,9 @@ export class RangeState {
   configuration: Configuration;
   readonly coprocessor: Coprocessor;
   readonly sessions: ProposalDedup;
+  /** The coprocessor commands that were applied since the state was opened, and the time that all entries took. */
+  commands = 0;
+  applyMs = 0;
   private dirty = false;
   private readonly reader = new ByteReader();
   private readonly one = new ByteReader();
@@ -77,7 +80,7 @@ export class RangeState {
       if (head.isInOrder && !this.sessions.isNext(session, sequence, head.lowest)) return OUTCOME.EARLY;
       turn.touch(this.coprocessor);
       if (head.isInOrder) this.applyMany(body, turn);
-      else this.coprocessor.mutate(body, turn.writer, turn.outcomes.output);
+      else this.mutate(body, turn.writer, turn.outcomes.output);
       if (this.descriptor.pristine) this.change({ pristine: false });
       outcome = OUTCOME.DONE;
     } else outcome = applyTransition(this, command, body, entry.index, turn, host);
@@ -103,10 +106,15 @@ export class RangeState {
       const end = body.position + length;
       const at = output.length;
       output.u32(0);
-      if (length > 0) this.coprocessor.mutate(one.over(body.bytes, body.position, end), writer, output);
+      if (length > 0) this.mutate(one.over(body.bytes, body.position, end), writer, output);
       output.bytes.writeUInt32LE(output.length - at - 4, at);
       body.position = end;
     }
+  }
+
+  private mutate(command: ByteReader, writer: KvWriter, output: ByteWriter): void {
+    this.commands++;
+    this.coprocessor.mutate(command, writer, output);
   }
 
   /** Applies a configuration entry. The one that matches the desired members completes the membership change. */

@@ -1,7 +1,7 @@
 import type { Env } from '../../base/env.js';
 import { TIMINGS } from '../../base/timings.js';
 import type { SnapshotEngine } from '../engine/engine.js';
-import type { StoreJournal } from '../kv.js';
+import type { StoreCache, StoreJournal } from '../kv.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
 import type { StoreSender } from './frames.js';
 import { LOG_LIMITS } from './log.js';
@@ -15,6 +15,7 @@ export interface RaftStoreOptions {
   readonly sink: RangeSink;
   readonly coprocessors: CoprocessorFactory;
   readonly journal?: StoreJournal;
+  readonly cache?: StoreCache;
   /** Sends a frame to another store; see `RaftStore.step`. */
   readonly send: StoreSender;
   readonly timing?: Partial<RaftTiming>;

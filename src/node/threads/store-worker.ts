@@ -8,8 +8,6 @@ import {
   COMMIT_OPERATIONS,
   CounterBlock,
   KV_FRAMES_DROPPED,
-  KV_LEADERS,
-  KV_REPLICAS,
   RETAIN_SCANS,
   RETAINED,
   RETAINED_BYTES,
@@ -47,6 +45,7 @@ import { openEngine } from './open-engine.js';
 import { type QuestionControl, QuestionServer } from './questions.js';
 import { sessionEndReporter } from './session-events.js';
 import { envOf, idle, pinToCpu, post, type StoreControl, type StoreWorkerInput } from './store-control.js';
+import { measureStore } from './store-figures.js';
 import { StoreMesh } from './store-mesh.js';
 
 /**
@@ -274,7 +273,7 @@ class StoreWorker {
     });
   }
 
-  private openHost({ config, role, index }: StoreWorkerInput): StoreDriver {
+  private openHost({ config, role, index, remote }: StoreWorkerInput): StoreDriver {
     const { kv, env, ranges } = this;
     const kept = servicesOf(this.modules);
     // Only the default group holds the map, which belongs to the whole cluster.
@@ -287,11 +286,13 @@ class StoreWorker {
       publish: kv.publish,
       name: `${role}-${index}@${config.node.name}`,
       cores: 1,
+      zone: config.node.zone,
       services: services.map(wholeService),
       isDraining: kept.size === 0,
       turnSoon: () => this.turnSoon(),
       failed: error => this.fail(error),
     });
+    if (remote !== undefined) host.setHostList(remote.hosts);
     // A thread that stores nothing and has no replicas left to hand over does not register as a store.
     const held = [...ranges.raft.replicas].map(({ descriptor }) => descriptor);
     if (kept.size === 0 && held.length === 0) return host;
@@ -417,9 +418,7 @@ class StoreWorker {
     values[RETAINED] = ranges.retain.messages;
     values[RETAINED_SYS] = ranges.retain.messages - ranges.retain.storedCount;
     values[RETAINED_BYTES] = ranges.retain.bytes;
-    const replicas = [...ranges.raft.replicas];
-    values[KV_REPLICAS] = replicas.length;
-    values[KV_LEADERS] = replicas.filter(({ isLeader }) => isLeader).length;
+    measureStore(ranges.raft, counters);
     values[KV_FRAMES_DROPPED] = kv.dropped + (wire?.dropped ?? 0);
     sampleRings(this.mesh, counters);
     this.turnSoon();
@@ -448,6 +447,7 @@ class StoreWorker {
       if (control.kind === 'hosts') {
         this.wire?.hosts(control);
         this.storeProxy?.hosts(control);
+        this.host.setHostList(control);
       }
       this.turnSoon();
       return;

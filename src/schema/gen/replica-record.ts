@@ -168,8 +168,18 @@ restored():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+sessions():number {
+  const offset = this.bb!.__offset(this.bb_pos, 48);
+  return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
+}
+
+applyMicros():number {
+  const offset = this.bb!.__offset(this.bb_pos, 50);
+  return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
+}
+
 static startReplicaRecord(builder:flatbuffers.Builder) {
-  builder.startObject(22);
+  builder.startObject(24);
 }
 
 static addEpoch(builder:flatbuffers.Builder, epoch:number) {
@@ -308,12 +318,20 @@ static addRestored(builder:flatbuffers.Builder, restored:boolean) {
   builder.addFieldInt8(21, +restored, +false);
 }
 
+static addSessions(builder:flatbuffers.Builder, sessions:number) {
+  builder.addFieldFloat64(22, sessions, 0.0);
+}
+
+static addApplyMicros(builder:flatbuffers.Builder, applyMicros:number) {
+  builder.addFieldFloat64(23, applyMicros, 0.0);
+}
+
 static endReplicaRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, genesis:number, pristine:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, level:number, catchingUp:boolean, restored:boolean):flatbuffers.Offset {
+static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, genesis:number, pristine:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, level:number, catchingUp:boolean, restored:boolean, sessions:number, applyMicros:number):flatbuffers.Offset {
   ReplicaRecord.startReplicaRecord(builder);
   ReplicaRecord.addEpoch(builder, epoch);
   ReplicaRecord.addStart(builder, startOffset);
@@ -337,6 +355,8 @@ static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffse
   ReplicaRecord.addLevel(builder, level);
   ReplicaRecord.addCatchingUp(builder, catchingUp);
   ReplicaRecord.addRestored(builder, restored);
+  ReplicaRecord.addSessions(builder, sessions);
+  ReplicaRecord.addApplyMicros(builder, applyMicros);
   return ReplicaRecord.endReplicaRecord(builder);
 }
 }

@@ -64,8 +64,25 @@ level():number {
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 2;
 }
 
+node():number {
+  const offset = this.bb!.__offset(this.bb_pos, 16);
+  return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
+}
+
+thread():number {
+  const offset = this.bb!.__offset(this.bb_pos, 18);
+  return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
+}
+
+zone():string|null
+zone(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
+zone(optionalEncoding?:any):string|Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 20);
+  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+}
+
 static startStoreRecord(builder:flatbuffers.Builder) {
-  builder.startObject(6);
+  builder.startObject(9);
 }
 
 static addHost(builder:flatbuffers.Builder, host:number) {
@@ -104,6 +121,18 @@ static addLevel(builder:flatbuffers.Builder, level:number) {
   builder.addFieldInt8(5, level, 2);
 }
 
+static addNode(builder:flatbuffers.Builder, node:number) {
+  builder.addFieldFloat64(6, node, 0.0);
+}
+
+static addThread(builder:flatbuffers.Builder, thread:number) {
+  builder.addFieldInt8(7, thread, 0);
+}
+
+static addZone(builder:flatbuffers.Builder, zoneOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(8, zoneOffset, 0);
+}
+
 static endStoreRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -117,7 +146,7 @@ static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:f
   builder.finish(offset, undefined, true);
 }
 
-static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, level:number):flatbuffers.Offset {
+static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, level:number, node:number, thread:number, zoneOffset:flatbuffers.Offset):flatbuffers.Offset {
   StoreRecord.startStoreRecord(builder);
   StoreRecord.addHost(builder, host);
   StoreRecord.addName(builder, nameOffset);
@@ -125,6 +154,9 @@ static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:fl
   StoreRecord.addDraining(builder, draining);
   StoreRecord.addServices(builder, servicesOffset);
   StoreRecord.addLevel(builder, level);
+  StoreRecord.addNode(builder, node);
+  StoreRecord.addThread(builder, thread);
+  StoreRecord.addZone(builder, zoneOffset);
   return StoreRecord.endStoreRecord(builder);
 }
 }

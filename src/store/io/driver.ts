@@ -1,6 +1,8 @@
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { VarintReader } from '../../base/varint.js';
+import type { HostList } from '../../contract/hosts.js';
+import { SPREAD_VERSION } from '../../kv/balance/cluster-view.js';
 import { BOUNDARY_BYTES_MAX } from '../../kv/balance/status-codec.js';
 import { StoreManager } from '../../kv/balance/store-manager.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
@@ -22,6 +24,9 @@ export interface StoreDriverOptions {
   /** The name under which operators see the store. */
   readonly name: string;
   readonly cores: number;
+  /** The store's number among the stores of its node and group. The default is 0. */
+  readonly thread?: number;
+  readonly zone?: string;
   /** The key spans of the services whose ranges the store replicates. */
   readonly services: readonly Boundary[];
   /** True if the node is no longer configured to store data, so its replicas must move to other stores. */
@@ -36,6 +41,8 @@ export interface StoreDriverOptions {
   failed(error: unknown): void;
 }
 
+/** From this frame version on, a node's match thread learns from the ranges which of them want a topic. */
+const RANGE_SETS_FRAME_VERSION = 4;
 const MANAGER_MS = 1_000;
 /** The manager runs this long after a range has changed, once for all changes in the meantime. */
 const MANAGER_SOON_MS = 20;
@@ -75,6 +82,8 @@ export class StoreDriver implements Closable, StoreHandler {
   private managerTookMs = 0;
   private managerEndedMs = Number.NEGATIVE_INFINITY;
   private hosts: ReadonlySet<HostId> | undefined;
+  /** The hosts that can follow {@link SPREAD_VERSION}. It is undefined without a cluster. */
+  private currentHosts: ReadonlySet<HostId> | undefined;
   /** The services whose first range has been bootstrapped somewhere in the cluster. */
   private bootstrapped: ReadonlySet<number> = new Set();
   private isClosed = false;
@@ -94,6 +103,9 @@ export class StoreDriver implements Closable, StoreHandler {
       },
       status: {
         host: 0,
+        node: 0,
+        thread: options.thread ?? 0,
+        zone: options.zone ?? '',
         name,
         cores,
         draining: options.isDraining === true,
@@ -188,6 +200,13 @@ export class StoreDriver implements Closable, StoreHandler {
     this.scheduleManager(0);
   }
 
+  /** Sets the nodes that have announced their release. The range version waits for all others, with a store or not. */
+  setHostList({ self, hosts }: HostList): void {
+    const current = hosts.filter(({ frameVersion }) => frameVersion >= RANGE_SETS_FRAME_VERSION);
+    this.currentHosts = new Set([self, ...current].map(({ id }) => id));
+    this.scheduleManager(MANAGER_SOON_MS);
+  }
+
   // -- Timers --------------------------------------------------------------------------------------------------
 
   /** Resumes ticking if necessary. Call it after each turn of the store. */
@@ -235,6 +254,8 @@ export class StoreDriver implements Closable, StoreHandler {
     const beganMs = clock.monotonicMs();
     this.managerDueMs = Number.POSITIVE_INFINITY;
     this.statuses.setHosts(hosts);
+    const isCurrent = [...hosts].every(host => this.currentHosts?.has(host) !== false);
+    this.manager.hostsLevel = isCurrent ? RANGE_VERSION : SPREAD_VERSION - 1;
     this.manager.tick();
     this.wake();
     this.managerEndedMs = clock.monotonicMs();

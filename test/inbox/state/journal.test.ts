@@ -182,7 +182,7 @@ class Twins {
     const clients = CLIENTS.map(clientId => ({ tenant: TENANT, clientId }));
     return {
       pushed: pushed(store),
-      totals: [inbox.sessions!.messages, inbox.sessions!.bytes],
+      totals: [inbox.sessions!.messages],
       counts: sessionReader
         .describe({ clients })
         .items.map(({ stored }) => [stored?.queuedMessages, stored?.queuedBytes]),

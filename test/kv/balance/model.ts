@@ -13,6 +13,8 @@ import type { Boundary } from '../../../src/kv/kv.js';
 
 export const IDLE: RangeLoad = {
   bytes: 0,
+  sessions: 0,
+  applyMicros: 0,
   writesPerSecond: 0,
   queriesPerSecond: 0,
   queryMicros: 0,
@@ -23,6 +25,8 @@ export const IDLE: RangeLoad = {
 
 interface ModelStore {
   readonly id: number;
+  node: number;
+  zone: string;
   level: number;
   alive: boolean;
   sinceMs: number;
@@ -58,6 +62,9 @@ export class Model {
   /** The services of the stores that do not accept all of them. */
   readonly servicesOf = new Map<number, readonly number[]>();
   rules: Rules = DEFAULT_RULES;
+  hostsLevel = 255;
+  /** Gives the load of a boundary. Without it, a split halves the load. */
+  measure: ((boundary: Boundary) => Partial<RangeLoad>) | undefined;
   nowMs = 1_000_000;
   readonly commands: Command[] = [];
   private ids = 100;
@@ -71,6 +78,8 @@ export class Model {
   addStore(): ModelStore {
     const store: ModelStore = {
       id: this.stores.length + 1,
+      node: this.stores.length + 1,
+      zone: '',
       level: 2,
       alive: true,
       sinceMs: this.nowMs,
@@ -116,13 +125,15 @@ export class Model {
     return { stores: this.stores.map(store => this.status(store)) };
   }
 
-  private status({ id, level, alive, sinceMs, draining }: ModelStore): StoreStatus {
+  private status({ id, node, zone, level, alive, sinceMs, draining }: ModelStore): StoreStatus {
     const replicas = this.ranges
       .filter(range => range.members.some(member => member.store === id))
       .map(range => this.replica(range, id));
     const left = this.leftOver.get(id) ?? [];
     return {
       store: id,
+      node,
+      zone,
       alive,
       sinceMs,
       draining,
@@ -169,6 +180,7 @@ export class Model {
       rules: this.rules,
       nowMs: this.nowMs,
       services: this.services,
+      hostsLevel: this.hostsLevel,
       jitter: (self * 0.37) % 1,
     };
   }
@@ -247,6 +259,8 @@ export class Model {
     if (this.alive(range).length * 2 <= range.members.length) throw new Error('a change without a majority');
     if (new Set([...voters, ...learners]).size !== voters.length + learners.length)
       throw new Error('a store twice in a range');
+    const nodes = new Set([...voters, ...learners].map(store => this.store(store).node));
+    if (nodes.size !== voters.length + learners.length) throw new Error('a node twice in a range');
     const member = (store: number, role: number): Member => {
       const known = range.members.find(one => one.store === store);
       if (known === undefined && !this.store(store).alive) throw new Error('a new member on a lost store');
@@ -283,7 +297,8 @@ export class Model {
       members: range.members.map(member => ({ ...member, replica: ++this.ids })),
     };
     range.boundary = { start, end: key };
-    for (const one of [range, upper]) one.load = { ...one.load, splitKey: middle(one.boundary) };
+    for (const one of [range, upper])
+      one.load = { ...one.load, splitKey: middle(one.boundary), ...this.measure?.(one.boundary) };
     this.ranges.push(upper);
   }
 
@@ -300,6 +315,7 @@ export class Model {
       bytes: lower.load.bytes + upper.load.bytes,
       writesPerSecond: lower.load.writesPerSecond + upper.load.writesPerSecond,
       epochSinceMs: this.nowMs,
+      ...this.measure?.(lower.boundary),
     };
     this.ranges = this.ranges.filter(range => range !== upper);
   }

@@ -280,7 +280,13 @@ describe('an order', () => {
     const said = world.order(lead, { kind: 'balancers' });
     const balancers = said.kind === 'balancers' ? said.balancers : [];
     const resting = balancers.filter(({ restsMs }) => restsMs > 50_000);
-    expect(resting.map(({ name }) => name)).toEqual(['split', 'merge', 'leader-spread', 'placement']);
+    expect(resting.map(({ name }) => name)).toEqual([
+      'split',
+      'merge',
+      'spread',
+      'leader-spread',
+      'placement',
+    ]);
   });
 
   it('tells what balancers did', () => {

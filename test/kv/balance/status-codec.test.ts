@@ -46,6 +46,8 @@ const replica: fc.Arbitrary<PublishedReplica> = fc.record({
     queriesPerSecond: figure,
     queryMicros: figure,
     fanOut: figure,
+    sessions: figure,
+    applyMicros: figure,
     splitKey: fc.uint8Array({ maxLength: 40 }),
     epochSinceMs: count,
   }),
@@ -53,6 +55,9 @@ const replica: fc.Arbitrary<PublishedReplica> = fc.record({
 
 const store: fc.Arbitrary<PublishedStore> = fc.record({
   host: id,
+  node: id,
+  thread: fc.nat(255),
+  zone: fc.string({ maxLength: 20 }),
   name: fc.string({ maxLength: 40, unit: 'binary' }),
   cores: fc.integer({ min: 1, max: 1024 }),
   draining: fc.boolean(),
@@ -104,14 +109,24 @@ describe('statuses', () => {
 
   it('of the next release are read without their new fields', () => {
     const builder = new MessageBuilder(64);
-    const [name, zone] = [builder.createString('n1'), builder.createString('north')];
-    builder.startObject(7);
+    const [name, rack] = [builder.createString('n1'), builder.createString('north')];
+    builder.startObject(10);
     StoreRecord.addHost(builder, 5);
     StoreRecord.addName(builder, name);
     StoreRecord.addCores(builder, 4);
-    builder.addFieldOffset(6, zone, 0);
+    builder.addFieldOffset(9, rack, 0);
     builder.finish(builder.endObject());
-    const read = { host: 5, name: 'n1', cores: 4, draining: false, services: [], level: 2 };
+    const read = {
+      host: 5,
+      node: 5,
+      thread: 0,
+      zone: '',
+      name: 'n1',
+      cores: 4,
+      draining: false,
+      services: [],
+      level: 2,
+    };
     expect(decodeStore(builder.asUint8Array())).toEqual(read);
   });
 

@@ -32,6 +32,9 @@ export class StoreManagers {
         host: 100 + index,
         name: `apply-0@${'abcde'[index]}`,
         cores: 2,
+        node: 0,
+        thread: 0,
+        zone: '',
         draining: false,
         services: [SERVICE],
         level: 2,
@@ -39,7 +42,7 @@ export class StoreManagers {
       services: [{ start: registerKey(''), end: Uint8Array.of(SERVICE + 1) }],
       loadOf: () => ({
         bytes: 0,
-        writesPerSecond: 0,
+        sessions: 0,
         queriesPerSecond: 0,
         queryMicros: 0,
         fanOut: 0,

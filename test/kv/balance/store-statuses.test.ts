@@ -10,7 +10,17 @@ import {
 import { LOAD_PUBLISH_MS, RETURN_MS, StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { Model } from './model.js';
 
-const STORE = { host: 71, name: 'n1', cores: 2, draining: false, services: [0x61], level: 2 };
+const STORE = {
+  host: 71,
+  node: 71,
+  thread: 0,
+  zone: '',
+  name: 'n1',
+  cores: 2,
+  draining: false,
+  services: [0x61],
+  level: 2,
+};
 
 class Fixture {
   wall = 1_700_000_000_000;

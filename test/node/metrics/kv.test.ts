@@ -11,7 +11,17 @@ const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answer?: OrderAnswer) {
   const statuses = new StoreStatuses(CLOCK);
   for (const { store, replicas, name } of pictureOf(3, ranges).stores) {
-    const entry = { name, cores: 1, host: 70 + store, services: [0x6d], draining: false, level: 2 };
+    const entry = {
+      node: 0,
+      thread: 0,
+      zone: '',
+      name,
+      cores: 1,
+      host: 70 + store,
+      services: [0x6d],
+      draining: false,
+      level: 2,
+    };
     statuses.applyEntry(storeKey(store), encodeStore(entry));
     for (const replica of replicas)
       statuses.applyEntry(replicaKey(store, replica.range), encodeReplica(replica));

@@ -17,7 +17,15 @@ import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { World } from '../../rpc/world.js';
 import { APPLY, closeRelays, MATCH, Relayed, silentEnv, two } from './relayed.js';
 
-const NO_LOAD = { bytes: 0, writesPerSecond: 0, queriesPerSecond: 0, queryMicros: 0, fanOut: 0 };
+const NO_LOAD = {
+  bytes: 0,
+  sessions: 0,
+  writesPerSecond: 0,
+  applyMicros: 0,
+  queriesPerSecond: 0,
+  queryMicros: 0,
+  fanOut: 0,
+};
 afterEach(() => {
   closeRelays();
   vi.useRealTimers();
@@ -276,6 +284,9 @@ describe('the shared map', () => {
       host,
       name: 'apply-0@b',
       cores: 1,
+      node: 0,
+      thread: 0,
+      zone: '',
       draining: false,
       services: [],
       level: 2,
@@ -325,7 +336,17 @@ describe('the shared map', () => {
   it('of a node in no cluster is its own', () => {
     const lone = new Relayed(new World(1), false);
     lone.open(APPLY, 11);
-    const status = { host: 1, name: 'apply-0@x', cores: 1, draining: false, services: [], level: 2 };
+    const status = {
+      host: 1,
+      node: 0,
+      thread: 0,
+      zone: '',
+      name: 'apply-0@x',
+      cores: 1,
+      draining: false,
+      services: [],
+      level: 2,
+    };
     const bytes = encodeStore(status);
     lone.say(APPLY, OP.KV_PUBLISH, writer => writer.u32(1).text(storeKey(11)).u8(1).blob(bytes));
     expect(lone.relay.statuses.view().stores).toMatchObject([{ store: 11, alive: true, name: 'apply-0@x' }]);

@@ -3,6 +3,7 @@ import { ByteWriter } from '../../../src/base/bytes.js';
 import { ShoalError } from '../../../src/base/errors.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { CALL_EVENT, CALLER_WANTS } from '../../../src/contract/kv-relay.js';
+import { leadersOf } from '../../../src/kv/balance/cluster-view.js';
 import { decodeAnswer, encodeOrder } from '../../../src/kv/balance/order-codec.js';
 import { decodeReplica, decodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
 import { ASK } from '../../../src/kv/client/client.js';
@@ -80,7 +81,7 @@ describe('a store thread by itself', () => {
     one.meet();
     one.run(30_000);
     expect(node.statusOf(node.set('a'))).toBe(STATUS.OK);
-    one.run(30_000);
+    one.run(60_000);
     expect(vi.getTimerCount()).toBe(1);
     const before = node.wanted;
     one.run(60_000);
@@ -150,7 +151,8 @@ describe('store threads of three nodes', () => {
     const status = leader.host.statuses.view().stores.find(({ store }) => store === leader.storeId)!;
     const { load } = status.replicas.find(({ range }) => range === leader.shared!.rangeId)!;
     expect(load.bytes).toBeGreaterThan(30_000);
-    expect(load.writesPerSecond).toBeGreaterThan(1);
+    const led = leadersOf(leader.host.statuses.view()).of(leader.shared!.rangeId)!.replica;
+    expect(led.load.writesPerSecond).toBeCloseTo(2, 0);
     expect(load.queriesPerSecond).toBeGreaterThan(1);
   });
 

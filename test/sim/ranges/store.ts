@@ -162,6 +162,9 @@ export class RangeStoreNode implements Process {
         host: this.gossip.host,
         name: node.label,
         cores: 4,
+        node: 0,
+        thread: 0,
+        zone: '',
         draining: false,
         services: [SERVICE, LEDGER],
         level: 2,
@@ -329,7 +332,7 @@ export class RangeStoreNode implements Process {
     const isInside = middle !== undefined && Buffer.compare(start, middle) < 0;
     return {
       bytes: keys.length * 1000,
-      writesPerSecond: 0,
+      sessions: 0,
       queriesPerSecond: 0,
       queryMicros: 0,
       fanOut: 0,

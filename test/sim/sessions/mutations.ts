@@ -126,7 +126,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'a session that is loaded from disk has no subscriptions',
     scenario: 'session-crashes',
     caught: { scenario: 'session-crashes', seed: 201, hosts: 3, forMs: 15_000 },
-    edits: [edit('src/inbox/state/sessions', 'of filters.splice(0)', 'of []')],
+    edits: [edit('src/inbox/state/session-loader', 'instance === session.instance', 'instance === -1')],
   },
   {
     name: 'looks-at-once',

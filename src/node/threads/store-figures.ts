@@ -1,0 +1,28 @@
+import {
+  type CounterBlock,
+  KV_APPLY_SECONDS,
+  KV_COMMANDS,
+  KV_ENTRIES,
+  KV_LEADERS,
+  KV_QUEUED_BYTES,
+  KV_REPLICAS,
+  KV_SESSIONS,
+} from '../../base/metrics.js';
+import { InboxCoprocessor } from '../../inbox/inbox.js';
+import { Tally } from '../../inbox/state/tallies.js';
+import type { RaftStore } from '../../kv/replicated/raft-store.js';
+
+/** Updates the metrics of what a store holds and applies. */
+export function measureStore(store: RaftStore, { values }: CounterBlock): void {
+  const replicas = [...store.replicas];
+  const held = new Tally();
+  for (const { state } of replicas)
+    if (state?.coprocessor instanceof InboxCoprocessor) held.add(state.coprocessor.tally.total);
+  values[KV_REPLICAS] = replicas.length;
+  values[KV_LEADERS] = replicas.filter(({ isLeader }) => isLeader).length;
+  values[KV_SESSIONS] = held.sessions;
+  values[KV_QUEUED_BYTES] = held.bytes;
+  values[KV_ENTRIES] = store.applied.entries;
+  values[KV_COMMANDS] = store.applied.commands;
+  values[KV_APPLY_SECONDS] = store.applied.ms / 1000;
+}

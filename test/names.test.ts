@@ -10,6 +10,7 @@ import { commandLine } from '../src/cli/command-line.js';
 import { configLeaves } from '../src/config/keys.js';
 import { Message, readMessage } from '../src/contract/message.js';
 import { readPublishTenant } from '../src/contract/shard.js';
+import { bridgeMetrics } from '../src/node/metrics/bridges.js';
 import { clusterMetrics } from '../src/node/metrics/cluster.js';
 import { kvMetrics } from '../src/node/metrics/kv.js';
 import { listenerMetrics } from '../src/node/metrics/listeners.js';
@@ -87,7 +88,9 @@ function metrics(): string {
     const names = labels.map(label => label.name);
     return names.length === 0 ? name : `${name}{${names.join(',')}}`;
   });
-  const clustered = [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(family => family(NOBODY));
+  const clustered = [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics, bridgeMetrics].flatMap(family =>
+    family(NOBODY),
+  );
   const byListener = listenerMetrics(NOBODY, NOBODY).map(({ name }) => `${name}{listener}`);
   return filled([releaseMetric().name, ...own, ...byListener, ...clustered.map(({ name }) => name)]);
 }

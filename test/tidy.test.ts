@@ -49,6 +49,7 @@ const RANKS: Readonly<Record<string, number>> = {
   mqtt: 7,
   admin: 7,
   api: 8,
+  bridge: 8,
   store: 8,
   node: 9,
   cli: 10,

@@ -1,3 +1,4 @@
+import type { BridgeStatus } from '../contract/bridges.js';
 import { type HistoryWindow, isWindow, type Series } from '../monitor/history.js';
 import { FIGURE_NAMES } from '../monitor/meter.js';
 import type { Monitor, NodeAnswer, NodeState } from '../monitor/monitor.js';
@@ -7,9 +8,10 @@ import { serverIdOf } from './node-service.js';
 
 type Figures = Readonly<Record<string, number>>;
 
-/** The figures of one node. Apart from `state`, they have the names that EMQX's API gives them. */
+/** The figures of one node. Apart from `state` and `bridges`, they have the names that EMQX's API gives them. */
 export interface NodeStats {
   readonly state: NodeState;
+  readonly bridges?: readonly BridgeStatus[] | undefined;
   /** The uptime, load and memory of the node. */
   readonly resources: Figures;
   /** The present amounts (`.count`) and their peaks since the start (`.max`). */
@@ -26,7 +28,7 @@ export interface StatsSource extends Monitor {
   all(): Promise<readonly NodeAnswer<NodeStats>[]>;
 }
 
-const BYTES_MAX = 65_536;
+const BYTES_MAX = 262_144;
 const ASK_MS = 1_500;
 
 function json<T>(isValid: (value: Partial<T>) => boolean): Codec<T> {

@@ -18,6 +18,7 @@ import type { ApiKeys } from './io/keys.js';
 import { withOpenApi } from './openapi.js';
 import { ruleRoutes, userRoutes } from './routes/access.js';
 import { banRoutes } from './routes/bans.js';
+import { bridgeRoutes } from './routes/bridges.js';
 import { clientRoutes } from './routes/clients.js';
 import { type DashboardSource, dashboardRoutes } from './routes/dashboard.js';
 import { keyRoutes } from './routes/keys.js';
@@ -68,6 +69,7 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...clientRoutes(sources.clients),
     ...messageRoutes(sources.clients),
     ...monitorRoutes(sources.stats),
+    ...bridgeRoutes(sources),
     ...traceRoutes(sources.traces),
     ...sessionRoutes(sources.gate, sources.env),
     ...dashboardRoutes(sources.dashboard),

@@ -17,6 +17,7 @@ import { print } from './asking.js';
 import { addAccessCommands } from './commands/access.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBanCommands } from './commands/ban.js';
+import { addBridgesCommand } from './commands/bridges.js';
 import { addClientCommands } from './commands/clients.js';
 import { addClusterCommands } from './commands/cluster.js';
 import { addCompletionCommands } from './commands/completion.js';
@@ -119,6 +120,7 @@ async function checkConfig(options: ConfigOptions): Promise<void> {
   readTls(config, 'rpc');
   const { checkListenerFiles } = await import('../node/threads/listeners.js');
   await checkListenerFiles(config);
+  await (await import('../node/bridges.js')).checkBridgeFiles(config);
   const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
   const log = createLog(config.log, 'main');
   await (await import('../node/admin-port.js')).checkAdminFiles(config, log);
@@ -202,6 +204,7 @@ export function commandLine(): Command {
   addReloadCommand(program, { withConfig, configOf });
   addBackupCommands(program, { withConfig, configOf });
   addImportCommand(program, { withConfig, configOf });
+  addBridgesCommand(program, { withConfig, configOf });
   addBanCommands(program, { withConfig, configOf });
   addUserCommands(program, { withConfig, configOf });
   addAccessCommands(program, { withConfig, configOf });

@@ -5,6 +5,7 @@ import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
 import { linkFaults, withoutLinkSecrets } from './auth-links.js';
+import { bridgeFaults } from './bridges.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, isSecret, leafOf, unknownKeyText } from './keys.js';
@@ -21,6 +22,7 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * | --- | --- |
  * | schema.ts | every key with its type, default and meaning; the only place where a key is added |
  * | auth-links.ts | the keys inside the lists `auth.login` and `auth.rights` |
+ * | bridges.ts | the keys of a bridge |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
  * | listeners.ts | the listeners as a list, the access settings that apply to each, and their checks |
@@ -58,6 +60,7 @@ export interface ConfigInput {
   readonly values?: Readonly<Record<string, unknown>>;
 }
 
+const CHAIN_KEY = /\bauth\.(login|rights)$/;
 const FILE_BYTES_MAX = 1024 * 1024;
 
 /** Returns the configuration for printing, with `(not shown)` in place of each secret. */
@@ -66,8 +69,10 @@ export function withoutSecrets(config: Config): Config {
 }
 
 function hideSecrets(key: string, value: unknown): unknown {
-  // The only secret lists are the chains of logins and rights.
-  if (isSecret(key)) return Array.isArray(value) ? value.map(withoutLinkSecrets) : value && '(not shown)';
+  if (isSecret(key))
+    return CHAIN_KEY.test(key) && Array.isArray(value)
+      ? value.map(withoutLinkSecrets)
+      : value && '(not shown)';
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
   const prefix = key === '' ? '' : `${key}.`;
   return Object.fromEntries(
@@ -106,6 +111,7 @@ export function loadConfig(input: ConfigInput): Config {
   }
   failOn(faults);
   checkListenerKeys(effective, faults);
+  faults.push(...bridgeFaults(nest(effective).bridges as object | undefined));
   failOn(faults);
 
   const config = configSchema.parse(nest(effective));
@@ -161,7 +167,8 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
       return { kind: 'fault', text: `${leaf.key} (from ${source}) ${UNREADABLE_FAULT}` };
     return { kind: 'value', value: isPath(leaf.key) ? pathOf(String(parsed.data)) : parsed.data };
   }
-  const links = /\bauth\.(login|rights)$/.test(leaf.key) && readings.find(Array.isArray);
+  const isList = CHAIN_KEY.test(leaf.key) || /^bridges\..*\.(url|topics)$/.test(leaf.key);
+  const links = isList && readings.find(Array.isArray);
   if (links)
     return { kind: 'fault', text: linkFaults(leaf.key, source, leaf.schema.safeParse(links).error!) };
   const shown = isSecret(leaf.key) ? '(not shown)' : JSON.stringify(value)?.slice(0, 200);

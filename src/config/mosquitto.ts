@@ -1,3 +1,4 @@
+import { translateBridges } from './mosquitto-bridges.js';
 import {
   type Directive,
   firstWord,
@@ -102,10 +103,7 @@ export function translate(conf: MosquittoConf, fileFaults: FileFaults): Translat
       `${line.source}: ${line.name} is left out, because no listener line precedes it; mosquitto may have applied it to port 1883`,
     );
   }
-  for (const { name, source } of conf.bridges)
-    problems.push(
-      `${source}: the bridge ${name} has no match: let the broker at its other end, or a mosquitto beside this one, connect to here`,
-    );
+  translateBridges(conf.bridges, obstacles.length > 0, result);
   if (!settings.has('limits.packetBytesMax'))
     notes.push('packets may have 1 MiB, where mosquitto takes larger ones: see limits.packetBytesMax');
   return result;

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { TIMINGS } from '../base/timings.js';
 import { loginLinks, rightsLinks } from './auth-links.js';
+import { bridges } from './bridges.js';
 
 /**
  * Declares every configuration key with its type, default and meaning. The `Config` type, the validation, the table in
@@ -40,6 +41,8 @@ export const SECRET_KEYS: ReadonlySet<string> = new Set([
   'events.webhook.token',
   'auth.login',
   'auth.rights',
+  'bridges.NAME.url',
+  'bridges.NAME.password',
   'listeners.NAME.auth.login',
   'listeners.NAME.auth.rights',
 ]);
@@ -524,6 +527,7 @@ export const configSchema = z.strictObject({
       intervalSeconds: whole(10, 0, 3600, 'time between two rounds of $SYS topics; 0 for none'),
     })
     .prefault({}),
+  bridges: bridges.prefault({}),
   events: events.prefault({}),
   shutdown: z
     .strictObject({

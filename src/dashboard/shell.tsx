@@ -3,6 +3,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import type { Caller } from '../api/api.js';
 import { goTo, linkTo, type Place, usePlace } from './location.js';
 import { BansPage } from './pages/bans.js';
+import { BridgesPage } from './pages/bridges.js';
 import { ClientPage } from './pages/client.js';
 import { ClientsPage } from './pages/clients.js';
 import { ClusterPage } from './pages/cluster.js';
@@ -51,6 +52,13 @@ const PAGES: readonly PageEntry[] = [
     View: ClusterPage,
     isFor: viewsCluster,
     icon: 'M9 3h6v6H9zM3 15h6v6H3zm12 0h6v6h-6zM12 9v3m-6 3v-3h12v3',
+  },
+  {
+    name: 'bridges',
+    title: 'Bridges',
+    View: BridgesPage,
+    isFor: views,
+    icon: 'M3 8h17m-4-4 4 4-4 4m5 4H4m4-4-4 4 4 4',
   },
   {
     name: 'trace',

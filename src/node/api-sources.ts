@@ -1,3 +1,4 @@
+import { bridgeFindings, reportBridges } from '../admin/bridges.js';
 import { type Finding, note } from '../admin/finding.js';
 import { TIMERS } from '../admin/io/timers.js';
 import { findingOfGroup, placeFindings } from '../admin/places-doctor.js';
@@ -63,12 +64,14 @@ function webSocketListeners(config: Config): ReturnType<ApiSources['dashboard'][
     .map(({ kind, port, path }) => ({ kind, port, path }));
 }
 
-async function examine({ clock }: Env, { groups, tenantMover }: ControlPlane): Promise<Finding[]> {
+async function examine({ clock }: Env, control: ControlPlane): Promise<Finding[]> {
+  const { groups, tenantMover } = control;
+  const ofBridges = reportBridges(control).then(report => bridgeFindings(report, clock.wallMs()));
   const storeFindings = [...groups.byName].map(async ([group, relay]) =>
     (await examineKv(relay, clock)).map(finding => findingOfGroup(group, finding)),
   );
   const placementFindings = TIMERS.inTime(tenantMover.places.report(), PLACES_MS).then(report =>
     report === undefined ? [] : placeFindings(report, tenantMover.obstacleFor),
   );
-  return (await Promise.all([...storeFindings, placementFindings])).flat();
+  return (await Promise.all([...storeFindings, placementFindings, ofBridges])).flat();
 }

@@ -14,6 +14,7 @@ import { TurnLoop } from '../shard/io/loop.js';
 import { Mesh } from '../shard/mesh.js';
 import type { LinkMemory, MeshPart } from '../shard/shard.js';
 import type { HostId } from '../underlay/message.js';
+import { BridgeControl, checkBridgeFiles } from './bridges.js';
 import { BootstrapMarker } from './cluster/bootstrap-marker.js';
 import { ClientAccess } from './cluster/client-access.js';
 import { ClientIds } from './cluster/client-ids.js';
@@ -74,6 +75,7 @@ export class ControlPlane implements Closable {
   readonly events: EventRelay;
   readonly traces: TraceAccess;
   readonly reloads: Reloads;
+  readonly bridges: BridgeControl;
   readonly questions = new ThreadQuestions();
   private readonly clientAccess: ClientAccess;
   /** Undefined on a standalone node. */
@@ -101,7 +103,15 @@ export class ControlPlane implements Closable {
     this.mqtt = mqtt;
     this.reloads = options.reloads;
     const lost = () => this.cluster?.view().lost.map(({ name }) => name) ?? [];
-    this.stats = scope.own(new ClusterStats(options.stats, lost));
+    const { isReady } = options.stats;
+    this.bridges = scope.own(new BridgeControl({ config, clock: env.clock, mqtt, isReady }));
+    this.reloads.subscribe({
+      check: checkBridgeFiles,
+      apply: ({ bridges }) => this.bridges.configure(bridges),
+    });
+    this.stats = scope.own(
+      new ClusterStats({ ...options.stats, bridges: () => this.bridges.statuses }, lost),
+    );
     this.events = scope.own(new EventRelay(config.events, mqtt));
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);
@@ -187,6 +197,7 @@ export class ControlPlane implements Closable {
           replicator,
           this.stats,
           this.traces,
+          this.bridges,
         ],
         data: this.data,
         fullDisk: this.options.fullDisk,

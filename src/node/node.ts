@@ -7,6 +7,7 @@
  * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
  * | node-listeners.ts, reload.ts | the sockets of the listeners; the reload of the configuration |
+ * | bridges.ts | chooses the bridges that this node runs |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, draining, the tenant mover |
@@ -37,6 +38,7 @@
  * stored. A thread that dies more than RESTARTS_MAX times in a minute makes the node unhealthy, and is retried every
  * second. A thread that hangs cannot be replaced, so the watchdog (threads/watchdog.ts) kills the process.
  */
+
 import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../admin/io/http.js';
@@ -61,6 +63,7 @@ import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admissio
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
 import type { AdminListener } from './admin-port.js';
+import { checkBridgeFiles } from './bridges.js';
 import type { NodeLoad } from './cluster/cluster.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
@@ -251,6 +254,7 @@ class Node {
     this.time = scope.own(new PersistentClock(await this.openData(), log));
     // Read once here, so that a bad file is one error and not one per thread.
     if (this.plan.mqtt > 0) await (await openAuth(authSettingsOf(config), env)).close();
+    await checkBridgeFiles(config);
     const vitals = scope.own(startVitals(this.block));
     scope.own(watchDescriptors(log));
     const sampling = setInterval(() => sampleRings(control.mesh, this.block), SAMPLE_MS);
@@ -274,6 +278,7 @@ class Node {
     if (known !== undefined) await this.unlessDead(known);
     await this.unlessDead(stored);
     await this.unlessDead(control.tenantMover.start());
+    await control.bridges.start();
     await scope.own(this.listeners).bind(config);
     for (const thread of this.threadsOf('mqtt')) await this.listen(thread);
     if (this.plan.mqtt > 0) scope.own(this.startSys());
@@ -347,6 +352,7 @@ class Node {
         else if (report.kind === 'answer') this.control.questions.onAnswer(report);
         else if (report.kind === 'traced') this.control.traces.hub.onBatch(report);
         else if (report.kind === 'events') this.control.events.onBatch(thread, report);
+        else if (report.kind === 'bridge-statuses') this.control.bridges.onReport(thread, report.statuses);
         else if (report.kind === 'opened') this.control.data.opened(i, report);
       };
     }
@@ -449,6 +455,7 @@ class Node {
   private async openMetrics(): Promise<HttpListener> {
     const { openMetricsServer } = await import('./metrics/server.js');
     const { kvMetrics } = await import('./metrics/kv.js');
+    const { bridgeMetrics } = await import('./metrics/bridges.js');
     const { host, port } = this.config.metrics;
     const threads = () => [
       { thread: 'main', block: this.block },
@@ -458,6 +465,7 @@ class Node {
     const { listenerMetrics } = await import('./metrics/listeners.js');
     const more = listenerMetrics(this.listeners, this.config);
     if (cluster !== undefined) more.push(...cluster.metrics, ...kvMetrics(...groups.all));
+    more.push(...bridgeMetrics(this.control));
     return openMetricsServer({ host, port, threads, status: () => this.status(), more });
   }
 
@@ -499,6 +507,7 @@ class Node {
   // -- the end -----------------------------------------------------------------------------------------------
 
   private async stop(): Promise<void> {
+    this.control.bridges.close();
     this.control.maintenance.close();
     this.control.tenantMover.close();
     const endMs = performance.now() + this.config.shutdown.timeoutMs;

@@ -184,7 +184,7 @@ describe('a mosquitto.conf', () => {
     const { open, problems, notes } = read(text);
     expect(open).toHaveLength(1);
     expect(problems).toEqual(
-      ['a', 'b', 'c'].map(name => expect.stringContaining(`the bridge ${name} has no match`)),
+      ['a', 'b', 'c'].map(name => expect.stringContaining(`the bridge ${name} is left out`)),
     );
     expect(notes[0]).toContain('m.conf line 5: max_keepalive binds only MQTT 5 clients');
     expect([...problems, ...notes].join()).not.toContain('secret');

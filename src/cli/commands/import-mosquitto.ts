@@ -173,7 +173,8 @@ function yamlOf(file: string, settings: ReadonlyMap<string, unknown>, findings: 
 
 function writeOutput(file: string, text: string): void {
   try {
-    writeFileSync(file, text);
+    // The file may hold the password of a bridge.
+    writeFileSync(file, text, { mode: /^ +password:/m.test(text) ? 0o600 : 0o666 });
   } catch (cause) {
     throw new ShoalError('SHOAL_CONFIG_INVALID', `cannot write ${file}: ${(cause as Error).message}`, {
       cause,

@@ -1,3 +1,4 @@
+import { BRIDGE_PROPERTY } from '../../contract/bridges.js';
 import { OPTION } from '../../contract/subscription.js';
 import { FieldReader } from './field-reader.js';
 import {
@@ -118,7 +119,8 @@ function parseConnect(reader: FieldReader): ControlPacket | null {
   return {
     kind: 'connect',
     version,
-    isBridge: protocolLevel !== version,
+    isBridge:
+      protocolLevel !== version || properties.userProperties.some(([name]) => name === BRIDGE_PROPERTY),
     cleanStart,
     keepAliveSeconds,
     clientId,

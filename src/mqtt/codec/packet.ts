@@ -149,6 +149,7 @@ export interface ConnectPacket {
   /**
    * True for the protocol levels 0x83 and 0x84, by which a bridge of mosquitto (`try_private`) asks for No Local and
    * Retain As Published on all its subscriptions. MQTT 3.1 and 3.1.1 have no other way to say that.
+   * It is also true for a bridge of ShoalMQ in MQTT 5.
    */
   readonly isBridge: boolean;
   /** Clean Start, or Clean Session before MQTT 5. */

@@ -46,6 +46,8 @@ export interface Peer {
   readonly certificate: PeerCertificate | undefined;
   /** False for a connection above the limit ({@link SLOT}.REFUSAL), whose CONNECT must be refused. */
   readonly admitted: boolean;
+  /** Set only for the local end of one of this broker's bridges, which joins this tenant without a login. */
+  readonly bridgeTenant?: string;
   /** Bytes accepted by `write` that the kernel has not taken yet. */
   readonly pendingBytes: number;
   /**

@@ -5,6 +5,7 @@ import {
   SESSIONS,
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
 import type { AuthVersions } from '../auth/listener-access.js';
@@ -93,10 +94,14 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     const refusal = checkConnect(packet, shard);
     if (refusal !== null) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? shard.assignClientId() : packet.clientId;
-    if (!shard.bans.closeIfBanned(connection)) authenticate(this, packet);
+    const tenant = connection.remote.bridgeTenant;
+    if (tenant !== undefined) this.onAuthenticated({ kind: 'accept', tenant, user: '' });
+    else if (!shard.bans.closeIfBanned(connection)) authenticate(this, packet);
   }
 
   onAuthenticated(accepted: Accepted): void {
+    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && this.connection.remote.bridgeTenant === undefined)
+      return this.refuse(REASON.clientIdentifierNotValid, 'the client identifier is reserved for a bridge');
     const { tenant, user, attributes, grant } = accepted;
     const identity = {
       tenant,

@@ -142,6 +142,8 @@ export class Session extends Publisher {
   }
 
   get closesOnRefusal(): boolean {
+    // A bridge would take a refusal for final, but resends the message after a reconnect.
+    if (this.isBridge && this.supportsReasonCodes) return true;
     return this.inboxConsumer !== null && (this.ended || this.hasUnstored);
   }
 

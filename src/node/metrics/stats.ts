@@ -24,6 +24,7 @@ import {
   total,
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
+import type { BridgeStatus } from '../../contract/bridges.js';
 import { type HistoryWindow, type Series, windowOf } from '../../monitor/history.js';
 import { mergeAlarms, mergeHistory, mergeStats } from '../../monitor/merge.js';
 import type { NodeAnswer, NodeState } from '../../monitor/monitor.js';
@@ -79,12 +80,14 @@ const COUNTERS: Readonly<Record<string, Span>> = {
 
 export interface StatsOptions extends SampledNode {
   readonly isReady: () => boolean;
+  readonly bridges?: () => readonly BridgeStatus[];
 }
 
 /** Reports this node's figures, also under EMQX's names, and collects those of the other nodes. */
 export class ClusterStats implements StatsSource, ClusterPart, Closable {
   readonly name: string;
   readonly isReady: () => boolean;
+  private readonly bridges: StatsOptions['bridges'];
   private readonly lost: () => readonly string[];
   private readonly clock: Clock;
   private readonly sampler: Sampler;
@@ -98,6 +101,7 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
   /** `lost` returns the names of the nodes that have failed and not returned. */
   constructor(options: StatsOptions, lost: () => readonly string[]) {
     this.lost = lost;
+    this.bridges = options.bridges;
     this.name = options.config.node.name;
     this.isReady = options.isReady;
     this.clock = options.env.clock;
@@ -188,6 +192,7 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
     const metrics = Object.entries(COUNTERS).map(([name, span]) => [name, total(blocks, ...span)]);
     return {
       state: this.sampler.state(),
+      bridges: this.bridges?.(),
       resources,
       stats: { ...this.amounts },
       metrics: Object.fromEntries(metrics),

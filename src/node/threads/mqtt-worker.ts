@@ -6,8 +6,10 @@ import { type ErrorCode, ShoalError } from '../../base/errors.js';
 import { SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
 import { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
+import type { Bridges } from '../../config/bridges.js';
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
+import type { BridgeStatus } from '../../contract/bridges.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import type { EventBatch } from '../../monitor/events.js';
@@ -44,6 +46,7 @@ import { ListenerWatch } from './listener-watch.js';
 import type { SharedListener } from './listeners.js';
 import { OwnClients } from './own-clients.js';
 import { type AnswerReport, type QuestionControl, QuestionServer } from './questions.js';
+import { ThreadBridges } from './thread-bridges.js';
 
 /** The start-up input of an mqtt thread. It survives structured cloning, with `port` in the transfer list. */
 export interface MqttWorkerInput {
@@ -93,6 +96,8 @@ export type MqttControl =
   | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
   /** Replaces the traces that the thread runs. */
   | { readonly kind: 'traces'; readonly traces: readonly ThreadTrace[] }
+  /** Replaces the bridges that the thread runs. */
+  | { readonly kind: 'bridges'; readonly bridges: Bridges }
   /** This node was evicted. Disconnect the clients so that they notice. */
   | { readonly kind: 'evicted' }
   /**
@@ -113,6 +118,7 @@ export type MqttReport =
   | AnswerReport
   | EventBatch
   | ({ readonly kind: 'traced' } & TraceBatch)
+  | { readonly kind: 'bridge-statuses'; readonly statuses: readonly BridgeStatus[] }
   | { readonly kind: 'ready' }
   | { readonly kind: 'listening'; readonly port: number; readonly fd: number }
   | { readonly kind: 'prepared' }
@@ -186,6 +192,7 @@ class MqttWorker {
   private readonly watch: ListenerWatch;
   private readonly questions: QuestionServer;
   private readonly listeners: ListenerSet;
+  private bridges: ThreadBridges | undefined;
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
   private readonly onUncaught = (error: unknown) => this.fail(error);
@@ -266,6 +273,11 @@ class MqttWorker {
     });
   }
 
+  private openBridges(): ThreadBridges {
+    const report = (statuses: readonly BridgeStatus[]) => this.post({ kind: 'bridge-statuses', statuses });
+    return new ThreadBridges(this.config, { shard: this.shard, env: this.env, report });
+  }
+
   private openOwn({ main }: Links): OwnClients {
     return new OwnClients({
       wire: this.mesh,
@@ -334,6 +346,9 @@ class MqttWorker {
         return;
       case 'traces':
         this.monitor.setTraces(control.traces);
+        return;
+      case 'bridges':
+        (this.bridges ??= this.openBridges()).assign(control.bridges).catch(this.fail);
         return;
       case 'events':
         this.shard.beginTurn();
@@ -436,6 +451,7 @@ class MqttWorker {
   async close(): Promise<void> {
     clearInterval(this.timer);
     this.questions.close();
+    await this.bridges?.close();
     await this.vitals.close();
     await this.listeners.destroy();
     this.links?.close();

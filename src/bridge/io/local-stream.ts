@@ -1,0 +1,63 @@
+import type { Accept, Peer } from '../../mqtt/connection/transport.js';
+import type { Stream, StreamHandler } from '../client.js';
+import { Batch } from './batch.js';
+
+/** Connects a bridge to the shard of its own thread. Each side gets the other's bytes in a later turn. */
+export function openLocalStream(accept: Accept, tenant: string, handler: StreamHandler): Stream {
+  let isClosed = false;
+  const toBridge = new Batch(bytes => handler.onData(bytes));
+  const toBroker = new Batch(bytes => {
+    if (isClosed) return;
+    connection.onData(bytes, 0, bytes.length);
+    handler.onDrain();
+  });
+  const close = () => {
+    if (isClosed) return;
+    isClosed = true;
+    setImmediate(() => {
+      toBridge.flush();
+      connection.onClose(undefined);
+      handler.onClose('the broker closed it');
+    });
+  };
+  const peer: Peer = {
+    transport: 'tcp',
+    // The address is empty, so that no ban of an address range matches it.
+    remoteAddress: '',
+    remotePort: 0,
+    certificate: undefined,
+    admitted: true,
+    bridgeTenant: tenant,
+    pendingBytes: 0,
+    write(bytes) {
+      // The bytes are copied, because the broker reuses its memory.
+      if (!isClosed) toBridge.push(Buffer.from(bytes));
+      return 0;
+    },
+    pause() {
+      toBroker.isHeld = true;
+    },
+    resume() {
+      toBroker.isHeld = false;
+      toBroker.flushSoon();
+    },
+    end: close,
+    destroy: close,
+  };
+  const connection = accept(peer);
+  setImmediate(() => handler.onOpen());
+  return {
+    get pendingBytes() {
+      return toBroker.bytes;
+    },
+    write: bytes => toBroker.push(bytes),
+    setPaused(isPaused) {
+      toBridge.isHeld = isPaused;
+      toBridge.flushSoon();
+    },
+    end() {
+      toBroker.flushSoon();
+      setImmediate(close);
+    },
+  };
+}

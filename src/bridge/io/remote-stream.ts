@@ -1,0 +1,100 @@
+import { isIP, connect as openTcp, type Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import { type ConnectionOptions, connect as openTls } from 'node:tls';
+import type { BridgeSettings } from '../../config/bridges.js';
+import type { Stream, StreamHandler } from '../client.js';
+import { Batch } from './batch.js';
+import { readSecrets } from './secrets.js';
+
+const PORTS: Readonly<Record<string, number>> = { 'mqtt:': 1883, 'mqtts:': 8883, 'ws:': 80, 'wss:': 443 };
+/** A closed stream has this long to flush its output. */
+const END_MS_MAX = 1_000;
+/** A server may put many packets into one WebSocket message, so a message may exceed the largest packet by this much. */
+const WEB_SOCKET_BYTES_EXTRA = 16 * 1024 * 1024;
+
+export interface RemoteOptions {
+  readonly name: string;
+  readonly settings: BridgeSettings;
+  readonly url: string;
+  readonly packetBytesMax: number;
+}
+
+/** A connection to the other broker. The files are read for each connection, so renewed secrets need no reload. */
+export class RemoteStream implements Stream {
+  private readonly handler: StreamHandler;
+  private readonly batch = new Batch(bytes => this.duplex?.write(bytes, () => this.handler.onDrain()));
+  private socket: Socket | undefined;
+  /** The socket itself, or the WebSocket on it. */
+  private duplex: Duplex | undefined;
+  private isEnded = false;
+
+  constructor(options: RemoteOptions, handler: StreamHandler) {
+    this.handler = handler;
+    this.open(options).catch(this.onError);
+  }
+
+  get pendingBytes(): number {
+    return this.batch.bytes + (this.duplex?.writableLength ?? 0);
+  }
+
+  write(bytes: Buffer): void {
+    this.batch.push(bytes);
+  }
+
+  setPaused(isPaused: boolean): void {
+    if (isPaused) this.duplex?.pause();
+    else this.duplex?.resume();
+  }
+
+  end(): void {
+    const { socket, duplex } = this;
+    this.isEnded = true;
+    if (socket === undefined || socket.connecting || socket.destroyed) return void socket?.destroy();
+    this.batch.flush();
+    duplex?.resume().end();
+    const timer = setTimeout(() => socket.destroy(), END_MS_MAX);
+    socket.once('close', () => clearTimeout(timer));
+  }
+
+  private async open({ name, settings, url: text, packetBytesMax }: RemoteOptions): Promise<void> {
+    const url = new URL(text);
+    const { password, tls } = await readSecrets(name, settings);
+    const ws = url.protocol.startsWith('ws') ? await import('ws') : undefined;
+    if (this.isEnded) return;
+    const socket = openSocket(url, settings, tls).setNoDelay().on('error', this.onError);
+    const onOpen = () => this.handler.onOpen(password);
+    this.socket = this.duplex = socket;
+    if (ws === undefined) socket.once(url.protocol === 'mqtts:' ? 'secureConnect' : 'connect', onOpen);
+    else {
+      const webSocket = new ws.WebSocket(url, 'mqtt', {
+        createConnection: () => socket,
+        perMessageDeflate: false,
+        maxPayload: packetBytesMax + WEB_SOCKET_BYTES_EXTRA,
+      });
+      this.duplex = ws.createWebSocketStream(webSocket.once('open', onOpen)).on('error', this.onError);
+    }
+    const onClose = () => this.handler.onClose('the other broker closed the connection');
+    this.duplex.on('data', bytes => this.handler.onData(bytes));
+    this.duplex.on('end', onClose).on('close', onClose);
+  }
+
+  /** An error for several addresses of one host has a code, but no message. */
+  private readonly onError = (error: NodeJS.ErrnoException): void => {
+    this.handler.onClose(error.message.trim() || String(error.code));
+  };
+}
+
+function openSocket(url: URL, { serverName, alpn }: BridgeSettings, tls: ConnectionOptions): Socket {
+  const host = url.hostname.replace(/^\[|\]$/g, '');
+  const port = Number(url.port || PORTS[url.protocol]);
+  if (url.protocol === 'mqtt:' || url.protocol === 'ws:') return openTcp({ host, port });
+  // An address must not be sent as a server name (RFC 6066, section 3).
+  const servername = serverName ?? (isIP(host) === 0 ? host : undefined);
+  return openTls({
+    ...tls,
+    host,
+    port,
+    ...(servername !== undefined && { servername }),
+    ...(alpn !== undefined && { ALPNProtocols: [alpn] }),
+  });
+}

@@ -1,0 +1,64 @@
+/** Receives one packet, which is [start, end) of `bytes`. Its variable header begins at `bodyStart`. */
+export type OnPacket = (bytes: Buffer, start: number, bodyStart: number, end: number) => void;
+
+const HEADER_BYTES_MAX = 5;
+
+/**
+ * Cuts a stream into MQTT packets. A packet above `bytesMax` is cut off at that length and its rest is skipped, so that
+ * a message which is too large can be acknowledged without being held in memory.
+ */
+export class PacketSplitter {
+  private readonly bytesMax: number;
+  private readonly onPacket: OnPacket;
+  /** The chunks of an incomplete packet. They are joined once they have `neededBytes`. */
+  private parts: Buffer[] = [];
+  private partBytes = 0;
+  private neededBytes = 0;
+  private skippedBytes = 0;
+
+  constructor(bytesMax: number, onPacket: OnPacket) {
+    this.bytesMax = bytesMax;
+    this.onPacket = onPacket;
+  }
+
+  /** Returns false if the stream is not MQTT. The chunk must not change afterwards. */
+  push(chunk: Buffer): boolean {
+    const skipped = Math.min(this.skippedBytes, chunk.length);
+    this.skippedBytes -= skipped;
+    if (skipped === chunk.length) return true;
+    this.parts.push(chunk.subarray(skipped));
+    this.partBytes += chunk.length - skipped;
+    if (this.partBytes < this.neededBytes) return true;
+    const bytes = this.parts.length === 1 ? this.parts[0]! : Buffer.concat(this.parts);
+    this.parts = [];
+    this.partBytes = this.neededBytes = 0;
+    return this.split(bytes);
+  }
+
+  private split(bytes: Buffer): boolean {
+    let start = 0;
+    while (start < bytes.length) {
+      let bodyStart = start + 1;
+      let bodyBytes = 0;
+      for (let shift = 0, byte = 0x80; byte >= 0x80; shift += 7) {
+        if (bodyStart - start === HEADER_BYTES_MAX) return false;
+        if (bodyStart === bytes.length) return this.keep(bytes.subarray(start), 0);
+        byte = bytes[bodyStart++]!;
+        bodyBytes |= (byte & 0x7f) << shift;
+      }
+      const end = Math.min(bodyStart + bodyBytes, start + this.bytesMax);
+      if (end > bytes.length) return this.keep(bytes.subarray(start), end - start);
+      this.onPacket(bytes, start, bodyStart, end);
+      start = bodyStart + bodyBytes;
+    }
+    this.skippedBytes = start - bytes.length;
+    return true;
+  }
+
+  private keep(part: Buffer, neededBytes: number): true {
+    this.parts.push(part);
+    this.partBytes = part.length;
+    this.neededBytes = neededBytes;
+    return true;
+  }
+}

@@ -1,0 +1,244 @@
+/** Encodes the packets that an MQTT client sends, and decodes the server's control packets. */
+import { NO_BYTES } from '../base/bytes.js';
+import { BRIDGE_PROPERTY } from '../contract/bridges.js';
+import { FieldReader } from '../mqtt/codec/field-reader.js';
+import {
+  CONNECT,
+  DISCONNECT,
+  PINGREQ,
+  PUBLISH,
+  PUBREL,
+  REASON,
+  SUBSCRIBE,
+  UNSUBSCRIBE,
+} from '../mqtt/codec/packet.js';
+import { PROPERTY } from '../mqtt/codec/properties.js';
+
+export type Version = 4 | 5;
+
+export interface ConnectRequest {
+  readonly version: Version;
+  /** True to announce a bridge: by mosquitto's flag in MQTT 3.1.1, and by a user property in MQTT 5. */
+  readonly isBridge: boolean;
+  readonly clientId: string;
+  readonly cleanStart: boolean;
+  readonly keepAliveSeconds: number;
+  readonly sessionExpirySeconds: number;
+  readonly receiveMax: number;
+  readonly packetBytesMax: number;
+  readonly username?: string | undefined;
+  readonly password?: string | undefined;
+}
+
+export interface Subscription {
+  readonly filter: string;
+  readonly qos: number;
+}
+
+/** The Retain Handling of a subscription (MQTT 5, 3.8.3.1). */
+export const SEND_RETAINED = { ALWAYS: 0, IF_NEW: 1, NEVER: 2 } as const;
+
+export interface Message {
+  readonly topic: Buffer;
+  readonly qos: number;
+  readonly dup: number;
+  readonly retain: number;
+  readonly packetId: number;
+  /** The encoded properties, without their length. */
+  readonly properties: Buffer;
+  readonly payload: Buffer;
+}
+
+/** The limits that a server states in CONNACK. */
+export interface Connack {
+  readonly reasonCode: number;
+  readonly reason: string | undefined;
+  readonly sessionPresent: boolean;
+  readonly receiveMax: number;
+  readonly qosMax: number;
+  readonly retainAvailable: boolean;
+  readonly packetBytesMax: number;
+  readonly keepAliveSeconds: number | undefined;
+}
+
+/** The properties that only servers send (MQTT 5, table 2-4). */
+const SERVER_KEEP_ALIVE = 0x13;
+const QOS_MAX = 0x24;
+const RETAIN_AVAILABLE = 0x25;
+
+const BYTE_PROPERTIES = [QOS_MAX, RETAIN_AVAILABLE, 0x28, 0x29, 0x2a];
+const U16_PROPERTIES = [SERVER_KEEP_ALIVE, PROPERTY.receiveMax, PROPERTY.topicAliasMax];
+const U32_PROPERTIES: readonly number[] = [PROPERTY.sessionExpiry, PROPERTY.packetBytesMax];
+
+const BRIDGE_FLAG = 0x80;
+const NO_LOCAL = 0x04;
+const RETAIN_AS_PUBLISHED = 0x08;
+
+/** The reason codes for the return codes of MQTT 3.1.1 (its table 3.1). */
+const RETURN_CODES = [
+  REASON.success,
+  REASON.unsupportedProtocolVersion,
+  REASON.clientIdentifierNotValid,
+  REASON.serverUnavailable,
+  REASON.badUserNameOrPassword,
+  REASON.notAuthorized,
+];
+
+export const PINGREQ_PACKET = Buffer.of(PINGREQ << 4, 0);
+export const DISCONNECT_PACKET = Buffer.of(DISCONNECT << 4, 0);
+
+const u16 = (value: number) => [value >>> 8, value & 0xff];
+const u32 = (value: number) => [...u16(value >>> 16), ...u16(value & 0xffff)];
+const varintBytes = (value: number) => (value < 0x80 ? 1 : value < 0x4000 ? 2 : value < 0x20_0000 ? 3 : 4);
+
+function varint(value: number): number[] {
+  return value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...varint(value >>> 7)];
+}
+
+function text(value: string): number[] {
+  const bytes = Buffer.from(value);
+  return [...u16(bytes.length), ...bytes];
+}
+
+function packet(header: number, ...fields: readonly (readonly number[])[]): Buffer {
+  const body = fields.flat();
+  return Buffer.from([header, ...varint(body.length), ...body]);
+}
+
+export function encodeConnect(request: ConnectRequest): Buffer {
+  const { version, isBridge, username, password } = request;
+  const level = version === 4 && isBridge ? BRIDGE_FLAG | version : version;
+  const flags =
+    (username === undefined ? 0 : 0x80) | (password === undefined ? 0 : 0x40) | (request.cleanStart ? 2 : 0);
+  const properties = [
+    [PROPERTY.sessionExpiry, ...u32(request.sessionExpirySeconds)],
+    [PROPERTY.receiveMax, ...u16(request.receiveMax)],
+    [PROPERTY.packetBytesMax, ...u32(request.packetBytesMax)],
+    isBridge ? [PROPERTY.userProperty, ...text(BRIDGE_PROPERTY), ...text('1')] : [],
+  ].flat();
+  return packet(
+    CONNECT << 4,
+    [...text('MQTT'), level, flags, ...u16(request.keepAliveSeconds)],
+    version === 5 ? [...varint(properties.length), ...properties] : [],
+    ...[request.clientId, username, password].map(field => (field === undefined ? [] : text(field))),
+  );
+}
+
+/** In MQTT 5 the subscriptions have No Local and Retain As Published. */
+export function encodeSubscribe(
+  version: Version,
+  packetId: number,
+  subscriptions: readonly Subscription[],
+  retainHandling: number,
+): Buffer {
+  const options = version === 5 ? NO_LOCAL | RETAIN_AS_PUBLISHED | (retainHandling << 4) : 0;
+  const filters = subscriptions.map(({ filter, qos }) => [...text(filter), options | qos]);
+  return packet((SUBSCRIBE << 4) | 2, u16(packetId), version === 5 ? [0] : [], ...filters);
+}
+
+export function encodeUnsubscribe(version: Version, packetId: number, filters: readonly string[]): Buffer {
+  return packet((UNSUBSCRIBE << 4) | 2, u16(packetId), version === 5 ? [0] : [], ...filters.map(text));
+}
+
+/** Encodes a PUBACK, PUBREC, PUBREL or PUBCOMP that reports success, which is the same in both versions. */
+export function encodeAck(type: number, packetId: number): Buffer {
+  const bytes = Buffer.allocUnsafe(4);
+  bytes[0] = (type << 4) | (type === PUBREL ? 2 : 0);
+  bytes[1] = 2;
+  bytes.writeUInt16BE(packetId, 2);
+  return bytes;
+}
+
+function writeVarint(bytes: Buffer, start: number, value: number): number {
+  let at = start;
+  let rest = value;
+  for (; rest >= 0x80; rest >>>= 7) bytes[at++] = (rest & 0x7f) | 0x80;
+  bytes[at] = rest;
+  return at + 1;
+}
+
+/** Returns undefined if the packet would be longer than `bytesMax`. MQTT 3.1.1 leaves the properties out. */
+export function encodePublish(version: Version, message: Message, bytesMax: number): Buffer | undefined {
+  const { topic, qos, properties, payload } = message;
+  const propertyBytes = version === 5 ? varintBytes(properties.length) + properties.length : 0;
+  const bodyBytes = 2 + topic.length + (qos > 0 ? 2 : 0) + propertyBytes + payload.length;
+  const packetBytes = 1 + varintBytes(bodyBytes) + bodyBytes;
+  if (packetBytes > bytesMax) return undefined;
+  const bytes = Buffer.allocUnsafe(packetBytes);
+  bytes[0] = (PUBLISH << 4) | (qos > 0 ? message.dup << 3 : 0) | (qos << 1) | message.retain;
+  let at = bytes.writeUInt16BE(topic.length, writeVarint(bytes, 1, bodyBytes));
+  at += topic.copy(bytes, at);
+  if (qos > 0) at = bytes.writeUInt16BE(message.packetId, at);
+  if (version === 5) {
+    at = writeVarint(bytes, at, properties.length);
+    at += properties.copy(bytes, at);
+  }
+  payload.copy(bytes, at);
+  return bytes;
+}
+
+interface ServerProperties {
+  readonly numbers: ReadonlyMap<number, number>;
+  readonly reason: string | undefined;
+}
+
+/** Reads the properties of a CONNACK, SUBACK or DISCONNECT, if the packet has any. */
+function readProperties(reader: FieldReader): ServerProperties {
+  const numbers = new Map<number, number>();
+  let reason: string | undefined;
+  const length = reader.more ? reader.variableInteger() : 0;
+  for (const end = reader.at + length; reader.more && reader.at < end; ) {
+    const identifier = reader.u8();
+    if (BYTE_PROPERTIES.includes(identifier)) numbers.set(identifier, reader.u8());
+    else if (U16_PROPERTIES.includes(identifier)) numbers.set(identifier, reader.u16());
+    else if (U32_PROPERTIES.includes(identifier)) numbers.set(identifier, reader.u32());
+    else if (identifier === PROPERTY.reasonString) reason = reader.binary().toString();
+    else if (identifier !== PROPERTY.userProperty) reader.binary();
+    else for (let strings = 0; strings < 2; strings++) reader.binary();
+  }
+  return { numbers, reason };
+}
+
+/** Returns undefined for a malformed packet. A server without MQTT 5 refuses it with a CONNACK of MQTT 3.1.1. */
+export function decodeConnack(body: Buffer): Connack | undefined {
+  const reader = new FieldReader(body, 0, body.length);
+  const sessionPresent = (reader.u8() & 1) === 1;
+  const code = reader.u8();
+  const { numbers, reason } = readProperties(reader);
+  if (reader.violation !== null) return undefined;
+  return {
+    reasonCode: RETURN_CODES[code] ?? code,
+    reason,
+    sessionPresent,
+    receiveMax: numbers.get(PROPERTY.receiveMax) || 0xffff,
+    qosMax: numbers.get(QOS_MAX) ?? 2,
+    retainAvailable: numbers.get(RETAIN_AVAILABLE) !== 0,
+    packetBytesMax: numbers.get(PROPERTY.packetBytesMax) || Number.POSITIVE_INFINITY,
+    keepAliveSeconds: numbers.get(SERVER_KEEP_ALIVE),
+  };
+}
+
+/** Returns the reason codes of a SUBACK or UNSUBACK. */
+export function decodeReasonCodes(version: Version, body: Buffer): Buffer {
+  const reader = new FieldReader(body, 0, body.length);
+  reader.u16();
+  if (version === 5) readProperties(reader);
+  return reader.violation === null ? body.subarray(reader.at) : NO_BYTES;
+}
+
+/** Returns the reason of a server's DISCONNECT in words. */
+export function decodeDisconnect(body: Buffer): string {
+  const reader = new FieldReader(body, 0, body.length);
+  const reasonCode = reader.more ? reader.u8() : 0;
+  return reasonText(reasonCode, readProperties(reader).reason);
+}
+
+const REASON_LENGTH_MAX = 120;
+
+/** Returns words such as `not authorized (0x87)`, followed by the server's reason string. */
+export function reasonText(reasonCode: number, reason?: string): string {
+  const name = Object.entries(REASON).find(([, code]) => code === reasonCode)?.[0] ?? 'unknownReason';
+  const words = name.replace(/[A-Z]/g, letter => ` ${letter.toLowerCase()}`);
+  const more = reason ? `: ${reason.slice(0, REASON_LENGTH_MAX)}` : '';
+  return `${words} (0x${reasonCode.toString(16).padStart(2, '0')})${more}`;
+}

@@ -1,0 +1,39 @@
+import type { Command } from 'commander';
+import { bridgeFindings } from '../../admin/bridges.js';
+import { askAdmin, withQuery } from '../../admin/io/client.js';
+import { type BridgesReport, droppedOf } from '../../contract/bridges.js';
+import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { alignedTable } from '../tables/cluster.js';
+
+/** Defines the command `shoalmq bridges`. */
+
+const HEADINGS = ['BRIDGE', 'TENANT', 'URL', 'NODE', 'STATE', 'BACKLOG', 'OUT', 'IN', 'DROPPED'];
+const NUMBER_COLUMNS = new Set([5, 6, 7, 8]);
+const CELL_MAX = 80;
+
+export function addBridgesCommand(program: Command, reader: ConfigReader): void {
+  asking(program.command('bridges').description('show the state and the backlog of each bridge'), reader)
+    .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
+    .option('--json', 'print JSON instead of a table')
+    .action(async (options: AskingOptions & { json?: true; tenant?: string }) => {
+      const path = withQuery('/api/v1/bridges', { tenant: options.tenant });
+      const report = await askAdmin<BridgesReport>(portOf(options, reader), 'GET', path);
+      print(options.json ? JSON.stringify(report) : bridgesText(report));
+    });
+}
+
+function bridgesText(report: BridgesReport): string {
+  const { items, missing } = report;
+  const rows = items.map(row => {
+    const dropped = droppedOf(row.in) + droppedOf(row.out) + (row.backlog?.dropped ?? 0);
+    const figures = [row.backlog?.messages ?? '-', row.out.forwarded, row.in.forwarded, dropped];
+    return [row.name, row.tenant, row.url, row.node ?? '-', row.state, ...figures.map(String)];
+  });
+  return [
+    rows.length === 0
+      ? 'There are no bridges. The section "bridges" of the configuration adds them.'
+      : alignedTable([HEADINGS, ...rows], NUMBER_COLUMNS, CELL_MAX),
+    ...bridgeFindings(report, Date.now()).map(({ what, remedy }) => `${what}\n${remedy}`),
+    ...(missing.length === 0 ? [] : [`This is incomplete, because ${missing.join(', ')} did not answer.`]),
+  ].join('\n\n');
+}

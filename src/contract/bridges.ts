@@ -1,0 +1,67 @@
+/** The names and reports that bridges share with the mqtt threads, the main thread and the API. */
+
+/** The local session of a bridge has this prefix before the bridge's name as its client id. No client may use it. */
+export const BRIDGE_ID_PREFIX = '$bridge/';
+
+/** An MQTT 5 bridge names this user property in CONNECT. It has the meaning of the bridge flag of MQTT 3.1.1. */
+export const BRIDGE_PROPERTY = 'shoalmq-bridge';
+
+/**
+ * `starting` waits for the local session, and `connecting` for the first answer of the other broker. `disconnected`
+ * tries again after a failure. `unassigned` means that no node runs the bridge.
+ */
+export const BRIDGE_STATES = ['connected', 'starting', 'connecting', 'disconnected', 'unassigned'] as const;
+export type BridgeState = (typeof BRIDGE_STATES)[number];
+
+export const BRIDGE_DROPS = ['offline', 'congested', 'too_large', 'unmapped', 'refused'] as const;
+export type BridgeDrop = (typeof BRIDGE_DROPS)[number];
+
+/** The messages of one direction, since the bridge started on its present node. */
+export interface FlowCounts {
+  /** The messages that the receiving broker has acknowledged, and those that were sent at QoS 0. */
+  forwarded: number;
+  readonly dropped: Record<BridgeDrop, number>;
+}
+
+export interface BridgeStatus {
+  readonly name: string;
+  readonly tenant: string;
+  /** The URL in use, without its query. */
+  readonly url: string;
+  readonly state: BridgeState;
+  readonly sinceMs: number;
+  /** The reason why the bridge is not connected, or why a topic does not work although it is. */
+  readonly problem?: string | undefined;
+  readonly connects: number;
+  readonly in: FlowCounts;
+  readonly out: FlowCounts;
+}
+
+/** One item of `GET /api/v1/bridges`. */
+export interface BridgeRow extends BridgeStatus {
+  /** The node that runs the bridge. */
+  readonly node?: string | undefined;
+  /** The outgoing queue, with the messages in flight. It is absent if the store does not answer. */
+  readonly backlog?: Backlog | undefined;
+}
+
+export interface Backlog {
+  readonly messages: number;
+  readonly bytes: number;
+  /** The messages that the queue has lost because it was full. */
+  readonly dropped: number;
+}
+
+export interface BridgesReport {
+  readonly items: readonly BridgeRow[];
+  /** The names of the nodes that did not answer. */
+  readonly missing: readonly string[];
+}
+
+export function noFlowCounts(): FlowCounts {
+  return { forwarded: 0, dropped: { offline: 0, congested: 0, too_large: 0, unmapped: 0, refused: 0 } };
+}
+
+export function droppedOf({ dropped }: FlowCounts): number {
+  return Object.values(dropped).reduce((sum, count) => sum + count, 0);
+}

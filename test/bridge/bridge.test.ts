@@ -1,0 +1,311 @@
+import { generate, type Packet, parser } from 'mqtt-packet';
+import { describe, expect, it } from 'vitest';
+import { Bridge } from '../../src/bridge/bridge.js';
+import type { Stream, StreamHandler } from '../../src/bridge/client.js';
+import { PacketSplitter } from '../../src/bridge/packet-splitter.js';
+import { bridges } from '../../src/config/bridges.js';
+import { cases, randomFor } from '../seed.js';
+
+/** The broker's side of one connection, which a test plays packet by packet. */
+class Side implements Stream {
+  pendingBytes = 0;
+  isPaused = false;
+  isEnded = false;
+  readonly url: string;
+  readonly handler: StreamHandler;
+  private readonly version: { protocolVersion: number };
+  private readonly parser;
+  private readonly packets: Packet[] = [];
+
+  constructor(handler: StreamHandler, protocolVersion: number, url = '') {
+    this.handler = handler;
+    this.url = url;
+    this.version = { protocolVersion };
+    this.parser = parser({ protocolVersion }).on('packet', packet => this.packets.push(packet));
+  }
+
+  write(bytes: Buffer) {
+    this.parser.parse(bytes);
+  }
+
+  setPaused(isPaused: boolean) {
+    this.isPaused = isPaused;
+  }
+
+  end() {
+    this.isEnded = true;
+  }
+
+  send(packet: object) {
+    this.handler.onData(generate({ reasonCode: 0, ...packet } as Packet, this.version));
+  }
+
+  publish(messageId: number, qos: number, more: object = {}) {
+    this.send({ cmd: 'publish', topic: 'a/x', payload: 'p', messageId, qos, ...more });
+  }
+
+  take() {
+    return this.packets.splice(0);
+  }
+
+  /** Returns the unread packets as words, such as `puback 7`. */
+  heard() {
+    return this.take().map(({ cmd, messageId }) => `${cmd} ${messageId ?? ''}`.trim());
+  }
+
+  accept(connack: object = {}) {
+    this.handler.onOpen();
+    const [connect] = this.take();
+    this.send({ cmd: 'connack', returnCode: 0, sessionPresent: true, ...connack });
+    return connect;
+  }
+
+  /** Answers the open requests, and returns them. */
+  grant(code = 1): Packet[] {
+    const [request] = this.packets;
+    if (request?.cmd !== 'subscribe' && request?.cmd !== 'unsubscribe') return [];
+    this.packets.shift();
+    const granted = request.cmd === 'subscribe' ? request.subscriptions.map(() => code) : [0];
+    this.send({
+      cmd: request.cmd === 'subscribe' ? 'suback' : 'unsuback',
+      messageId: request.messageId,
+      granted,
+    });
+    return [request, ...this.grant(code)];
+  }
+}
+
+const BOTH = { filter: '#', direction: 'both', qos: 2, localPrefix: 'a/', remotePrefix: 'b/' };
+
+class Rig {
+  nowMs = 0;
+  local!: Side;
+  remote!: Side;
+  filters = ['a/#'];
+  readonly bridge: Bridge;
+
+  constructor(given: object = {}) {
+    const settings = bridges.parse({ b: { url: 'mqtt://far', topics: [BOTH], ...given } }).b!;
+    const ignore = () => undefined;
+    this.bridge = new Bridge({
+      name: 'b',
+      settings,
+      defaultClientId: 'near.b',
+      env: {
+        clock: { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs },
+        random: randomFor('bridge'),
+        log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
+      },
+      openLocal: handler => (this.local = new Side(handler, 5)),
+      openRemote: (url, handler) => (this.remote = new Side(handler, settings.version === '5' ? 5 : 4, url)),
+      localFilters: () => this.filters,
+      onStateChanged: ignore,
+    });
+    this.bridge.tick();
+  }
+
+  openLocal() {
+    this.local.accept();
+    return this.local.grant();
+  }
+
+  openRemote(connack: object = {}) {
+    this.remote.accept(connack);
+    return [...this.local.grant(), ...this.remote.grant()];
+  }
+
+  open(connack: object = {}) {
+    this.openLocal();
+    this.openRemote(connack);
+    return this;
+  }
+
+  /** Lets time pass until the bridge tries the other broker again, and returns how long that took. */
+  awaitAttempt() {
+    const { remote, nowMs } = this;
+    for (; this.remote === remote; this.bridge.tick()) this.nowMs += 100;
+    return this.nowMs - nowMs;
+  }
+
+  reconnect(connack: object = {}) {
+    this.remote.handler.onClose('cut');
+    this.openLocal();
+    this.awaitAttempt();
+    return this.openRemote(connack);
+  }
+}
+
+describe('a bridge', () => {
+  it('acknowledges a message only when the other side has, with many in flight and in order', () => {
+    const { local, remote } = new Rig().open({ properties: { receiveMaximum: 2 } });
+    const properties = { contentType: 't', messageExpiryInterval: 9, userProperties: { k: 'v' } };
+    for (const id of [7, 8, 9]) local.publish(id, 1, { retain: true, properties });
+    expect(remote.take()).toMatchObject(
+      [7, 8].map(messageId => ({ messageId, topic: 'b/x', retain: true, properties })),
+    );
+    expect(local.heard()).toEqual([]);
+    remote.send({ cmd: 'puback', messageId: 7 });
+    expect([local.heard(), remote.heard()]).toEqual([['puback 7'], ['publish 9']]);
+    remote.publish(7, 1, { topic: 'b/y' });
+    expect([local.take(), remote.heard()]).toMatchObject([[{ topic: 'a/y' }], []]);
+    local.send({ cmd: 'puback', messageId: 7 });
+    expect(remote.heard()).toEqual(['puback 7']);
+  });
+
+  it('passes each step of QoS 2 on, also after a reconnect', () => {
+    const rig = new Rig().open();
+    rig.local.publish(5, 2);
+    rig.remote.send({ cmd: 'pubrec', messageId: 5 });
+    expect(rig.local.heard()).toEqual(['pubrec 5']);
+    rig.remote.handler.onClose('cut');
+    rig.openLocal();
+    rig.local.send({ cmd: 'pubrel', messageId: 5 });
+    rig.awaitAttempt();
+    rig.openRemote();
+    expect([rig.remote.heard(), rig.local.heard()]).toEqual([['pubrel 5'], []]);
+    rig.remote.send({ cmd: 'pubcomp', messageId: 5 });
+    expect(rig.local.heard()).toEqual(['pubcomp 5']);
+  });
+
+  it('releases the QoS 2 ids of a lost session before a new message uses them', () => {
+    const rig = new Rig().open();
+    rig.remote.publish(1, 2, { topic: 'b/old' });
+    rig.reconnect({ sessionPresent: false });
+    rig.remote.publish(1, 2, { topic: 'b/new' });
+    expect(rig.local.heard()).toEqual(['pubrel 1']);
+    rig.local.send({ cmd: 'pubcomp', messageId: 1 });
+    expect([rig.local.heard(), rig.remote.heard()]).toEqual([['publish 1'], []]);
+  });
+
+  it('keeps to the limits of the other broker, and counts what it cannot pass on', () => {
+    const properties = { maximumQoS: 1, retainAvailable: false, maximumPacketSize: 100 };
+    const { local, remote, bridge } = new Rig().open({ properties });
+    local.publish(1, 2, { retain: true });
+    expect(remote.take()).toMatchObject([{ qos: 1, retain: false }]);
+    remote.send({ cmd: 'puback', messageId: 1 });
+    local.send({ cmd: 'pubrel', messageId: 1 });
+    local.publish(2, 1, { payload: 'x'.repeat(100) });
+    local.publish(3, 1, { topic: 'a' });
+    local.publish(4, 1);
+    remote.send({ cmd: 'puback', messageId: 4, reasonCode: 0x87 });
+    expect(local.heard()).toEqual(['pubrec 1', 'pubcomp 1', 'puback 2', 'puback 3', 'puback 4']);
+    expect(bridge.status.out).toMatchObject({
+      forwarded: 1,
+      dropped: { too_large: 1, unmapped: 1, refused: 1 },
+    });
+  });
+
+  it('skips an incoming message that is too large for this broker', () => {
+    const rig = new Rig({ version: '3.1.1' });
+    rig.local.accept({ properties: { maximumPacketSize: 1_000 } });
+    rig.local.grant();
+    rig.openRemote();
+    rig.remote.publish(1, 1, { topic: 'b/x', payload: Buffer.alloc(200_000) });
+    rig.remote.publish(2, 1, { topic: 'b/x' });
+    expect([rig.remote.heard(), rig.local.heard()]).toEqual([['puback 1'], ['publish 2']]);
+  });
+
+  it('pauses the other broker and drops outgoing QoS 0 when a side does not read', () => {
+    const { local, remote, bridge } = new Rig().open();
+    local.pendingBytes = remote.pendingBytes = 2 ** 21;
+    const payload = Buffer.alloc(60_000);
+    for (let i = 0; i < 300; i++) {
+      local.publish(0, 0, { payload });
+      remote.publish(0, 0, { topic: 'b/x', payload });
+    }
+    expect([remote.isPaused, local.isPaused]).toEqual([true, false]);
+    expect(bridge.status.out.dropped.congested).toBeGreaterThan(0);
+    local.pendingBytes = 0;
+    local.handler.onDrain();
+    expect([remote.isPaused, local.take().length]).toEqual([false, 300]);
+  });
+
+  it('backs off up to the maximum, tries its addresses in turn, and hides their queries', () => {
+    const rig = new Rig({ url: ['ws://one/?token=secret', 'ws://two/?token=secret'], reconnectMaxMs: 8_000 });
+    rig.openLocal();
+    for (const [at, longestMs] of [2_000, 4_000, 8_000, 8_000].entries()) {
+      expect(rig.remote.url).toContain(at % 2 === 0 ? 'one' : 'two');
+      rig.remote.handler.onClose('refused');
+      const waitedMs = rig.awaitAttempt();
+      expect(waitedMs).toBeGreaterThanOrEqual(longestMs / 2);
+      expect(waitedMs).toBeLessThanOrEqual(longestMs);
+    }
+    expect(rig.bridge.status).toMatchObject({ state: 'disconnected', problem: 'refused', url: 'ws://one/' });
+    expect(rig.local.isEnded).toBe(false);
+  });
+
+  it('gives up a broker that is silent, that does not answer, or that does not speak MQTT', () => {
+    const rig = new Rig().open();
+    for (const heard of [['pingreq'], []]) {
+      rig.nowMs += 30_000;
+      rig.bridge.tick();
+      expect(rig.remote.heard()).toEqual(heard);
+    }
+    expect(rig.bridge.status.problem).toContain('silent');
+    rig.openLocal();
+    rig.awaitAttempt();
+    rig.awaitAttempt();
+    expect(rig.bridge.status.problem).toContain('no answer');
+    rig.remote.handler.onData(Buffer.from('HTTP/1.1 400 Bad Request\r\n'.repeat(9)));
+    expect(rig.bridge.status.problem).toContain('not valid MQTT');
+  });
+
+  it('does without the bridge flag if the other broker refuses it', () => {
+    const rig = new Rig({ version: '3.1.1' });
+    rig.openLocal();
+    expect(rig.remote.accept({ returnCode: 1 })).toMatchObject({
+      bridgeMode: true,
+      clientId: 'near.b',
+      clean: false,
+    });
+    rig.awaitAttempt();
+    expect(rig.remote.accept()).not.toHaveProperty('bridgeMode');
+  });
+
+  it('removes obsolete subscriptions, and reports refused ones', () => {
+    const rig = new Rig();
+    rig.filters = ['old/#'];
+    expect(rig.openLocal()).toMatchObject([
+      { unsubscriptions: ['old/#'] },
+      { subscriptions: [{ topic: 'a/#', nl: true, rap: true, rh: 2 }] },
+    ]);
+    rig.remote.accept();
+    rig.local.grant();
+    rig.remote.grant(0x87);
+    expect(rig.bridge.status.problem).toBe('the subscription to b/# is refused: not authorized (0x87)');
+  });
+
+  it('sends its retained messages again only if the other broker may lack some', () => {
+    const rig = new Rig().open();
+    const resync = { subscriptions: [{ topic: 'a/#', rh: 0 }] };
+    expect(rig.reconnect()).toEqual([]);
+    expect(rig.reconnect({ sessionPresent: false })).toMatchObject([
+      resync,
+      { subscriptions: [{ topic: 'b/#' }] },
+    ]);
+    rig.remote.handler.onClose('cut');
+    rig.openLocal();
+    rig.local.publish(0, 0, { retain: true });
+    rig.awaitAttempt();
+    expect(rig.openRemote()).toMatchObject([resync]);
+  });
+});
+
+it('packets are found however the stream is cut, and large ones are cut off', () => {
+  const random = randomFor('splitter');
+  for (let left = cases(50); left > 0; left--) {
+    const packets = Array.from({ length: 8 }, (_, at) =>
+      generate({ cmd: 'publish', topic: 't', payload: Buffer.alloc(random.below(400), at) } as Packet),
+    );
+    const found: string[] = [];
+    const splitter = new PacketSplitter(200, (bytes, start, _, end) =>
+      found.push(bytes.toString('hex', start, end)),
+    );
+    for (let rest = Buffer.concat(packets); rest.length > 0; ) {
+      const length = 1 + random.below(random.pick([3, 700]));
+      splitter.push(rest.subarray(0, length));
+      rest = rest.subarray(length);
+    }
+    expect(found).toEqual(packets.map(packet => packet.toString('hex', 0, 200)));
+  }
+});

@@ -1,0 +1,99 @@
+import { hostname } from 'node:os';
+import { describe, expect, it } from 'vitest';
+import { loadConfig, withoutSecrets } from '../../src/config/config.js';
+import { translateBridges } from '../../src/config/mosquitto-bridges.js';
+import { parseMosquittoConf } from '../../src/config/mosquitto-conf.js';
+import { bridgeSettings } from '../bridge/settings.js';
+
+const VALID = { url: 'mqtt://far', topics: [{ filter: 'a/#' }], username: 'u', password: 'hunter2' };
+const load = (more: object) =>
+  loadConfig({ set: [], env: {}, values: bridgeSettings({ b: { ...VALID, ...more } }) });
+
+describe('the settings of a bridge', () => {
+  it('are printed without secrets', () => {
+    expect(JSON.stringify(withoutSecrets(load({ url: 'wss://far/mqtt?token=hunter2' })))).not.toContain(
+      'hunter2',
+    );
+  });
+
+  it.each([
+    [{ url: 'mqtt://u:hunter2@far' }, 'bridges.b.url'],
+    [{ url: 'http://far' }, 'bridges.b.url'],
+    [{ caFile: 'ca.pem' }, 'must begin with mqtts://'],
+    [{ url: 'mqtts://far', certFile: 'c.pem' }, 'both certFile and keyFile'],
+    [{ passwordFile: 'p' }, 'only one of'],
+    [{ topics: [{ filter: '#', remotePrefix: 'plant7' }] }, 'a prefix usually ends with /'],
+    [{ topics: [{ filter: '$share/g/a' }] }, 'is not shared'],
+    [{ topics: [{ filter: '$SYS/#', direction: 'in' }] }, 'needs a localPrefix'],
+    [{ topics: [{ filter: '#', qos: 3 }] }, 'bridges.b.topics[0].qos'],
+    [{ topics: undefined }, 'bridges.b.topics is missing'],
+    [{ pasword: 'hunter2' }, 'pasword'],
+  ])('are refused with a reason and without secrets: %j', (more, reason) => {
+    expect(() => load(more)).toThrow(reason);
+    expect(() => load(more)).not.toThrow('hunter2');
+  });
+});
+
+describe("mosquitto's bridges", () => {
+  function read(lines: string, isInDoubt = false) {
+    const text = `connection Up; address far; ${lines}`.replaceAll(';', '\n');
+    const findings = { settings: new Map(), problems: [], notes: [] };
+    translateBridges(parseMosquittoConf({ file: 'm.conf', text }, () => []).bridges, isInDoubt, findings);
+    const { bridges } = loadConfig({ set: [], env: {}, values: Object.fromEntries(findings.settings) });
+    return { ...findings, bridge: bridges.up };
+  }
+
+  it("keep mosquitto's defaults", () => {
+    expect(read('topic # # all').bridge).toMatchObject({
+      url: ['mqtt://far:1883'],
+      version: '3.1.1',
+      clientId: `${hostname()}.Up`,
+      topics: [{ filter: '#', direction: 'out', qos: 0, localPrefix: '', remotePrefix: '' }],
+    });
+  });
+
+  it('are translated with their topics, logins and certificates', () => {
+    const { bridge, problems, notes } = read(`addresses a:8883 ::1:443; bridge_protocol_version mqttv50
+      bridge_cafile /ca; bridge_certfile /c; bridge_keyfile /k; bridge_alpn x-amzn-mqtt-ca; bridge_outgoing_retain false
+      remote_username u; remote_password hunter 2; remote_clientid id; restart_timeout 2 9; bridge_max_packet_size 999
+      topic # both 2 "" r/; topic "" in 1 l r; topic "a b/#" out 1 l/ ""`);
+    expect(problems).toEqual([]);
+    expect(notes.join()).not.toContain('hunter');
+    expect(bridge).toMatchObject({
+      url: ['mqtts://a:8883', 'mqtts://[::1]:443'],
+      version: '5',
+      caFile: '/ca',
+      alpn: 'x-amzn-mqtt-ca',
+      password: 'hunter 2',
+      clientId: 'id',
+      reconnectMinMs: 2_000,
+      reconnectMaxMs: 9_000,
+      packetBytesMax: 999,
+      topics: [
+        { filter: '#', direction: 'out', qos: 2, remotePrefix: 'r/', retain: false },
+        { filter: '#', direction: 'in', qos: 2, remotePrefix: 'r/', retain: true },
+        { filter: '', direction: 'in', localPrefix: 'l', remotePrefix: 'r' },
+        { filter: 'a b/#' },
+      ],
+    });
+  });
+
+  it.each([
+    'bridge_psk 00',
+    'bridge_capath /certs',
+    'bridge_require_ocsp true',
+    'bridge_tls_version tlsv1.3',
+    'bridge_bind_address 10.0.0.1',
+    'bridge_unknown 1',
+    'local_username limited',
+    'start_type once',
+    'topic a sideways',
+  ])('are left out with %s', line => {
+    const { bridge, problems } = read(`topic #; ${line}`);
+    expect([bridge, problems]).toEqual([undefined, [expect.stringContaining('the bridge Up is left out')]]);
+  });
+
+  it('are left out if the rest of the file is in doubt', () => {
+    expect(read('topic #', true).bridge).toBeUndefined();
+  });
+});

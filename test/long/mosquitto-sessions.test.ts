@@ -30,7 +30,7 @@ describe.skipIf(lacksProgram('mosquitto'))('sessions after an import from mosqui
     return { mosquitto, file };
   }
 
-  it('finish each QoS 2 exchange once, and include no bridge', async () => {
+  it('finish each QoS 2 exchange once, and continue the bridge without its session', async () => {
     directory = mkdtempSync(join(tmpdir(), 'shoalmq-import-'));
     const [port, remotePort] = [await freePort(), await freePort()];
     const remote = await startMosquitto(`listener ${remotePort} 127.0.0.1`);
@@ -67,7 +67,7 @@ describe.skipIf(lacksProgram('mosquitto'))('sessions after an import from mosqui
       const { code, stdout } = await run(process.execPath, COMMAND, 'import', file, '--force').outcome();
       expect(stdout).toContain('1 retained messages and 2 sessions');
       expect(stdout).toMatch(/the session local\..*\.up is left out/);
-      expect(code).toBe(1);
+      expect(code, stdout).toBe(0);
     }
     await run(
       process.execPath,
@@ -97,6 +97,10 @@ describe.skipIf(lacksProgram('mosquitto'))('sessions after an import from mosqui
       'new',
     ]);
     await reader.expectNoMore();
+    const far = await connect({ host: '127.0.0.1', ports: { tcp: remotePort } });
+    await far.subscribe('bridged', { qos: 1 });
+    await writer.publish('bridged', 'imported', { qos: 1 });
+    await far.receive({ payload: 'imported' });
     await writer.subscribe('a/held');
     expect(await writer.receiveTexts(1)).toEqual(['unreleased']);
   });

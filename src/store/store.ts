@@ -32,7 +32,7 @@ import { firstRange } from '../kv/replicated/descriptor.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import { RaftStore } from '../kv/replicated/raft-store.js';
-import { RANGE_VERSION } from '../kv/replicated/records.js';
+import { GATEWAY_VERSION, RANGE_VERSION } from '../kv/replicated/records.js';
 import type { RangeSink, Replica } from '../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import { RetainCoprocessor, type RetainLimits } from '../retain/retain.js';
@@ -181,6 +181,7 @@ export class StoreRanges {
       sink: this.sink,
       journal: this.journal,
       cache: this.inbox.memory.loader,
+      reportsOutputsOf: ({ service, level }) => service === SERVICE.SESSIONS && level >= GATEWAY_VERSION,
       ...tuning,
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });
@@ -232,10 +233,9 @@ export class StoreRanges {
 
   private readonly sink: RangeSink = {
     outcome: (range, session, sequence, outcome, bytes, start, end) => {
-      const queue =
-        this.inbox.proposer.proposalQueueOf(session) ?? this.retain.proposer.proposalQueueOf(session);
-      if (queue !== undefined) queue.outcome(sequence, outcome, bytes, start, end);
-      else this.attempts.outcome(range, session, sequence, outcome, bytes, start, end);
+      const output = bytes.subarray(start, end);
+      for (const proposer of this.proposers) proposer.outcome(range, session, sequence, outcome, output);
+      this.attempts.outcome(range, session, sequence, outcome, bytes, start, end);
     },
     readable: (range, context) => {
       if (ReadBarrier.owns(context)) this.readBarrier.readable(range, context);

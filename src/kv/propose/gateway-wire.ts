@@ -16,10 +16,10 @@ export const GATEWAY_MESSAGE = {
   READ: 3,
   /** Layout: u53 call, u8 isServed, and if so the range's boundary and the body. */
   READ_ANSWER: 4,
-  /** Layout: the fields of `Proposal` (proposal-server.ts). */
+  /** Layout: the fields of `Address` and of `Entry` (proposal-server.ts). */
   PROPOSE: 5,
-  /** Layout: u53 session, u53 sequence, u8 VERDICT, u53 range, u53 epoch, u53 watermark, output. */
-  VERDICT: 6,
+  /** Layout: u53 session, u53 sequence, u8 OUTCOME, output. */
+  OUTCOME: 6,
   /** PULL, PUSH and PULL_ENDED are described in inbox/service/pull-server.ts. */
   PULL: 7,
   PUSH: 8,

@@ -3,16 +3,34 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
-import { NOBODY } from '../raft/configuration.js';
 import { OUTCOME } from '../replicated/commands.js';
-import { type ProposalDedup, SEQUENCE_STATE } from '../replicated/proposal-dedup.js';
-import type { RaftStore } from '../replicated/raft-store.js';
-import type { Replica } from '../replicated/replica.js';
+
+/** One batch of commands, as it is proposed. */
+export interface Entry {
+  readonly session: number;
+  readonly sequence: number;
+  /** The queue has the outcomes of all lower sequence numbers. */
+  readonly lowest: number;
+  readonly commands: Uint8Array;
+}
+
+/** The replica to which a queue sends its entries. */
+export interface ProposalTarget {
+  /** Names the replica and its leader, and is empty while entries cannot be sent. */
+  readonly route: string;
+  readonly isRemote: boolean;
+  /** False once the range has split or merged. It then gets no new entries. */
+  readonly isCurrent: boolean;
+  /** Sends an entry. `ProposalQueue.outcome` may be called from within. */
+  send(entry: Entry): void;
+  /** Looks for another replica, because the queue makes no progress. */
+  probe(): void;
+}
 
 /** Receives the results of a proposal queue's commands. The readers are valid only during the call. */
 export interface ProposalQueueOwner<Call = number> {
   /**
-   * Reports that the local replica has applied the command. `output` is the coprocessor's result. It is undefined if
+   * Reports that the range has applied the command. `output` is the coprocessor's result. It is undefined if
    * the result was lost, and the coprocessor may then have refused the command. `caller` is `NO_CALLER` if no caller
    * waits any more.
    */
@@ -46,6 +64,11 @@ class Batch<Call> {
   /** The monotonic time at which the batch's commands time out. */
   readonly dueMs: number;
   isTimedOut = false;
+  /** True if the batch is known to be applied while an earlier one has no answer yet, and then its output. */
+  isApplied = false;
+  output: Uint8Array | undefined;
+  /** True if the range has passed the queue's epoch without applying the batch. */
+  isRefused = false;
 
   constructor(number: number, commands: Buffer, callers: number[], callIds: readonly Call[], dueMs: number) {
     this.number = number;
@@ -86,8 +109,11 @@ const BATCH_BYTES_MAX = 128 * 1024;
 const DEFERRED_BYTES_MAX = 512;
 /** The most batches that may be proposed and not yet applied. */
 const IN_FLIGHT_MAX = 32;
-/** New commands are refused at once while the unapplied batches exceed this size. */
-const HELD_BYTES_MAX = 64 * 1024 * 1024;
+/**
+ * While this many batches are on their way to another store, further commands are gathered until a batch is full. An
+ * entry costs each replica far more than a command does, so batches must grow with the load.
+ */
+const REMOTE_IN_FLIGHT = 2;
 /** The queue applies back-pressure above this backlog, provided that the range is making progress. */
 const BEHIND_BYTES = 1024 * 1024;
 const PROGRESS_MS = 250;
@@ -95,16 +121,17 @@ const PROGRESS_MS = 250;
 const RETRY_MS_MIN = 20;
 const RETRY_MS_MAX = 2_000;
 const SILENCE_MS = 1_000;
+/** A queue that has waited this long for an answer looks for another leader. */
+const PROBE_MS = 2 * TIMINGS.raftHeartbeatMs;
 
 /**
- * Proposes this store's commands to one range of which the store has a replica. The range applies the commands in the
- * order of submission and exactly once, despite leader changes and lost messages.
+ * Proposes this store's commands to one range. The range applies the commands in the order of submission and exactly
+ * once, despite leader changes and lost messages.
  *
- * All commands of one event loop turn become one log entry. The local replica forwards the entry to the leader and
- * reports the results only when it has applied the entry itself, so a caller can read its own writes locally. Each
- * entry carries the next sequence number of the queue's session, and a range rejects an entry whose predecessor it has
- * not applied (`OUTCOME.EARLY`). It is therefore always safe to propose all in-flight entries again. The queue does so
- * after a leader change, after a rejection, and after a period without progress.
+ * All commands of one event loop turn become one log entry. Each entry carries the next sequence number of the queue's
+ * session, and a range rejects an entry whose predecessor it has not applied (`OUTCOME.EARLY`). It is therefore always
+ * safe to propose all in-flight entries again. The queue does so after a leader change, after a rejection, after a gap
+ * in the answers, and after a period without progress. Results are reported in the order of submission.
  *
  * The class is pure. Call `flush` at the end of each turn, before the store takes its turn, and `tick` several times a
  * second.
@@ -112,8 +139,7 @@ const SILENCE_MS = 1_000;
 export class ProposalQueue<Call = number> {
   /** The id of the proposal session, which no other queue ever uses. */
   readonly session: number;
-  private readonly store: RaftStore;
-  private readonly find: () => Replica | undefined;
+  private readonly target: ProposalTarget;
   private readonly owner: ProposalQueueOwner<Call>;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   /** An optional command that opens each entry and sets the context for the entry's other commands. */
@@ -130,11 +156,13 @@ export class ProposalQueue<Call = number> {
   private inFlight: Batch<Call>[] = [];
   private lastNumber = 0;
   private lastSequence = 0;
-  private heldBytes = 0;
+  /** The size of the batches that are not applied yet. */
+  heldBytes = 0;
   private progressMs = Number.NEGATIVE_INFINITY;
-  /** The Raft leader and term under which the in-flight batches were last proposed. */
-  private proposedLeader = NOBODY;
-  private proposedTerm = 0;
+  /** The time of the last progress, or at which the queue stopped being empty. */
+  private waitsSinceMs = 0;
+  /** The route on which the in-flight batches were last proposed. */
+  private proposedRoute = '';
   private reproposeAtMs = Number.POSITIVE_INFINITY;
   private pauseMs = RETRY_MS_MIN;
   /**
@@ -148,22 +176,14 @@ export class ProposalQueue<Call = number> {
 
   constructor(
     session: number,
-    store: RaftStore,
-    find: () => Replica | undefined,
+    target: ProposalTarget,
     owner: ProposalQueueOwner<Call>,
     clock: Pick<Clock, 'monotonicMs'>,
   ) {
     this.session = session;
-    this.store = store;
-    this.find = find;
+    this.target = target;
     this.owner = owner;
     this.clock = clock;
-  }
-
-  /** Returns the local replica, or undefined until it holds the range's state. */
-  get range(): Replica | undefined {
-    const replica = this.find();
-    return replica?.state === undefined ? undefined : replica;
   }
 
   /**
@@ -171,7 +191,16 @@ export class ProposalQueue<Call = number> {
    * stalled range does not block requests for other ranges.
    */
   get isBehind(): boolean {
-    return this.hasBacklog && this.clock.monotonicMs() - this.progressMs < PROGRESS_MS;
+    return this.hasBacklog && this.isProgressing;
+  }
+
+  get isProgressing(): boolean {
+    return this.clock.monotonicMs() - this.progressMs < PROGRESS_MS;
+  }
+
+  /** True if the queue has waited in vain for longer than a healthy range takes. */
+  get isStalled(): boolean {
+    return this.heldBytes > 0 && this.clock.monotonicMs() - this.waitsSinceMs >= SILENCE_MS;
   }
 
   /** True if the backlog is large, whether or not the range makes progress. Bulk imports pause on it. */
@@ -181,16 +210,12 @@ export class ProposalQueue<Call = number> {
 
   /** True if submitted commands need another turn in order to be proposed. */
   get pending(): boolean {
-    return this.isUrgent;
+    const { target, inFlight, waiting } = this;
+    return this.isUrgent && !(target.isRemote && inFlight.length + waiting.length >= REMOTE_IN_FLIGHT);
   }
 
   get isEmpty(): boolean {
     return this.inFlight.length + this.waiting.length + this.callers.length === 0;
-  }
-
-  /** True if the backlog has reached its limit, so new commands must be refused. */
-  get isFull(): boolean {
-    return this.heldBytes > HELD_BYTES_MAX;
   }
 
   private get preludes(): number {
@@ -237,7 +262,9 @@ export class ProposalQueue<Call = number> {
   cut(): void {
     const { gathered, callers, callIds } = this;
     if (callers.length === 0) return;
-    const dueMs = Math.min(this.dueMs, this.clock.monotonicMs() + TIMINGS.refuseAfterMs);
+    const nowMs = this.clock.monotonicMs();
+    const dueMs = Math.min(this.dueMs, nowMs + TIMINGS.refuseAfterMs);
+    if (this.heldBytes === 0) this.waitsSinceMs = nowMs;
     this.waiting.push(new Batch(++this.lastNumber, gathered.copy(), callers, callIds, dueMs));
     this.heldBytes += gathered.length;
     this.callers = [];
@@ -248,9 +275,9 @@ export class ProposalQueue<Call = number> {
 
   /** Proposes the waiting batches at the end of a turn, as far as the in-flight limit allows. */
   flush(): void {
-    if (this.isUrgent) this.cut();
-    const { waiting, inFlight } = this;
-    if (waiting.length === 0 || !this.hasLeader) return;
+    if (this.pending) this.cut();
+    const { waiting, inFlight, target } = this;
+    if (waiting.length === 0 || target.route === '' || !target.isCurrent) return;
     while (waiting.length > 0 && inFlight.length < IN_FLIGHT_MAX) {
       const batch = waiting.shift()!;
       batch.sequence = ++this.lastSequence;
@@ -259,57 +286,48 @@ export class ProposalQueue<Call = number> {
     }
   }
 
-  /** True if the local replica knows a leader to which it can forward proposals. */
-  private get hasLeader(): boolean {
-    const { range } = this;
-    return range !== undefined && range.raft.leader !== NOBODY;
-  }
-
-  private propose({ sequence, proposal }: Batch<Call>): void {
-    const { range, session, store, inFlight } = this;
-    range!.proposeInOrder(session, sequence, inFlight[0]!.sequence, range!.descriptor!.epoch, proposal);
-    this.proposedLeader = range!.raft.leader;
-    this.proposedTerm = range!.raft.term;
+  private propose({ sequence, proposal: commands }: Batch<Call>): void {
+    const { session, target, inFlight } = this;
+    this.proposedRoute = target.route;
     if (this.reproposeAtMs === Number.POSITIVE_INFINITY)
       this.reproposeAtMs = this.clock.monotonicMs() + SILENCE_MS;
-    store.touch(range!);
+    target.send({ session, sequence, lowest: inFlight[0]!.sequence, commands });
   }
 
   private repropose(): void {
     this.isRejected = false;
     this.reproposeAtMs = this.clock.monotonicMs() + SILENCE_MS + this.pauseMs;
     this.pauseMs = Math.min(this.pauseMs * 2, RETRY_MS_MAX);
-    if (this.hasLeader) for (const batch of this.inFlight) this.propose(batch);
+    if (this.target.route === '') return;
+    for (const batch of [...this.inFlight]) if (!batch.isApplied) this.propose(batch);
   }
 
   // -- Results -------------------------------------------------------------------------------------------------
 
   /** Handles the outcome that the range reports for one proposal of this queue's session. */
   outcome(sequence: number, outcome: number, bytes: Uint8Array, start: number, end: number): void {
-    const [first] = this.inFlight;
-    if (first === undefined || sequence < first.sequence) return;
+    const { inFlight } = this;
+    const batch = inFlight[sequence - (inFlight[0]?.sequence ?? 0)];
+    if (batch === undefined || batch.isApplied) return;
     const isDone = outcome === OUTCOME.DONE;
-    if (!isDone && outcome !== OUTCOME.DONE_BEFORE && outcome !== OUTCOME.FORGOTTEN) {
+    batch.isApplied = isDone || outcome === OUTCOME.DONE_BEFORE || outcome === OUTCOME.FORGOTTEN;
+    batch.isRefused ||= outcome === OUTCOME.WRONG_RANGE;
+    if (!batch.isApplied || batch !== inFlight[0]) {
+      if (isDone) batch.output = new Uint8Array(bytes.subarray(start, end));
       this.reproposeAtMs = Math.min(this.reproposeAtMs, this.clock.monotonicMs() + this.pauseMs);
       this.isRejected = true;
       return;
     }
-    // Entries apply in order, so all earlier batches were applied too. Their outcomes were skipped by a snapshot.
-    this.finishBelow(sequence);
-    if (this.inFlight[0]?.sequence === sequence)
-      this.finish(isDone ? this.output.over(bytes, start, end) : undefined);
+    this.finish(isDone ? this.output.over(bytes, start, end) : undefined);
+    while (inFlight[0]?.isApplied) this.finish(inFlight[0].output && this.output.over(inFlight[0].output));
     this.wakeWaiters();
-  }
-
-  private finishBelow(sequence: number): void {
-    while (this.inFlight.length > 0 && this.inFlight[0]!.sequence < sequence) this.finish(undefined);
   }
 
   private finish(output: ByteReader | undefined): void {
     const { owner, command } = this;
     const { commands, callers, callIds } = this.inFlight.shift()!;
     this.heldBytes -= commands.length;
-    this.progressMs = this.clock.monotonicMs();
+    this.progressMs = this.waitsSinceMs = this.clock.monotonicMs();
     this.pauseMs = RETRY_MS_MIN;
     if (this.inFlight.length === 0) {
       this.reproposeAtMs = Number.POSITIVE_INFINITY;
@@ -335,23 +353,20 @@ export class ProposalQueue<Call = number> {
     }
   }
 
-  /** Proposes the in-flight batches again if the range has a new leader or term. Call it whenever any range changes. */
+  /** Proposes the in-flight batches again if the target has another route. Call it whenever that may be so. */
   changed(): void {
-    const { raft } = this.range ?? {};
-    if (raft === undefined || raft.leader === NOBODY || this.inFlight.length === 0) return;
-    if (raft.leader !== this.proposedLeader || raft.term !== this.proposedTerm) this.repropose();
+    const { route } = this.target;
+    if (this.inFlight.length === 0 || route === this.proposedRoute) return;
+    this.proposedRoute = route;
+    this.pauseMs = RETRY_MS_MIN;
+    this.repropose();
   }
 
   // -- Hand-over after a split or merge ------------------------------------------------------------------------
 
-  /**
-   * Finishes the batches that the range applied before it split or merged; it will apply no others. `sessions` belongs
-   * to a successor range, which has inherited the record of applied proposals.
-   */
-  finishApplied(sessions: ProposalDedup): void {
-    const { inFlight, session } = this;
-    const undone = inFlight.find(({ sequence }) => sessions.lookup(session, sequence) === SEQUENCE_STATE.NEW);
-    this.finishBelow(undone?.sequence ?? Number.POSITIVE_INFINITY);
+  /** True if no proposal of the queue can take effect any more, so that its commands may move to other queues. */
+  get isSettled(): boolean {
+    return this.inFlight[0]?.isRefused ?? true;
   }
 
   /** Removes and returns all unapplied commands, so that the queues of successor ranges can take them over. */
@@ -377,6 +392,8 @@ export class ProposalQueue<Call = number> {
   tick(): void {
     const nowMs = this.clock.monotonicMs();
     this.cut();
+    if (this.heldBytes > 0 && (this.target.route === '' || nowMs - this.waitsSinceMs >= PROBE_MS))
+      this.target.probe();
     if (this.inFlight.length > 0 && nowMs >= this.reproposeAtMs) this.repropose();
     const first = this.oldestPending;
     if (first !== undefined && first.dueMs <= nowMs) this.timeOutAll();

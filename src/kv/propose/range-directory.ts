@@ -108,6 +108,12 @@ export class RangeDirectory {
     return stores.includes(id) && !replica.isCatchingUp ? id : leader;
   }
 
+  /** Returns the leader's store, or 0 if it is unknown. A local replica that serves knows best. */
+  leaderOf(location: RangeLocation): number {
+    const server = this.serverOf(location);
+    return server === this.store.id ? this.store.replica(location.range)!.leaderStore : server;
+  }
+
   private list(): readonly RangeLocation[] {
     const own = this.replicas.map(({ descriptor, raft, leaderStore }) => ({
       ...placeOf(descriptor!, raft.term, leaderStore),

@@ -1,20 +1,14 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { RangeLocation } from '../client/range-cache.js';
 import { compareKeys, copyOf } from '../keys.js';
-import {
-  type Boundary,
-  type Coprocessor,
-  contains,
-  intersection,
-  onlyKey,
-  overlap,
-  wholeService,
-} from '../kv.js';
-import type { Descriptor } from '../replicated/descriptor.js';
+import { type Boundary, type Coprocessor, intersection, onlyKey, overlap, wholeService } from '../kv.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
 import { NO_CALLER, ProposalQueue, type ProposalQueueOwner } from './proposal-queue.js';
-import { RangeDirectory, type RemoteSources } from './range-directory.js';
+import { ProposalServer } from './proposal-server.js';
+import { findAt, RangeDirectory, type RemoteSources, unknownRange } from './range-directory.js';
+import { isSameRange, RangeTarget } from './range-target.js';
 
 export interface RangeProposerOwner extends ProposalQueueOwner {
   /**
@@ -74,36 +68,45 @@ interface Part {
 }
 
 type Call = number | Part;
-type RangeShape = Pick<Descriptor, 'id' | 'epoch' | 'boundary'>;
 
-interface RangeQueue extends RangeShape {
+interface RangeQueue {
+  readonly boundary: Boundary;
+  readonly target: RangeTarget;
   readonly queue: ProposalQueue<Call>;
 }
 
+/** The size that the queues of a service share. */
+const HELD_BYTES_MAX = 64 * 1024 * 1024;
+
 /**
- * Proposes this store's commands to a service, of whose ranges the store has all replicas. Commands for one key are
- * applied in the order of submission and exactly once, even while ranges split and merge. As long as the service has a
- * single range, commands go straight into that range's proposal queue.
+ * Proposes this store's commands to the ranges of a service, local or remote (range-directory.ts). Commands for one key
+ * are applied in the order of submission and exactly once, even while ranges split, merge and move. As long as the
+ * service has a single range, commands go straight into that range's proposal queue.
  *
- * A `ProposalQueue` serves one range at one epoch. Once the local replicas show other ranges for its keys, no range can
- * apply any more of its proposals. The new ranges know how many were applied, because splits and merges pass that
- * record on (kv/replicated/proposal-dedup.ts). The remaining commands move to the queues of the new ranges, in order
- * and ahead of any new command. Each of them stays limited to the keys for which it was meant.
+ * A `ProposalQueue` serves one range at one epoch. When the directory shows other ranges for its keys, the queue asks
+ * them for the outcomes of its entries in flight (range-target.ts), and new commands still join it. Once all queues
+ * that overlap the new ranges have settled, their remaining commands move to new queues, in order and ahead of any new
+ * command. Each of them stays limited to the keys for which it was meant.
  *
- * Nothing new is proposed while a replica is missing locally. The class is pure, and is driven like a `ProposalQueue`.
+ * The class is pure, and is driven like a `ProposalQueue`.
  */
 export class RangeProposer<C extends Coprocessor = Coprocessor> {
   /** A random id that is new each time the store starts. */
   readonly incarnation: number;
   readonly directory: RangeDirectory;
   private readonly store: RaftStore;
-  private readonly service: number;
+  private readonly server: ProposalServer;
   private readonly owner: RangeProposerOwner;
   private readonly prelude: Uint8Array | undefined;
   /** One queue per range, in key order. Together they cover all keys of the service. */
   private rangeQueues: readonly RangeQueue[];
+  private readonly bySession = new Map<number, ProposalQueue<Call>>();
   private cached: LocalRanges<C> | undefined;
-  private isChanged = true;
+  private seenChanges = -1;
+  /** True if a queue's range has changed, and the queue waits for its own outcomes or for those of a neighbour. */
+  private isFollowing = false;
+  /** True if the queues that make no progress hold their share of the memory. */
+  private isStalledFull = false;
   private readonly staged = { caller: 0, callId: 0, command: new ByteWriter(1024) };
 
   /** `prelude` is a command that opens every log entry (see `ProposalQueue.prelude`). */
@@ -117,19 +120,21 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     this.directory = new RangeDirectory(store, service, remote);
     this.incarnation = randomU53(store.env.random) || 1;
     this.store = store;
-    this.service = service;
     this.owner = owner;
     this.prelude = prelude;
-    this.rangeQueues = [this.queueFor({ id: 0, epoch: 0, boundary: wholeService(service) })];
+    this.server = new ProposalServer(store, this.directory, session => this.bySession.get(session), remote?.wire);
+    this.rangeQueues = [this.queueFor(unknownRange(wholeService(service)))];
   }
 
   // -- Ranges --------------------------------------------------------------------------------------------------
 
   private get local(): LocalRanges<C> {
-    return (this.cached ??= findRanges(this.store, this.service));
+    if (this.cached !== undefined) return this.cached;
+    const ranges = this.directory.isAllLocal ? this.directory.replicas : [];
+    return (this.cached = { ranges, coprocessors: ranges.map(({ state }) => state!.coprocessor as C) });
   }
 
-  /** Returns the service's local replicas in key order, or an empty list if any range is missing. */
+  /** Returns the service's local replicas in key order, or an empty list unless all ranges have one. */
   get ranges(): readonly Replica[] {
     return this.local.ranges;
   }
@@ -139,17 +144,20 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     return this.local.coprocessors;
   }
 
+  /** Returns the coprocessor of the local replica that holds `key`, if there is one. */
   coprocessorFor(key: Uint8Array): C | undefined {
-    const { descriptors, coprocessors } = this.local;
-    return coprocessors[descriptors.findIndex(({ boundary }) => contains(boundary, key))];
+    return this.directory.replicaAt(key)?.state?.coprocessor as C | undefined;
   }
 
   get hasAllRanges(): boolean {
     return this.ranges.length > 0;
   }
 
+  /** True if a leader is known for every range. */
   get hasLeaders(): boolean {
-    return this.hasAllRanges && this.ranges.every(({ leaderStore }) => leaderStore !== 0);
+    const { ranges } = this.directory;
+    const isLed = (location: RangeLocation) => this.directory.leaderOf(location) !== 0;
+    return ranges.length > 0 && ranges.every(isLed);
   }
 
   get leadsFirst(): boolean {
@@ -158,49 +166,50 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
 
   /** Returns the highest command format version that all ranges of the service support. */
   get version(): number {
-    return this.local.version;
+    return this.directory.version;
   }
 
   /** Must be called when the leader, the boundary or the local replica of any range has changed. */
   changed(): void {
     this.cached = undefined;
     this.directory.changed();
-    this.isChanged = true;
-    for (const { queue } of this.rangeQueues) queue.changed();
   }
 
-  private queueFor({ id, epoch, boundary }: RangeShape): RangeQueue {
-    const { store } = this;
-    const find = () => {
-      const replica = store.replica(id);
-      return replica?.descriptor?.epoch === epoch ? replica : undefined;
-    };
-    const queue = new ProposalQueue<Call>(
-      randomU53(store.env.random) || 1,
-      store,
-      find,
-      this.queueOwner,
-      store.env.clock,
-    );
+  private queueFor(location: RangeLocation): RangeQueue {
+    const { id, env } = this.store;
+    const target = new RangeTarget(location, id, this.directory, this.server);
+    const queue = new ProposalQueue<Call>(randomU53(env.random) || 1, target, this.queueOwner, env.clock);
     queue.prelude = this.prelude;
-    return { id, epoch, boundary, queue };
+    this.bySession.set(queue.session, queue);
+    return { boundary: location.boundary, target, queue };
   }
 
-  /** Replaces the queues of ranges that have split or merged, and moves their unapplied commands to the new queues. */
+  /** Replaces the queues of ranges that have split or merged, as far as they have settled. */
   private followRanges(): void {
-    this.isChanged = false;
-    const { ranges, descriptors } = this.local;
-    const previous = this.rangeQueues;
-    const ended = previous.filter(entry => !descriptors.some(range => isSame(range, entry)));
-    if (ranges.length === 0 || ended.length === 0) return;
-    for (const { queue, boundary } of ended)
-      queue.finishApplied(ranges.find(range => overlap(range.heldBoundary!, boundary))!.state!.sessions);
+    const { directory } = this;
+    if (this.seenChanges !== directory.changes) {
+      this.seenChanges = directory.changes;
+      for (const { target } of this.rangeQueues) target.update();
+      for (const { queue } of this.rangeQueues) queue.changed();
+    }
+    this.isFollowing = false;
+    for (const { queues, ranges } of groupsOf(this.rangeQueues, directory.ranges)) {
+      if (queues.length === 1 && isSameRange(queues[0]!.target.origin, ranges[0]!)) continue;
+      if (queues.every(({ queue, target }) => queue.isSettled || target.isDiscarded)) this.replace(queues, ranges);
+      else this.isFollowing = true;
+    }
+  }
+
+  /** Replaces adjacent queues with those of `ranges`, which cover the same keys, and moves their commands over. */
+  private replace(ended: readonly RangeQueue[], ranges: readonly RangeLocation[]): void {
     const remainders = ended.map(({ queue }) => queue.takeUnapplied());
-    this.rangeQueues = descriptors.map(
-      range => previous.find(entry => isSame(range, entry)) ?? this.queueFor(range),
-    );
-    const created = this.rangeQueues.filter(entry => !previous.includes(entry));
-    for (const { queue } of created) queue.dueMs = Math.min(...remainders.map(({ dueMs }) => dueMs));
+    for (const { queue } of ended) this.bySession.delete(queue.session);
+    const created = ranges.map(range => this.queueFor(range));
+    this.rangeQueues = this.rangeQueues.flatMap(one => (one === ended[0] ? created : ended.includes(one) ? [] : one));
+    for (const { queue, target } of created) {
+      target.update();
+      queue.dueMs = Math.min(...remainders.map(({ dueMs }) => dueMs));
+    }
     for (const { caller, callId, command } of remainders.flatMap(({ unapplied }) => unapplied))
       if (typeof callId === 'number') this.owner.route(new RangeRequest(caller, callId, command));
       else this.enqueueParts(dequeuePart(callId, caller), callId.scope);
@@ -256,7 +265,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     key: Uint8Array,
     write?: (writer: ByteWriter) => unknown,
   ): void {
-    const { queue } = this.rangeQueues.find(({ boundary }) => contains(boundary, key))!;
+    const { queue } = findAt(this.rangeQueues, key, boundaryOf)!;
     const writer = queue.begin(caller, callId);
     if (write === undefined) writer.raw(command);
     else write(writer);
@@ -318,26 +327,42 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
 
   // -- Operations on all queues --------------------------------------------------------------------------------
 
-  proposalQueueOf(session: number): Pick<ProposalQueue, 'outcome'> | undefined {
-    for (const { queue } of this.rangeQueues) if (queue.session === session) return queue;
-    return undefined;
+  /** Handles an outcome that the store reports for any session. */
+  outcome(range: number, session: number, sequence: number, outcome: number, output: Uint8Array): void {
+    this.server.outcome(range, session, sequence, outcome, output);
   }
 
+  private get heldBytes(): number {
+    let bytes = 0;
+    for (const { queue } of this.rangeQueues) bytes += queue.heldBytes;
+    return bytes;
+  }
+
+  /**
+   * True if callers should pause: half of the ranges in use have a backlog, or the shared memory is used up. One slow
+   * range among several thus holds only the callers that wait for it.
+   */
   get isBehind(): boolean {
-    return this.rangeQueues.some(({ queue }) => queue.isBehind);
+    const { rangeQueues } = this;
+    if (!rangeQueues.some(({ queue }) => queue.isBehind)) return false;
+    const inUse = rangeQueues.filter(({ queue }) => queue.isProgressing);
+    const behind = inUse.filter(({ queue }) => queue.hasBacklog);
+    return 2 * behind.length >= inUse.length || this.heldBytes > HELD_BYTES_MAX;
   }
 
   get hasBacklog(): boolean {
     return this.rangeQueues.some(({ queue }) => queue.hasBacklog);
   }
 
+  /** True if all new commands must be refused. With several ranges, `isBehind` and `isFullFor` act long before. */
   get isFull(): boolean {
-    return this.rangeQueues.some(({ queue }) => queue.isFull);
+    return this.heldBytes > HELD_BYTES_MAX * Math.min(this.rangeQueues.length, 2);
   }
 
-  /** Returns true if new commands for the keys of `span` must be refused. */
+  /** Returns true if new commands for the keys of `span` must be refused, because a stalled range has enough. */
   isFullFor(span: Boundary): boolean {
-    return this.rangeQueues.some(({ queue, boundary }) => queue.isFull && overlap(boundary, span));
+    if (!this.isStalledFull) return false;
+    return this.rangeQueues.some(({ queue, boundary }) => queue.isStalled && overlap(boundary, span));
   }
 
   get isEmpty(): boolean {
@@ -345,27 +370,32 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   }
 
   get pending(): boolean {
-    return (
-      (this.isChanged && !this.store.isCommitting) || this.rangeQueues.some(({ queue }) => queue.pending)
-    );
+    const isChanged = this.seenChanges !== this.directory.changes;
+    return (isChanged && !this.store.isCommitting) || this.rangeQueues.some(({ queue }) => queue.pending);
   }
 
   flush(): void {
-    if (this.isChanged && !this.store.isCommitting) this.followRanges();
-    for (const { queue } of this.rangeQueues)
-      if (this.hasAllRanges) queue.flush();
-      else queue.cut();
+    const mustFollow = this.isFollowing || this.seenChanges !== this.directory.changes;
+    if (mustFollow && !this.store.isCommitting) this.followRanges();
+    for (const { queue } of this.rangeQueues) queue.flush();
   }
 
   tick(): void {
     this.directory.tick();
-    for (const { queue } of this.rangeQueues) queue.tick();
+    this.server.tick();
+    let stalledBytes = 0;
+    for (const { queue } of this.rangeQueues) {
+      queue.tick();
+      if (queue.isStalled) stalledBytes += queue.heldBytes;
+    }
+    this.isStalledFull = stalledBytes > HELD_BYTES_MAX / 2;
   }
 
   forget(caller: number): void {
     for (const { queue } of this.rangeQueues) queue.forget(caller);
   }
 
+  /** Calls `run` once all commands submitted so far are applied, or after `timeoutMs`. */
   whenDone(run: () => void, timeoutMs: number): void {
     let waits = this.rangeQueues.length;
     const one = () => {
@@ -384,25 +414,24 @@ function dequeuePart({ round }: Part, caller: number): Round {
   return round;
 }
 
-function isSame(one: RangeShape, other: RangeShape): boolean {
-  return one.id === other.id && one.epoch === other.epoch;
-}
-
 interface LocalRanges<C> {
   readonly ranges: readonly Replica[];
-  readonly descriptors: readonly Descriptor[];
   readonly coprocessors: readonly C[];
-  readonly version: number;
 }
 
-function findRanges<C>(store: RaftStore, service: number): LocalRanges<C> {
-  const ranges = [...store.replicas].filter(({ descriptor }) => descriptor?.service === service);
-  ranges.sort((one, other) => compareKeys(one.heldBoundary!.start, other.heldBoundary!.start));
-  const descriptors = ranges.map(({ descriptor }) => descriptor!);
-  const { start, end } = wholeService(service);
-  const ends = [start, ...descriptors.map(({ boundary }) => boundary.end)];
-  if (ends.some((key, at) => compareKeys(key, descriptors[at]?.boundary.start ?? end) !== 0))
-    return { ranges: [], descriptors: [], coprocessors: [], version: 0 };
-  const coprocessors = ranges.map(({ state }) => state!.coprocessor as C);
-  return { ranges, descriptors, coprocessors, version: Math.min(...descriptors.map(({ level }) => level)) };
+function boundaryOf({ boundary }: RangeQueue): Boundary {
+  return boundary;
+}
+
+/** Cuts two lists that cover the same keys wherever both have a boundary. It yields nothing if either is empty. */
+function* groupsOf(queues: readonly RangeQueue[], ranges: readonly RangeLocation[]) {
+  let [queueFrom, rangeFrom] = [0, 0];
+  for (let queue = 0, range = 0; queue < queues.length && range < ranges.length; ) {
+    const order = compareKeys(queues[queue]!.boundary.end, ranges[range]!.boundary.end);
+    if (order <= 0) queue++;
+    if (order >= 0) range++;
+    if (order !== 0) continue;
+    yield { queues: queues.slice(queueFrom, queue), ranges: ranges.slice(rangeFrom, range) };
+    [queueFrom, rangeFrom] = [queue, range];
+  }
 }

@@ -141,7 +141,8 @@ export class RangeReads {
     const location = directory.find(span.start);
     if (location === undefined) return 0;
     if (!atLeader) return directory.serverOf(location);
-    return directory.isGateway || location.leader === this.store.id ? location.leader : 0;
+    const leader = directory.leaderOf(location);
+    return directory.isGateway || leader === this.store.id ? leader : 0;
   }
 
   private send(call: Call, nowMs: number): void {

@@ -97,6 +97,10 @@ export function isCommand(data: Uint8Array): boolean {
   return (data[0]! & HAS_LOWEST) === 0 || data.length >= COMMAND_HEAD_BYTES + LOWEST_BYTES;
 }
 
+export function isInOrder(data: Uint8Array): boolean {
+  return (data[0]! & IN_ORDER) !== 0;
+}
+
 export function beginCommand(writer: ByteWriter, command: number, epoch: number): ByteWriter {
   return writer.u8(command).u53(epoch);
 }

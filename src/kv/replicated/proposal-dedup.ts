@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
 import { readVersion } from './log-records.js';
-import { RANGE_VERSION_FIRST, RECORD } from './records.js';
+import { GATEWAY_VERSION, RANGE_VERSION_FIRST, RECORD } from './records.js';
 
 /** The states that a proposal's sequence number can have in a range. */
 export const SEQUENCE_STATE = {
@@ -24,7 +24,9 @@ export const RUNS_MAX = 8192;
  * A range keeps at most this many sessions, and evicts the one that was applied longest ago. The number of live
  * proposers must stay below this limit, or a slow one could be evicted and have a command applied twice.
  */
-export const SESSIONS_MAX = 1024;
+export const SESSIONS_MAX = 16_384;
+/** The limit below GATEWAY_VERSION. It rises with the version, because all replicas must evict alike. */
+export const EARLIER_SESSIONS_MAX = 1024;
 
 interface Session {
   /** Sequence numbers up to this one are forgotten, unless a run contains them. */
@@ -46,6 +48,8 @@ interface Session {
 export class ProposalDedup {
   /** The highest `index` of any session. */
   latest = 0;
+  /** The range's version. */
+  level = 0;
   private readonly rangeId: number;
   private readonly byId = new Map<number, Session>();
   private readonly dirty = new Set<number>();
@@ -60,6 +64,10 @@ export class ProposalDedup {
 
   get count(): number {
     return this.byId.size;
+  }
+
+  private get countMax(): number {
+    return this.level < GATEWAY_VERSION ? EARLIER_SESSIONS_MAX : SESSIONS_MAX;
   }
 
   /** Discards the in-memory state and loads the stored sessions. */
@@ -97,6 +105,11 @@ export class ProposalDedup {
     return sequence > session.floor ? SEQUENCE_STATE.NEW : SEQUENCE_STATE.FORGOTTEN;
   }
 
+  /** Returns the number up to which a session's proposer has its answers. */
+  floorOf(id: number): number {
+    return this.find(id)?.floor ?? 0;
+  }
+
   /** Returns whether every number below `sequence` has been applied or will never be retried. */
   isNext(id: number, sequence: number, lowest: number): boolean {
     const session = this.find(id);
@@ -108,7 +121,7 @@ export class ProposalDedup {
   mark(id: number, sequence: number, lowest: number, index: number, writer: KvWriter): void {
     let session = this.find(id);
     if (session === undefined) {
-      if (this.byId.size >= SESSIONS_MAX) this.forgetOldest(writer);
+      if (this.byId.size >= this.countMax) this.forgetOldest(writer);
       session = { floor: 0, runs: [], index };
       this.byId.set(id, session);
       this.lastId = -1;
@@ -144,7 +157,7 @@ export class ProposalDedup {
     }
     this.lastId = -1;
     this.latest = Math.max(this.latest, other.latest);
-    while (this.byId.size > SESSIONS_MAX) this.forgetOldest(writer);
+    while (this.byId.size > this.countMax) this.forgetOldest(writer);
     this.finish(writer);
   }
 

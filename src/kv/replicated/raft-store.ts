@@ -78,6 +78,7 @@ export class RaftStore implements ReplicaHost {
   readonly cache: StoreCache | undefined;
   readonly identity: StoreIdentity;
   readonly applied = { entries: 0, commands: 0, ms: 0 };
+  readonly reportsOutputsOf: (range: Descriptor) => boolean;
   private readonly outer: RangeSink;
   private readonly frames: Frames;
   private readonly sender: SnapshotSender;
@@ -113,6 +114,7 @@ export class RaftStore implements ReplicaHost {
     this.engine = engine;
     this.env = env;
     this.outer = sink;
+    this.reportsOutputsOf = options.reportsOutputsOf ?? (() => false);
     this.journal = options.journal;
     this.cache = options.cache;
     this.timing = { ...RAFT_TIMING, ...options.timing };

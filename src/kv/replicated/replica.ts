@@ -8,7 +8,7 @@ import { FEED } from '../raft/progress.js';
 import { Raft } from '../raft/raft.js';
 import type { Entry, HardState, Ready, Refusal, RefusalReason } from '../raft/ready.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
-import { commandsInOrder, OUTCOME, serviceCommand, targetOf } from './commands.js';
+import { commandsInOrder, isInOrder, OUTCOME, serviceCommand, targetOf } from './commands.js';
 import { type Descriptor, memberOf, writeDescriptor } from './descriptor.js';
 import type { Install } from './install.js';
 import type { LogLimits, RangeLog } from './log.js';
@@ -61,6 +61,7 @@ export interface ReplicaHost {
   /** The ranges whose replicas have not caught up since a restore. */
   readonly restoredRanges: ReadonlySet<number>;
   storeOf(replica: Replica, id: ReplicaId): number;
+  reportsOutputsOf(range: Descriptor): boolean;
 }
 
 /**
@@ -306,7 +307,8 @@ export class Replica {
     this.appliedTo = entry.index;
     if (outcome === NO_OUTCOME) return true;
     const { session, sequence } = entry;
-    if (this.pending.take(session, sequence)) turn.outcomes.add(this.rangeId, session, sequence, outcome);
+    const isKept = outcome === OUTCOME.DONE && isInOrder(entry.data) && this.host.reportsOutputsOf(this.state!.descriptor);
+    if (this.pending.take(session, sequence) || isKept) turn.outcomes.add(this.rangeId, session, sequence, outcome);
     else turn.outcomes.drop();
     return true;
   }

@@ -46,6 +46,7 @@ export class RangeState {
 
   /** Rebuilds the in-memory state from the engine. `isReshaped` is as in `Coprocessor.reset`. */
   open(reader: KvReader, isReshaped = false): void {
+    this.sessions.level = this.descriptor.level;
     this.sessions.open(reader);
     this.coprocessor.reset(this.descriptor.boundary, reader, isReshaped);
     this.coprocessor.setLevel?.(this.descriptor.level);
@@ -54,6 +55,7 @@ export class RangeState {
   change(changed: Partial<Descriptor>): void {
     this.descriptor = { ...this.descriptor, ...changed };
     this.dirty = true;
+    this.sessions.level = this.descriptor.level;
     this.coprocessor.setLevel?.(this.descriptor.level);
   }
 

@@ -3,6 +3,7 @@ import { TIMINGS } from '../../base/timings.js';
 import type { SnapshotEngine } from '../engine/engine.js';
 import type { StoreCache, StoreJournal } from '../kv.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
+import type { Descriptor } from './descriptor.js';
 import type { StoreSender } from './frames.js';
 import { LOG_LIMITS } from './log.js';
 import type { RangeSink, ReplicaLimits } from './replica.js';
@@ -16,6 +17,8 @@ export interface RaftStoreOptions {
   readonly coprocessors: CoprocessorFactory;
   readonly journal?: StoreJournal;
   readonly cache?: StoreCache;
+  /** Returns true if the sink also gets the outputs of a range's entries from other stores' proposal queues. */
+  readonly reportsOutputsOf?: (range: Descriptor) => boolean;
   /** Sends a frame to another store; see `RaftStore.step`. */
   readonly send: StoreSender;
   readonly timing?: Partial<RaftTiming>;

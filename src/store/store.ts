@@ -201,12 +201,19 @@ export class StoreRanges {
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
     ];
-    this.readBarrier = new ReadBarrier(this.raft, () => sessions.ranges, env.clock);
+    this.readBarrier = new ReadBarrier(this.raft, () => this.readReplicas, env.clock);
     this.reads = new RangeReads(this.raft, sessions.directory, this.wire, this.readBarrier);
-    this.inbox.open(sessions, this.readBarrier, this.reads);
+    const { raft, readBarrier, reads, wire } = this;
+    this.inbox.open({ store: raft, proposer: sessions, readBarrier, reads, wire });
     this.retain.proposer = retained;
     this.survey = new Survey(this);
     if (options.isLone) this.bootstrapAll();
+  }
+
+  /** The replicas of sessions that local readers wait for, or undefined while one that they need is missing. */
+  private get readReplicas(): readonly Replica[] | undefined {
+    const { directory } = this.inbox.proposer;
+    return directory.ranges.length > 0 ? directory.replicas : undefined;
   }
 
   private coprocessorOf(service: number, range: number): Coprocessor {
@@ -270,19 +277,19 @@ export class StoreRanges {
     return FULLY_REPLICATED.has(service) && this.serviceOf(service).proposer.hasAllRanges;
   }
 
-  /** True once the local replicas hold everything that was committed before this node started. */
+  /** True once the store can serve its threads, and its retained messages include those from before its start. */
   get isStored(): boolean {
-    const { inbox, replicated, proposers } = this;
+    const { inbox, retain, replicated } = this;
     return (
       this.raft.restoredRanges.size === 0 &&
-      (inbox.isComplete || !replicated.includes(proposers[0]!)) &&
-      replicated.every(({ hasAllRanges }) => hasAllRanges)
+      (inbox.isComplete || !replicated.includes(inbox.proposer)) &&
+      (retain.proposer.hasAllRanges || !replicated.includes(retain.proposer))
     );
   }
 
-  /** True if the local replica of every range knows a leader, which implies that a majority is reachable. */
+  /** True if every service has leaders, which implies that a majority is reachable. */
   get isLed(): boolean {
-    return this.replicated.every(({ hasLeaders }) => hasLeaders);
+    return this.replicated.every(({ isLed }) => isLed);
   }
 
   /**
@@ -292,9 +299,9 @@ export class StoreRanges {
   stateOf(services: ReadonlySet<number>): number {
     const [sessions, retained] = this.proposers;
     const proposer = services.has(SERVICE.SESSIONS) ? sessions! : retained!;
-    if (!proposer.hasAllRanges) return 0;
+    if (proposer.directory.ranges.length === 0) return 0;
     const isStored = proposer !== sessions || this.inbox.isComplete;
-    return (isStored ? BACKEND_STATE.STORED : 0) | (proposer.hasLeaders ? BACKEND_STATE.LED : 0);
+    return (isStored ? BACKEND_STATE.STORED : 0) | (proposer.isLed ? BACKEND_STATE.LED : 0);
   }
 
   /** True while any proposal is unapplied, so the store needs ticks for retries and time-outs. */
@@ -365,6 +372,7 @@ export class StoreRanges {
   tick(): void {
     for (const proposer of this.proposers) proposer.tick();
     this.reads.tick();
+    this.inbox.tick();
     this.readBarrier.tick();
     this.writeBarrier.tick();
   }
@@ -391,7 +399,7 @@ export class StoreRanges {
   second(): void {
     if (this.options.isLone) this.upgradeAll();
     this.journal.second();
-    this.inbox.tick();
+    this.inbox.second();
     this.retain.tick(this.options.nowMs());
   }
 
@@ -431,6 +439,6 @@ export class StoreRanges {
   lacks(id: number, index: number): boolean {
     const isBehind = ({ rangeId, appliedIndex }: Replica) => rangeId === id && appliedIndex < index;
     const isHere = this.raft.replica(id)?.state !== undefined;
-    return this.replicated.some(({ ranges }) => (ranges.length === 0 ? !isHere : ranges.some(isBehind)));
+    return this.replicated.some(({ directory }) => directory.ranges.length === 0 ? !isHere : directory.replicas.some(isBehind));
   }
 }

@@ -33,7 +33,7 @@ export class StoreCluster {
       const descriptor: Descriptor = { ...first, level, members, nextReplica: voters + 1 };
       for (const { ranges } of this.stores) ranges.raft.bootstrap(descriptor);
     }
-    this.until(() => this.stores.every(({ ranges }) => ranges.isStored));
+    this.until(() => this.stores.every(({ ranges }) => ranges.isStored && ranges.isLed));
   }
 
   /** One more store, which has nothing yet. */

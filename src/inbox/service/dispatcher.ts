@@ -1,8 +1,7 @@
-import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
+import { type ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
 import {
   countPushed,
-  PullReader,
   skipTarget,
   writeLost,
   writePush,
@@ -14,14 +13,15 @@ import type { KvReader } from '../../kv/engine/engine.js';
 import type { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 
-/** The delivery state of a connection on this node that owns a session. */
-class Owner {
+/** The delivery state of a connection that owns a session. */
+export class Owner {
+  /** The connection's mqtt thread, or a negative number for the pull of another gateway (pull-server.ts). */
   readonly peer: number;
   readonly attachment: number;
   /** The sequence number of the next message to push. */
-  cursor = 1;
+  cursor: number;
   /** The number of messages that the connection may still be sent. */
-  credit = 0;
+  credit: number;
   /** True while the connection is listed in `pumping`, waiting for messages to be read from storage. */
   isPumping = false;
   /** True if messages were pushed in this turn. The saved cursor and credit are restored if the transaction fails. */
@@ -29,7 +29,9 @@ class Owner {
   savedCursor = 1;
   savedCredit = 0;
 
-  constructor(peer: number, attachment: number) {
+  constructor(peer: number, attachment: number, cursor: number, credit: number) {
+    this.cursor = cursor;
+    this.credit = credit;
     this.peer = peer;
     this.attachment = attachment;
   }
@@ -37,17 +39,19 @@ class Owner {
 
 const PUMP_MESSAGES_MAX = 256;
 const PUMP_BYTES_MAX = 256 * 1024;
+/** Once a turn has produced this much, other gateways get their messages from storage in later turns. */
+const REMOTE_BYTES_MAX = 1024 * 1024;
 
 export interface DispatcherOptions {
   readonly send: FrameSender;
-  /** Returns true while frames for the peer are waiting because its ring is full. */
+  /** Returns true while frames for the peer are waiting because its ring or its window is full. */
   readonly congested: (peer: number) => boolean;
   /** Reports queued messages that have expired, so that they are removed like acknowledged ones. */
-  readonly expired: (attachment: number, seqs: readonly number[]) => void;
+  readonly expired: (session: Session, seqs: readonly number[]) => void;
 }
 
 /**
- * Pushes queued messages to this node's connections from the local replica. If a connection is caught up and has
+ * Pushes queued messages from the local replicas, to this node's connections and to other gateways. If a connection is caught up and has
  * credit, a message goes out straight from the log entry that brings it, at the end of the turn. Otherwise the message
  * waits for a PULL and is read back from storage. Each turn reads at most `PUMP_MESSAGES_MAX` messages per connection
  * and `PUMP_BYTES_MAX` in total, and none for a thread whose ring is full.
@@ -64,7 +68,6 @@ export class Dispatcher {
   /** The connection to which the batch's last frame pushes messages, and the offset of that frame's count field. */
   private lastPush: Owner | undefined;
   private lastPushCountAt = 0;
-  private readonly pull = new PullReader();
   private readonly value = new Reader();
   private readonly message = new Message();
   private readonly expiredSeqs: number[] = [];
@@ -74,23 +77,26 @@ export class Dispatcher {
     this.options = options;
   }
 
-  attach(peer: number, attachment: number): void {
-    this.owners.set(attachment, new Owner(peer, attachment));
+  attach(peer: number, attachment: number, cursor: number, credit: number): Owner {
+    const owner = new Owner(peer, attachment, cursor, credit);
+    this.owners.set(attachment, owner);
+    if (credit > 0) this.pumpLater(owner);
+    return owner;
   }
 
-  detach(attachment: number): void {
-    this.owners.delete(attachment);
-  }
-
-  attachmentsOf(peer: number): number[] {
-    return [...this.owners.values()].filter(owner => owner.peer === peer).map(({ attachment }) => attachment);
-  }
-
-  /** Handles INBOX_PULL, which grants a connection credit for more messages. */
-  grant(peer: number, body: ByteReader): void {
-    const { attachment, fromSeq, credit } = this.pull.over(body);
+  /** Stops the pushes for an attachment, and returns how far they have come. */
+  detach(attachment: number): Owner | undefined {
     const owner = this.owners.get(attachment);
-    if (owner?.peer !== peer) return;
+    this.owners.delete(attachment);
+    return owner;
+  }
+
+  ownerOf(attachment: number): Owner | undefined {
+    return this.owners.get(attachment);
+  }
+
+  /** Adds to a connection's credit, and sets its cursor unless `fromSeq` is 0. */
+  grant(owner: Owner, fromSeq: number, credit: number): void {
     owner.credit += credit;
     if (fromSeq !== 0) owner.cursor = fromSeq;
     this.pumpLater(owner);
@@ -103,6 +109,8 @@ export class Dispatcher {
     const owner = this.owners.get(session.attachment);
     if (owner === undefined || owner.credit === 0) return;
     if (owner.cursor !== seq || owner.isPumping) return this.pumpLater(owner);
+    if (owner.peer < 0 && (this.out.bytes > REMOTE_BYTES_MAX || this.options.congested(owner.peer)))
+      return this.pumpLater(owner);
     if (!owner.isTouched) {
       owner.isTouched = true;
       owner.savedCursor = owner.cursor;
@@ -131,7 +139,8 @@ export class Dispatcher {
     return frame;
   }
 
-  private pumpLater(owner: Owner): void {
+  /** Makes the next turn look for stored messages. */
+  pumpLater(owner: Owner): void {
     if (owner.isPumping) return;
     owner.isPumping = true;
     this.pumping.push(owner);
@@ -165,19 +174,11 @@ export class Dispatcher {
     this.send();
   }
 
-  get attachments(): Iterable<number> {
-    return this.owners.keys();
-  }
-
-  /** Notifies the connections that have lost their sessions, which would otherwise wait for messages for ever. */
-  notifyLost(attachments: Iterable<number>, sessions: Sessions): void {
-    for (const attachment of attachments) {
-      const peer = this.owners.get(attachment)?.peer;
-      if (peer === undefined || sessions.attached.has(attachment)) continue;
-      this.owners.delete(attachment);
-      writeLost(this.out.begin(peer, OP.INBOX_MESSAGES, 0), attachment);
-      this.out.end();
-    }
+  /** Tells a connection that it has lost its session, because it would otherwise wait for messages for ever. */
+  notifyLost({ peer, attachment }: Owner): void {
+    this.owners.delete(attachment);
+    writeLost(this.out.begin(peer, OP.INBOX_MESSAGES, 0), attachment);
+    this.out.end();
     this.send();
   }
 
@@ -231,7 +232,7 @@ export class Dispatcher {
     owner.cursor = last + 1;
     owner.credit -= sent;
     if (this.expiredSeqs.length === 0) return;
-    this.options.expired(owner.attachment, this.expiredSeqs);
+    this.options.expired(session, this.expiredSeqs);
     this.expiredSeqs.length = 0;
   }
 

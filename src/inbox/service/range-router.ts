@@ -3,22 +3,22 @@ import { STATUS } from '../../contract/contract.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { readInsertSpans } from '../../contract/spans.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
-import { isMovedOutInAny } from '../../kv/coprocessor/placements.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, onlyKey, wholeService } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type {
-  CommandEncoder,
   Outputs,
   RangeProposer,
   RangeRequest,
 } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import { NUMBERED_VERSION } from '../../kv/replicated/records.js';
+import type { Replica } from '../../kv/replicated/replica.js';
+import type { Attachments, Connection } from './attachments.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { INBOX_COMMAND, INSERTED, OWNER_BYTES } from '../state/commands.js';
-import { type Client, InboxKeys } from '../state/keys.js';
+import { INBOX_COMMAND } from '../state/commands.js';
+import { InboxKeys } from '../state/keys.js';
 import type { Stamp } from '../state/publisher-dedup.js';
 import { nameOf, type Sessions } from '../state/sessions.js';
 import { type Chunk, EVERYBODY } from '../state/subscriber-chunks.js';
@@ -28,8 +28,6 @@ import { KeyCommand, PublisherLines } from './publisher-lines.js';
 import { ReplicatedDelivery } from './replicated-delivery.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
-/** The number of attachment numbers that one NUMBERS command reserves. */
-const ATTACHMENT_BLOCK = 1024;
 /** The commands of a connection that must not overtake its messages. */
 const IN_ORDER: ReadonlySet<number> = new Set([
   INBOX_COMMAND.SUBSCRIBE,
@@ -41,14 +39,12 @@ interface RouterContext {
   readonly engine: KvReader;
   readonly reads: RangeReads;
   readonly nowMs: () => number;
+  readonly attachments: Pick<Attachments, 'get'>;
+  /** Returns true if this store does the background work of a replica's range. */
+  readonly sweeps: (replica: Replica) => boolean;
   readonly monotonicMs: () => number;
   /** Answers a command as one that has timed out. */
   readonly timedOut: (caller: number, callId: number, command: ByteReader) => unknown;
-}
-
-/** A connection of this gateway that owns a session. */
-interface Attached extends Omit<Stamp, 'nowMs'> {
-  readonly attachment: number;
 }
 
 /**
@@ -67,11 +63,9 @@ export class RangeRouter {
   private readonly keys = new InboxKeys();
   private readonly reader = new ByteReader();
   private readonly insertion = new InsertReader();
-  /** The blocks of attachment numbers that the first range has reserved for this store. */
-  private readonly blocks: { next: number; readonly last: number }[] = [];
   private readonly lines = new PublisherLines();
   /** The connections whose further messages are refused, because they have detached or are about to be closed. */
-  private readonly closed = new WeakMap<Attached, number>();
+  private readonly closed = new WeakSet<Connection>();
   private readonly deliveryContext: DeliveryContext;
   private readonly replicated: ReplicatedDelivery;
 
@@ -106,10 +100,6 @@ export class RangeRouter {
     return this.sessions;
   }
 
-  coprocessorFor({ tenant, clientId }: Client): InboxCoprocessor | undefined {
-    return this.proposer.coprocessorFor(this.keys.client(tenant, clientId));
-  }
-
   route(routed: RangeRequest): void {
     const { proposer } = this;
     const { command } = routed;
@@ -120,8 +110,6 @@ export class RangeRouter {
         return this.insert(routed, EVERYBODY, body.position);
       case INBOX_COMMAND.INSERT_CHUNK:
         return this.insert(routed, { from: body.text(), to: body.text() }, body.position);
-      case INBOX_COMMAND.ATTACH:
-        return this.attach(routed, this.clientAt(command, 1 + OWNER_BYTES));
       case INBOX_COMMAND.DETACH:
       case INBOX_COMMAND.SUBSCRIBE:
       case INBOX_COMMAND.UNSUBSCRIBE:
@@ -152,62 +140,19 @@ export class RangeRouter {
     return this.sessions.tenantStates.get(tenant)?.span ?? this.keys.ofTenant(tenant);
   }
 
-  private attachedAs(attachment: number): Attached | undefined {
-    return (this.loadedSessions ?? this.sessions).attached.get(attachment);
-  }
-
   private end(routed: RangeRequest, status: number): void {
     this.proposer.finish(routed, Uint8Array.of(status));
   }
 
-  /**
-   * Infers a command's output when this replica caught up by snapshot and never applied the command. The range may have
-   * refused the command, unless the connection still owns its session: a lost session is never regained. `body` is the
-   * request's body.
-   */
-  inferOutput(kind: number, body: ByteReader): ByteReader {
-    const status = kind === INBOX_COMMAND.DETACH ? STATUS.OK : this.inferStatus(kind, body);
-    return new ByteReader(
-      kind === INBOX_COMMAND.INSERT && status === STATUS.OK ? INSERTED : Uint8Array.of(status),
-    );
-  }
-
-  private inferStatus(kind: number, body: ByteReader): number {
-    const attached = this.loadedSessions?.attached;
-    if (attached === undefined) return STATUS.UNAVAILABLE;
-    if (kind !== INBOX_COMMAND.INSERT) return attached.has(body.u53()) ? STATUS.OK : STATUS.GONE;
-    const { tenant, source } = this.insertion.over(body);
-    if (source !== 0 && !attached.has(source)) return STATUS.GONE;
-    return isMovedOutInAny(this.proposer.coprocessors, tenant) ? STATUS.NO_QUORUM : STATUS.OK;
-  }
-
   // -- Connections ---------------------------------------------------------------------------------------------
-
-  private attach(routed: RangeRequest, key: Uint8Array): void {
-    const { proposer, blocks } = this;
-    const block = blocks.at(-1);
-    if (block === undefined) {
-      const ask: CommandEncoder = writer => writer.u8(INBOX_COMMAND.NUMBERS).u32(ATTACHMENT_BLOCK);
-      return proposer.scatter(routed, onlyKey(ALL.start), ask, ([output]) => {
-        const last = output && new ByteReader(output).u53();
-        if (last !== undefined) blocks.push({ next: last - ATTACHMENT_BLOCK + 1, last });
-        this.attach(routed, key);
-      });
-    }
-    const attachment = block.next++;
-    if (attachment === block.last) blocks.pop();
-    const write: CommandEncoder = writer =>
-      writer.u8(INBOX_COMMAND.ATTACH_AS).u53(attachment).raw(routed.command, 1);
-    proposer.scatter(routed, onlyKey(key), write, ([output]) => proposer.finish(routed, output));
-  }
 
   private routeByAttachment(routed: RangeRequest, body: ByteReader): void {
     const { proposer } = this;
     const [kind] = routed.command;
-    const session = this.attachedAs(body.u53());
+    const session = this.context.attachments.get(body.u53());
     if (session === undefined) {
       if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return this.end(routed, STATUS.GONE);
-      // The local replica may be behind, and nobody retries a DETACH or an ACKED, so send the command to all ranges.
+      // The connection has attached through another store, and nobody retries a DETACH or an ACKED.
       return this.broadcast(routed, ALL);
     }
     const { tenant, clientId, attachment } = session;
@@ -242,7 +187,7 @@ export class RangeRouter {
 
   // -- Messages ------------------------------------------------------------------------------------------------
 
-  private stampOf({ tenant, clientId, instance, lastAttachment }: Attached): Stamp {
+  private stampOf({ tenant, clientId, instance, lastAttachment }: Connection): Stamp {
     return { tenant, clientId, instance, lastAttachment, nowMs: this.context.nowMs() };
   }
 
@@ -253,8 +198,8 @@ export class RangeRouter {
     const tenantSpan = this.spanOf(tenant);
     const isInOneRange = proposer.countIn(tenantSpan) === 1;
     if (isInOneRange && lines.isEmpty) return proposer.forward(request, tenantSpan.start);
-    const session = source === 0 ? undefined : this.attachedAs(source);
-    if (source !== 0 && (session === undefined || this.closed.get(session) === source))
+    const session = source === 0 ? undefined : this.context.attachments.get(source);
+    if (source !== 0 && (session === undefined || this.closed.has(session)))
       return this.end(request, STATUS.GONE);
     const name = nameOf(tenant, session?.clientId ?? body.publisher);
     if (isInOneRange && !lines.find(name)?.hasWaiting) return proposer.forward(request, tenantSpan.start);
@@ -268,8 +213,8 @@ export class RangeRouter {
   }
 
   private close(attachment: number): void {
-    const session = this.attachedAs(attachment);
-    if (session !== undefined) this.closed.set(session, attachment);
+    const session = this.context.attachments.get(attachment);
+    if (session !== undefined) this.closed.add(session);
   }
 
   private refuse(request: RangeRequest): void {
@@ -285,9 +230,10 @@ export class RangeRouter {
     this.lines.forget(caller);
   }
 
-  /** Proposes to delete obsolete publisher entries. One store calls it about once a second. */
+  /** Proposes to delete obsolete publisher entries of the swept ranges. Call it about once a second. */
   sweep(): void {
     const { proposer, context } = this;
-    for (const coprocessor of proposer.coprocessors) sweepPublishers({ ...context, proposer }, coprocessor);
+    for (const replica of proposer.directory.replicas)
+      if (context.sweeps(replica)) sweepPublishers({ ...context, proposer }, replica.state!.coprocessor as InboxCoprocessor);
   }
 }

@@ -1,5 +1,11 @@
-/** The kinds of READ requests (kv/propose/range-reads.ts) that a session range answers. */
+/** The kinds of READ requests that ranges of sessions answer (kv/propose/range-reads.ts). */
 export const READ = {
+  /** Asks whether a client has anything stored (claims.ts). Body: that of INBOX_ATTACH [u8 isKnown, u53 newest]. */
+  CLIENT: 1,
+  /** Is answered once no will of the client is being published. Body: that of INBOX_ATTACH. */
+  WILL_PUBLISHED: 2,
+  /** Asks for the sessions of a store's earlier incarnations (restart.ts). Body: u53 incarnation [u8 any, u8 isAlone]. */
+  EARLIER: 3,
   /** Chooses a member of a shared group. Layout: tenant, text group, u32 draw, u8 QoS, u8 retain [optional Target]. */
   MEMBER: 20,
   /** Cuts a topic's subscribers into chunks. Layout: tenant, topic, u32 chunk size [any number of client ids]. */

@@ -5,15 +5,8 @@ import { LimitedLog } from '../../base/limited-log.js';
 import { type CounterBlock, QUEUED, QUEUED_BYTES, SESSIONS } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import {
-  NOT_ATTACHED,
-  readAttach,
-  readAttached,
-  WILL,
-  writeAttached,
-  writeDetach,
-} from '../../contract/inbox.js';
-import { writeSeqs } from '../../contract/inbox-messages.js';
+import { WILL, writeDetach } from '../../contract/inbox.js';
+import { PullReader, writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
@@ -24,18 +17,27 @@ import {
   type Placements,
 } from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
+import { onlyKey } from '../../kv/kv.js';
+import type { GatewayWire } from '../../kv/propose/gateway-wire.js';
+import type { RaftStore } from '../../kv/replicated/raft-store.js';
+import type { Replica } from '../../kv/replicated/replica.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import { ONCE_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
-import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
+import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND } from '../state/commands.js';
 import type { QueueJournal } from '../state/journal.js';
-import { ATTACH, type SessionEnd } from '../state/lifecycle.js';
+import type { SessionEnd } from '../state/lifecycle.js';
 import type { InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
-import { nameOf, Sessions } from '../state/sessions.js';
+import { Sessions } from '../state/sessions.js';
+import { AttachmentNumbers } from './attachment-numbers.js';
+import { Attachments, type Connection } from './attachments.js';
+import { Claims } from './claims.js';
+import { PullServer } from './pull-server.js';
+import { Restart } from './restart.js';
 import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
 import { Dispatcher } from './dispatcher.js';
 import { serveMember } from './group-members.js';
@@ -76,69 +78,68 @@ export interface InboxServiceOptions {
   readonly chunkSessions?: number | undefined;
 }
 
-/** An ATTACH that waits until an earlier will of its client has been published. */
-interface Parked {
-  readonly name: string;
-  readonly peer: number;
-  readonly callId: number;
-  readonly body: Buffer;
-  readonly dueMs: number;
-}
-
 /** The peer number of a command that the store proposed itself, or whose caller is gone. */
 const SELF = -1;
 /** From this range version on (RANGE_VERSION in kv/replicated/records.ts), all replicas understand INSERT_CHUNK. */
 const CHUNKS_VERSION = 3;
-/**
- * A superseded ATTACH older than this is not retried. Its client may have given up, and a retry would end the newer
- * session.
- */
-const SUPERSEDED_RETRY_MS = 1000;
-/** Commands from this thread's previous incarnation may still be applied for this long after a restart. */
-const PREVIOUS_INCARNATION_MS = 60_000;
 const EXPIRY_LINES_PER_SECOND_MAX = 20;
 
+const UNAVAILABLE = Uint8Array.of(STATUS.UNAVAILABLE);
+
+/** The parts of the store that exist only once it is open. */
+export interface OpenStore {
+  readonly store: RaftStore;
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly readBarrier: ReadBarrier;
+  readonly reads: RangeReads;
+  readonly wire: GatewayWire;
+}
+
 /**
- * Serves the persistent-session requests of this node's mqtt threads. Each request becomes a command to the cluster's
- * ranges, and is answered when the local replica has applied it. `Dispatcher` pushes messages to this node's
- * connections from the local replica, and the leader's `Sweeper` does the background work.
+ * Joins the two roles that a store has for persistent sessions.
  *
- * A connection that has no stored session and asks for none costs no command.
+ * As the *gateway* of its mqtt threads, it turns each request into commands to the ranges concerned, local or remote,
+ * and replies when they are applied. `Claims` handles ATTACH, and `Attachments` gets the connections their messages.
+ *
+ * As the holder of replicas, it serves all gateways: `Dispatcher` and `PullServer` push queued messages, and `Sweeper`
+ * does the background work of the ranges that it leads.
  */
 export class InboxService implements RangeProposerOwner, ApplyListener {
-  /** The proposer is set by `open`, after construction, because it needs this service as its owner. */
+  /** These parts are made by `open`, because opening the store already needs this service. */
   proposer!: RangeProposer<InboxCoprocessor>;
   reads!: RangeReads;
+  attachments!: Attachments;
+  private claims!: Claims;
+  private numbers!: AttachmentNumbers;
+  private pullServer!: PullServer;
+  private restart!: Restart;
+  private sweeper!: Sweeper;
   private readBarrier!: ReadBarrier;
   private router!: RangeRouter;
   readonly memory: Sessions;
   private readonly options: InboxServiceOptions;
   private readonly dispatcher: Dispatcher;
-  private readonly sweeper: Sweeper;
   /** Tells match threads which filters the stored sessions subscribe to. */
   readonly filters: StoredFilters;
   private readonly fanout: ChunkedFanout;
   private readonly out = new FrameBatch();
   readonly prelude: Buffer;
-  private readonly parked = new BoundedWait<Parked>(({ peer, callId }) =>
-    this.reply(peer, callId, STATUS.UNAVAILABLE),
-  );
   /** The delayed refusals of INSERT requests for tenants that have moved out. */
   private readonly refused = new BoundedWait<DelayedRefusal>(
     ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
     DELAYED_REFUSALS_MAX,
   );
   private readonly expiryLog: LimitedLog;
-  private claims = 0;
+  private readonly pull = new PullReader();
   private hasStarted = false;
   /** The attachments that may have lost their sessions. They may belong to this node or to another. */
   private lost: number[] = [];
-  private detachPreviousUntilMs = 0;
   /** True once the local replicas hold everything that was stored before this node started. */
-  isComplete = false;
+  private isCaughtUp = false;
+  private isCatchingUp = false;
 
   constructor(options: InboxServiceOptions) {
-    const { limits, mqttPeers, seed, send, congested } = options;
+    const { limits, send, congested } = options;
     this.options = options;
     this.memory = new Sessions(
       options.journal,
@@ -147,13 +148,14 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       () => this.reset(),
       options.stored,
     );
-    const submit = (write: (command: ByteWriter) => void) => this.submit(write);
-    this.sweeper = new Sweeper(mqttPeers, seed, submit);
     this.dispatcher = new Dispatcher({
-      send,
-      congested,
-      expired: (attachment, seqs) =>
-        this.submit(command => writeSeqs(command.u8(INBOX_COMMAND.ACKED), attachment, seqs), true),
+      send: (peer, bytes, start, end) => (peer < 0 ? this.pullServer.send(peer, bytes, start, end) : send(peer, bytes, start, end)),
+      congested: peer => (peer < 0 ? this.pullServer.congested(peer) : congested(peer)),
+      expired: ({ tenant, clientId, attachment }, seqs) => {
+        const command = new ByteWriter(64).u8(INBOX_COMMAND.ACKED);
+        writeSeqs(command, attachment, seqs);
+        this.proposer.submitIn(onlyKey(this.memory.keys.client(tenant, clientId)), command.view(), true);
+      },
     });
     this.filters = new StoredFilters(send);
     const warn = (fields: object, message: string) => options.log.warn(fields, message);
@@ -180,12 +182,33 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       .copy();
   }
 
-  open(proposer: RangeProposer<InboxCoprocessor>, readBarrier: ReadBarrier, reads: RangeReads): void {
+  open({ store, proposer, readBarrier, reads, wire }: OpenStore): void {
+    const { options, dispatcher } = this;
+    const { directory } = proposer;
+    const sessions = () => this.localSessions;
     this.reads = reads;
     this.proposer = proposer;
     this.readBarrier = readBarrier;
+    const lost = (attachment: number) => this.sessionLost(attachment);
+    const pullServer = new PullServer({ store, directory, wire, readBarrier, dispatcher, sessions, lost });
+    const attachments = new Attachments({ ...options, store, directory, wire, dispatcher, pullServer });
+    this.pullServer = pullServer;
+    this.attachments = attachments;
+    this.numbers = new AttachmentNumbers(proposer, options.monotonicMs);
+    this.claims = new Claims({
+      ...options,
+      proposer,
+      reads,
+      attachments,
+      sessions,
+      reply: (peer, callId, body) => this.replyWith(peer, callId, body),
+      detachOrphan: (connection, will) => this.detachOrphan(connection, will),
+    });
+    this.restart = new Restart({ ...options, proposer, reads, sessions });
+    this.sweeper = new Sweeper({ ...options, proposer });
+    const sweeps = (replica: Replica) => this.sweeper.sweeps(replica);
     const timedOut = this.timedOut.bind(this);
-    this.router = new RangeRouter(proposer, this.memory, { ...this.options, reads, timedOut });
+    this.router = new RangeRouter(proposer, this.memory, { ...options, attachments, sweeps, reads, timedOut });
     reads.serve(READ.MEMBER, read => serveMember(read, this.localSessions));
     reads.serve(READ.BOUNDS, read => serveBounds(read, this.localSessions));
     reads.serve(READ.NOTE, read => serveNote(read, this.localSessions, this.options.engine));
@@ -193,6 +216,14 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   get mustRoute(): boolean {
     return this.router.hasLines;
+  }
+
+  /**
+   * True once the store can serve its threads. A store that has all ranges waits until they have caught up, because it
+   * reports their filters.
+   */
+  get isComplete(): boolean {
+    return this.isCaughtUp || (this.proposer.directory.isGateway && !this.proposer.hasAllRanges);
   }
 
   /** Returns the up-to-date sessions, or undefined while a range has no local replica. */
@@ -207,7 +238,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   route(rangeRequest: RangeRequest): void {
-    this.router.route(rangeRequest);
+    if (rangeRequest.command[0] === INBOX_COMMAND.ATTACH) this.numbers.route(rangeRequest);
+    else this.router.route(rangeRequest);
   }
 
   /** Proposes a command for whose result no caller waits. */
@@ -257,62 +289,45 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
   handle(peer: number, op: number, callId: number, body: ByteReader): void {
-    if (op === OP.INBOX_PULL) return this.dispatcher.grant(peer, body);
+    if (op === OP.INBOX_PULL) {
+      const { attachment, fromSeq, credit } = this.pull.over(body);
+      return this.attachments.grant(peer, attachment, fromSeq, credit);
+    }
     const kind = COMMAND_OF[op]!;
     // Under overload, refuse only requests. Commands that record facts, such as ACKED and DETACH, must still be
     // proposed.
     const isFull = this.proposer.isFull || (this.fanout.isFull && kind === INBOX_COMMAND.INSERT);
     if (isFull && CANCELLABLE.has(kind)) return this.reply(peer, callId, STATUS.NO_QUORUM);
-    if (kind === INBOX_COMMAND.ATTACH) return this.attach(peer, callId, body);
+    if (kind === INBOX_COMMAND.ATTACH) return this.claims.attach(peer, callId, body);
+    if (this.isOfLost(kind, body)) return this.reply(peer, callId, STATUS.GONE);
     if (kind === INBOX_COMMAND.INSERT && this.fanout.take(peer, callId, body)) return;
     const command = this.proposer.begin(peer, callId).u8(kind);
     command.raw(body.bytes, body.position, body.end);
     this.proposer.end(op === OP.INBOX_ACKED);
   }
 
-  private attach(peer: number, callId: number, body: ByteReader): void {
-    const at = body.position;
-    const { tenant, clientId, expirySeconds, hasWill } = readAttach(body);
-    const kept = Buffer.from(body.bytes.subarray(at, body.end));
-    if (expirySeconds > 0 || hasWill) return this.claim(peer, callId, kept);
-    this.readBarrier.after(() => {
-      if (this.isUnknown(tenant, clientId)) this.replyWith(peer, callId, NOT_ATTACHED_REPLY);
-      else this.claim(peer, callId, kept);
-    });
-  }
-
-  /**
-   * Returns true if the client has nothing stored, or if that cannot be checked because a range has no local replica.
-   */
-  private isUnknown(tenant: string, clientId: string): boolean {
-    const { sessions } = this;
-    if (sessions === undefined) return true;
-    // The client's session may be in the store group to which its tenant has moved.
-    if (this.placements!.isMovedOut(tenant)) return false;
-    const isThere = sessions.load(tenant, clientId, this.options.engine) !== undefined;
-    return !isThere && !sessions.firedWills.has(nameOf(tenant, clientId));
-  }
-
-  private claim(peer: number, callId: number, body: Uint8Array): void {
-    this.claims = (this.claims + 1) >>> 0;
-    const coprocessor = this.router.coprocessorFor(readAttach(new ByteReader(body)));
-    const command = this.proposer.begin(peer, callId).u8(INBOX_COMMAND.ATTACH);
-    command.u53(this.options.store()).u53(this.proposer.incarnation).u32(this.claims);
-    command.u53(coprocessor?.meta.newest ?? 0).raw(body);
-    this.proposer.end();
+  /** Returns true for a DETACH or ACKED of a connection that has lost its session. It would go to all ranges. */
+  private isOfLost(kind: number, body: ByteReader): boolean {
+    if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return false;
+    const { position } = body;
+    const attachment = body.u53();
+    body.position = position;
+    return this.attachments.isLost(attachment);
   }
 
   // -- Results -------------------------------------------------------------------------------------------------
 
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     const kind = command.u8();
-    if (kind === INBOX_COMMAND.ATTACH) return this.attached(peer, callId, command, output);
-    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.chunkApplied(callId, command, output);
-    if (kind === INBOX_COMMAND.DETACH) this.dispatcher.detach(command.u53());
+    if (kind === INBOX_COMMAND.ATTACH) return this.claims.applied(peer, callId, command, output);
+    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.applied(callId, output ?? new ByteReader(UNAVAILABLE));
+    if (kind === INBOX_COMMAND.DETACH) this.attachments.remove(command.u53());
     else if (kind === INBOX_COMMAND.WILL_DONE)
       this.sweeper.willDone({ tenant: command.text(), clientId: command.text(), instance: command.u53() });
     if (peer === SELF || callId === 0) return;
-    const { bytes, position, end } = output ?? this.router.inferOutput(kind, command);
+    // Without its output, nobody knows whether the range has refused the command.
+    if (output === undefined) return this.reply(peer, callId, kind === INBOX_COMMAND.DETACH ? STATUS.OK : STATUS.UNAVAILABLE);
+    const { bytes, position, end } = output;
     // The tenant is moving, or has moved, to another store group.
     if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM) this.refuseLater(peer, callId);
     else this.out.reply(peer, callId, bytes, position, end);
@@ -322,51 +337,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.refused.push({ peer, callId, dueMs: this.options.monotonicMs() + TIMINGS.refuseAfterMs });
   }
 
-  private chunkApplied(number: number, command: ByteReader, output: ByteReader | undefined): void {
-    command.text();
-    command.text();
-    this.fanout.applied(number, output ?? this.router.inferOutput(INBOX_COMMAND.INSERT, command));
-  }
-
-  private attached(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
-    const owner = command.position;
-    command.position += OWNER_BYTES;
-    const at = command.position;
-    if (output === undefined) {
-      // The ATTACH was applied but its output was lost. Repeating it with the same owner fields returns the output
-      // again.
-      this.proposer.begin(peer, callId).u8(INBOX_COMMAND.ATTACH).raw(command.bytes, owner, command.end);
-      return this.proposer.end();
-    }
-    const outcome = output.u8();
-    if (outcome === ATTACH.SUPERSEDED) {
-      if (peer === SELF) return;
-      const isStale = this.options.nowMs() - readAttach(command).nowMs > SUPERSEDED_RETRY_MS;
-      if (isStale) return this.reply(peer, callId, STATUS.UNAVAILABLE);
-      return this.claim(peer, callId, command.bytes.subarray(at, command.end));
-    }
-    if (outcome === ATTACH.LATER) {
-      const { tenant, clientId } = readAttach(command);
-      const body = Buffer.from(command.bytes.subarray(at, command.end));
-      const dueMs = this.options.monotonicMs() + TIMINGS.refuseAfterMs;
-      if (peer !== SELF) this.parked.push({ name: nameOf(tenant, clientId), peer, callId, body, dueMs });
-      return;
-    }
-    const start = output.position;
-    output.u8();
-    const { attachment, sessionPresent } = readAttached(output);
-    if (peer === SELF) {
-      // The caller is gone. This ATTACH discarded any will of an existing session, so keep the new will in its place.
-      const will = sessionPresent ? WILL.KEEP : WILL.DISCARD;
-      if (attachment !== 0) this.detachOrphan(attachment, readAttach(command).expirySeconds, will);
-      return;
-    }
-    if (attachment !== 0) this.dispatcher.attach(peer, attachment);
-    this.out.reply(peer, callId, output.bytes, start, output.end);
-  }
-
   /** Detaches a session whose connection is gone. */
-  private detachOrphan(attachment: number, expirySeconds: number, will: number): void {
+  private detachOrphan({ attachment, expirySeconds }: Connection, will: number): void {
     const nowMs = this.options.nowMs();
     const detached = { attachment, expirySeconds, nowMs, will, sentSeq: Number.MAX_SAFE_INTEGER };
     this.submit(command => writeDetach(command.u8(INBOX_COMMAND.DETACH), detached));
@@ -403,7 +375,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   /** Also logs the messages that expire with a session. Every replica sees the end, so only the leader reports it. */
   sessionEnded(session: Session, reason: SessionEnd): void {
-    if (!this.proposer.leadsFirst) return;
+    if (!this.sweeper.sweeps(this.sweeper.replicaOf(session))) return;
     this.options.onSessionEnded?.(session, reason);
     const { tenant, clientId, queueMessages: messages, expirySeconds } = session;
     if (reason !== 'expired' || messages === 0) return;
@@ -414,78 +386,59 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   reset(): void {
-    this.lost = [...this.dispatcher.attachments];
     this.dispatcher.reset();
     this.filters.begin();
   }
 
   /** Sends the replies, pushes and wills that a turn has produced. Call it after each turn of the store. */
   turned(): void {
-    const { sessions, options, out } = this;
+    const { localSessions: sessions, options, out, attachments, pullServer } = this;
     this.fanout.turned();
-    if (sessions !== undefined) {
-      if (!this.hasStarted) this.begin();
-      this.dispatcher.settled(sessions, options.engine);
-      if (this.lost.length > 0) this.dispatcher.notifyLost(this.lost.splice(0), sessions);
-      if (this.parked.length > 0) this.unpark(sessions);
-      if (
-        this.sweeper.mayPublish(this.proposer.ranges[0]!, options.monotonicMs) &&
-        sessions.firedWills.size > 0
-      )
-        this.sweeper.publish(sessions, options.engine, out);
-    }
+    if (!this.hasStarted && this.proposer.directory.ranges.length > 0) this.begin();
+    this.catchUp();
+    pullServer.follow();
+    attachments.follow();
+    this.dispatcher.settled(sessions, options.engine);
+    this.claims.turned(sessions);
+    this.sweeper.publish(sessions, options.engine, out);
     this.filters.flush(this.proposer.coprocessors[0]);
     if (out.count > 0) out.sendAll(options.send);
+    // A connection must have the reply to its ATTACH before it can understand this.
+    if (this.lost.length > 0) this.notifyLost(sessions);
+    pullServer.flush();
+    attachments.flush();
   }
 
-  /** Starts to catch up with the leaders, once all ranges have local replicas. */
+  private notifyLost({ attached }: Sessions): void {
+    for (const attachment of this.lost.splice(0)) {
+      const owner = this.dispatcher.ownerOf(attachment);
+      // A failed transaction may have undone the loss.
+      if (owner === undefined || attached.has(attachment)) continue;
+      this.dispatcher.notifyLost(owner);
+      if (owner.peer >= 0) this.attachments.lost(attachment);
+    }
+  }
+
   private begin(): void {
     this.hasStarted = true;
-    // The subscriptions are complete only when all earlier commits have been applied locally, so wait without a
-    // time-out.
-    this.readBarrier.after(() => this.complete(), Number.POSITIVE_INFINITY);
+    this.restart.begin();
   }
 
-  private complete(): void {
-    this.isComplete = true;
-    this.detachPreviousUntilMs = this.options.monotonicMs() + PREVIOUS_INCARNATION_MS;
-    this.filters.complete();
-    const { sessions } = this;
-    this.options.stored?.complete();
-    const [range] = this.proposer.ranges;
-    this.detachPrevious(range?.descriptor?.members.length === 1 && (sessions?.deferredWills.size ?? 0) > 0);
-  }
-
-  /**
-   * Detaches the sessions of this thread's previous incarnation. Proposes nothing if there are none: if two ranges were
-   * bootstrapped separately, only one that was never written to can be discarded.
-   */
-  private detachPrevious(isAlone: boolean): void {
-    const { proposer, options, sessions } = this;
-    const self = options.store();
-    let hasAny = isAlone;
-    for (const session of sessions?.attached.values() ?? [])
-      if (session.store === self && session.storeIncarnation !== proposer.incarnation) hasAny = true;
-    if (!hasAny) return;
-    this.submit(command =>
-      command
-        .u8(INBOX_COMMAND.DETACH_STORE)
-        .u53(self)
-        .u53(proposer.incarnation)
-        .u53(options.nowMs())
-        .u8(isAlone ? 1 : 0),
-    );
-  }
-
-  private unpark(sessions: Sessions): void {
-    for (const { peer, callId, body } of this.parked.take(({ name }) => !sessions.firedWills.has(name)))
-      this.claim(peer, callId, body);
-    this.parked.refuseOverdue(this.options.monotonicMs());
+  /** Completes the stored filters once all ranges are local and have applied all earlier commits. */
+  private catchUp(): void {
+    if (this.isCatchingUp || !this.proposer.hasAllRanges) return;
+    this.isCatchingUp = true;
+    this.readBarrier.after(() => {
+      this.isCaughtUp = true;
+      this.filters.complete();
+      this.memory.refresh(this.options.engine);
+      this.options.stored?.complete();
+    }, Number.POSITIVE_INFINITY);
   }
 
   /** True if the service needs another turn even if no frame arrives. */
   get behind(): boolean {
-    return (this.dispatcher.behind && this.proposer.hasAllRanges) || this.fanout.behind || this.out.count > 0;
+    return this.dispatcher.behind || this.attachments.pending || this.lost.length > 0 || this.fanout.behind || this.out.count > 0;
   }
 
   // -- Ticks and lost threads ----------------------------------------------------------------------------------
@@ -495,20 +448,23 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.sweeper.answered(peer, callId, body, this.out);
   }
 
-  /** Runs the periodic work of the inbox. Call it about once a second. */
+  /** Handles retries and time-outs. Call it ten times a second. */
   tick(): void {
-    const { sessions, options } = this;
+    this.numbers.tick();
+    this.attachments.tick();
+    this.pullServer.tick();
+  }
+
+  /** Runs the periodic work of the inbox. Call it about once a second. */
+  second(): void {
+    const { options } = this;
     const nowMs = options.nowMs();
     this.dispatcher.nowMs = nowMs;
     this.refused.refuseOverdue(options.monotonicMs());
-    if (options.monotonicMs() < this.detachPreviousUntilMs) this.detachPrevious(false);
-    if (sessions === undefined || !this.proposer.leadsFirst || this.proposer.isBehind) return;
-    this.sweeper.tick(sessions, this.proposer.coprocessors[0]!.meta, nowMs);
+    if (this.hasStarted) this.restart.second();
+    if (this.proposer.isBehind) return;
+    this.sweeper.tick(this.localSessions, nowMs);
     this.router.sweep();
-    const gone = new Set<number>();
-    for (const { store } of sessions.attached.values()) if (options.isGone(store)) gone.add(store);
-    for (const store of gone)
-      this.submit(command => command.u8(INBOX_COMMAND.DETACH_STORE).u53(store).u53(0).u53(nowMs).u8(0));
   }
 
   /** Detaches the sessions and drops the pending requests of an mqtt thread that has died. */
@@ -517,13 +473,10 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.router.forget(peer);
     this.sweeper.peerLost(peer, this.out);
     this.fanout.peerLost(peer);
-    this.parked.take(one => one.peer === peer);
+    this.claims.peerLost(peer);
+    this.numbers.peerLost(peer);
     this.refused.take(one => one.peer === peer);
-    for (const attachment of this.dispatcher.attachmentsOf(peer)) {
-      this.dispatcher.detach(attachment);
-      const session = this.memory.attached.get(attachment);
-      if (session !== undefined) this.detachOrphan(attachment, session.expirySeconds, WILL.KEEP);
-    }
+    for (const connection of this.attachments.peerLost(peer)) this.detachOrphan(connection, WILL.KEEP);
   }
 
   /** Publishes a will for the store of a node that has no mqtt threads. `body` is the body of an INBOX_WILL frame. */
@@ -531,9 +484,3 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.sweeper.publishFor({ peer, callId }, body, this.out);
   }
 }
-
-const NOT_ATTACHED_REPLY = (() => {
-  const writer = new ByteWriter(64).u8(STATUS.OK);
-  writeAttached(writer, NOT_ATTACHED);
-  return writer.copy();
-})();

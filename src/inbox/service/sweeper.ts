@@ -1,20 +1,28 @@
-import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
+import { type ByteReader, ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
+import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
+import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
+import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
-import { KIND } from '../state/keys.js';
+import { type Client, InboxKeys, KIND } from '../state/keys.js';
 import { numberOfWill } from '../state/lifecycle.js';
-import type { RangeMeta } from '../state/range-meta.js';
 import { REKEYED_MAX } from '../state/rekey.js';
 import { type FiredWill, nameOf, type Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
 
-/** Proposes a command for whose result no caller waits. */
-export type Submit = (write: (command: ByteWriter) => void) => void;
+export interface SweeperContext {
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly mqttPeers: readonly number[];
+  /** It must differ for each incarnation of this thread, so that a reply to an earlier one matches no new call. */
+  readonly seed: number;
+  isGone(store: number): boolean;
+  monotonicMs(): number;
+}
 
 const TENANTS_PER_TICK = 512;
 const DUE_PER_TICK = 1000;
@@ -48,14 +56,16 @@ interface Call {
 }
 
 /**
- * Runs the inbox's background work on the leader of the first range, about once a second. It expires sessions, deletes
- * their entries, and has an mqtt thread publish their wills, on the same node if possible. Receivers drop a will that a
- * previous leader has already published (contract/will.ts), but shared groups of clean sessions cannot. For their sake
- * a new leader gives its predecessor time to report the wills that it has published.
+ * Runs the background work of the ranges that this store leads, about once a second. It expires sessions, deletes their
+ * entries, detaches those of gateways that are gone, and has an mqtt thread publish their wills, on the same node if
+ * possible. Below GATEWAY_VERSION, the leader of the first range does this for all ranges.
+ *
+ * Receivers drop a will that a previous leader has already published (contract/will.ts), but shared groups of clean
+ * sessions cannot. For their sake a new leader gives its predecessor time to report the wills that it has published.
  */
 export class Sweeper {
+  private readonly context: SweeperContext;
   private readonly mqttPeers: readonly number[];
-  private readonly submit: Submit;
   private readonly calls = new Map<number, Call>();
   private lastCallId: number;
   private lastPeer = 0;
@@ -64,39 +74,73 @@ export class Sweeper {
   /** The position of the round-robin iteration over the tenants. */
   private round: Iterator<TenantState> | undefined;
   private ticks = 0;
-  private term = 0;
-  private mayPublishMs = 0;
+  /** The replicas that lead, each with its term and the time from which it may publish wills. */
+  private led = new Map<Replica, { readonly term: number; readonly publishesMs: number }>();
+  private seenChanges = 0;
   private readonly reader = new Reader();
+  private readonly keys = new InboxKeys();
 
-  /**
-   * `seed` must differ for each incarnation of this thread, so that a reply to an earlier incarnation matches no new
-   * call.
-   */
-  constructor(mqttPeers: readonly number[], seed: number, submit: Submit) {
-    this.mqttPeers = mqttPeers;
-    this.submit = submit;
-    this.lastCallId = seed;
+  constructor(context: SweeperContext) {
+    this.context = context;
+    this.mqttPeers = context.mqttPeers;
+    this.lastCallId = context.seed;
   }
 
-  tick(sessions: Sessions, first: RangeMeta, nowMs: number): void {
+  /** Returns the replica whose leader does the background work for the range of `replica`. */
+  private inCharge(replica: Replica | undefined): Replica | undefined {
+    const { proposer } = this.context;
+    return proposer.directory.isGateway ? replica : proposer.ranges[0];
+  }
+
+  sweeps(replica: Replica | undefined): boolean {
+    return this.inCharge(replica)?.isLeader === true;
+  }
+
+  replicaOf({ tenant, clientId }: Client): Replica | undefined {
+    return this.context.proposer.directory.replicaAt(this.keys.client(tenant, clientId));
+  }
+
+  tick(sessions: Sessions, nowMs: number): void {
+    const { proposer } = this.context;
+    const { directory } = proposer;
     this.ticks++;
+    if (!directory.replicas.some(replica => this.sweeps(replica))) return;
     let work = 0;
-    let rekeys = first.version < SPLIT_VERSION ? 0 : REKEYS_PER_TICK;
+    let rekeys = directory.version < SPLIT_VERSION ? 0 : REKEYS_PER_TICK;
     for (
       let left = Math.min(TENANTS_PER_TICK, sessions.tenantStates.size);
       left > 0 && work < DUE_PER_TICK;
       left--
     ) {
-      const { tenant, deadlines, byInstance } = this.nextOf(sessions);
-      const isMovedOut = first.placements.isMovedOut(tenant);
+      const { tenant, span, deadlines, byInstance } = this.nextOf(sessions);
       for (const [kind, command] of DEADLINE_COMMANDS) {
-        if (isMovedOut && kind !== KIND.GARBAGE) continue;
-        const due = deadlines.get(kind)?.due(nowMs, DUE_PER_TICK) ?? [];
+        const due = deadlines.get(kind)?.due(nowMs, DUE_PER_TICK, key => this.isOwn(key, tenant, kind)) ?? [];
         this.proposeDue(command, tenant, due, nowMs);
         work += due.length;
       }
-      for (let rest = isMovedOut ? 0 : byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
-        this.submit(writer => writer.u8(INBOX_COMMAND.REKEY).text(tenant));
+      if (byInstance === 0 || !this.isOwn(span.start, tenant, KIND.SESSION)) continue;
+      for (let rest = byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
+        proposer.submitTo(span.start, new ByteWriter(64).u8(INBOX_COMMAND.REKEY).text(tenant).view());
+    }
+    this.detachGone(sessions, nowMs);
+  }
+
+  /** Returns true if this store takes care of an entry. Only garbage is deleted after its tenant has moved out. */
+  private isOwn(key: Uint8Array, tenant: string, kind: number): boolean {
+    const replica = this.context.proposer.directory.replicaAt(key);
+    if (replica === undefined || !this.sweeps(replica)) return false;
+    return kind === KIND.GARBAGE || !(replica.state!.coprocessor as InboxCoprocessor).placements.isMovedOut(tenant);
+  }
+
+  private detachGone({ attached }: Sessions, nowMs: number): void {
+    const { proposer, isGone } = this.context;
+    const proposed = new Set<string>();
+    for (const session of attached.values()) {
+      const replica = isGone(session.store) ? this.replicaOf(session) : undefined;
+      if (replica === undefined || !this.sweeps(replica)) continue;
+      if (proposed.size === proposed.add(`${replica.rangeId} ${session.store}`).size) continue;
+      const command = new ByteWriter(32).u8(INBOX_COMMAND.DETACH_STORE).u53(session.store).u53(0);
+      proposer.submitIn(replica.heldBoundary!, command.u53(nowMs).u8(0).view());
     }
   }
 
@@ -108,36 +152,53 @@ export class Sweeper {
   }
 
   private proposeDue(command: number, tenant: string, due: readonly Uint8Array[], nowMs: number): void {
-    for (let i = 0; i < due.length; i += DUE_PER_COMMAND) {
-      const batch = due.slice(i, i + DUE_PER_COMMAND);
-      this.submit(writer => {
-        writer.u8(command);
+    const { proposer } = this.context;
+    const byReplica = new Map<Replica, Uint8Array[]>();
+    for (const key of due) {
+      const replica = proposer.directory.replicaAt(key)!;
+      if (byReplica.get(replica)?.push(key) === undefined) byReplica.set(replica, [key]);
+    }
+    for (const [{ heldBoundary }, keys] of byReplica)
+      for (let i = 0; i < keys.length; i += DUE_PER_COMMAND) {
+        const batch = keys.slice(i, i + DUE_PER_COMMAND);
+        const writer = new ByteWriter(1024).u8(command);
         if (command !== INBOX_COMMAND.COLLECT) writer.u53(nowMs);
         writer.u32(batch.length);
         for (const key of batch) writer.text(tenant).blob(key);
-      });
-    }
+        proposer.submitIn(heldBoundary!, writer.view());
+      }
   }
 
   // -- Wills ---------------------------------------------------------------------------------------------------
 
-  /** Returns true if this store leads the range and its wait as a new leader is over. Call it in every turn. */
-  mayPublish({ isLeader, raft }: Replica, nowMs: () => number): boolean {
-    if (isLeader && raft.term !== this.term) {
-      const { voters, learners } = raft.configuration;
-      this.term = raft.term;
-      this.mayPublishMs = voters.length + learners.length > 1 ? nowMs() + TIMINGS.newLeaderPauseMs : 0;
+  /** Notes since when each local replica leads. */
+  private followLeaders(): void {
+    const { proposer, monotonicMs } = this.context;
+    if (this.seenChanges === proposer.directory.changes) return;
+    this.seenChanges = proposer.directory.changes;
+    const before = this.led;
+    this.led = new Map();
+    for (const replica of proposer.directory.replicas) {
+      if (!replica.isLeader) continue;
+      const { term, configuration } = replica.raft;
+      const known = before.get(replica);
+      const isAlone = configuration.voters.length + configuration.learners.length === 1;
+      const publishesMs = isAlone ? 0 : monotonicMs() + TIMINGS.newLeaderPauseMs;
+      this.led.set(replica, known?.term === term ? known : { term, publishesMs });
     }
-    if (this.mayPublishMs > 0 && nowMs() >= this.mayPublishMs) this.mayPublishMs = 0;
-    return isLeader && this.mayPublishMs === 0;
   }
 
-  /** Asks mqtt threads to publish the wills that have fired. */
+  /** Asks mqtt threads to publish the wills that have fired. Call it in every turn. */
   publish(sessions: Sessions, reader: KvReader, out: FrameBatch): void {
+    this.followLeaders();
+    if (sessions.firedWills.size === 0 || this.led.size === 0) return;
+    const nowMs = this.context.monotonicMs();
     for (const wills of sessions.firedWills.values())
       for (const will of wills.values()) {
         if (this.calls.size >= IN_FLIGHT_MAX || this.mqttPeers.length === 0) return;
-        if ((this.retryTicks.get(idOf(will)) ?? 0) <= this.ticks)
+        if ((this.retryTicks.get(idOf(will)) ?? 0) > this.ticks) continue;
+        const leader = this.inCharge(this.replicaOf(will));
+        if (nowMs >= ((leader && this.led.get(leader))?.publishesMs ?? Number.POSITIVE_INFINITY))
           this.publishOne(will, sessions, reader, out);
       }
   }
@@ -180,10 +241,11 @@ export class Sweeper {
     if (requester !== undefined) return out.reply(requester.peer, requester.callId, Uint8Array.of(status));
     const { tenant, clientId, instance, number } = will!;
     // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
-    if (status === STATUS.OK || status === STATUS.FULL)
-      this.submit(writer =>
-        writer.u8(INBOX_COMMAND.WILL_DONE).text(tenant).text(clientId).u53(instance).u53(number),
-      );
+    if (status === STATUS.OK || status === STATUS.FULL) {
+      const { proposer } = this.context;
+      proposer.begin(NO_CALLER, 0).u8(INBOX_COMMAND.WILL_DONE).text(tenant).text(clientId).u53(instance).u53(number);
+      proposer.end();
+    }
     else this.retryTicks.set(idOf(will!), this.ticks + RETRY_TICKS);
   }
 

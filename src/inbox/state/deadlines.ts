@@ -29,13 +29,13 @@ export class Deadlines {
     if (keys.size === 0) this.later.delete(second);
   }
 
-  /** Returns up to `countMax` keys whose deadlines have passed. The keys stay in the index until `remove` is called. */
-  due(nowMs: number, countMax: number): Uint8Array[] {
+  /** Returns up to `countMax` wanted keys whose deadlines have passed. They stay in the index until they are removed. */
+  due(nowMs: number, countMax: number, isWanted: (key: Uint8Array) => boolean = () => true): Uint8Array[] {
     this.advanceTo(secondOf(nowMs));
     const due: Uint8Array[] = [];
     for (const name of this.current) {
       const key = Buffer.from(name, 'latin1');
-      if (dueMsOf(key) <= nowMs && due.push(key) === countMax) break;
+      if (dueMsOf(key) <= nowMs && isWanted(key) && due.push(key) === countMax) break;
     }
     return due;
   }

@@ -34,12 +34,16 @@ export const STOP_GRACE_MS = 60_000;
 
 /** The first byte of the output of an ATTACH command. */
 export const ATTACH = {
+  /** The reply follows, and then the session's u53 instance and u53 lastAttachment if it was attached. */
   DONE: 0,
   /**
    * An earlier session of the client has an unpublished will. The ATTACH must be repeated once the will is published.
    */
   LATER: 1,
-  /** Another connection has attached since this ATTACH was proposed. A caller that still waits must repeat it. */
+  /**
+   * Another connection has attached since this ATTACH was proposed. A caller that still waits must repeat it with the
+   * range's newest number, which follows as a u53.
+   */
   SUPERSEDED: 2,
 } as const;
 
@@ -87,7 +91,7 @@ export class SessionLifecycle {
       return;
     }
     if (session !== undefined && session.lastAttachment > seen) {
-      output.u8(ATTACH.SUPERSEDED);
+      output.u8(ATTACH.SUPERSEDED).u53(this.meta.newest);
       return;
     }
     if (session?.isAttached) this.lose(session, nowMs, writer);
@@ -159,6 +163,7 @@ export class SessionLifecycle {
       owed,
     };
     writeAttached(output.u8(STATUS.OK), attached);
+    output.u53(session.instance).u53(session.lastAttachment);
   }
 
   /** Prepares an existing session for a new connection by cancelling its expiry and its will. */

@@ -83,13 +83,13 @@ export class ProposalServer {
     if (replica === undefined || state === undefined || state.descriptor.epoch < address.rangeEpoch)
       return this.answer(session, sequence, OUTCOME.NOT_LEADER);
     // The state of a transaction that is not durable yet proves nothing.
-    if (store.isCommitting) return this.answer(session, sequence, OUTCOME.OVERLOADED);
-    if (state.sessions.lookup(session, sequence) !== SEQUENCE_STATE.NEW) {
+    const isDurable = !store.isCommitting;
+    if (isDurable && state.sessions.lookup(session, sequence) !== SEQUENCE_STATE.NEW) {
       const leader = replica.leaderStore;
       if (this.repeat(replica, session, sequence)) return;
       if (isOwn && leader !== 0) this.send(leader, address, entry);
       else this.answer(session, sequence, OUTCOME.NOT_LEADER);
-    } else if (state.descriptor.epoch > address.epoch) this.answer(session, sequence, OUTCOME.WRONG_RANGE);
+    } else if (isDurable && state.descriptor.epoch > address.epoch) this.answer(session, sequence, OUTCOME.WRONG_RANGE);
     else if (!isOwn && !replica.isLeader) this.answer(session, sequence, OUTCOME.NOT_LEADER);
     else {
       replica.proposeInOrder(session, sequence, lowest, address.epoch, commands);

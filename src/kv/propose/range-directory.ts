@@ -39,7 +39,7 @@ export class RangeDirectory {
   private local: readonly Replica[] | undefined;
   private listed: readonly RangeLocation[] | undefined;
   private listedVersion = 0;
-  private genesis = 0;
+  private listedGenesis = 0;
   /** The time at which the members of each range were last asked for its leader. */
   private readonly probedMs = new Map<number, number>();
   /** Rises whenever the ranges or their serving replicas may have changed. */
@@ -89,9 +89,14 @@ export class RangeDirectory {
     return this.ranges.length === 0 ? 0 : this.listedVersion;
   }
 
+  /** Identifies the bootstrap that the listed ranges descend from, or is 0 if none is listed. */
+  get genesis(): number {
+    return this.ranges.length === 0 ? 0 : this.listedGenesis;
+  }
+
   /** True if ranges may be served by other stores. */
   get isGateway(): boolean {
-    return this.version >= GATEWAY_VERSION;
+    return this.remote !== undefined && this.version >= GATEWAY_VERSION;
   }
 
   find(key: Uint8Array): RangeLocation | undefined {
@@ -104,7 +109,7 @@ export class RangeDirectory {
     const { range, epoch, stores, leader } = location;
     const replica = this.store.replica(range);
     if (replica?.descriptor?.epoch !== epoch) return leader === id ? 0 : leader;
-    if (this.remote === undefined || !this.isGateway || leader === 0) return id;
+    if (!this.isGateway || leader === 0) return id;
     return stores.includes(id) && !replica.isCatchingUp ? id : leader;
   }
 
@@ -115,6 +120,7 @@ export class RangeDirectory {
   }
 
   private list(): readonly RangeLocation[] {
+    this.local = undefined;
     const own = this.replicas.map(({ descriptor, raft, leaderStore }) => ({
       ...placeOf(descriptor!, raft.term, leaderStore),
       level: descriptor!.level,
@@ -134,8 +140,8 @@ export class RangeDirectory {
     if (locations.length === 0) return this.listedVersion;
     const { genesis } = locations[0]!;
     const lowest = Math.min(...locations.map(({ level }) => level ?? 0));
-    this.listedVersion = genesis === this.genesis ? Math.max(lowest, this.listedVersion) : lowest;
-    this.genesis = genesis;
+    this.listedVersion = genesis === this.listedGenesis ? Math.max(lowest, this.listedVersion) : lowest;
+    this.listedGenesis = genesis;
     return this.listedVersion;
   }
 

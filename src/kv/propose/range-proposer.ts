@@ -16,7 +16,7 @@ export interface RangeProposerOwner extends ProposalQueueOwner {
    * changed since the command was submitted.
    */
   route(request: RangeRequest): void;
-  /** True if commands must be routed even while the service has a single range. */
+  /** True while commands must be routed even if the service has a single range. */
   readonly mustRoute?: boolean;
 }
 
@@ -107,7 +107,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   private isFollowing = false;
   /** True if the queues that make no progress hold their share of the memory. */
   private isStalledFull = false;
-  private readonly staged = { caller: 0, callId: 0, command: new ByteWriter(1024) };
+  private readonly staged = { isUsed: false, caller: 0, callId: 0, command: new ByteWriter(1024) };
 
   /** `prelude` is a command that opens every log entry (see `ProposalQueue.prelude`). */
   constructor(
@@ -158,6 +158,12 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     const { ranges } = this.directory;
     const isLed = (location: RangeLocation) => this.directory.leaderOf(location) !== 0;
     return ranges.length > 0 && ranges.every(isLed);
+  }
+
+  /** True if the store is of use to its clients. A gateway is, as long as any of the ranges has a leader. */
+  get isLed(): boolean {
+    const { directory } = this;
+    return directory.isGateway ? directory.ranges.some(one => directory.leaderOf(one) !== 0) : this.hasLeaders;
   }
 
   get leadsFirst(): boolean {
@@ -227,7 +233,8 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   /** Starts a command. The caller writes the command to the returned writer and then calls `end`. */
   begin(caller: number, callId: number): ByteWriter {
     const { rangeQueues, staged } = this;
-    if (rangeQueues.length === 1 && !this.owner.mustRoute) return rangeQueues[0]!.queue.begin(caller, callId);
+    staged.isUsed = rangeQueues.length > 1 || this.owner.mustRoute === true;
+    if (!staged.isUsed) return rangeQueues[0]!.queue.begin(caller, callId);
     staged.caller = caller;
     staged.callId = callId;
     return staged.command.reset();
@@ -235,13 +242,29 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
 
   end(canWait = false): void {
     const { rangeQueues, staged } = this;
-    if (rangeQueues.length === 1 && !this.owner.mustRoute) rangeQueues[0]!.queue.end(canWait);
+    if (!staged.isUsed) rangeQueues[0]!.queue.end(canWait);
     else this.owner.route(new RangeRequest(staged.caller, staged.callId, staged.command.copy(), canWait));
   }
 
   /** Submits a command to the range that contains `key`. No caller waits for the result. */
   submitTo(key: Uint8Array, command: Uint8Array): void {
-    this.scatter(new RangeRequest(NO_CALLER, 0, command), onlyKey(key), writer => writer.raw(command));
+    this.submitIn(onlyKey(key), command);
+  }
+
+  /** Submits a command to all ranges that overlap `span`. No caller waits for the result. */
+  submitIn(span: Boundary, command: Uint8Array, canWait = false): void {
+    this.scatter(new RangeRequest(NO_CALLER, 0, command, canWait), span, writer => writer.raw(command));
+  }
+
+  /** Returns the boundaries of the ranges that overlap `span`, as `scatter` sees them. */
+  boundariesIn(span: Boundary): Boundary[] {
+    return this.rangeQueues.map(boundaryOf).filter(boundary => overlap(boundary, span));
+  }
+
+  /** Returns false if the range that holds `key` has no known leader, or has stopped answering. */
+  hasLeader(key: Uint8Array): boolean {
+    const { target, queue } = findAt(this.rangeQueues, key, boundaryOf)!;
+    return target.route !== '' && !queue.isStalled;
   }
 
   /** Returns the number of ranges that overlap `span`. */
@@ -401,7 +424,11 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     const one = () => {
       if (--waits === 0) run();
     };
-    for (const { queue } of this.rangeQueues) queue.whenDone(one, timeoutMs);
+    // One range of many that has lost its majority must not delay every barrier of the cluster.
+    const skipsStalled = waits > 1 && this.directory.isGateway;
+    for (const { queue } of this.rangeQueues)
+      if (skipsStalled && queue.isStalled) one();
+      else queue.whenDone(one, timeoutMs);
   }
 }
 

@@ -30,7 +30,7 @@ const WAIT_MS = 1_000;
  */
 export class ReadBarrier {
   private readonly store: RaftStore;
-  private readonly ranges: () => readonly Replica[];
+  private readonly ranges: () => readonly Replica[] | undefined;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   /** The readers for which the next turn sends a request. */
   private gathered: Reader[] = [];
@@ -43,7 +43,8 @@ export class ReadBarrier {
   private answered: { readonly readers: RangeReader[]; readonly isCurrent: boolean }[] = [];
   private lastContext = 0;
 
-  constructor(store: RaftStore, ranges: () => readonly Replica[], clock: Pick<Clock, 'monotonicMs'>) {
+  /** `ranges` returns the replicas that are read, or undefined while some of them are missing. */
+  constructor(store: RaftStore, ranges: () => readonly Replica[] | undefined, clock: Pick<Clock, 'monotonicMs'>) {
     this.store = store;
     this.ranges = ranges;
     this.clock = clock;
@@ -56,8 +57,7 @@ export class ReadBarrier {
 
   /** Calls `run` once all earlier commits can be read locally, or after `waitMs`. The call may be synchronous. */
   after(run: () => void, waitMs = WAIT_MS): void {
-    const ranges = this.ranges();
-    if (ranges.length > 0 && ranges.every(isUpToDateLeader)) run();
+    if (this.ranges()?.every(isUpToDateLeader)) run();
     else this.gathered.push({ run, dueMs: this.clock.monotonicMs() + waitMs });
   }
 
@@ -73,7 +73,7 @@ export class ReadBarrier {
   }
 
   private get mustAskAll(): boolean {
-    return this.gathered.length > 0 && this.ranges().length > 0;
+    return this.gathered.length > 0 && this.ranges() !== undefined;
   }
 
   /** Runs the readers of single replicas, after the outcomes of the turn have been reported. */
@@ -95,10 +95,11 @@ export class ReadBarrier {
     if (this.gatheredIn.size > 0) this.gatheredIn.clear();
     if (!this.mustAskAll) return;
     const context = --this.lastContext;
-    const open = new Map(this.ranges().map(({ rangeId, descriptor }) => [rangeId, descriptor?.epoch ?? 0]));
+    const open = new Map(this.ranges()!.map(({ rangeId, descriptor }) => [rangeId, descriptor?.epoch ?? 0]));
     this.requests.set(context, { readers: this.gathered, open });
     this.gathered = [];
     for (const range of open.keys()) this.store.read(range, context, 'lease');
+    if (open.size === 0) for (const { run } of this.take(context)) run();
   }
 
   private take(context: number): Reader[] {

@@ -6,7 +6,7 @@ import { writeFilters } from '../../../src/contract/subscription.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { setRequest } from '../../retain/retain-calls.js';
-import { attach, detach, insertRequest, subscribe, subscribeRequest, to } from '../inbox-calls.js';
+import { attach, insertRequest, subscribe, subscribeRequest, to } from '../inbox-calls.js';
 
 /** Loses all outputs, as if the store had caught up by snapshot. With `isPartial`, one range is still missing. */
 function loseOutputs({ proposer }, isPartial = false) {
@@ -35,22 +35,9 @@ describe.each([
   ['PUBREC', OP.INBOX_RECEIVED, at => writer => writeSeqs(writer, at, [1])],
   ['PUBREL', OP.INBOX_RELEASED, at => writer => writeReleased(writer, at, 1)],
 ])('%s whose outcome is lost', (_, op, request) => {
-  it('is confirmed while its connection has the session', () => {
+  it('is not confirmed, because the range may have refused it', () => {
     const { store, attachment } = begin();
     loseOutputs(store.ranges.inbox);
-    expect(store.call(1, op, request(attachment)).u8()).toBe(STATUS.OK);
-  });
-
-  it('is not confirmed when the session was taken', () => {
-    const { store, attachment } = begin();
-    detach(store, attachment);
-    loseOutputs(store.ranges.inbox);
-    expect(store.call(1, op, request(attachment)).u8()).toBe(STATUS.GONE);
-  });
-
-  it('is not confirmed while a range is missing', () => {
-    const { store, attachment } = begin();
-    loseOutputs(store.ranges.inbox, true);
     expect(store.call(1, op, request(attachment)).u8()).toBe(STATUS.UNAVAILABLE);
   });
 });

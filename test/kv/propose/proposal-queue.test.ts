@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { ProposalQueue } from '../../../src/kv/propose/proposal-queue.js';
 import { cases, SEED } from '../../seed.js';
 import { Cluster, put } from '../replicated/cluster.js';
+import { localTarget } from './local-target.js';
 
 const RANGE = 5;
 const REFUSE_AFTER_MS = 10_000;
@@ -28,7 +29,7 @@ class Caller {
         return this.mustApply;
       },
     };
-    this.queue = new ProposalQueue(session, store, () => store.replica(RANGE), owner, cluster.env.clock);
+    this.queue = new ProposalQueue(session, localTarget(store, () => store.replica(RANGE)), owner, cluster.env.clock);
     queues.push(this.queue);
   }
 

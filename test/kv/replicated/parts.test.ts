@@ -24,7 +24,7 @@ import {
   ProposalDedup,
   RUNS_MAX,
   SEQUENCE_STATE,
-  SESSIONS_MAX,
+  EARLIER_SESSIONS_MAX,
 } from '../../../src/kv/replicated/proposal-dedup.js';
 import { RECORD, RECORDS_VERSION } from '../../../src/kv/replicated/records.js';
 import { cases } from '../../seed.js';
@@ -161,15 +161,15 @@ describe('applied sequence numbers', () => {
     const engine = new MemoryEngine();
     const sessions = new ProposalDedup(4);
     write(engine, () => {
-      for (let id = 1; id <= SESSIONS_MAX; id++) sessions.mark(id, 1, 0, id, engine);
-      sessions.mark(1, 2, 0, SESSIONS_MAX + 1, engine);
-      sessions.mark(SESSIONS_MAX + 1, 1, 0, SESSIONS_MAX + 2, engine);
+      for (let id = 1; id <= EARLIER_SESSIONS_MAX; id++) sessions.mark(id, 1, 0, id, engine);
+      sessions.mark(1, 2, 0, EARLIER_SESSIONS_MAX + 1, engine);
+      sessions.mark(EARLIER_SESSIONS_MAX + 1, 1, 0, EARLIER_SESSIONS_MAX + 2, engine);
       sessions.finish(engine);
     });
     const read = new ProposalDedup(4);
     read.open(engine);
     for (const known of [sessions, read]) {
-      expect(known.count).toBe(SESSIONS_MAX);
+      expect(known.count).toBe(EARLIER_SESSIONS_MAX);
       expect([known.lookup(1, 1), known.lookup(2, 1), known.lookup(3, 1)]).toEqual([
         SEQUENCE_STATE.APPLIED,
         SEQUENCE_STATE.NEW,

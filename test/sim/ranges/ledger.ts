@@ -3,6 +3,7 @@ import type { Clock } from '../../../src/base/env.js';
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { type Coprocessor, wholeService } from '../../../src/kv/kv.js';
+import { localTarget } from '../../kv/propose/local-target.js';
 import { ProposalQueue, type ProposalQueueOwner } from '../../../src/kv/propose/proposal-queue.js';
 import { randomU53 } from '../../../src/kv/replicated/identity.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
@@ -131,7 +132,7 @@ export class LedgerWriter implements ProposalQueueOwner {
     this.#random = random;
     this.#clock = clock;
     const find = () => [...store.replicas].find(({ descriptor }) => descriptor?.service === LEDGER);
-    this.queue = new ProposalQueue(randomU53(random) || 1, store, find, this, clock);
+    this.queue = new ProposalQueue(randomU53(random) || 1, localTarget(store, find), this, clock);
     this.queue.prelude = new ByteWriter(16).u8(COMMAND.QUEUE).u53(this.queue.session).copy();
   }
 

@@ -234,8 +234,8 @@ export class Client {
    */
   #count({ at }: Link): void {
     this.#connections++;
-    const sessions = [...at.ranges.inbox.memory.attached.values()];
-    const number = sessions.find(({ clientId }) => clientId === this.id)?.lastAttachment;
+    const sessions = [...at.ranges.inbox.attachments.connections];
+    const number = sessions.findLast(({ clientId }) => clientId === this.id)?.lastAttachment;
     if (number === undefined) return;
     if (number <= this.#lastAttachment) fail(`connections of ${this.id} are numbered backwards`);
     this.#lastAttachment = number;

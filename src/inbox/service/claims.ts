@@ -1,0 +1,164 @@
+import { BoundedWait } from '../../base/bounded-wait.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { STATUS } from '../../contract/contract.js';
+import { NOT_ATTACHED, readAttach, readAttached, WILL, writeAttached } from '../../contract/inbox.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { onlyKey } from '../../kv/kv.js';
+import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
+import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import type { RangeReads, ReadAnswer, ReadRequest, ServedRead } from '../../kv/propose/range-reads.js';
+import type { InboxCoprocessor } from '../inbox.js';
+import { INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
+import { type Client, InboxKeys } from '../state/keys.js';
+import { ATTACH } from '../state/lifecycle.js';
+import { nameOf, type Sessions } from '../state/sessions.js';
+import type { Attachments, Connection } from './attachments.js';
+import { READ } from './read-kinds.js';
+
+export interface ClaimsContext {
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly reads: RangeReads;
+  readonly attachments: Attachments;
+  readonly engine: KvReader;
+  store(): number;
+  sessions(): Sessions;
+  nowMs(): number;
+  monotonicMs(): number;
+  reply(peer: number, callId: number, body: Uint8Array): void;
+  /** Detaches a session whose connection is gone. `will` is one of WILL. */
+  detachOrphan(connection: Connection, will: number): void;
+}
+
+/**
+ * A superseded ATTACH older than this is not retried. Its client may have given up, and a retry would end the newer
+ * session.
+ */
+const SUPERSEDED_RETRY_MS = 1000;
+/** A clean start waits this long for a current answer, and then this long for that of any replica. */
+const CLEAN_READ = { staleAfterMs: 1000, timeoutMs: 1300 };
+/** A replica holds a READ.WILL_PUBLISHED until the gateway has repeated it. */
+const PARKED_MS = 2000;
+
+/**
+ * Handles INBOX_ATTACH. A connection that asks for no session costs no command unless its client has something stored,
+ * which a READ of the client's range finds out. If no replica answers, the client is let in.
+ */
+export class Claims {
+  private readonly context: ClaimsContext;
+  private lastClaim = 0;
+  /** The number of times that each thread has died. */
+  private readonly deaths = new Map<number, number>();
+  private readonly parked = new BoundedWait<{ name: string; read: ServedRead; dueMs: number }>(() => undefined);
+  private readonly keys = new InboxKeys();
+
+  constructor(context: ClaimsContext) {
+    this.context = context;
+    context.reads.serve(READ.CLIENT, read => this.describe(read));
+    context.reads.serve(READ.WILL_PUBLISHED, read => {
+      const { tenant, clientId } = readAttach(new ByteReader(read.body));
+      this.parked.push({ name: nameOf(tenant, clientId), read, dueMs: context.monotonicMs() + PARKED_MS });
+    });
+  }
+
+  /** `body` need only be valid during the call. */
+  attach(peer: number, callId: number, body: ByteReader): void {
+    const bytes = body.bytes.subarray(body.position, body.end);
+    const request = readAttach(body);
+    if (request.expirySeconds > 0 || request.hasWill) return this.claim(peer, callId, request, bytes);
+    const kept = Buffer.from(bytes);
+    this.ask(peer, request, { kind: READ.CLIENT, body: kept, ...CLEAN_READ }, answer => {
+      const reader = answer && new ByteReader(answer.body);
+      if (reader?.u8() !== 1) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
+      this.context.attachments.heard(request, reader.u53());
+      this.claim(peer, callId, request, kept);
+    });
+  }
+
+  /** Asks the client's range, and calls `done` unless the thread `peer` has died by then. */
+  private ask(peer: number, { tenant, clientId }: Client, request: Omit<ReadRequest, 'span'>, done: (answer: ReadAnswer | undefined) => void): void {
+    const deaths = this.deaths.get(peer);
+    this.context.reads.ask({ ...request, span: onlyKey(this.keys.client(tenant, clientId)) }, answer => {
+      if (this.deaths.get(peer) === deaths) done(answer);
+    });
+  }
+
+  private claim(peer: number, callId: number, client: Client, body: Uint8Array): void {
+    const { proposer, attachments, store } = this.context;
+    const newest = attachments.newestFor(client);
+    this.lastClaim = (this.lastClaim + 1) >>> 0;
+    const command = proposer.begin(peer, callId).u8(INBOX_COMMAND.ATTACH);
+    command.u53(store()).u53(proposer.incarnation).u32(this.lastClaim).u53(newest).raw(body);
+    proposer.end();
+  }
+
+  /** Handles the result of an ATTACH. `command` is positioned behind its kind. */
+  applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
+    const { context } = this;
+    if (output === undefined) {
+      // The same owner fields return the output again.
+      context.proposer.begin(peer, callId).u8(INBOX_COMMAND.ATTACH).raw(command.bytes, command.position, command.end);
+      return context.proposer.end();
+    }
+    const body = command.bytes.subarray((command.position += OWNER_BYTES), command.end);
+    const request = readAttach(command);
+    const outcome = output.u8();
+    if (outcome === ATTACH.DONE) return this.attached(peer, callId, request, output);
+    if (peer === NO_CALLER) return;
+    if (outcome === ATTACH.SUPERSEDED) {
+      context.attachments.heard(request, output.u53());
+      if (context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS) context.reply(peer, callId, UNAVAILABLE);
+      else this.claim(peer, callId, request, body);
+      return;
+    }
+    const kept = Buffer.from(body);
+    this.ask(peer, request, { kind: READ.WILL_PUBLISHED, body: kept }, answer =>
+      answer === undefined ? context.reply(peer, callId, UNAVAILABLE) : this.claim(peer, callId, request, kept),
+    );
+  }
+
+  private attached(peer: number, callId: number, { tenant, clientId, expirySeconds }: Client & { expirySeconds: number }, output: ByteReader): void {
+    const { context } = this;
+    const start = output.position;
+    const { attachment, sessionPresent } = output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
+    const reply = output.bytes.subarray(start, attachment === 0 ? output.end : output.position);
+    if (peer !== NO_CALLER) context.reply(peer, callId, reply);
+    if (attachment === 0) return;
+    const connection = { tenant, clientId, attachment, expirySeconds, instance: output.u53(), lastAttachment: output.u53() };
+    context.attachments.add(peer, connection);
+    // The caller is gone. This ATTACH discarded any will of an existing session, so keep the new will in its place.
+    if (peer === NO_CALLER) context.detachOrphan(connection, sessionPresent ? WILL.KEEP : WILL.DISCARD);
+  }
+
+  peerLost(peer: number): void {
+    this.deaths.set(peer, (this.deaths.get(peer) ?? 0) + 1);
+  }
+
+  // -- Serving -------------------------------------------------------------------------------------------------
+
+  private describe({ body, replica, answer }: ServedRead): void {
+    const { tenant, clientId } = readAttach(new ByteReader(body));
+    const { meta } = replica.state!.coprocessor as InboxCoprocessor;
+    const sessions = this.context.sessions();
+    const isKnown =
+      // The client's session may be in the store group to which its tenant has moved.
+      meta.placements.isMovedOut(tenant) ||
+      sessions.load(tenant, clientId, this.context.engine) !== undefined ||
+      sessions.firedWills.has(nameOf(tenant, clientId));
+    answer(isKnown ? new ByteWriter(16).u8(1).u53(meta.newest).view() : UNKNOWN_CLIENT);
+  }
+
+  /** Answers the gateways whose clients have waited for their wills. Call it after each turn. */
+  turned({ firedWills }: Sessions): void {
+    if (this.parked.length === 0) return;
+    for (const { read } of this.parked.take(({ name }) => !firedWills.has(name))) read.answer();
+    this.parked.refuseOverdue(this.context.monotonicMs());
+  }
+}
+
+const UNKNOWN_CLIENT = Uint8Array.of(0);
+const UNAVAILABLE = Uint8Array.of(STATUS.UNAVAILABLE);
+const NOT_ATTACHED_REPLY = (() => {
+  const writer = new ByteWriter(64).u8(STATUS.OK);
+  writeAttached(writer, NOT_ATTACHED);
+  return writer.copy();
+})();

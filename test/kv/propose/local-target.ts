@@ -1,0 +1,23 @@
+import type { ProposalTarget } from '../../../src/kv/propose/proposal-queue.js';
+import { NOBODY } from '../../../src/kv/raft/configuration.js';
+import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
+import type { Replica } from '../../../src/kv/replicated/replica.js';
+
+/** Proposes a queue's entries to a local replica, at whatever epoch it has. */
+export function localTarget(store: RaftStore, find: () => Replica | undefined): ProposalTarget {
+  return {
+    isRemote: false,
+    isCurrent: true,
+    get route() {
+      const replica = find();
+      if (replica?.state === undefined || replica.raft.leader === NOBODY) return '';
+      return `${replica.raft.leader} ${replica.raft.term}`;
+    },
+    send({ session, sequence, lowest, commands }) {
+      const replica = find()!;
+      replica.proposeInOrder(session, sequence, lowest, replica.descriptor!.epoch, commands);
+      store.touch(replica);
+    },
+    probe() {},
+  };
+}

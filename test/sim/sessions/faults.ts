@@ -1,6 +1,8 @@
 import { keyOf } from '../../../src/admin/ranges.js';
 import { SERVICE } from '../../../src/kv/keys.js';
-import { contains } from '../../../src/kv/kv.js';
+import type { RangeLocation } from '../../../src/kv/client/range-cache.js';
+import { ROLE } from '../../../src/kv/replicated/descriptor.js';
+import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import { LAN } from '../network.js';
 import { TENANT } from './front.js';
@@ -166,18 +168,46 @@ export function reshape(world: SessionWorld): void {
   if (!store.node.isUp || store.node.isPaused) return;
   const service = random.pick([SERVICE.SESSIONS, SERVICE.SESSIONS, SERVICE.RETAINED]);
   const { raft } = store.ranges;
-  const { ranges } = store.ranges.serviceOf(service).proposer;
+  const { directory } = store.ranges.serviceOf(service).proposer;
+  const { ranges } = directory;
   const caller = 1 + random.u32();
-  if (random.chance((ranges.length - 1) / 2.5)) {
+  if (random.chance((ranges.length - 1) / (world.settings.isSpread ? 4 : 2.5))) {
     const at = random.below(ranges.length - 1);
-    raft.merge(ranges[at + 1]!.rangeId, ranges[at]!.rangeId, caller, 1);
+    const [lower, upper] = [ranges[at]!, ranges[at + 1]!];
+    if (!world.settings.isSpread) raft.merge(upper.range, lower.range, caller, 1);
+    else if (lower.stores.some(one => !upper.stores.includes(one))) place(world, upper, lower.stores);
+    else leaderOf(world, upper)?.merge(upper.range, lower.range, caller, 1);
     return;
   }
   const { id } = random.pick(world.clients);
   const within = `${TENANT}/${service === SERVICE.SESSIONS ? id : random.pick([`t/${id}/1`, `only/${id}`])}`;
   const key = keyOf(service, random.chance(0.15) ? random.pick([TENANT, 'e']) : within);
-  const range = ranges.find(({ heldBoundary }) => contains(heldBoundary!, key));
-  if (range !== undefined) raft.split(range.rangeId, range.descriptor!.epoch, caller, 1, key);
+  const range = directory.find(key);
+  if (range === undefined) return;
+  (world.settings.isSpread ? leaderOf(world, range) : raft)?.split(range.range, range.epoch, caller, 1, key);
+}
+
+function leaderOf({ stores }: SessionWorld, { leader }: RangeLocation): RaftStore | undefined {
+  return stores.find(({ node, ranges }) => node.isUp && !node.isPaused && ranges.raft.id === leader)?.ranges.raft;
+}
+
+function place(world: SessionWorld, location: RangeLocation, voters: readonly number[]): void {
+  if (location.boundary.start[0] !== SERVICE.SESSIONS || voters.length !== world.settings.rules.voters) return;
+  const members = voters.map(store => ({ store, role: ROLE.VOTER }));
+  leaderOf(world, location)?.configure(location.range, 1 + world.random.u32(), 1, members);
+}
+
+/** Moves a replica of a range of sessions to another store, or its leadership to another voter. */
+export function move(world: SessionWorld): void {
+  const { random } = world;
+  const { node, ranges } = random.pick(world.stores);
+  const { directory } = ranges.inbox.proposer;
+  if (!node.isUp || !directory.isGateway) return;
+  const location = random.pick(directory.ranges);
+  const { range, stores } = location;
+  if (range === 0) return;
+  if (stores.includes(ranges.raft.id)) leaderOf(world, location)?.transfer(range, ranges.raft.id);
+  else place(world, location, [ranges.raft.id, ...random.sample(stores, stores.length - 1)]);
 }
 
 /** Restarts a node of an older release with the current release. */

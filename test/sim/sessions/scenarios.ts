@@ -13,6 +13,7 @@ import {
   freeze,
   freezeStore,
   join,
+  move,
   outage,
   parts,
   reshape,
@@ -38,9 +39,11 @@ export interface SessionScenario {
   readonly hasAmbushes?: true;
   /** The longest wait that a client may see. Only scenarios that always keep a majority set it. */
   readonly waitMsMax?: number;
+  /** Five nodes have three replicas of each range of sessions, and the ranges move. */
+  readonly isSpread?: true;
 }
 
-export const SESSION_SCENARIOS: readonly SessionScenario[] = [
+const REPLICATED_EVERYWHERE: readonly SessionScenario[] = [
   {
     name: 'session-peace',
     about: 'clients come and go, and nothing else happens',
@@ -111,6 +114,16 @@ export const SESSION_SCENARIOS: readonly SessionScenario[] = [
   },
 ];
 
+export const SESSION_SCENARIOS: readonly SessionScenario[] = [
+  ...REPLICATED_EVERYWHERE,
+  ...REPLICATED_EVERYWHERE.map(one => ({
+    ...one,
+    name: one.name.replace('session', 'gateway'),
+    about: `${one.about}; on five nodes without learners`,
+    isSpread: true as const,
+  })),
+];
+
 const STARTUP_MS = 20_000;
 const BIRTH_MS = 40_000;
 /** The time until only one of several separately bootstrapped ranges is left. */
@@ -128,18 +141,20 @@ export interface SessionPlay {
 }
 
 function settingsOf(
-  { isForgetful, hasAmbushes, waitMsMax = Number.POSITIVE_INFINITY }: SessionScenario,
+  { faults, isForgetful, hasAmbushes, isSpread, waitMsMax = Number.POSITIVE_INFINITY }: SessionScenario,
   { seed, stores }: SessionPlay,
 ): SessionSettings {
   const random = new SeededRandom(seed).fork('settings');
   const limits = random.chance(0.5) ? { logBytesMax: 20_000, tailBytesMax: 5000 } : {};
   return {
-    stores: stores ?? random.pick([3, 3, 4, 5]),
+    stores: stores ?? (isSpread ? 5 : random.pick([3, 3, 4, 5])),
     clients: 4 + random.below(5),
-    rules: RULES,
+    rules: { ...RULES, learners: isSpread ? 0 : -1 },
+    isSpread: isSpread === true,
+    keepsClients: !hasAmbushes && faults.every(fault => fault === outage),
     waitMsMax,
     hasAmbushes: hasAmbushes === true,
-    reshapeMs: random.pick([0, 400, 2000, 10_000]),
+    reshapeMs: random.pick([isSpread ? 1000 : 0, 400, 2000, 10_000]),
     tuning: {
       limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,
       snapshots: { chunkBytesMax: random.pick([5000, 100_000]) },
@@ -182,7 +197,7 @@ function trouble(world: SessionWorld, { faults, everyMs }: SessionScenario, tota
 
 function keepReshaping(world: SessionWorld): void {
   world.time.after(world.random.between(0, 2 * world.settings.reshapeMs), () => {
-    reshape(world);
+    (world.settings.isSpread && world.random.chance(0.4) ? move : reshape)(world);
     if (world.isInTrouble) keepReshaping(world);
   });
 }
@@ -216,7 +231,7 @@ function live(world: SessionWorld, scenario: SessionScenario, { forMs }: Session
   return [
     { what: 'published', text: String(world.truth.sent.size) },
     { what: 'received', text: String(world.deliveries) },
-    { what: 'epochs', text: String(world.stores[0]!.ranges.inbox.proposer.ranges[0]!.descriptor!.epoch) },
+    { what: 'epochs', text: String(world.stores[0]!.ranges.inbox.proposer.directory.ranges[0]!.epoch) },
     { what: 'quiet after', text: `${(tookMs / 1000).toFixed(1)} s` },
   ];
 }

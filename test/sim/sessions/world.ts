@@ -25,6 +25,10 @@ export interface SessionSettings {
   /** How long a client may have to wait for an answer. */
   readonly waitMsMax: number;
   readonly hasAmbushes: boolean;
+  /** True if ranges of sessions have no learners, and move. */
+  readonly isSpread: boolean;
+  /** True if no node may close a connection because of its store. */
+  readonly keepsClients: boolean;
 }
 
 export const RULES: Rules = { ...DEFAULT_RULES, bootstrapAfterMs: 3000, deadAfterMs: 5000 };
@@ -142,18 +146,18 @@ export class SessionWorld {
   }
 
   #unequal(): string | undefined {
-    const lacking = this.stores.find(({ ranges }) =>
-      [...FULLY_REPLICATED].some(service => !ranges.has(service)),
-    );
+    const { isSpread } = this.settings;
+    const services: number[] = isSpread ? [SERVICE.RETAINED] : [...FULLY_REPLICATED];
+    const lacking = this.stores.find(({ ranges }) => services.some(service => !ranges.has(service)));
     if (lacking !== undefined) return `${lacking.node.label} lacks a range`;
-    for (const { rangeId } of this.stores[0]!.replicas.filter(({ state }) => state !== undefined)) {
-      const held = this.stores.flatMap(store =>
-        store.replicas
-          .filter(one => one.rangeId === rangeId && one.state)
-          .map(replica => ({ store, replica })),
-      );
+    const all = this.stores.flatMap(store =>
+      store.replicas.filter(({ state }) => state !== undefined).map(replica => ({ store, replica })),
+    );
+    for (const rangeId of new Set(all.map(({ replica }) => replica.rangeId))) {
+      const held = all.filter(({ replica }) => replica.rangeId === rangeId);
+      const isEverywhere = services.includes(held[0]!.replica.descriptor!.service);
       const name = `range ${rangeId.toString(36)}`;
-      if (held.length !== this.stores.length) return `${name} has ${held.length} replicas`;
+      if (held.length !== (isEverywhere ? this.stores.length : this.settings.rules.voters)) return `${name} has ${held.length} replicas`;
       if (held.some(({ replica }) => replica.descriptor!.changing)) return `${name} is changing`;
       const last = Math.max(...held.map(({ replica }) => replica.raft.lastIndex));
       const states = held.map(({ store, replica }) => {
@@ -189,15 +193,17 @@ export class SessionWorld {
   /** Checks that every session is attached to its client's current connection. */
   #owners(): string | undefined {
     for (const store of this.stores) {
-      const sessions = store.ranges.inbox.memory;
+      const { localSessions: sessions, proposer } = store.ranges.inbox;
+      if (!proposer.isEmpty) return `${store.node.label} has commands left`;
+      const held = this.clients.filter(({ id }) => proposer.directory.replicaAt(sessions.keys.client(TENANT, id)));
       const owners = new Map<string, Session>();
       for (const session of sessions.attached.values()) owners.set(session.clientId, session);
       if (owners.size !== sessions.attached.size) return 'a session has two owners';
-      for (const { id, link } of this.clients)
+      for (const { id, link } of held)
         if (owners.get(id)?.store !== link!.at.ranges.raft.id)
           return `${id} is at ${link!.at.node.label}, and its session is not`;
-      if (sessions.count !== this.clients.length) return `${sessions.count} sessions are counted`;
-      if (sessions.tenantStates.get(TENANT)!.byInstance > 0) return 'sessions lie by instance';
+      if (sessions.count !== held.length) return `${store.node.label} counts ${sessions.count} sessions`;
+      if (sessions.tenantStates.get(TENANT)?.byInstance) return 'sessions lie by instance';
       if (sessions.messages !== 0) return `${sessions.messages} messages wait`;
     }
     return undefined;

@@ -256,17 +256,6 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     this.scatter(new RangeRequest(NO_CALLER, 0, command, canWait), span, writer => writer.raw(command));
   }
 
-  /** Returns the boundaries of the ranges that overlap `span`, as `scatter` sees them. */
-  boundariesIn(span: Boundary): Boundary[] {
-    return this.rangeQueues.map(boundaryOf).filter(boundary => overlap(boundary, span));
-  }
-
-  /** Returns false if the range that holds `key` has no known leader, or has stopped answering. */
-  hasLeader(key: Uint8Array): boolean {
-    const { target, queue } = findAt(this.rangeQueues, key, boundaryOf)!;
-    return target.route !== '' && !queue.isStalled;
-  }
-
   /** Returns the number of ranges that overlap `span`. */
   countIn(span: Boundary): number {
     let count = 0;

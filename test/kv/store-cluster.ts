@@ -1,5 +1,7 @@
 import { FULLY_REPLICATED } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
+import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
+import { OwnStatus } from '../../src/kv/balance/own-status.js';
+import { NO_HINTS, wholeService } from '../../src/kv/kv.js';
 import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descriptor.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
@@ -18,6 +20,10 @@ export class StoreCluster {
   readonly stores: StoreHarness[] = [];
   /** Nothing goes to or from these. */
   readonly cutOff = new Set<number>();
+  /** Returns false for a frame that is to be lost. */
+  passes: (from: number, to: number, frame: Uint8Array) => boolean = () => true;
+  /** The statuses that all stores see. A test publishes them with `gossip`. */
+  private view: ClusterView | undefined;
   private readonly frames: { readonly from: number; readonly to: number; readonly arrive: () => void }[] = [];
 
   /** These stores are the voters of the sessions and retained messages. */
@@ -55,7 +61,7 @@ export class StoreCluster {
       sendFrame: (id, frame) => {
         const to = this.stores.findIndex(({ ranges }) => ranges.raft.id === id);
         const own = this.stores[from]?.ranges.raft.id;
-        if (to >= 0 && own !== undefined) send(to, () => this.stores[to]!.ranges.raft.step(own, frame));
+        if (to >= 0 && own !== undefined && this.passes(from, to, frame)) send(to, () => this.stores[to]!.ranges.raft.step(own, frame));
       },
       writeBarrierWire: {
         peers: () => [...this.stores.keys()].filter(to => to !== from).map(to => to + 1),
@@ -65,7 +71,20 @@ export class StoreCluster {
           send(peer - 1, () => this.stores[peer - 1]!.ranges.writeBarrier.answered(from + 1, round, marks)),
       },
       tuning: TUNING,
+      clusterView: () => this.view,
     };
+  }
+
+  /** Tells all stores where the ranges are now. */
+  gossip(): void {
+    const loadOf = () => ({ ...NO_HINTS, writesPerSecond: 0, queriesPerSecond: 0, queryMicros: 0 });
+    const stores = this.stores.map(({ ranges: { raft }, nowMs }, at) => ({
+      store: raft.id,
+      alive: !this.cutOff.has(at),
+      replicas: new OwnStatus({ loadOf }).of(raft.replicas, nowMs),
+    }));
+    this.view = { stores } as unknown as ClusterView;
+    this.pass(TICK_MS);
   }
 
   /** Delivers all frames and runs all turns, without advancing the clock. */

@@ -26,7 +26,7 @@ export interface HarnessOptions {
   readonly chunkSessions?: number;
   readonly journalLimits?: Partial<JournalLimits>;
   /** Sends to the other stores of a cluster. Without it, the store is alone. */
-  readonly network?: Pick<StoreRangesOptions, 'sendFrame' | 'writeBarrierWire' | 'tuning'>;
+  readonly network?: Pick<StoreRangesOptions, 'sendFrame' | 'writeBarrierWire' | 'tuning' | 'clusterView'>;
 }
 
 export const TENANT = 'acme';

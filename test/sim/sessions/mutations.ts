@@ -53,7 +53,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'begins-twice',
     about: 'every node writes to its range at start, even if it has no sessions to detach',
     scenario: 'session-birth',
-    edits: [edit('src/inbox/service/service', 'if (!hasAny)', 'if (self < 0)')],
+    edits: [edit('src/inbox/service/restart', 'if (hasAny === 0 && !isAlone) return;', '')],
   },
   {
     name: 'former-life-kept',
@@ -61,7 +61,7 @@ export const MUTATIONS: readonly Mutation[] = [
       'a restarted node does not detach the clients of its previous incarnation, so their wills are never published',
     scenario: 'session-crashes',
     caught: { scenario: 'session-crashes', seed: 202, hosts: 3, forMs: 15_000 },
-    edits: [edit('src/inbox/service/service', 'if (!hasAny)', 'if (self > 0)')],
+    edits: [edit('src/inbox/service/restart', 'if (hasAny === 0 && !isAlone)', 'if (!isAlone)')],
   },
   {
     name: 'will-outlives-return',
@@ -145,7 +145,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'connections of a node that was cut off are not told that their sessions were detached',
     scenario: 'session-parts',
     caught: { scenario: 'session-parts', seed: 210, hosts: 3, forMs: 60_000 },
-    edits: [edit('src/inbox/service/service', 'if (this.lost.length > 0)', 'if (this.claims < 0)')],
+    edits: [edit('src/inbox/service/service', 'this.dispatcher.notifyLost(owner);', '')],
   },
   {
     name: 'last-share-forgotten',
@@ -174,7 +174,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
-        'sessions.lookup(session, sequence) === SEQUENCE_STATE.NEW',
+        'this.inFlight[0]?.isRefused ?? true',
         'true',
       ),
     ],

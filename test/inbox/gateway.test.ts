@@ -1,0 +1,220 @@
+import { describe, expect, it } from 'vitest';
+import { OP, STATUS } from '../../src/contract/contract.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { wholeService } from '../../src/kv/kv.js';
+import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
+import { message } from '../kv/store-harness.js';
+import { GATEWAY, GatewayCluster, holds, keyOfClient } from './gateway-cluster.js';
+import {
+  acked,
+  attachRequest,
+  insertRequest,
+  payloads,
+  pull,
+  readAttachReply,
+  readInsertReply,
+} from './inbox-calls.js';
+
+/** Loses the frames to the gateway that hold a message of this kind, and returns them. */
+function intercept(cluster, kind) {
+  const lost = [];
+  cluster.passes = (from, to, frame) => to !== GATEWAY || !holds(frame, kind) || !lost.push({ from, frame });
+  return lost;
+}
+
+const heal = cluster => (cluster.passes = () => true);
+const numbered = count => Array.from({ length: count }, (_, at) => `${at + 1}:m${at + 1}`);
+
+describe('a gateway without a replica', () => {
+  it('gets the output of an entry from the next leader when the first one dies before its answer arrives', () => {
+    const cluster = new GatewayCluster();
+    cluster.connect('ann', 't');
+    cluster.connect('bob', 't');
+    intercept(cluster, GATEWAY_MESSAGE.OUTCOME);
+    const call = cluster.publish('t', 'm1');
+    cluster.settle();
+    cluster.cutOff.add(cluster.leaderOf('ann'));
+    heal(cluster);
+    expect(readInsertReply(cluster.reply(call))).toMatchObject({ status: STATUS.OK, receivers: 2 });
+    cluster.reply(cluster.publish('t', 'm2'));
+    cluster.pass(500);
+    expect(payloads(cluster.gateway).sort()).toEqual(['1:m1', '1:m1', '2:m2', '2:m2']);
+  });
+
+  it('asks the halves of a range for the outcomes of its entries, and proposes only the others again', () => {
+    const cluster = new GatewayCluster();
+    cluster.connect('ann', 't');
+    cluster.connect('zoe', 't');
+    intercept(cluster, GATEWAY_MESSAGE.OUTCOME);
+    const applied = cluster.publish('t', 'm1');
+    cluster.settle();
+    cluster.split('m');
+    const refused = cluster.publish('t', 'm2');
+    cluster.gossip();
+    const late = cluster.publish('t', 'm3');
+    cluster.pass(300);
+    heal(cluster);
+    for (const call of [applied, refused, late])
+      expect(readInsertReply(cluster.reply(call))).toMatchObject({ status: STATUS.OK, receivers: 2 });
+    cluster.pass(2000);
+    expect(payloads(cluster.gateway).sort()).toEqual(numbered(3).flatMap(one => [one, one]));
+  });
+
+  it('pulls again after a lost push, and drops the pushes of its earlier pull', () => {
+    const cluster = new GatewayCluster();
+    cluster.connect('ann', 't');
+    const lost = intercept(cluster, GATEWAY_MESSAGE.PUSH);
+    cluster.publish('t', 'm1');
+    cluster.settle();
+    heal(cluster);
+    cluster.publish('t', 'm2');
+    cluster.settle();
+    expect(payloads(cluster.gateway)).toEqual([]);
+    for (let tries = 0; tries < 10; tries++) {
+      for (const { from, frame } of lost) cluster.gateway.ranges.raft.step(cluster.stores[from].ranges.raft.id, frame);
+      cluster.pass(100);
+    }
+    expect(payloads(cluster.gateway)).toEqual(numbered(2));
+  });
+
+  it('keeps cursor and credit while it gains a replica and loses it again', () => {
+    const cluster = new GatewayCluster();
+    const attachment = cluster.connect('ann', 't', 3);
+    const publish = text => cluster.reply(cluster.publish('t', text));
+    publish('m1');
+    cluster.move('ann', [0, 1, GATEWAY]);
+    cluster.gossip();
+    publish('m2');
+    acked(cluster.gateway, attachment, 1);
+    cluster.move('ann', [0, 1, 2]);
+    cluster.gossip();
+    for (const text of ['m3', 'm4']) publish(text);
+    cluster.pass(500);
+    expect(payloads(cluster.gateway)).toEqual(numbered(3));
+    pull(cluster.gateway, attachment, 0, 1);
+    cluster.settle();
+    expect(payloads(cluster.gateway)).toEqual(['4:m4']);
+  });
+
+  it('learns after a change of leader that a connection has lost its session', () => {
+    const cluster = new GatewayCluster();
+    const attachment = cluster.connect('ann', 't');
+    const leader = cluster.leaderOf('ann');
+    intercept(cluster, GATEWAY_MESSAGE.PUSH);
+    cluster.stores[leader].ask(1, OP.INBOX_ATTACH, attachRequest({ clientId: 'ann' }));
+    cluster.settle();
+    cluster.cutOff.add(leader);
+    heal(cluster);
+    cluster.until(() => cluster.gateway.sent.some(({ op }) => op === OP.INBOX_MESSAGES));
+    const [{ body }] = cluster.gateway.take(OP.INBOX_MESSAGES);
+    expect([body.readUInt32LE(0), body.readUInt32LE(8)]).toEqual([attachment, 0]);
+  });
+
+  it('takes no more than a window of messages while its thread reads none', () => {
+    const cluster = new GatewayCluster();
+    for (let at = 0; at < 8; at++) cluster.connect(`c${at}`, 't');
+    cluster.gateway.congestedPeers.add(1);
+    for (let at = 0; at < 10; at++) cluster.reply(cluster.publish('t', 'x'.repeat(50_000)));
+    cluster.pass(1000);
+    const first = payloads(cluster.gateway).length;
+    expect(first).toBeLessThan(40);
+    cluster.gateway.congestedPeers.clear();
+    cluster.settle();
+    expect(first + payloads(cluster.gateway).length).toBe(80);
+  });
+
+  it('gathers commands while two entries are on their way', () => {
+    const cluster = new GatewayCluster();
+    cluster.connect('ann', 't');
+    const { raft } = cluster.replicaOf(cluster.leaderOf('ann'), 'ann');
+    const before = raft.lastIndex;
+    for (let at = 1; at <= 100; at++) {
+      cluster.publish('t', `m${at}`);
+      cluster.gateway.turn();
+    }
+    cluster.settle();
+    expect(raft.lastIndex - before).toBe(3);
+    expect(payloads(cluster.gateway)).toEqual(numbered(100));
+  });
+
+  it('detaches the sessions of its previous incarnation', () => {
+    const cluster = new GatewayCluster();
+    cluster.connect('ann', 't');
+    cluster.restart(GATEWAY);
+    cluster.pass(300);
+    expect(cluster.stores[0].ranges.inbox.localSessions.attached.size).toBe(0);
+  });
+
+  it('reads every key once from ranges that it does not know yet', () => {
+    const cluster = new GatewayCluster();
+    for (const { ranges } of cluster.stores) ranges.reads.serve(99, ({ replica, answer }) => answer(Uint8Array.of(+replica.isLeader)));
+    cluster.split('m');
+    const all = wholeService(SERVICE.SESSIONS);
+    const answers = [];
+    let missing;
+    cluster.gateway.ranges.reads.askEach(
+      { kind: 99, span: all, atLeader: true },
+      ({ span, body }) => answers.push([...span.start], [...span.end], body[0]),
+      left => (missing = left),
+    );
+    cluster.until(() => missing !== undefined);
+    const middle = [...keyOfClient('m')];
+    expect([missing, answers]).toEqual([[], [[...all.start], middle, 1, middle, [...all.end], 1]]);
+  });
+});
+
+describe('a range without a majority', () => {
+  /** The first range, with Ann's session, has one store left. Zoe's range is well. */
+  function begin() {
+    const cluster = new GatewayCluster(3);
+    cluster.split('m');
+    cluster.move('zoe', [2, 4, 5]);
+    cluster.gossip();
+    cluster.pass(200);
+    cluster.connect('ann', 't');
+    cluster.connect('zoe', 't');
+    cluster.cutOff.add(0).add(1);
+    cluster.gossip();
+    cluster.pass(3000);
+    return cluster;
+  }
+
+  const toOne = (clientId, payload) => insertRequest(message('t', payload), { targets: [{ clientId }] });
+
+  it('stops only its own sessions', () => {
+    const cluster = begin();
+    const { gateway } = cluster;
+    const waiting = gateway.ask(1, OP.INBOX_INSERT, toOne('ann', 'waits'));
+    const startMs = gateway.nowMs;
+    expect(cluster.connect('yan', 'u')).toBeGreaterThan(0);
+    expect(cluster.call(OP.INBOX_INSERT, toOne('zoe', 'passes')).u8()).toBe(STATUS.OK);
+    expect([gateway.nowMs - startMs, payloads(gateway), gateway.ranges.inbox.proposer.isLed]).toEqual([0, ['1:passes'], true]);
+    expect(cluster.reply(waiting).u8()).toBe(STATUS.NO_QUORUM);
+    cluster.cutOff.clear();
+    cluster.gossip();
+    expect(cluster.call(OP.INBOX_INSERT, toOne('ann', 'again')).u8()).toBe(STATUS.OK);
+    cluster.pass(1500);
+    expect(payloads(gateway)).toEqual(['1:again']);
+  });
+
+  it('lets a clean start in unless its last replica knows a session', () => {
+    const cluster = begin();
+    const clean = clientId => attachRequest({ clientId, cleanStart: true, expirySeconds: 0 });
+    expect(readAttachReply(cluster.call(OP.INBOX_ATTACH, clean('bob')))).toMatchObject({ status: STATUS.OK, attachment: 0 });
+    expect(cluster.call(OP.INBOX_ATTACH, clean('ann')).u8()).toBe(STATUS.NO_QUORUM);
+    cluster.cutOff.add(2);
+    expect(cluster.call(OP.INBOX_ATTACH, clean('ann')).u8()).toBe(STATUS.OK);
+  });
+
+  it('holds only half of the memory, and then has its messages refused before any part is queued', () => {
+    const cluster = begin();
+    const { gateway } = cluster;
+    const large = 'x'.repeat(4 << 20);
+    for (let at = 0; at < 9; at++) gateway.ask(1, OP.INBOX_INSERT, toOne('ann', large));
+    cluster.pass(1200);
+    const startMs = gateway.nowMs;
+    expect(cluster.reply(cluster.publish('t', 'for both')).u8()).toBe(STATUS.NO_QUORUM);
+    expect(cluster.call(OP.INBOX_INSERT, toOne('zoe', 'passes')).u8()).toBe(STATUS.OK);
+    expect([gateway.nowMs - startMs, payloads(gateway), gateway.ranges.isBehind]).toEqual([0, ['1:passes'], false]);
+  });
+});

@@ -30,10 +30,9 @@ import { RangeTally } from './state/tallies.js';
 
 /**
  * Component `inbox` stores persistent sessions, their subscriptions and their queued messages. contract/inbox.ts
- * defines the requests. Sessions belong to the whole cluster: they live in ranges of which every store has a replica
- * (kv/replicated), and a range can be split between any two clients. This coprocessor and `state/` are the state
- * machine that all replicas run alike. `service/` is the work that each node does for its own connections, or that one
- * node does for all.
+ * defines the requests. Sessions belong to the whole cluster: they live in replicated ranges (kv/replicated), and a
+ * range can be split between any two clients. This coprocessor and `state/` are the state machine that all replicas run
+ * alike. `service/` is the work of one store, as the gateway of its connections and as the server of its replicas.
  *
  * | file | purpose |
  * | --- | --- |
@@ -57,13 +56,17 @@ import { RangeTally } from './state/tallies.js';
  * | state/publisher-dedup.ts | QoS 2 and message order across several ranges |
  * | state/import.ts, state/rekey.ts | importing sessions, and converting the keys of older releases |
  * | service/service.ts | the requests of mqtt threads |
+ * | service/claims.ts, service/attachment-numbers.ts | ATTACH, and the numbers that identify connections |
+ * | service/attachments.ts | the gateway's connections, and the replicas from which their messages come |
+ * | service/restart.ts | detaching the connections of the thread's earlier incarnations |
+ * | service/read-kinds.ts | the READ requests that ranges answer |
  * | service/range-router.ts | routing commands to ranges |
  * | service/delivery.ts, service/insert-total.ts | the steps of a message whose tenant spans several ranges |
  * | service/publisher-lines.ts | the order of a publisher's commands during those steps |
  * | service/group-members.ts | drawing a stored member of a shared group from several ranges |
  * | service/note-sweep.ts | deleting the QoS 2 notes that no release has removed |
  * | service/replicated-delivery.ts | the steps of such a message below range version 7 |
- * | service/dispatcher.ts | pushing queued messages to this node's connections |
+ * | service/dispatcher.ts, service/pull-server.ts | pushing queued messages to local connections and to other gateways |
  * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
  * | service/stored-filters.ts | telling match threads which filters stored sessions subscribe to |
  * | service/session-reader.ts | an operator's questions about sessions |
@@ -92,8 +95,8 @@ import { RangeTally } from './state/tallies.js';
  * read at start-up. One thread applies all ranges of a store, so the slowest node bounds the throughput of a store
  * group.
  *
- * Differences from BifroMQ: BifroMQ serves an inbox through its range's leader and queues QoS 0 too. Here each node
- * serves its clients from its own replica, live QoS 0 never touches the store, and packet ids are derived from sequence
+ * Differences from BifroMQ: BifroMQ serves an inbox through its range's leader and queues QoS 0 too. Here a node with a
+ * replica serves its clients from that, live QoS 0 never touches the store, and packet ids are derived from sequence
  * numbers.
  */
 export class InboxCoprocessor implements Coprocessor {

@@ -41,9 +41,9 @@ import type { HashKeys } from '../topic/hash.js';
 import { Survey } from './transfer/survey.js';
 
 /**
- * Component `store` is the core of a node's store thread: its replicas of the cluster's ranges, and the services that
- * answer the node's mqtt threads from them. `StoreRanges` has no threads or timers. Its owner passes frames in, ends
- * turns and calls the ticks, so the simulator runs the same code as a real node.
+ * Component `store` is the core of a node's store thread. A store has two roles. It holds replicas of some of the
+ * cluster's ranges, and it is the gateway through which its mqtt threads use all ranges. `StoreRanges` has no threads or
+ * timers. Its owner passes frames in, ends turns and calls the ticks, so the simulator runs the same code as a real node.
  *
  * | file | purpose |
  * | --- | --- |
@@ -54,15 +54,17 @@ import { Survey } from './transfer/survey.js';
  * | io/driver.ts | the timers of the store and of its manager |
  * | io/disk-guard.ts | refusing new messages while the disk is nearly full |
  *
- * A turn has three steps.
- * 1. The requests that arrived since the last turn become one log entry per range (`RangeProposer`).
- * 2. All replicas append and apply their entries in one transaction of the storage engine.
- * 3. The services send the replies and pushes that the applied entries have produced.
+ * A turn has four steps.
+ * 1. The messages of other gateways, and the answers of remote replicas, are handled (kv/propose/gateway-wire.ts).
+ * 2. The requests that arrived since the last turn become one log entry per range (`RangeProposer`).
+ * 3. All replicas append and apply their entries in one transaction of the storage engine.
+ * 4. The services send the replies and pushes that the applied entries have produced.
  *
  * Invariants
- * - No reply or push leaves before its command is committed by a majority and applied by the local replica.
- * - A store that replicates the sessions or the retained messages has a replica of every range of that service, so
- *   reads are local. `ReadBarrier` and `WriteBarrier` delay a read until the local replicas are recent enough.
+ * - No reply or push leaves before its command is committed by a majority and applied by the serving replica. That is
+ *   the local replica if there is one, and otherwise the leader (kv/propose/range-directory.ts).
+ * - A store that keeps retained messages has a replica of all their ranges, so lookups are local. `WriteBarrier` delays
+ *   a lookup until those replicas are recent enough. Below GATEWAY_VERSION, sessions are on every store too.
  * - Memory is bounded. Under a large backlog the thread stops reading its rings (`isBehind`), and above a limit it
  *   refuses requests. Commands that record facts, such as acknowledgements and DETACH, are never dropped.
  */
@@ -138,7 +140,7 @@ export class StoreRanges {
 
   /** Opens the store, and throws the same errors as the `RaftStore` constructor. */
   constructor(options: StoreRangesOptions) {
-    const { engine, env, limits, send, congested, sendFrame, tuning, mqttPeers, matchPeer } = options;
+    const { engine, env, limits, send, sendFrame, tuning, matchPeer } = options;
     this.options = options;
     this.journal = new QueueJournal(tuning?.journalLimits);
     this.attempts = new Attempts(env.clock, 'lease');
@@ -147,22 +149,14 @@ export class StoreRanges {
     );
     const seed = env.random.u32();
     this.upgradeSession = randomU53(env.random) || 1;
-    const self = { id: 0 }; // The inbox must exist before the store opens and loads its ranges.
+    // The inbox must exist before the store opens and loads its ranges.
     this.inbox = new InboxService({
-      engine,
+      ...options,
       journal: this.journal,
-      mqttPeers,
       seed,
-      send,
-      congested,
-      stored: options.stored,
-      hashKeys: options.hashKeys,
       log: env.log,
       limits: limits.inbox,
-      isGone: options.isGone,
-      onSessionEnded: options.onSessionEnded,
-      nowMs: options.nowMs,
-      store: () => self.id,
+      store: () => this.raft.id,
       chunkSessions: tuning?.chunkSessions,
       monotonicMs: () => env.clock.monotonicMs(),
     });
@@ -185,7 +179,6 @@ export class StoreRanges {
       ...tuning,
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });
-    self.id = this.raft.id;
     this.wire = new GatewayWire(this.raft);
     const sessions = new RangeProposer<InboxCoprocessor>(
       this.raft,
@@ -439,6 +432,8 @@ export class StoreRanges {
   lacks(id: number, index: number): boolean {
     const isBehind = ({ rangeId, appliedIndex }: Replica) => rangeId === id && appliedIndex < index;
     const isHere = this.raft.replica(id)?.state !== undefined;
-    return this.replicated.some(({ directory }) => directory.ranges.length === 0 ? !isHere : directory.replicas.some(isBehind));
+    return this.replicated.some(({ directory }) =>
+      directory.ranges.length === 0 ? !isHere : directory.replicas.some(isBehind),
+    );
   }
 }

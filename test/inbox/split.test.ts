@@ -192,6 +192,7 @@ describe('a tenant in several ranges', () => {
     const [{ rangeId }] = store.ranges.inbox.proposer.ranges;
     const notes = () => entriesIn(store.engine, localSpan(SESSIONS, rangeId)).length - 1;
     expect(notes()).toBe(2);
+    store.settle();
     store.nowMs += 3_600_000;
     store.pass(2000);
     expect(notes()).toBe(1);

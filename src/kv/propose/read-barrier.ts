@@ -21,7 +21,7 @@ interface ReadRequest {
 const WAIT_MS = 1_000;
 
 /**
- * Makes local reads of a service linearizable: it delays a reader until the local replicas have applied every command
+ * Makes reads of local replicas linearizable: it delays a reader until the local replicas have applied every command
  * that was committed before the reader arrived. All readers of one turn share one request to the leaders, and a store
  * that leads all ranges needs no request. A refused request is repeated. Each reader waits until its own time-out at
  * most, even while no range exists locally.
@@ -44,7 +44,11 @@ export class ReadBarrier {
   private lastContext = 0;
 
   /** `ranges` returns the replicas that are read, or undefined while some of them are missing. */
-  constructor(store: RaftStore, ranges: () => readonly Replica[] | undefined, clock: Pick<Clock, 'monotonicMs'>) {
+  constructor(
+    store: RaftStore,
+    ranges: () => readonly Replica[] | undefined,
+    clock: Pick<Clock, 'monotonicMs'>,
+  ) {
     this.store = store;
     this.ranges = ranges;
     this.clock = clock;

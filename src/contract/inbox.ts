@@ -53,10 +53,13 @@
  *   so the message cannot overtake the client's retransmissions.
  * - A QoS 2 packet id is marked as received once all receivers have the message. No session or group gets such a
  *   message, or a will, twice.
+ * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
+ *   cannot hear a refusal (inbox/service/patience.ts). Empty lists of targets and groups may be omitted before it.
  *
  * INBOX_PULL
  *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit
  * - It grants credit for that many more messages, which are pushed as INBOX_MESSAGES now and as they arrive.
+ * - With 0 for both numbers, it says that the connection has ended while its DETACH waits for its messages.
  *
  * INBOX_MESSAGES
  *   push: u53 attachment, u32 n, n × Queued, in order
@@ -101,6 +104,9 @@ export const INSERT_RESULT = {
   /** The message was queued, and the oldest message was dropped to make space. */
   DROPPED_OLDEST: 3,
 } as const;
+
+/** The last byte of an INBOX_INSERT whose publisher cannot hear a refusal. */
+export const WAITS = 1;
 
 /** The ways in which INBOX_DETACH can treat the session's will. */
 export const WILL = {

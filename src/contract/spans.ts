@@ -95,10 +95,11 @@ export function writeInsertSpans(
  * reader's bytes. A request without spans costs no allocation. Ranges ignore the spans of an INSERT command.
  */
 export function readInsertSpans(reader: ByteReader): InsertSpans {
-  if (reader.remaining === 0) return NO_SPANS;
+  // A single last byte is WAITS (inbox.ts).
+  if (reader.remaining <= 1) return NO_SPANS;
   const subscribers = readSpans(reader);
-  if (reader.remaining === 0) return { subscribers, groups: NO_SPANS.groups };
+  if (reader.remaining <= 1) return { subscribers, groups: NO_SPANS.groups };
   const groups = new Map<string, readonly Span[]>();
-  while (reader.remaining > 0) groups.set(reader.text(), readSpans(reader));
+  while (reader.remaining > 1) groups.set(reader.text(), readSpans(reader));
   return { subscribers, groups };
 }

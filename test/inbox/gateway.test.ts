@@ -3,7 +3,9 @@ import { OP, STATUS } from '../../src/contract/contract.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
-import { message } from '../kv/store-harness.js';
+import { WAITS } from '../../src/contract/inbox.js';
+import { writeInsert } from '../../src/contract/inbox-messages.js';
+import { message, TENANT } from '../kv/store-harness.js';
 import { GATEWAY, GatewayCluster, holds, keyOfClient } from './gateway-cluster.js';
 import {
   acked,
@@ -197,6 +199,35 @@ describe('a range without a majority', () => {
     expect(payloads(gateway)).toEqual(['1:again']);
   });
 
+  /** A message for both ranges, from a publisher that cannot hear a refusal. */
+  const patient = (payload, source = 0) => writer => {
+    writeInsert(writer, TENANT, source, 0, 'bob', true, message('t', payload));
+    writer.u8(WAITS);
+  };
+
+  it('keeps its part of a message queued if the publisher cannot hear a refusal', () => {
+    const cluster = begin();
+    const { gateway } = cluster;
+    const call = gateway.ask(1, OP.INBOX_INSERT, patient('waits'));
+    expect(cluster.reply(cluster.publish('t', 'refused')).u8()).toBe(STATUS.NO_QUORUM);
+    expect([gateway.reply(call), payloads(gateway)]).toEqual([undefined, ['1:waits', '2:refused']]);
+    cluster.cutOff.clear();
+    cluster.gossip();
+    expect(readInsertReply(cluster.reply(call))).toMatchObject({ status: STATUS.OK, receivers: 2 });
+    cluster.pass(1500);
+    expect(payloads(gateway)).toEqual(['1:waits']);
+  });
+
+  it('gives up such a part once the connection of a persistent publisher has ended', () => {
+    const cluster = begin();
+    const source = cluster.connect('yan', 'u');
+    const call = cluster.gateway.ask(1, OP.INBOX_INSERT, patient('waits', source));
+    cluster.pass(11_000);
+    expect(cluster.gateway.reply(call)).toBeUndefined();
+    pull(cluster.gateway, source, 0, 0);
+    expect(cluster.reply(call).u8()).toBe(STATUS.NO_QUORUM);
+  });
+
   it('lets a clean start in unless its last replica knows a session', () => {
     const cluster = begin();
     const clean = clientId => attachRequest({ clientId, cleanStart: true, expirySeconds: 0 });
@@ -214,6 +245,7 @@ describe('a range without a majority', () => {
     cluster.pass(1200);
     const startMs = gateway.nowMs;
     expect(cluster.reply(cluster.publish('t', 'for both')).u8()).toBe(STATUS.NO_QUORUM);
+    expect(cluster.call(OP.INBOX_INSERT, patient('for both')).u8()).toBe(STATUS.UNAVAILABLE);
     expect(cluster.call(OP.INBOX_INSERT, toOne('zoe', 'passes')).u8()).toBe(STATUS.OK);
     expect([gateway.nowMs - startMs, payloads(gateway), gateway.ranges.isBehind]).toEqual([0, ['1:passes'], false]);
   });

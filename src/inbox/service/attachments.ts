@@ -24,6 +24,8 @@ interface Attachment extends Connection {
   readonly peer: number;
   /** The pull that serves the connection, or undefined once nobody takes its messages. */
   pull: Pull | undefined;
+  /** True once the thread has reported the end of the connection. */
+  hasEnded: boolean;
   /** The next sequence number and the remaining credit. While a local replica serves, the dispatcher has them. */
   cursor: number;
   credit: number;
@@ -115,6 +117,11 @@ export class Attachments {
     return this.byNumber.values();
   }
 
+  isConnected(attachment: number): boolean {
+    const known = this.byNumber.get(attachment);
+    return known?.pull !== undefined && !known.hasEnded;
+  }
+
   isLost(attachment: number): boolean {
     return this.lostUntilMs.has(attachment);
   }
@@ -122,7 +129,7 @@ export class Attachments {
   /** Adds a connection. With a negative `peer` it is gone already, and only waits for its DETACH. */
   add(peer: number, connection: Connection): void {
     const { tenant, clientId, attachment, instance, lastAttachment, expirySeconds } = connection;
-    const added = { tenant, clientId, attachment, instance, lastAttachment, expirySeconds, peer, pull: undefined, cursor: 1, credit: 0 };
+    const added = { tenant, clientId, attachment, instance, lastAttachment, expirySeconds, peer, pull: undefined, hasEnded: false, cursor: 1, credit: 0 };
     this.byNumber.set(attachment, added);
     this.heard(connection, lastAttachment);
     if (peer >= 0) this.join(added);
@@ -153,6 +160,7 @@ export class Attachments {
     const granted = this.byNumber.get(attachment);
     const pull = granted?.pull;
     if (granted?.peer !== peer || pull === undefined) return;
+    granted.hasEnded ||= fromSeq === 0 && credit === 0;
     const { dispatcher } = this.context;
     if (pull.source !== undefined) return dispatcher.grant(dispatcher.ownerOf(attachment)!, fromSeq, credit);
     granted.credit += credit;

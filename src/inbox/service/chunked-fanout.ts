@@ -71,6 +71,8 @@ export interface ChunkedFanoutOptions {
    * Returns true if ranges record the progress of a chunked QoS 2 message. Otherwise the message must be one log entry.
    */
   readonly tracksChunks: () => boolean;
+  /** Returns true if a request must not time out (patience.ts). */
+  readonly waits: (body: Uint8Array) => boolean;
   readonly reply: (peer: number, callId: number, body: Uint8Array) => void;
   /** Refuses a message whose tenant is moving, after the delay that keeps its publisher from repeating it at once. */
   readonly refuseLater: (peer: number, callId: number) => void;
@@ -273,23 +275,46 @@ export class ChunkedFanout {
     this.resume(line);
   }
 
+  /** Returns true if a chunk must not time out. */
+  waits(number: number): boolean {
+    const job = this.proposed.get(number)?.sections.at(0)!.job;
+    return job !== undefined && this.isWaiting(job);
+  }
+
+  private isWaiting({ peer, body }: FanoutJob): boolean {
+    return peer >= 0 && this.options.waits(body);
+  }
+
+  /** Handles the time-out of a chunk. If the chunk `waits`, it stays under way and only those behind it fail. */
   timedOut(number: number): void {
     const line = this.proposed.get(number);
+    if (line === undefined) return;
+    if (this.waits(number)) return this.failImpatient(line);
     this.proposed.delete(number);
-    if (line !== undefined) this.timeOut(line);
+    this.timeOut(line);
+  }
+
+  private timeOut(line: Line): void {
+    this.failImpatient(line);
+    this.resume(line);
   }
 
   /**
-   * Fails all sections of a line and of the lines that wait for it. Otherwise they could overtake the message when its
-   * publisher sends it again.
+   * Fails the sections of a line and of the lines that wait for it, except those that must not time out. Otherwise they
+   * could overtake the message when its publisher sends it again.
    */
-  private timeOut(line: Line): void {
-    for (const other of this.lines.get(line.tenant)!)
-      while (chunksOverlap(other, line) && other.sections.length > 0) {
-        other.sections.at(0)!.job.isTimedOut = true;
-        this.endSection(other, STATUS.NO_QUORUM);
+  private failImpatient(line: Line): void {
+    for (const other of this.lines.get(line.tenant)!) {
+      const { sections } = other;
+      for (let left = chunksOverlap(other, line) ? sections.length : 0; left > 0; left--) {
+        const { job } = sections.at(0)!;
+        if (this.isWaiting(job)) sections.push(sections.shift()!);
+        else {
+          job.isTimedOut = true;
+          this.endSection(other, STATUS.NO_QUORUM);
+        }
       }
-    this.resume(line);
+    }
   }
 
   /** Removes the first section of a line, and replies if it was the last of its job. */

@@ -25,7 +25,7 @@ import { LineCommand, type PublisherLine } from './publisher-lines.js';
 export interface DeliveryContext extends DrawContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
   /** Answers a request at once, as if it had timed out. */
-  refuse(request: RangeRequest): void;
+  refuse(request: RangeRequest, isFull: boolean): void;
   /** Refuses all further messages of a connection. */
   close(source: number): void;
 }
@@ -108,7 +108,7 @@ export class Delivery extends LineCommand {
     const { tenant, chunk } = this.insert;
     this.line.add(this);
     const scopes = this.scopes(chunk, this.addressees);
-    if (isFull || scopes.some(span => this.context.proposer.isFullFor(span))) return this.timeOut();
+    if (isFull || scopes.some(span => this.context.proposer.isFullFor(span))) return this.timeOut(true);
     let open = 0;
     this.addressees.forEach((one, at) => {
       if (!isToBeDrawn(one)) return;
@@ -286,8 +286,8 @@ export class Delivery extends LineCommand {
     request.caller = NO_CALLER;
   }
 
-  private timeOut(): void {
-    this.context.refuse(this.request);
+  private timeOut(isFull = false): void {
+    this.context.refuse(this.request, isFull);
   }
 
   override followTimeOut(): void {

@@ -43,8 +43,8 @@ interface RouterContext {
   /** Returns true if this store does the background work of a replica's range. */
   readonly sweeps: (replica: Replica) => boolean;
   readonly monotonicMs: () => number;
-  /** Answers a command as one that has timed out. */
-  readonly timedOut: (caller: number, callId: number, command: ByteReader) => unknown;
+  /** Answers a command of which nothing has been queued. */
+  readonly refuse: (caller: number, callId: number, kind: number, body: ByteReader, isFull: boolean) => void;
 }
 
 /**
@@ -79,7 +79,7 @@ export class RangeRouter {
       reads: context.reads,
       directory: proposer.directory,
       monotonicMs: context.monotonicMs,
-      refuse: request => this.refuse(request),
+      refuse: (request, isFull) => this.refuse(request, isFull),
       close: attachment => this.close(attachment),
     };
   }
@@ -217,11 +217,11 @@ export class RangeRouter {
     if (session !== undefined) this.closed.add(session);
   }
 
-  private refuse(request: RangeRequest): void {
+  private refuse(request: RangeRequest, isFull: boolean): void {
     const { caller, callId, command } = request;
     request.mustApply = false;
     request.caller = NO_CALLER;
-    this.context.timedOut(caller, callId, new ByteReader(command));
+    this.context.refuse(caller, callId, command[0]!, new ByteReader(command, 1), isFull);
     request.end();
   }
 

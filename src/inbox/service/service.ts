@@ -36,6 +36,7 @@ import { Sessions } from '../state/sessions.js';
 import { AttachmentNumbers } from './attachment-numbers.js';
 import { Attachments, type Connection } from './attachments.js';
 import { Claims } from './claims.js';
+import { waitsForRanges } from './patience.js';
 import { PullServer } from './pull-server.js';
 import { Restart } from './restart.js';
 import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
@@ -84,7 +85,6 @@ const SELF = -1;
 const CHUNKS_VERSION = 3;
 const EXPIRY_LINES_PER_SECOND_MAX = 20;
 
-const UNAVAILABLE = Uint8Array.of(STATUS.UNAVAILABLE);
 
 /** The parts of the store that exist only once it is open. */
 export interface OpenStore {
@@ -166,6 +166,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
         this.proposer.begin(SELF, number).u8(INBOX_COMMAND.INSERT_CHUNK).text(from).text(to).raw(body);
         this.proposer.end();
       },
+      waits: body => waitsForRanges(new ByteReader(body), this.proposer, this.attachments),
       tracksChunks: () => this.proposer.directory.version >= ONCE_VERSION,
       reads: () => this.reads,
       boundariesIn: span => this.proposer.boundariesIn(span),
@@ -207,8 +208,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.restart = new Restart({ ...options, proposer, reads, sessions });
     this.sweeper = new Sweeper({ ...options, proposer });
     const sweeps = (replica: Replica) => this.sweeper.sweeps(replica);
-    const timedOut = this.timedOut.bind(this);
-    this.router = new RangeRouter(proposer, this.memory, { ...options, attachments, sweeps, reads, timedOut });
+    const refuse = this.refuse.bind(this);
+    this.router = new RangeRouter(proposer, this.memory, { ...options, attachments, sweeps, reads, refuse });
     reads.serve(READ.MEMBER, read => serveMember(read, this.localSessions));
     reads.serve(READ.BOUNDS, read => serveBounds(read, this.localSessions));
     reads.serve(READ.NOTE, read => serveNote(read, this.localSessions, this.options.engine));
@@ -297,7 +298,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     // Under overload, refuse only requests. Commands that record facts, such as ACKED and DETACH, must still be
     // proposed.
     const isFull = this.proposer.isFull || (this.fanout.isFull && kind === INBOX_COMMAND.INSERT);
-    if (isFull && CANCELLABLE.has(kind)) return this.reply(peer, callId, STATUS.NO_QUORUM);
+    if (isFull && CANCELLABLE.has(kind)) return this.refuse(peer, callId, kind, body, true);
     if (kind === INBOX_COMMAND.ATTACH) return this.claims.attach(peer, callId, body);
     if (this.isOfLost(kind, body)) return this.reply(peer, callId, STATUS.GONE);
     if (kind === INBOX_COMMAND.INSERT && this.fanout.take(peer, callId, body)) return;
@@ -320,7 +321,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     const kind = command.u8();
     if (kind === INBOX_COMMAND.ATTACH) return this.claims.applied(peer, callId, command, output);
-    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.applied(callId, output ?? new ByteReader(UNAVAILABLE));
+    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.applied(callId, output);
     if (kind === INBOX_COMMAND.DETACH) this.attachments.remove(command.u53());
     else if (kind === INBOX_COMMAND.WILL_DONE)
       this.sweeper.willDone({ tenant: command.text(), clientId: command.text(), instance: command.u53() });
@@ -348,11 +349,31 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
    * On a time-out, keeps proposing facts (ACKED, DETACH) and drops requests (ATTACH, INSERT), which the client may have
    * retried on another node.
    */
-  timedOut(peer: number, callId: number, command: ByteReader): boolean {
-    if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
+  timedOut(peer: number, callId: number, command: ByteReader): boolean | 'waits' {
     const kind = command.u8();
+    const waits = this.waits(peer, callId, kind, command);
     if (kind === INBOX_COMMAND.INSERT_CHUNK) this.fanout.timedOut(callId);
+    if (waits) return 'waits';
+    if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
     return !CANCELLABLE.has(kind);
+  }
+
+  /** Returns true for a message, or a chunk of one, that must not time out. `body` is positioned behind the kind. */
+  private waits(peer: number, callId: number, kind: number, body: ByteReader): boolean {
+    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.waits(callId);
+    return kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.proposer, this.attachments);
+  }
+
+  /**
+   * Refuses a request of which nothing has been queued. If there is no room for a message that would wait, UNAVAILABLE
+   * closes its publisher's connection.
+   */
+  private refuse(peer: number, callId: number, kind: number, body: ByteReader, isFull: boolean): void {
+    const closes = isFull && this.waits(peer, callId, kind, body);
+    if (peer !== SELF) this.reply(peer, callId, closes ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
+    else if (kind !== INBOX_COMMAND.INSERT_CHUNK) return;
+    else if (this.fanout.waits(callId)) this.fanout.applied(callId, undefined);
+    else this.fanout.timedOut(callId);
   }
 
   private reply(peer: number, callId: number, status: number): void {

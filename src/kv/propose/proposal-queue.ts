@@ -38,9 +38,10 @@ export interface ProposalQueueOwner<Call = number> {
   /**
    * Reports that no majority committed the command in time, so its outcome is unknown. If the command is applied later
    * after all, `applied` follows. The owner returns true if the command must still be applied. Otherwise the queue
-   * stops proposing it, and only an earlier proposal of it can still take effect.
+   * stops proposing it, and only an earlier proposal of it can still take effect. With 'waits' the command has not timed
+   * out after all: it keeps its caller, and the owner is asked again later.
    */
-  timedOut(caller: number, callId: Call, command: ByteReader): boolean;
+  timedOut(caller: number, callId: Call, command: ByteReader): boolean | 'waits';
 }
 
 export const NO_CALLER = -1;
@@ -62,7 +63,7 @@ class Batch<Call> {
   readonly callers: number[];
   readonly callIds: readonly Call[];
   /** The monotonic time at which the batch's commands time out. */
-  readonly dueMs: number;
+  dueMs: number;
   isTimedOut = false;
   /** True if the batch is known to be applied while an earlier one has no answer yet, and then its output. */
   isApplied = false;
@@ -433,20 +434,25 @@ export class ProposalQueue<Call = number> {
     const { commands, callers, callIds } = batch;
     const isProposed = batch.sequence > 0;
     const kept: Buffer[] = [];
-    const calls: Call[] = [];
-    const { preludes } = this;
+    const keptCallers: number[] = [];
+    const keptCalls: Call[] = [];
+    const { preludes, owner, command } = this;
     batch.isTimedOut = true;
+    batch.dueMs = this.clock.monotonicMs() + TIMINGS.refuseAfterMs;
     let at = 0;
     for (let i = 0; i < callers.length; i++) {
       const end = at + 4 + commands.readUInt32LE(at);
       const caller = callers[i]!;
       callers[i] = NO_CALLER;
-      if (
-        i < preludes ||
-        this.owner.timedOut(caller, callIds[i]!, this.command.over(commands, at + 4, end))
-      ) {
+      const stays = i < preludes || (caller !== WITHDRAWN && owner.timedOut(caller, callIds[i]!, command.over(commands, at + 4, end)));
+      if (stays === 'waits') {
+        callers[i] = caller;
+        batch.isTimedOut = false;
+      }
+      if (stays) {
         kept.push(commands.subarray(at, end));
-        calls.push(callIds[i]!);
+        keptCallers.push(callers[i]!);
+        keptCalls.push(callIds[i]!);
       } else if (isProposed) {
         kept.push(EMPTY_COMMAND);
         callers[i] = WITHDRAWN;
@@ -458,9 +464,8 @@ export class ProposalQueue<Call = number> {
       return undefined;
     }
     if (kept.length === preludes) return undefined;
-    const noCallers = kept.map(() => NO_CALLER);
-    const rest = new Batch(batch.number, Buffer.concat(kept), noCallers, calls, batch.dueMs);
-    rest.isTimedOut = true;
+    const rest = new Batch(batch.number, Buffer.concat(kept), keptCallers, keptCalls, batch.dueMs);
+    rest.isTimedOut = batch.isTimedOut;
     return rest;
   }
 

@@ -330,10 +330,12 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     timedOut: (caller, call, command) => {
       if (typeof call === 'number') return this.owner.timedOut(caller, call, command);
       const { request } = call.round;
-      request.mustApply ??= this.owner.timedOut(caller, request.callId, new ByteReader(request.command));
+      const stays = request.mustApply ?? this.owner.timedOut(caller, request.callId, new ByteReader(request.command));
+      if (stays === 'waits') return stays;
+      request.mustApply = stays;
       request.caller = NO_CALLER;
       request.end();
-      return request.mustApply;
+      return stays;
     },
   };
 

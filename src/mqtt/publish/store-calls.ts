@@ -165,6 +165,11 @@ export class InsertCall extends AckCall {
     return this.publication.isWill ? 0 : this.publisher.attachment;
   }
 
+  /** True if the message would be sent again after NO_QUORUM, and nothing would stop ranges from storing it twice. */
+  get waits(): boolean {
+    return !this.publisher.supportsReasonCodes && this.mark === 0 && this.publication.willNumber === 0;
+  }
+
   /** Returns the publisher's client id, which the store needs for No Local. */
   get sourceName(): string {
     return this.publisher.clientId;

@@ -85,6 +85,7 @@ function removeSession(session: Session, willPolicy: WillPolicy, done: () => voi
   // A will cannot be put off without a stored session, so a retained will, whose effect lasts, is published now.
   const isDue = willPolicy === 'keep-will' || (isPutOff && will?.retain === true);
   inboxConsumer?.flushFinished();
+  if (session.pendingCount > 0 && !session.supportsReasonCodes) inboxConsumer?.reportEnd();
   if (will === null || !isDue || isDelayed) {
     const keep = isPutOff ? WILL.DEFER : WILL.KEEP;
     const fate = isDelayed && willPolicy !== 'drop-will' ? keep : WILL.DISCARD;

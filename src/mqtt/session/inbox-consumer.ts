@@ -129,6 +129,13 @@ export class InboxConsumer {
     router.caller.send(this.store);
   }
 
+  /** Tells the inbox that the connection has ended, so that its unanswered messages may time out. */
+  reportEnd(): void {
+    const { caller } = this.session.shard.router;
+    writePull(caller.begin(OP.INBOX_PULL, null), this.attachment, 0, 0);
+    caller.send(this.store);
+  }
+
   /** Queues the messages of an INBOX_MESSAGES frame and sends as many as possible. */
   onMessages(push: PushReader, body: ByteReader): void {
     if (this.pendingNamed > 0) this.pendingNamed = Math.max(0, this.pendingNamed - push.count);

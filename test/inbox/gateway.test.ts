@@ -3,8 +3,10 @@ import { OP, STATUS } from '../../src/contract/contract.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
-import { WAITS } from '../../src/contract/inbox.js';
+import { WAITS, writeDetach } from '../../src/contract/inbox.js';
 import { writeInsert } from '../../src/contract/inbox-messages.js';
+import { Source } from '../../src/inbox/service/pull-server.js';
+import { OUTCOME } from '../../src/kv/replicated/commands.js';
 import { message, TENANT } from '../kv/store-harness.js';
 import { GATEWAY, GatewayCluster, holds, keyOfClient } from './gateway-cluster.js';
 import {
@@ -24,6 +26,7 @@ function intercept(cluster, kind) {
   return lost;
 }
 
+const toOne = (clientId, payload) => insertRequest(message('t', payload), { targets: [{ clientId }] });
 const heal = cluster => (cluster.passes = () => true);
 const numbered = count => Array.from({ length: count }, (_, at) => `${at + 1}:m${at + 1}`);
 
@@ -62,21 +65,76 @@ describe('a gateway without a replica', () => {
     expect(payloads(cluster.gateway).sort()).toEqual(numbered(3).flatMap(one => [one, one]));
   });
 
-  it('pulls again after a lost push, and drops the pushes of its earlier pull', () => {
+  it('waits for the outcomes of both halves of a merge', () => {
     const cluster = new GatewayCluster();
-    cluster.connect('ann', 't');
-    const lost = intercept(cluster, GATEWAY_MESSAGE.PUSH);
-    cluster.publish('t', 'm1');
+    cluster.split('m');
+    cluster.gossip();
+    cluster.connect('zoe', 't');
+    intercept(cluster, GATEWAY_MESSAGE.OUTCOME);
+    const call = cluster.gateway.ask(1, OP.INBOX_INSERT, toOne('zoe', 'm1'));
     cluster.settle();
+    cluster.stores[cluster.leaderOf('zoe')].merge(SERVICE.SESSIONS);
+    cluster.until(() => cluster.stores[0].starts(SERVICE.SESSIONS).length === 1);
+    cluster.gossip();
     heal(cluster);
-    cluster.publish('t', 'm2');
+    expect(cluster.reply(call).u8()).toBe(STATUS.OK);
+    cluster.pass(2000);
+    expect(payloads(cluster.gateway)).toEqual(['1:m1']);
+  });
+
+  it('gets no final refusal from a replica that has yet to inherit the keys', () => {
+    const cluster = new GatewayCluster();
+    cluster.split('m');
+    const { id: range, epoch, boundary } = cluster.replicaOf(0, 'ann').descriptor;
+    const { server, bySession } = cluster.gateway.ranges.inbox.proposer;
+    const outcomes = [];
+    bySession.set(5, { outcome: (_, outcome) => outcomes.push(outcome) });
+    const entry = { session: 5, sequence: 1, lowest: 1, commands: new Uint8Array() };
+    for (const rangeEpoch of [epoch + 1, epoch])
+      server.send(cluster.stores[0].ranges.raft.id, { range, rangeEpoch, epoch: epoch - 1, boundary }, entry);
     cluster.settle();
-    expect(payloads(cluster.gateway)).toEqual([]);
-    for (let tries = 0; tries < 10; tries++) {
-      for (const { from, frame } of lost) cluster.gateway.ranges.raft.step(cluster.stores[from].ranges.raft.id, frame);
-      cluster.pass(100);
-    }
-    expect(payloads(cluster.gateway)).toEqual(numbered(2));
+    expect(outcomes).toEqual([OUTCOME.NOT_LEADER, OUTCOME.WRONG_RANGE]);
+  });
+
+  it('pulls again after a lost push, and drops the pushes of its earlier pulls', () => {
+    const cluster = new GatewayCluster();
+    const { gateway } = cluster;
+    const deliver = ({ from, frame }) => gateway.ranges.raft.step(cluster.stores[from].ranges.raft.id, frame);
+    /** Loses one push and lets the next one through. Returns the first push of the pull that follows. */
+    const loseOne = (...texts) => {
+      for (const [at, text] of texts.entries()) {
+        if (at === 0) intercept(cluster, GATEWAY_MESSAGE.PUSH);
+        cluster.publish('t', text);
+        cluster.settle();
+        heal(cluster);
+      }
+      const held = intercept(cluster, GATEWAY_MESSAGE.PUSH);
+      cluster.until(() => held.length > 0);
+      heal(cluster);
+      return held[0];
+    };
+    cluster.connect('ann', 't');
+    const earlier = loseOne('m1', 'm2');
+    expect(payloads(gateway)).toEqual([]);
+    deliver(earlier);
+    const later = loseOne('m3', 'm4');
+    for (const push of [earlier, later, later]) deliver(push);
+    cluster.pass(2000);
+    expect(payloads(gateway)).toEqual(numbered(4));
+  });
+
+  it('is not told by a replica that is behind that its connection is lost', () => {
+    const cluster = new GatewayCluster();
+    const follower = (cluster.leaderOf('ann') + 1) % 3;
+    const store = cluster.stores[follower];
+    cluster.cutOff.add(follower);
+    const attachment = cluster.connect('ann', 't', 1);
+    cluster.reply(cluster.publish('t', 'm1'));
+    store.ranges.inbox.pullServer.serve(new Source(cluster.replicaOf(follower, 'ann')), 1, attachment, 1, 1);
+    cluster.pass(300);
+    cluster.cutOff.clear();
+    cluster.pass(3000);
+    expect(payloads(store)).toEqual(['1:m1']);
   });
 
   it('keeps cursor and credit while it gains a replica and loses it again', () => {
@@ -165,7 +223,7 @@ describe('a gateway without a replica', () => {
   });
 });
 
-describe('a range without a majority', () => {
+describe('a range without a majority', { tags: 'long' }, () => {
   /** The first range, with Ann's session, has one store left. Zoe's range is well. */
   function begin() {
     const cluster = new GatewayCluster(3);
@@ -180,8 +238,6 @@ describe('a range without a majority', () => {
     cluster.pass(3000);
     return cluster;
   }
-
-  const toOne = (clientId, payload) => insertRequest(message('t', payload), { targets: [{ clientId }] });
 
   it('stops only its own sessions', () => {
     const cluster = begin();
@@ -226,6 +282,18 @@ describe('a range without a majority', () => {
     expect(cluster.gateway.reply(call)).toBeUndefined();
     pull(cluster.gateway, source, 0, 0);
     expect(cluster.reply(call).u8()).toBe(STATUS.NO_QUORUM);
+  });
+
+  it('does not keep the other ranges from expiring their sessions', () => {
+    const cluster = begin();
+    const { nowMs } = cluster.gateway;
+    const { attachment } = readAttachReply(cluster.call(OP.INBOX_ATTACH, attachRequest({ clientId: 'yan', nowMs })));
+    cluster.call(OP.INBOX_DETACH, writer => writeDetach(writer, { attachment, expirySeconds: 1, nowMs, will: 0, sentSeq: 0 }));
+    cluster.stores[2].ranges.raft.transfer(cluster.replicaOf(2, 'yan').rangeId, cluster.stores[4].ranges.raft.id);
+    const { localSessions } = cluster.stores[4].ranges.inbox;
+    expect(localSessions.count).toBe(2);
+    cluster.pass(3000);
+    expect(localSessions.count).toBe(1);
   });
 
   it('lets a clean start in unless its last replica knows a session', () => {

@@ -9,6 +9,7 @@ import type { Mutation } from './mutation.js';
 import { flagsOf, type Playable, playRun, type Run } from './playable.js';
 import { MUTATIONS as KV } from './raft/mutations.js';
 import { MUTATIONS as RANGES } from './ranges/mutations.js';
+import { GATEWAY_MUTATIONS } from './sessions/gateway-mutations.js';
 import { MUTATIONS as SESSIONS } from './sessions/mutations.js';
 
 /** A search alternates between a mutant's own scenario and the `chaos` scenario of its suite. */
@@ -16,7 +17,7 @@ const SUITES: Readonly<Record<string, { readonly mutations: readonly Mutation[];
   {
     kv: { mutations: KV, chaos: 'chaos' },
     ranges: { mutations: RANGES, chaos: 'range-chaos' },
-    sessions: { mutations: SESSIONS, chaos: 'session-squall' },
+    sessions: { mutations: [...SESSIONS, ...GATEWAY_MUTATIONS], chaos: 'session-squall' },
     interest: { mutations: INTEREST, chaos: 'interest-chaos' },
   };
 

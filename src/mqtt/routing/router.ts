@@ -9,6 +9,7 @@ import {
   MATCH_INVALIDATIONS,
   SHARD_HOPS,
 } from '../../base/metrics.js';
+import { WAITS } from '../../contract/inbox.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { HOST_PEER } from '../../contract/hosts.js';
 import { writeAddressees, writeInsert } from '../../contract/inbox-messages.js';
@@ -459,7 +460,8 @@ export class Router {
       isForAll,
       publication.toMessage(this.message),
     );
-    writeAddressees(writer, targets, publication.willNumber);
+    if (!call.waits || targets.length > 0) writeAddressees(writer, targets, publication.willNumber);
+    if (call.waits) writer.u8(WAITS);
     this.storeCalls++;
     this.caller.send(store);
   }

@@ -60,7 +60,12 @@ export class GatewayCluster extends StoreCluster {
     this.until(() => this.leaderOf(clientId) >= 0);
     const leader = this.leaderOf(clientId);
     const voters = indexes.map(at => ({ store: this.stores[at]!.ranges.raft.id, role: ROLE.VOTER }));
-    this.stores[leader]!.ranges.raft.configure(this.replicaOf(leader, clientId)!.rangeId, 77, ++this.lastOrder, voters);
+    this.stores[leader]!.ranges.raft.configure(
+      this.replicaOf(leader, clientId)!.rangeId,
+      77,
+      ++this.lastOrder,
+      voters,
+    );
     const isPlaced = (at: number) => (this.replicaOf(at, clientId) !== undefined) === indexes.includes(at);
     this.until(() => [...this.stores.keys()].every(isPlaced) && this.leaderOf(clientId) >= 0);
   }
@@ -83,7 +88,9 @@ export class GatewayCluster extends StoreCluster {
   /** Connects a client to the gateway and subscribes it to `filter`. Returns its attachment. */
   connect(clientId: string, filter: string, credit = 1000): number {
     const { gateway } = this;
-    const { attachment } = readAttachReply(this.call(OP.INBOX_ATTACH, attachRequest({ clientId, nowMs: gateway.nowMs })));
+    const { attachment } = readAttachReply(
+      this.call(OP.INBOX_ATTACH, attachRequest({ clientId, nowMs: gateway.nowMs })),
+    );
     this.call(OP.INBOX_SUBSCRIBE, subscribeRequest(attachment, to(filter)));
     pull(gateway, attachment, 1, credit);
     this.settle();

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { SERVICE } from '../../src/kv/keys.js';
-import { wholeService } from '../../src/kv/kv.js';
-import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
 import { WAITS, writeDetach } from '../../src/contract/inbox.js';
 import { writeInsert } from '../../src/contract/inbox-messages.js';
 import { Source } from '../../src/inbox/service/pull-server.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { wholeService } from '../../src/kv/kv.js';
+import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
 import { OUTCOME } from '../../src/kv/replicated/commands.js';
 import { message, TENANT } from '../kv/store-harness.js';
 import { GATEWAY, GatewayCluster, holds, keyOfClient } from './gateway-cluster.js';
@@ -207,7 +207,8 @@ describe('a gateway without a replica', () => {
 
   it('reads every key once from ranges that it does not know yet', () => {
     const cluster = new GatewayCluster();
-    for (const { ranges } of cluster.stores) ranges.reads.serve(99, ({ replica, answer }) => answer(Uint8Array.of(+replica.isLeader)));
+    for (const { ranges } of cluster.stores)
+      ranges.reads.serve(99, ({ replica, answer }) => answer(Uint8Array.of(+replica.isLeader)));
     cluster.split('m');
     const all = wholeService(SERVICE.SESSIONS);
     const answers = [];
@@ -246,7 +247,11 @@ describe('a range without a majority', { tags: 'long' }, () => {
     const startMs = gateway.nowMs;
     expect(cluster.connect('yan', 'u')).toBeGreaterThan(0);
     expect(cluster.call(OP.INBOX_INSERT, toOne('zoe', 'passes')).u8()).toBe(STATUS.OK);
-    expect([gateway.nowMs - startMs, payloads(gateway), gateway.ranges.inbox.proposer.isLed]).toEqual([0, ['1:passes'], true]);
+    expect([gateway.nowMs - startMs, payloads(gateway), gateway.ranges.inbox.proposer.isLed]).toEqual([
+      0,
+      ['1:passes'],
+      true,
+    ]);
     expect(cluster.reply(waiting).u8()).toBe(STATUS.NO_QUORUM);
     cluster.cutOff.clear();
     cluster.gossip();
@@ -256,10 +261,12 @@ describe('a range without a majority', { tags: 'long' }, () => {
   });
 
   /** A message for both ranges, from a publisher that cannot hear a refusal. */
-  const patient = (payload, source = 0) => writer => {
-    writeInsert(writer, TENANT, source, 0, 'bob', true, message('t', payload));
-    writer.u8(WAITS);
-  };
+  const patient =
+    (payload, source = 0) =>
+    writer => {
+      writeInsert(writer, TENANT, source, 0, 'bob', true, message('t', payload));
+      writer.u8(WAITS);
+    };
 
   it('keeps its part of a message queued if the publisher cannot hear a refusal', () => {
     const cluster = begin();
@@ -287,9 +294,16 @@ describe('a range without a majority', { tags: 'long' }, () => {
   it('does not keep the other ranges from expiring their sessions', () => {
     const cluster = begin();
     const { nowMs } = cluster.gateway;
-    const { attachment } = readAttachReply(cluster.call(OP.INBOX_ATTACH, attachRequest({ clientId: 'yan', nowMs })));
-    cluster.call(OP.INBOX_DETACH, writer => writeDetach(writer, { attachment, expirySeconds: 1, nowMs, will: 0, sentSeq: 0 }));
-    cluster.stores[2].ranges.raft.transfer(cluster.replicaOf(2, 'yan').rangeId, cluster.stores[4].ranges.raft.id);
+    const { attachment } = readAttachReply(
+      cluster.call(OP.INBOX_ATTACH, attachRequest({ clientId: 'yan', nowMs })),
+    );
+    cluster.call(OP.INBOX_DETACH, writer =>
+      writeDetach(writer, { attachment, expirySeconds: 1, nowMs, will: 0, sentSeq: 0 }),
+    );
+    cluster.stores[2].ranges.raft.transfer(
+      cluster.replicaOf(2, 'yan').rangeId,
+      cluster.stores[4].ranges.raft.id,
+    );
     const { localSessions } = cluster.stores[4].ranges.inbox;
     expect(localSessions.count).toBe(2);
     cluster.pass(3000);
@@ -299,7 +313,10 @@ describe('a range without a majority', { tags: 'long' }, () => {
   it('lets a clean start in unless its last replica knows a session', () => {
     const cluster = begin();
     const clean = clientId => attachRequest({ clientId, cleanStart: true, expirySeconds: 0 });
-    expect(readAttachReply(cluster.call(OP.INBOX_ATTACH, clean('bob')))).toMatchObject({ status: STATUS.OK, attachment: 0 });
+    expect(readAttachReply(cluster.call(OP.INBOX_ATTACH, clean('bob')))).toMatchObject({
+      status: STATUS.OK,
+      attachment: 0,
+    });
     expect(cluster.call(OP.INBOX_ATTACH, clean('ann')).u8()).toBe(STATUS.NO_QUORUM);
     cluster.cutOff.add(2);
     expect(cluster.call(OP.INBOX_ATTACH, clean('ann')).u8()).toBe(STATUS.OK);
@@ -315,6 +332,10 @@ describe('a range without a majority', { tags: 'long' }, () => {
     expect(cluster.reply(cluster.publish('t', 'for both')).u8()).toBe(STATUS.NO_QUORUM);
     expect(cluster.call(OP.INBOX_INSERT, patient('for both')).u8()).toBe(STATUS.UNAVAILABLE);
     expect(cluster.call(OP.INBOX_INSERT, toOne('zoe', 'passes')).u8()).toBe(STATUS.OK);
-    expect([gateway.nowMs - startMs, payloads(gateway), gateway.ranges.isBehind]).toEqual([0, ['1:passes'], false]);
+    expect([gateway.nowMs - startMs, payloads(gateway), gateway.ranges.isBehind]).toEqual([
+      0,
+      ['1:passes'],
+      false,
+    ]);
   });
 });

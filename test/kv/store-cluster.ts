@@ -1,6 +1,6 @@
-import { FULLY_REPLICATED } from '../../src/kv/keys.js';
 import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
 import { OwnStatus } from '../../src/kv/balance/own-status.js';
+import { FULLY_REPLICATED } from '../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../src/kv/kv.js';
 import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descriptor.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
@@ -61,7 +61,8 @@ export class StoreCluster {
       sendFrame: (id, frame) => {
         const to = this.stores.findIndex(({ ranges }) => ranges.raft.id === id);
         const own = this.stores[from]?.ranges.raft.id;
-        if (to >= 0 && own !== undefined && this.passes(from, to, frame)) send(to, () => this.stores[to]!.ranges.raft.step(own, frame));
+        if (to >= 0 && own !== undefined && this.passes(from, to, frame))
+          send(to, () => this.stores[to]!.ranges.raft.step(own, frame));
       },
       writeBarrierWire: {
         peers: () => [...this.stores.keys()].filter(to => to !== from).map(to => to + 1),

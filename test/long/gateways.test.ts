@@ -15,7 +15,12 @@ stopAfterAll(() => hosts);
 const nodeOf = ({ name }: { name: string }) => name.split('@')[1]!;
 const hostNamed = (name: string) => hosts.find(host => host.name === name)!;
 const nodesOf = ({ members }: RangeRow) => members.map(nodeOf).sort().join('');
-const persistent = (letter: string) => ({ clientId: unique(letter), clean: false, expiry: 600, version: 5 as const });
+const persistent = (letter: string) => ({
+  clientId: unique(letter),
+  clean: false,
+  expiry: 600,
+  version: 5 as const,
+});
 
 async function sessionRanges(): Promise<RangeRow[]> {
   const { ranges } = await hostNamed('d').ask<RangesReport>('GET', '/kv/ranges');
@@ -29,7 +34,11 @@ function place(index: number, nodes: string): Promise<void> {
     const from = [...nodesOf(range)].find(name => !nodes.includes(name));
     const to = [...nodes].find(name => !nodesOf(range).includes(name));
     if (from && to && range.state === 'well')
-      await hosts[0]!.ask('POST', '/kv/move', { range: range.id, from: `apply-0@${from}`, to: `apply-0@${to}` });
+      await hosts[0]!.ask('POST', '/kv/move', {
+        range: range.id,
+        from: `apply-0@${from}`,
+        to: `apply-0@${to}`,
+      });
     expect([nodesOf(range), range.state]).toEqual([nodes, 'well']);
   });
 }
@@ -45,7 +54,8 @@ beforeAll(async () => {
   await eventually(async () => {
     const ranges = await sessionRanges();
     expect(ranges[0]!.members).toHaveLength(3);
-    if (ranges.length === 1) await a.ask('POST', '/kv/split', { range: ranges[0]!.id, key: `${DEFAULT_TENANT}/m` });
+    if (ranges.length === 1)
+      await a.ask('POST', '/kv/split', { range: ranges[0]!.id, key: `${DEFAULT_TENANT}/m` });
     expect(ranges).toHaveLength(2);
   });
   await place(0, 'abc');

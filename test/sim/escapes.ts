@@ -81,7 +81,20 @@ const JOURNAL_TESTED: Readonly<Record<string, Escape>> = Object.fromEntries(
 /** The rules of the gateways are held by tests that lose or delay single messages. */
 const GATEWAY_TESTED: Readonly<Record<string, Escape>> = {
   'lost-output-confirmed': { test: 'test/inbox/service/lost-outcomes.test.ts' },
-  ...Object.fromEntries(["output-not-kept", "epoch-before-duplicate", "heir-too-early", "neighbour-not-awaited", "old-pull-heard", "push-gap-ignored", "cursor-left-behind", "lost-without-read", "lost-unnoticed", "first-range-sweeps"].map(name => [name, { test: 'test/inbox/gateway.test.ts' }])),
+  ...Object.fromEntries(
+    [
+      'output-not-kept',
+      'epoch-before-duplicate',
+      'heir-too-early',
+      'neighbour-not-awaited',
+      'old-pull-heard',
+      'push-gap-ignored',
+      'cursor-left-behind',
+      'lost-without-read',
+      'lost-unnoticed',
+      'first-range-sweeps',
+    ].map(name => [name, { test: 'test/inbox/gateway.test.ts' }]),
+  ),
 };
 
 export const ESCAPES = { ...GATEWAY_TESTED, ...MISSED, ...NOT_YET_CAUGHT, ...UNIT_TESTED, ...JOURNAL_TESTED };

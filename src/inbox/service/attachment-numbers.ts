@@ -46,7 +46,8 @@ export class AttachmentNumbers {
     if (attachment === block.last) blocks.shift();
     const names = new ByteReader(request.command, 1 + OWNER_BYTES);
     const key = onlyKey(this.keys.client(names.text(), names.text()));
-    const write: CommandEncoder = writer => writer.u8(INBOX_COMMAND.ATTACH_AS).u53(attachment).raw(request.command, 1);
+    const write: CommandEncoder = writer =>
+      writer.u8(INBOX_COMMAND.ATTACH_AS).u53(attachment).raw(request.command, 1);
     proposer.scatter(request, key, write, ([output]) => proposer.finish(request, output));
   }
 

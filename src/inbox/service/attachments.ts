@@ -10,7 +10,14 @@ import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { type Client, InboxKeys } from '../state/keys.js';
 import type { Dispatcher } from './dispatcher.js';
-import { ATTACHMENT_AT, HEARTBEAT_MS, type PullServer, RELEASE, Source, WINDOW_BYTES } from './pull-server.js';
+import {
+  ATTACHMENT_AT,
+  HEARTBEAT_MS,
+  type PullServer,
+  RELEASE,
+  Source,
+  WINDOW_BYTES,
+} from './pull-server.js';
 
 /** A connection of this gateway that owns a session. */
 export interface Connection extends Client {
@@ -129,7 +136,19 @@ export class Attachments {
   /** Adds a connection. With a negative `peer` it is gone already, and only waits for its DETACH. */
   add(peer: number, connection: Connection): void {
     const { tenant, clientId, attachment, instance, lastAttachment, expirySeconds } = connection;
-    const added = { tenant, clientId, attachment, instance, lastAttachment, expirySeconds, peer, pull: undefined, hasEnded: false, cursor: 1, credit: 0 };
+    const added = {
+      tenant,
+      clientId,
+      attachment,
+      instance,
+      lastAttachment,
+      expirySeconds,
+      peer,
+      pull: undefined,
+      hasEnded: false,
+      cursor: 1,
+      credit: 0,
+    };
     this.byNumber.set(attachment, added);
     this.heard(connection, lastAttachment);
     if (peer >= 0) this.join(added);
@@ -181,7 +200,10 @@ export class Attachments {
     const local = (directory.replicaAt(key)?.state?.coprocessor as InboxCoprocessor | undefined)?.meta.newest;
     const location = directory.find(key);
     const pull = location && this.pulls.get(location.range);
-    return Math.max(local ?? 0, pull !== undefined && pull.location.epoch === location!.epoch ? pull.newest : 0);
+    return Math.max(
+      local ?? 0,
+      pull !== undefined && pull.location.epoch === location!.epoch ? pull.newest : 0,
+    );
   }
 
   /** Records a number that the counter of the client's range has reached. */
@@ -199,7 +221,11 @@ export class Attachments {
     let pull = this.pulls.get(location.range);
     if (pull !== undefined) return pull;
     const server = directory.serverOf(location);
-    pull = new Pull(location, server, server === store.id ? new Source(store.replica(location.range)!) : undefined);
+    pull = new Pull(
+      location,
+      server,
+      server === store.id ? new Source(store.replica(location.range)!) : undefined,
+    );
     this.pulls.set(location.range, pull);
     return pull;
   }
@@ -208,7 +234,8 @@ export class Attachments {
     const { peer, attachment, cursor, credit } = joining;
     const pull = (joining.pull = this.pullFor(joining));
     pull.attachments.add(joining);
-    if (pull.source !== undefined) this.context.pullServer.serve(pull.source, peer, attachment, cursor, credit);
+    if (pull.source !== undefined)
+      this.context.pullServer.serve(pull.source, peer, attachment, cursor, credit);
     else if (pull.number !== 0) this.tell(pull, attachment, cursor, credit);
     else if (pull.attachments.size === 1) this.start(pull);
   }
@@ -232,7 +259,9 @@ export class Attachments {
     const locations = new Map(directory.ranges.map(location => [location.range, location]));
     const ended = [...this.pulls.values()].filter(({ location: { range, epoch }, store: server, source }) => {
       const now = locations.get(range);
-      return range === 0 || now?.epoch !== epoch || directory.serverOf(now) !== server || source?.isValid === false;
+      return (
+        range === 0 || now?.epoch !== epoch || directory.serverOf(now) !== server || source?.isValid === false
+      );
     });
     for (const pull of ended) {
       this.interrupt(pull);
@@ -255,7 +284,8 @@ export class Attachments {
     pull.sent = pull.received = pull.receivedBytes = pull.reportedBytes = 0;
     pull.heardMs = this.nowMs;
     this.open.set(pull.number, pull);
-    for (const { attachment, cursor, credit } of pull.attachments) this.tell(pull, attachment, cursor, credit);
+    for (const { attachment, cursor, credit } of pull.attachments)
+      this.tell(pull, attachment, cursor, credit);
   }
 
   /** Gives up a pull's number. The next tick starts it again, so a store that refuses is not asked without a pause. */
@@ -277,7 +307,12 @@ export class Attachments {
     const { wire } = this.context;
     const { range, epoch, boundary } = pull.location;
     if (this.hasPassedOn(pull)) pull.reportedBytes = pull.receivedBytes;
-    const writer = wire.begin().u53(pull.number).u53(pull.sent++).u53(range).u53(epoch);
+    const writer = wire
+      .begin()
+      .u53(pull.number)
+      .u53(pull.sent++)
+      .u53(range)
+      .u53(epoch);
     writeSpan(writer, boundary).u53(pull.reportedBytes);
     if (pull.grants !== undefined) writer.raw(pull.grants.view());
     wire.send(pull.store, GATEWAY_MESSAGE.PULL);

@@ -277,7 +277,7 @@ export class ChunkedFanout {
 
   /** Returns true if a chunk must not time out. */
   waits(number: number): boolean {
-    const job = this.proposed.get(number)?.sections.at(0)!.job;
+    const job = this.proposed.get(number)?.sections.at(0)?.job;
     return job !== undefined && this.isWaiting(job);
   }
 

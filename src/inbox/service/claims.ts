@@ -48,7 +48,9 @@ export class Claims {
   private lastClaim = 0;
   /** The number of times that each thread has died. */
   private readonly deaths = new Map<number, number>();
-  private readonly parked = new BoundedWait<{ name: string; read: ServedRead; dueMs: number }>(() => undefined);
+  private readonly parked = new BoundedWait<{ name: string; read: ServedRead; dueMs: number }>(
+    () => undefined,
+  );
   private readonly keys = new InboxKeys();
 
   constructor(context: ClaimsContext) {
@@ -75,7 +77,12 @@ export class Claims {
   }
 
   /** Asks the client's range, and calls `done` unless the thread `peer` has died by then. */
-  private ask(peer: number, { tenant, clientId }: Client, request: Omit<ReadRequest, 'span'>, done: (answer: ReadAnswer | undefined) => void): void {
+  private ask(
+    peer: number,
+    { tenant, clientId }: Client,
+    request: Omit<ReadRequest, 'span'>,
+    done: (answer: ReadAnswer | undefined) => void,
+  ): void {
     const deaths = this.deaths.get(peer);
     this.context.reads.ask({ ...request, span: onlyKey(this.keys.client(tenant, clientId)) }, answer => {
       if (this.deaths.get(peer) === deaths) done(answer);
@@ -96,7 +103,10 @@ export class Claims {
     const { context } = this;
     if (output === undefined) {
       // The same owner fields return the output again.
-      context.proposer.begin(peer, callId).u8(INBOX_COMMAND.ATTACH).raw(command.bytes, command.position, command.end);
+      context.proposer
+        .begin(peer, callId)
+        .u8(INBOX_COMMAND.ATTACH)
+        .raw(command.bytes, command.position, command.end);
       return context.proposer.end();
     }
     const body = command.bytes.subarray((command.position += OWNER_BYTES), command.end);
@@ -112,18 +122,32 @@ export class Claims {
     }
     const kept = Buffer.from(body);
     this.ask(peer, request, { kind: READ.WILL_PUBLISHED, body: kept }, answer =>
-      answer === undefined ? context.reply(peer, callId, UNAVAILABLE) : this.claim(peer, callId, request, kept),
+      answer === undefined
+        ? context.reply(peer, callId, UNAVAILABLE)
+        : this.claim(peer, callId, request, kept),
     );
   }
 
-  private attached(peer: number, callId: number, { tenant, clientId, expirySeconds }: Client & { expirySeconds: number }, output: ByteReader): void {
+  private attached(
+    peer: number,
+    callId: number,
+    { tenant, clientId, expirySeconds }: Client & { expirySeconds: number },
+    output: ByteReader,
+  ): void {
     const { context } = this;
     const start = output.position;
     const { attachment, sessionPresent } = output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
     const reply = output.bytes.subarray(start, attachment === 0 ? output.end : output.position);
     if (peer !== NO_CALLER) context.reply(peer, callId, reply);
     if (attachment === 0) return;
-    const connection = { tenant, clientId, attachment, expirySeconds, instance: output.u53(), lastAttachment: output.u53() };
+    const connection = {
+      tenant,
+      clientId,
+      attachment,
+      expirySeconds,
+      instance: output.u53(),
+      lastAttachment: output.u53(),
+    };
     context.attachments.add(peer, connection);
     // The caller is gone. This ATTACH discarded any will of an existing session, so keep the new will in its place.
     if (peer === NO_CALLER) context.detachOrphan(connection, sessionPresent ? WILL.KEEP : WILL.DISCARD);

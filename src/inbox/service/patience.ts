@@ -19,6 +19,7 @@ export function waitsForRanges(body: ByteReader, proposer: RangeProposer, attach
     insert.readRest();
     readInsertSpans(reader);
   }
-  if (reader.remaining !== 1 || (insert.source !== 0 && !attachments.isConnected(insert.source))) return false;
+  if (reader.remaining !== 1 || (insert.source !== 0 && !attachments.isConnected(insert.source)))
+    return false;
   return proposer.directory.isGateway && proposer.countIn(KEYS.ofTenant(insert.tenant)) > 1;
 }

@@ -3,6 +3,7 @@ import { TIMINGS } from '../../base/timings.js';
 import { GATEWAY_MESSAGE, type GatewayWire, readSpan } from '../../kv/propose/gateway-wire.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
+import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
@@ -22,17 +23,21 @@ export const ATTACHMENT_AT = 5;
 export class Source {
   readonly replica: Replica;
   private readonly state: Replica['state'];
-  private readonly epoch: number;
+  readonly descriptor: Descriptor;
 
   constructor(replica: Replica) {
     this.replica = replica;
     this.state = replica.state;
-    this.epoch = replica.descriptor!.epoch;
+    this.descriptor = replica.descriptor!;
   }
 
   get isValid(): boolean {
     const { replica } = this;
-    return !replica.isDestroyed && replica.state === this.state && replica.descriptor!.epoch === this.epoch;
+    return (
+      !replica.isDestroyed &&
+      replica.state === this.state &&
+      replica.descriptor!.epoch === this.descriptor.epoch
+    );
   }
 }
 
@@ -133,8 +138,10 @@ export class PullServer {
     const replica = store.replica(range);
     this.follow();
     let stream = this.streams.get(`${from} ${range}`);
-    if (stream !== undefined && (pull < stream.pull || (pull === stream.pull && index < stream.received))) return;
-    if (stream !== undefined && (pull > stream.pull || index > stream.received)) stream = void this.close(stream);
+    if (stream !== undefined && (pull < stream.pull || (pull === stream.pull && index < stream.received)))
+      return;
+    if (stream !== undefined && (pull > stream.pull || index > stream.received))
+      stream = void this.close(stream);
     if (index === 0 && replica?.descriptor?.epoch === epoch) stream = this.open(from, pull, replica);
     if (stream === undefined || !replica!.isLeader) directory.tell(from, span);
     if (stream === undefined) return wire.send(from, GATEWAY_MESSAGE.PULL_ENDED, wire.begin().u53(pull));
@@ -183,6 +190,7 @@ export class PullServer {
     for (const stream of this.streams.values()) {
       if (stream.source.isValid) continue;
       this.close(stream);
+      directory.tell(stream.gateway, stream.source.descriptor.boundary);
       wire.send(stream.gateway, GATEWAY_MESSAGE.PULL_ENDED, wire.begin().u53(stream.pull));
     }
   }
@@ -201,7 +209,9 @@ export class PullServer {
     const attachment = this.reader.over(bytes, start + ATTACHMENT_AT, end).u53();
     const owner = this.context.dispatcher.ownerOf(attachment);
     if (owner === undefined) stream.attachments.delete(attachment);
-    this.pushOf(stream).u53(owner?.cursor ?? 0).blob(bytes, start, end);
+    this.pushOf(stream)
+      .u53(owner?.cursor ?? 0)
+      .blob(bytes, start, end);
     stream.sentBytes += end - start;
     return true;
   }
@@ -211,7 +221,11 @@ export class PullServer {
     const { newest } = (stream.source.replica.state!.coprocessor as InboxCoprocessor).meta;
     this.written.push(stream);
     stream.push = this.spare.pop()?.reset() ?? new ByteWriter(4096);
-    return stream.push.u53(stream.pull).u32(stream.nonce).u53(stream.sent++).u53(newest);
+    return stream.push
+      .u53(stream.pull)
+      .u32(stream.nonce)
+      .u53(stream.sent++)
+      .u53(newest);
   }
 
   /** Sends one PUSH for each stream that has something to say. Call it at the end of each turn. */

@@ -7,21 +7,17 @@ import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, onlyKey, wholeService } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
-import type {
-  Outputs,
-  RangeProposer,
-  RangeRequest,
-} from '../../kv/propose/range-proposer.js';
+import type { Outputs, RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import { NUMBERED_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
-import type { Attachments, Connection } from './attachments.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
 import { InboxKeys } from '../state/keys.js';
 import type { Stamp } from '../state/publisher-dedup.js';
 import { nameOf, type Sessions } from '../state/sessions.js';
 import { type Chunk, EVERYBODY } from '../state/subscriber-chunks.js';
+import type { Attachments, Connection } from './attachments.js';
 import { Delivery, type DeliveryContext } from './delivery.js';
 import { sweepPublishers } from './note-sweep.js';
 import { KeyCommand, PublisherLines } from './publisher-lines.js';
@@ -234,6 +230,7 @@ export class RangeRouter {
   sweep(): void {
     const { proposer, context } = this;
     for (const replica of proposer.directory.replicas)
-      if (context.sweeps(replica)) sweepPublishers({ ...context, proposer }, replica.state!.coprocessor as InboxCoprocessor);
+      if (context.sweeps(replica))
+        sweepPublishers({ ...context, proposer }, replica.state!.coprocessor as InboxCoprocessor);
   }
 }

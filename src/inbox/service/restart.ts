@@ -50,7 +50,10 @@ export class Restart {
       ({ span, body: [hasAny, hasDeferred] }) => {
         const isAlone = isFirst && hasDeferred === 1;
         if (hasAny === 0 && !isAlone) return;
-        const command = new ByteWriter(32).u8(INBOX_COMMAND.DETACH_STORE).u53(store()).u53(proposer.incarnation);
+        const command = new ByteWriter(32)
+          .u8(INBOX_COMMAND.DETACH_STORE)
+          .u53(store())
+          .u53(proposer.incarnation);
         proposer.submitIn(span, command.u53(nowMs()).u8(Number(isAlone)).view());
       },
       () => undefined,
@@ -65,7 +68,8 @@ export class Restart {
     for (const session of attached.values())
       hasAny ||= session.store === from && session.storeIncarnation !== incarnation && meta.holds(session);
     // No client could reconnect while the range's only store was down.
-    const isAlone = replica.descriptor!.members.every(({ store }) => store === from) && deferredWills.size > 0;
+    const isAlone =
+      replica.descriptor!.members.every(({ store }) => store === from) && deferredWills.size > 0;
     answer(Uint8Array.of(Number(hasAny), Number(isAlone)));
   }
 }

@@ -19,12 +19,12 @@ import {
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
 import type { GatewayWire } from '../../kv/propose/gateway-wire.js';
-import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import type { Replica } from '../../kv/replicated/replica.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
+import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import { ONCE_VERSION } from '../../kv/replicated/records.js';
+import type { Replica } from '../../kv/replicated/replica.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
 import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND } from '../state/commands.js';
@@ -35,16 +35,16 @@ import type { Session } from '../state/session.js';
 import { Sessions } from '../state/sessions.js';
 import { AttachmentNumbers } from './attachment-numbers.js';
 import { Attachments, type Connection } from './attachments.js';
-import { Claims } from './claims.js';
-import { waitsForRanges } from './patience.js';
-import { PullServer } from './pull-server.js';
-import { Restart } from './restart.js';
 import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
+import { Claims } from './claims.js';
 import { Dispatcher } from './dispatcher.js';
 import { serveMember } from './group-members.js';
 import { serveNote } from './note-sweep.js';
+import { waitsForRanges } from './patience.js';
+import { PullServer } from './pull-server.js';
 import { RangeRouter } from './range-router.js';
 import { READ } from './read-kinds.js';
+import { Restart } from './restart.js';
 import { StoredFilters } from './stored-filters.js';
 import { Sweeper } from './sweeper.js';
 
@@ -84,7 +84,6 @@ const SELF = -1;
 /** From this range version on (RANGE_VERSION in kv/replicated/records.ts), all replicas understand INSERT_CHUNK. */
 const CHUNKS_VERSION = 3;
 const EXPIRY_LINES_PER_SECOND_MAX = 20;
-
 
 /** The parts of the store that exist only once it is open. */
 export interface OpenStore {
@@ -149,7 +148,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       options.stored,
     );
     this.dispatcher = new Dispatcher({
-      send: (peer, bytes, start, end) => (peer < 0 ? this.pullServer.send(peer, bytes, start, end) : send(peer, bytes, start, end)),
+      send: (peer, bytes, start, end) =>
+        peer < 0 ? this.pullServer.send(peer, bytes, start, end) : send(peer, bytes, start, end),
       congested: peer => (peer < 0 ? this.pullServer.congested(peer) : congested(peer)),
       expired: ({ tenant, clientId, attachment }, seqs) => {
         const command = new ByteWriter(64).u8(INBOX_COMMAND.ACKED);
@@ -327,7 +327,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       this.sweeper.willDone({ tenant: command.text(), clientId: command.text(), instance: command.u53() });
     if (peer === SELF || callId === 0) return;
     // Without its output, nobody knows whether the range has refused the command.
-    if (output === undefined) return this.reply(peer, callId, kind === INBOX_COMMAND.DETACH ? STATUS.OK : STATUS.UNAVAILABLE);
+    if (output === undefined)
+      return this.reply(peer, callId, kind === INBOX_COMMAND.DETACH ? STATUS.OK : STATUS.UNAVAILABLE);
     const { bytes, position, end } = output;
     // The tenant is moving, or has moved, to another store group.
     if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM) this.refuseLater(peer, callId);
@@ -361,7 +362,9 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Returns true for a message, or a chunk of one, that must not time out. `body` is positioned behind the kind. */
   private waits(peer: number, callId: number, kind: number, body: ByteReader): boolean {
     if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.waits(callId);
-    return kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.proposer, this.attachments);
+    return (
+      kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.proposer, this.attachments)
+    );
   }
 
   /**
@@ -459,7 +462,14 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   /** True if the service needs another turn even if no frame arrives. */
   get behind(): boolean {
-    return this.dispatcher.behind || this.attachments.pending || this.lost.length > 0 || this.fanout.behind || this.out.count > 0;
+    return (
+      this.dispatcher.behind ||
+      this.attachments.pending ||
+      this.lost.length > 0 ||
+      this.fanout.behind ||
+      this.sweeper.behind ||
+      this.out.count > 0
+    );
   }
 
   // -- Ticks and lost threads ----------------------------------------------------------------------------------

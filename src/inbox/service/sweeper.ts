@@ -38,6 +38,7 @@ const DEADLINE_COMMANDS = [
 const RETRY_TICKS = 1;
 /** The most wills that mqtt threads may be publishing at once. */
 const IN_FLIGHT_MAX = 256;
+const VISITS_PER_TURN = 512;
 /** The highest call id, after which the ids wrap around to 1. */
 const CALL_ID_MAX = 0xffff_ffff;
 
@@ -73,6 +74,8 @@ export class Sweeper {
   private readonly retryTicks = new Map<string, number>();
   /** The position of the round-robin iteration over the tenants. */
   private round: Iterator<TenantState> | undefined;
+  /** The fired wills that `publish` has yet to visit. */
+  private unvisited: Iterator<ReadonlyMap<number, FiredWill>> | undefined;
   private ticks = 0;
   /** The replicas that lead, each with its term and the time from which it may publish wills. */
   private led = new Map<Replica, { readonly term: number; readonly publishesMs: number }>();
@@ -129,7 +132,9 @@ export class Sweeper {
   private isOwn(key: Uint8Array, tenant: string, kind: number): boolean {
     const replica = this.context.proposer.directory.replicaAt(key);
     if (replica === undefined || !this.sweeps(replica)) return false;
-    return kind === KIND.GARBAGE || !(replica.state!.coprocessor as InboxCoprocessor).placements.isMovedOut(tenant);
+    return (
+      kind === KIND.GARBAGE || !(replica.state!.coprocessor as InboxCoprocessor).placements.isMovedOut(tenant)
+    );
   }
 
   private detachGone({ attached }: Sessions, nowMs: number): void {
@@ -188,19 +193,40 @@ export class Sweeper {
     }
   }
 
-  /** Asks mqtt threads to publish the wills that have fired. Call it in every turn. */
+  /**
+   * Asks mqtt threads to publish the wills that have fired. Call it in every turn. A turn visits only some of them,
+   * because very many may belong to ranges that other stores lead.
+   */
   publish(sessions: Sessions, reader: KvReader, out: FrameBatch): void {
     this.followLeaders();
-    if (sessions.firedWills.size === 0 || this.led.size === 0) return;
+    if (sessions.firedWills.size === 0 || this.led.size === 0 || this.mqttPeers.length === 0) {
+      this.unvisited = undefined;
+      return;
+    }
     const nowMs = this.context.monotonicMs();
-    for (const wills of sessions.firedWills.values())
-      for (const will of wills.values()) {
-        if (this.calls.size >= IN_FLIGHT_MAX || this.mqttPeers.length === 0) return;
-        if ((this.retryTicks.get(idOf(will)) ?? 0) > this.ticks) continue;
-        const leader = this.inCharge(this.replicaOf(will));
-        if (nowMs >= ((leader && this.led.get(leader))?.publishesMs ?? Number.POSITIVE_INFINITY))
-          this.publishOne(will, sessions, reader, out);
+    const unvisited = (this.unvisited ??= sessions.firedWills.values());
+    for (let left = VISITS_PER_TURN; left > 0 && this.calls.size < IN_FLIGHT_MAX; left--) {
+      const next = unvisited.next();
+      if (next.done === true) {
+        this.unvisited = undefined;
+        return;
       }
+      for (const will of next.value.values())
+        if (this.isDue(will, nowMs)) this.publishOne(will, sessions, reader, out);
+    }
+  }
+
+  /** True if `publish` needs another turn to visit all wills. */
+  get behind(): boolean {
+    return this.unvisited !== undefined && this.calls.size < IN_FLIGHT_MAX;
+  }
+
+  private isDue(will: FiredWill, nowMs: number): boolean {
+    const leader = this.inCharge(this.replicaOf(will));
+    const led = leader && this.led.get(leader);
+    return (
+      led !== undefined && nowMs >= led.publishesMs && (this.retryTicks.get(idOf(will)) ?? 0) <= this.ticks
+    );
   }
 
   /** Sends a will to the next mqtt thread in turn. If that thread is being replaced, `peerLost` reports the loss. */
@@ -243,10 +269,15 @@ export class Sweeper {
     // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
     if (status === STATUS.OK || status === STATUS.FULL) {
       const { proposer } = this.context;
-      proposer.begin(NO_CALLER, 0).u8(INBOX_COMMAND.WILL_DONE).text(tenant).text(clientId).u53(instance).u53(number);
+      proposer
+        .begin(NO_CALLER, 0)
+        .u8(INBOX_COMMAND.WILL_DONE)
+        .text(tenant)
+        .text(clientId)
+        .u53(instance)
+        .u53(number);
       proposer.end();
-    }
-    else this.retryTicks.set(idOf(will!), this.ticks + RETRY_TICKS);
+    } else this.retryTicks.set(idOf(will!), this.ticks + RETRY_TICKS);
   }
 
   /** Forgets a will once its WILL_DONE command has been applied. */

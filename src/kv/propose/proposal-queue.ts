@@ -444,7 +444,9 @@ export class ProposalQueue<Call = number> {
       const end = at + 4 + commands.readUInt32LE(at);
       const caller = callers[i]!;
       callers[i] = NO_CALLER;
-      const stays = i < preludes || (caller !== WITHDRAWN && owner.timedOut(caller, callIds[i]!, command.over(commands, at + 4, end)));
+      const stays =
+        i < preludes ||
+        (caller !== WITHDRAWN && owner.timedOut(caller, callIds[i]!, command.over(commands, at + 4, end)));
       if (stays === 'waits') {
         callers[i] = caller;
         batch.isTimedOut = false;

@@ -69,7 +69,12 @@ export class ProposalServer {
   }
 
   private receive(from: number, body: ByteReader): void {
-    const address = { epoch: body.u53(), boundary: readSpan(body), range: body.u53(), rangeEpoch: body.u53() };
+    const address = {
+      epoch: body.u53(),
+      boundary: readSpan(body),
+      range: body.u53(),
+      rangeEpoch: body.u53(),
+    };
     const [session, sequence, lowest] = [body.u53(), body.u53(), body.u53()];
     this.gateways.set(session, { store: from, boundary: address.boundary, askedMs: this.nowMs });
     this.serve(address, { session, sequence, lowest, commands: body.raw(body.remaining) }, false);
@@ -89,7 +94,8 @@ export class ProposalServer {
       if (this.repeat(replica, session, sequence)) return;
       if (isOwn && leader !== 0) this.send(leader, address, entry);
       else this.answer(session, sequence, OUTCOME.NOT_LEADER);
-    } else if (isDurable && state.descriptor.epoch > address.epoch) this.answer(session, sequence, OUTCOME.WRONG_RANGE);
+    } else if (isDurable && state.descriptor.epoch > address.epoch)
+      this.answer(session, sequence, OUTCOME.WRONG_RANGE);
     else if (!isOwn && !replica.isLeader) this.answer(session, sequence, OUTCOME.NOT_LEADER);
     else {
       replica.proposeInOrder(session, sequence, lowest, address.epoch, commands);
@@ -125,8 +131,10 @@ export class ProposalServer {
 
   private answer(session: number, sequence: number, outcome: number, output: Uint8Array = NO_BYTES): void {
     const gateway = this.gateways.get(session);
-    if (gateway === undefined) return this.localQueueOf(session)?.outcome(sequence, outcome, output, 0, output.length);
-    if (outcome !== OUTCOME.DONE && outcome !== OUTCOME.EARLY) this.directory.tell(gateway.store, gateway.boundary);
+    if (gateway === undefined)
+      return this.localQueueOf(session)?.outcome(sequence, outcome, output, 0, output.length);
+    if (outcome !== OUTCOME.DONE && outcome !== OUTCOME.EARLY)
+      this.directory.tell(gateway.store, gateway.boundary);
     this.wire!.begin().u53(session).u53(sequence).u8(outcome).raw(output);
     this.wire!.send(gateway.store, GATEWAY_MESSAGE.OUTCOME);
     // A replica that no longer leads would otherwise answer every entry that it applies.

@@ -122,7 +122,12 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     this.store = store;
     this.owner = owner;
     this.prelude = prelude;
-    this.server = new ProposalServer(store, this.directory, session => this.bySession.get(session), remote?.wire);
+    this.server = new ProposalServer(
+      store,
+      this.directory,
+      session => this.bySession.get(session),
+      remote?.wire,
+    );
     this.rangeQueues = [this.queueFor(unknownRange(wholeService(service)))];
   }
 
@@ -163,7 +168,9 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   /** True if the store is of use to its clients. A gateway is, as long as any of the ranges has a leader. */
   get isLed(): boolean {
     const { directory } = this;
-    return directory.isGateway ? directory.ranges.some(one => directory.leaderOf(one) !== 0) : this.hasLeaders;
+    return directory.isGateway
+      ? directory.ranges.some(one => directory.leaderOf(one) !== 0)
+      : this.hasLeaders;
   }
 
   get leadsFirst(): boolean {
@@ -201,7 +208,8 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     this.isFollowing = false;
     for (const { queues, ranges } of groupsOf(this.rangeQueues, directory.ranges)) {
       if (queues.length === 1 && isSameRange(queues[0]!.target.origin, ranges[0]!)) continue;
-      if (queues.every(({ queue, target }) => queue.isSettled || target.isDiscarded)) this.replace(queues, ranges);
+      if (queues.every(({ queue, target }) => queue.isSettled || target.isDiscarded))
+        this.replace(queues, ranges);
       else this.isFollowing = true;
     }
   }
@@ -211,7 +219,9 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     const remainders = ended.map(({ queue }) => queue.takeUnapplied());
     for (const { queue } of ended) this.bySession.delete(queue.session);
     const created = ranges.map(range => this.queueFor(range));
-    this.rangeQueues = this.rangeQueues.flatMap(one => (one === ended[0] ? created : ended.includes(one) ? [] : one));
+    this.rangeQueues = this.rangeQueues.flatMap(one =>
+      one === ended[0] ? created : ended.includes(one) ? [] : one,
+    );
     for (const { queue, target } of created) {
       target.update();
       queue.dueMs = Math.min(...remainders.map(({ dueMs }) => dueMs));
@@ -330,7 +340,8 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     timedOut: (caller, call, command) => {
       if (typeof call === 'number') return this.owner.timedOut(caller, call, command);
       const { request } = call.round;
-      const stays = request.mustApply ?? this.owner.timedOut(caller, request.callId, new ByteReader(request.command));
+      const stays =
+        request.mustApply ?? this.owner.timedOut(caller, request.callId, new ByteReader(request.command));
       if (stays === 'waits') return stays;
       request.mustApply = stays;
       request.caller = NO_CALLER;

@@ -37,7 +37,9 @@ export class RangeTarget implements ProposalTarget {
     const { epoch, boundary, genesis } = origin;
     const first = directory.find(boundary.start);
     this.isCurrent = first !== undefined && isSameRange(first, origin);
-    const known = this.isCurrent ? [] : directory.ranges.filter(one => one.range !== 0 && overlap(one.boundary, boundary));
+    const known = this.isCurrent
+      ? []
+      : directory.ranges.filter(one => one.range !== 0 && overlap(one.boundary, boundary));
     this.isDiscarded = known.some(one => one.genesis !== genesis);
     const heirs = known.filter(one => one.genesis === genesis && one.epoch > epoch);
     const location = this.isCurrent ? first : (heirs.find(one => this.routeTo(one) !== '') ?? heirs[0]);

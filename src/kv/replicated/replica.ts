@@ -307,8 +307,10 @@ export class Replica {
     this.appliedTo = entry.index;
     if (outcome === NO_OUTCOME) return true;
     const { session, sequence } = entry;
-    const isKept = outcome === OUTCOME.DONE && isInOrder(entry.data) && this.host.reportsOutputsOf(this.state!.descriptor);
-    if (this.pending.take(session, sequence) || isKept) turn.outcomes.add(this.rangeId, session, sequence, outcome);
+    const isKept =
+      outcome === OUTCOME.DONE && isInOrder(entry.data) && this.host.reportsOutputsOf(this.state!.descriptor);
+    if (this.pending.take(session, sequence) || isKept)
+      turn.outcomes.add(this.rangeId, session, sequence, outcome);
     else turn.outcomes.drop();
     return true;
   }

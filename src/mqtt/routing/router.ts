@@ -9,9 +9,9 @@ import {
   MATCH_INVALIDATIONS,
   SHARD_HOPS,
 } from '../../base/metrics.js';
-import { WAITS } from '../../contract/inbox.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { HOST_PEER } from '../../contract/hosts.js';
+import { WAITS } from '../../contract/inbox.js';
 import { writeAddressees, writeInsert } from '../../contract/inbox-messages.js';
 import { WANTS } from '../../contract/interest.js';
 import { Message } from '../../contract/message.js';

@@ -29,7 +29,12 @@ class Caller {
         return this.mustApply;
       },
     };
-    this.queue = new ProposalQueue(session, localTarget(store, () => store.replica(RANGE)), owner, cluster.env.clock);
+    this.queue = new ProposalQueue(
+      session,
+      localTarget(store, () => store.replica(RANGE)),
+      owner,
+      cluster.env.clock,
+    );
     queues.push(this.queue);
   }
 

@@ -9,7 +9,12 @@ const TICK_MS = 100;
 class Place {
   readonly cluster = new Cluster();
   private readonly all = this.cluster.hosts.map(
-    ({ store }) => new ReadBarrier(store, () => (store.replica(RANGE) ? [...store.replicas] : undefined), this.cluster.env.clock),
+    ({ store }) =>
+      new ReadBarrier(
+        store,
+        () => (store.replica(RANGE) ? [...store.replicas] : undefined),
+        this.cluster.env.clock,
+      ),
   );
   readonly served: string[] = [];
 

@@ -21,10 +21,10 @@ import {
 } from '../../../src/kv/replicated/descriptor.js';
 import { openIdentity } from '../../../src/kv/replicated/identity.js';
 import {
+  EARLIER_SESSIONS_MAX,
   ProposalDedup,
   RUNS_MAX,
   SEQUENCE_STATE,
-  EARLIER_SESSIONS_MAX,
 } from '../../../src/kv/replicated/proposal-dedup.js';
 import { RECORD, RECORDS_VERSION } from '../../../src/kv/replicated/records.js';
 import { cases } from '../../seed.js';

@@ -3,10 +3,10 @@ import type { Clock } from '../../../src/base/env.js';
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { type Coprocessor, wholeService } from '../../../src/kv/kv.js';
-import { localTarget } from '../../kv/propose/local-target.js';
 import { ProposalQueue, type ProposalQueueOwner } from '../../../src/kv/propose/proposal-queue.js';
 import { randomU53 } from '../../../src/kv/replicated/identity.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
+import { localTarget } from '../../kv/propose/local-target.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 

@@ -30,10 +30,17 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'lane-last-alone',
-    about: 'a proposal queue does not answer the callers of an entry whose outcome has overtaken an earlier one',
+    about:
+      'a proposal queue does not answer the callers of an entry whose outcome has overtaken an earlier one',
     scenario: 'range-crashes',
     caught: { scenario: 'range-chaos', seed: 204, hosts: 4, forMs: 300_000 },
-    edits: [edit('src/kv/propose/proposal-queue', 'this.finish(inFlight[0].output && this.output.over(inFlight[0].output));', 'inFlight.shift();')],
+    edits: [
+      edit(
+        'src/kv/propose/proposal-queue',
+        'this.finish(inFlight[0].output && this.output.over(inFlight[0].output));',
+        'inFlight.shift();',
+      ),
+    ],
   },
   {
     name: 'lane-refuses-one',

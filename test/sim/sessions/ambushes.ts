@@ -45,7 +45,12 @@ export function ambushPublisher(world: SessionWorld, client: Client): void {
  */
 export function ambushWill(world: SessionWorld): void {
   const { random, stores } = world;
-  const publisher = stores.find(({ node, ranges }) => node.isUp && ranges.inbox.memory.firedWills.size > 0 && ranges.inbox.proposer.directory.replicas.some(({ isLeader }) => isLeader));
+  const publisher = stores.find(
+    ({ node, ranges }) =>
+      node.isUp &&
+      ranges.inbox.memory.firedWills.size > 0 &&
+      ranges.inbox.proposer.directory.replicas.some(({ isLeader }) => isLeader),
+  );
   if (publisher === undefined || !random.chance(CHANCE.will)) return;
   if (random.chance(0.5)) knockOut(world, publisher);
   else cutOff(world, publisher, 'mute', random.between(2000, 5000));

@@ -1,6 +1,6 @@
 import { keyOf } from '../../../src/admin/ranges.js';
-import { SERVICE } from '../../../src/kv/keys.js';
 import type { RangeLocation } from '../../../src/kv/client/range-cache.js';
+import { SERVICE } from '../../../src/kv/keys.js';
 import { ROLE } from '../../../src/kv/replicated/descriptor.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
@@ -188,11 +188,13 @@ export function reshape(world: SessionWorld): void {
 }
 
 function leaderOf({ stores }: SessionWorld, { leader }: RangeLocation): RaftStore | undefined {
-  return stores.find(({ node, ranges }) => node.isUp && !node.isPaused && ranges.raft.id === leader)?.ranges.raft;
+  return stores.find(({ node, ranges }) => node.isUp && !node.isPaused && ranges.raft.id === leader)?.ranges
+    .raft;
 }
 
 function place(world: SessionWorld, location: RangeLocation, voters: readonly number[]): void {
-  if (location.boundary.start[0] !== SERVICE.SESSIONS || voters.length !== world.settings.rules.voters) return;
+  if (location.boundary.start[0] !== SERVICE.SESSIONS || voters.length !== world.settings.rules.voters)
+    return;
   const members = voters.map(store => ({ store, role: ROLE.VOTER }));
   leaderOf(world, location)?.configure(location.range, 1 + world.random.u32(), 1, members);
 }

@@ -150,8 +150,15 @@ export class Front {
   #pass(link: Link, socket: FakePeer): void {
     socket.writes.length = 0;
     for (const packet of socket.packets.splice(0)) {
-      if (packet.cmd === 'disconnect' && this.#at.world.settings.keepsClients && link.client.link === link && !link.isBroken)
-        fail(`${link.client.id} is disconnected although its node is well: ${packet.properties?.reasonString}`);
+      if (
+        packet.cmd === 'disconnect' &&
+        this.#at.world.settings.keepsClients &&
+        link.client.link === link &&
+        !link.isBroken
+      )
+        fail(
+          `${link.client.id} is disconnected although its node is well: ${packet.properties?.reasonString}`,
+        );
       if (packet.cmd !== 'disconnect') link.down(fromMqtt(packet));
       else if (packet.reasonCode === REASON.serverBusy) link.isSentAway();
       else if (![REASON.sessionTakenOver, REASON.implementationSpecificError].includes(packet.reasonCode))

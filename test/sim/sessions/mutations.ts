@@ -171,13 +171,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'commands that a range had applied before it was split are proposed to its halves again',
     scenario: 'session-ambushes',
     caught: { scenario: 'session-ambushes', seed: 81 },
-    edits: [
-      edit(
-        'src/kv/propose/proposal-queue',
-        'this.inFlight[0]?.isRefused ?? true',
-        'true',
-      ),
-    ],
+    edits: [edit('src/kv/propose/proposal-queue', 'this.inFlight[0]?.isRefused ?? true', 'true')],
   },
   {
     name: 'piece-widened',

@@ -157,7 +157,8 @@ export class SessionWorld {
       const held = all.filter(({ replica }) => replica.rangeId === rangeId);
       const isEverywhere = services.includes(held[0]!.replica.descriptor!.service);
       const name = `range ${rangeId.toString(36)}`;
-      if (held.length !== (isEverywhere ? this.stores.length : this.settings.rules.voters)) return `${name} has ${held.length} replicas`;
+      if (held.length !== (isEverywhere ? this.stores.length : this.settings.rules.voters))
+        return `${name} has ${held.length} replicas`;
       if (held.some(({ replica }) => replica.descriptor!.changing)) return `${name} is changing`;
       const last = Math.max(...held.map(({ replica }) => replica.raft.lastIndex));
       const states = held.map(({ store, replica }) => {
@@ -195,7 +196,9 @@ export class SessionWorld {
     for (const store of this.stores) {
       const { localSessions: sessions, proposer } = store.ranges.inbox;
       if (!proposer.isEmpty) return `${store.node.label} has commands left`;
-      const held = this.clients.filter(({ id }) => proposer.directory.replicaAt(sessions.keys.client(TENANT, id)));
+      const held = this.clients.filter(({ id }) =>
+        proposer.directory.replicaAt(sessions.keys.client(TENANT, id)),
+      );
       const owners = new Map<string, Session>();
       for (const session of sessions.attached.values()) owners.set(session.clientId, session);
       if (owners.size !== sessions.attached.size) return 'a session has two owners';

@@ -18,7 +18,8 @@ export interface Entry {
 export interface ProposalTarget {
   /** Names the replica and its leader, and is empty while entries cannot be sent. */
   readonly route: string;
-  readonly isRemote: boolean;
+  /** True if entries are costly enough that commands should wait for fuller batches ({@link GATHER_IN_FLIGHT}). */
+  readonly gathers: boolean;
   /** False once the range has split or merged. It then gets no new entries. */
   readonly isCurrent: boolean;
   /** Sends an entry. `ProposalQueue.outcome` may be called from within. */
@@ -111,10 +112,10 @@ const DEFERRED_BYTES_MAX = 512;
 /** The most batches that may be proposed and not yet applied. */
 const IN_FLIGHT_MAX = 32;
 /**
- * While this many batches are on their way to another store, further commands are gathered until a batch is full. An
+ * While this many batches are on their way, further commands are gathered until a batch is full. An
  * entry costs each replica far more than a command does, so batches must grow with the load.
  */
-const REMOTE_IN_FLIGHT = 2;
+const GATHER_IN_FLIGHT = 2;
 /** The queue applies back-pressure above this backlog, provided that the range is making progress. */
 const BEHIND_BYTES = 1024 * 1024;
 const PROGRESS_MS = 250;
@@ -212,7 +213,7 @@ export class ProposalQueue<Call = number> {
   /** True if submitted commands need another turn in order to be proposed. */
   get pending(): boolean {
     const { target, inFlight, waiting } = this;
-    return this.isUrgent && !(target.isRemote && inFlight.length + waiting.length >= REMOTE_IN_FLIGHT);
+    return this.isUrgent && !(target.gathers && inFlight.length + waiting.length >= GATHER_IN_FLIGHT);
   }
 
   get isEmpty(): boolean {

@@ -13,7 +13,7 @@ export class RangeTarget implements ProposalTarget {
   /** The range as it was when the queue was made. */
   readonly origin: RangeLocation;
   route = '';
-  isRemote = false;
+  gathers = false;
   isCurrent = false;
   /** True if another key space has replaced the range, which was discarded without a write. */
   isDiscarded = false;
@@ -46,7 +46,9 @@ export class RangeTarget implements ProposalTarget {
     this.location = location;
     this.route = location === undefined ? '' : this.routeTo(location);
     this.store = location === undefined ? 0 : directory.serverOf(location);
-    this.isRemote = this.store !== this.self;
+    // The commands of a turn make a good batch for a single range, and thin ones when several ranges share them.
+    const isShared = directory.isGateway && directory.ranges.length > 1 && location?.stores.length !== 1;
+    this.gathers = this.store !== this.self || isShared;
     this.address = location && { epoch, boundary, range: location.range, rangeEpoch: location.epoch };
   }
 

@@ -6,7 +6,7 @@ import type { Replica } from '../../../src/kv/replicated/replica.js';
 /** Proposes a queue's entries to a local replica, at whatever epoch it has. */
 export function localTarget(store: RaftStore, find: () => Replica | undefined): ProposalTarget {
   return {
-    isRemote: false,
+    gathers: false,
     isCurrent: true,
     get route() {
       const replica = find();

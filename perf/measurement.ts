@@ -27,13 +27,19 @@ function runLoad(args: readonly string[]): Promise<unknown> {
 }
 
 /** Starts a new server for the measurement, so that no row sees the state of another, and stops it afterwards. */
-export async function measure(row: Row, target: TargetName, duration: Duration): Promise<Measurement> {
+export async function measure(
+  row: Row,
+  target: TargetName,
+  duration: Duration,
+  isSecured = false,
+): Promise<Measurement> {
   try {
-    const server = await startTarget(target);
+    const server = await startTarget(target, isSecured);
     try {
       const port = row.transport === 'ws' ? server.wsPort : server.tcpPort;
       const result = await runLoad([
         ...row.load,
+        ...server.loadArguments,
         ...(row.transport === 'ws' ? ['--ws'] : []),
         '--port',
         String(port),

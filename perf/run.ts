@@ -7,6 +7,7 @@
  *
  *   scenarios.ts    the rows: what is loaded, and the goals that are judged
  *   targets.ts      how each server is started, and the build of native-bench
+ *   secured.ts      the login and the rights of `--secured`
  *   measurement.ts  one row on one target once
  *   statistics.ts   medians
  *   report.ts       the judgement and the tables
@@ -55,6 +56,7 @@ interface Options {
   readonly rounds: number;
   readonly seconds: number;
   readonly warmup: number;
+  readonly secured: boolean;
 }
 
 function positive(text: string): number {
@@ -94,6 +96,7 @@ function parse(): Options {
     .option('--rounds <n>', 'runs of each row on each target', positive, 3)
     .option('--seconds <s>', 'measured seconds of a run', positive, 4)
     .option('--warmup <s>', 'seconds before them', positive, 2)
+    .option('--secured', 'ShoalMQ checks a JWT at each login, and rights by HTTP with a cache', false)
     .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(20)}${row.title}`).join('\n')}`)
     .parse()
     .opts<Options>();
@@ -127,7 +130,14 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
   bar.start(steps.length, 0, { step: '' });
   for (const { row, target, round } of steps) {
     bar.update(results.length, { step: `${row.name} ${target} ${round}` });
-    results.push(await measure(row, target, { warmupSeconds: options.warmup, seconds: options.seconds }));
+    results.push(
+      await measure(
+        row,
+        target,
+        { warmupSeconds: options.warmup, seconds: options.seconds },
+        options.secured,
+      ),
+    );
   }
   bar.update(results.length, { step: 'done' });
   bar.stop();
@@ -138,6 +148,8 @@ async function main(): Promise<void> {
   const options = parse();
   buildNative();
   const versions = versionsOf(options.targets);
+  if (options.secured && versions.shoalmq !== undefined)
+    versions.shoalmq += ' with JWT login and cached HTTP rights';
   const now = new Date();
   const setting: Setting = {
     machine: describeMachine(),

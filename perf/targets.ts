@@ -4,6 +4,7 @@ import { connect, createServer } from 'node:net';
 import os from 'node:os';
 import path from 'node:path';
 import type { TargetName } from './scenarios.js';
+import { openSecurity } from './secured.js';
 
 /** The project's directory, seen from dist/perf. */
 export const ROOT = path.resolve(import.meta.dirname, '..', '..');
@@ -18,6 +19,8 @@ export interface Running {
   readonly pid: number;
   readonly tcpPort: number;
   readonly wsPort: number;
+  /** The arguments with which the load generator logs in. */
+  readonly loadArguments: readonly string[];
   stop(): Promise<void>;
 }
 
@@ -137,17 +140,22 @@ async function stop(child: ChildProcess, directory: string): Promise<void> {
 }
 
 /** Starts a target on free ports with a directory of its own, and waits until it accepts connections. */
-export async function startTarget(name: TargetName): Promise<Running> {
+export async function startTarget(name: TargetName, isSecured = false): Promise<Running> {
   const directory = mkdtempSync(path.join(os.tmpdir(), `shoalmq-perf-${name}-`));
   const ports = { tcp: await freePort(), ws: await freePort(), metrics: await freePort() };
   const launch = LAUNCHERS[name](directory, ports);
+  const security = isSecured && name === 'shoalmq' ? await openSecurity(directory) : undefined;
+  const args = [...launch.args, ...(security?.settings.flatMap(entry => ['--set', entry]) ?? [])];
   const logFile = path.join(directory, 'log');
   const log = openSync(logFile, 'w');
-  const child = spawn(launch.command, launch.args, { cwd: directory, stdio: ['ignore', log, log] });
+  const child = spawn(launch.command, args, { cwd: directory, stdio: ['ignore', log, log] });
   closeSync(log);
   const kill = () => child.kill('SIGKILL');
   process.once('exit', kill);
-  child.once('exit', () => process.off('exit', kill));
+  child.once('exit', () => {
+    process.off('exit', kill);
+    security?.close();
+  });
   const failure = new Promise<never>((_, reject) => child.once('error', reject));
   failure.catch(() => undefined);
   const deadline = Date.now() + START_TIMEOUT_MS;
@@ -165,6 +173,7 @@ export async function startTarget(name: TargetName): Promise<Running> {
     pid: child.pid!,
     tcpPort: ports.tcp,
     wsPort: ports.ws,
+    loadArguments: security?.loadArguments ?? [],
     stop: () => stop(child, directory),
   };
 }

@@ -32,6 +32,7 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * | services.ts | the modules that this node runs, and their effect on other keys |
  * | cluster.ts | the cluster's addresses, keys and certificates, with their security checks |
  * | mosquitto-conf.ts | parses a mosquitto.conf into its listeners, each with its security settings |
+ * | mosquitto-dynsec.ts | translates the file of mosquitto's dynamic security plugin into users and rules |
  * | mosquitto.ts, mosquitto-listeners.ts | translate the parsed mosquitto.conf into keys |
  *
  * Values come from the file, then the environment, then assignments. A later value wins, but overridden values are

@@ -11,7 +11,7 @@ type Declared = z.infer<typeof namedListener>;
 export type ListenerKind = Declared['kind'];
 
 /** The listeners that exist without being declared. Each has the name of its kind. */
-export const STANDARD_LISTENERS = ['tcp', 'tls', 'ws', 'wss'] as const;
+const STANDARD_LISTENERS = ['tcp', 'tls', 'ws', 'wss'] as const;
 
 export type ListenerSettings = Declared & { readonly name: string };
 
@@ -111,7 +111,7 @@ export function checkListeners(config: Config, sourceOf: (key: string) => string
   const owners = new Map<string, string>();
   for (const listener of listeners) {
     const key = `listeners.${listener.name}`;
-    const isStandard = listener.name === listener.kind;
+    const isStandard = STANDARD_LISTENERS.some(name => name === listener.name);
     if (isTls(listener)) checkTls(listener, sourceOf, faults);
     if (listener.kind === 'unix' && Buffer.byteLength(listener.socketFile) > SOCKET_PATH_BYTES_MAX)
       faults.push(

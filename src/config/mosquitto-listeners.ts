@@ -1,38 +1,42 @@
 import { isIPv6 } from 'node:net';
-import { type ListenerKind, STANDARD_LISTENERS } from './listeners.js';
+import { isDeepStrictEqual } from 'node:util';
+import type { ListenerKind } from './listeners.js';
 import type { Translation } from './mosquitto.js';
-import { firstWord, integerOf, isOn, type Listener, lastOf } from './mosquitto-conf.js';
-import { isLoopback } from './security.js';
+import { firstWord, integerOf, isOn, type Listener, lastOf, type Plugin } from './mosquitto-conf.js';
+import { type DynamicSecurity, translateDynamicSecurity } from './mosquitto-dynsec.js';
 
 /**
- * Maps mosquitto's listeners to ours. ShoalMQ has one listener of each kind and one set of `auth` keys, so each of
- * mosquitto's listeners has one of three outcomes:
+ * Maps mosquitto's listeners to ours. Each of them has one of three outcomes:
  *
  * | outcome | when |
  * | --- | --- |
- * | open | `auth` can be at least as strict as the listener was |
+ * | open | our listener can be at least as strict as it was |
  * | written with `enabled: false` | it has a restriction without an equivalent, which the operator may give up |
- * | left out | its kind is taken, it is no MQTT port, or it needs other users or rights than the open listeners |
+ * | left out | no listener of ours could serve its clients |
  *
- * Listeners that serve other machines are placed first, since local clients can use them too.
+ * The first listener of each kind becomes the standard one, and the others are named by kind and port. If all have the
+ * same users and rights, these are written to `auth`. Otherwise each listener gets its own, and inherits nothing.
  */
 
-/** Returns the reasons why ShoalMQ would allow more with a password or ACL file than mosquitto does. */
-export type FileFaults = (kind: 'password' | 'acl', file: string) => readonly string[];
+/** Examines the files that a mosquitto.conf names. */
+export interface AccessFiles {
+  /** Returns the reasons why ShoalMQ would allow more with a password or ACL file than mosquitto does. */
+  faults(kind: 'password' | 'acl', file: string): readonly string[];
+  /** Returns undefined if the file cannot be read. */
+  read(file: string): string | undefined;
+}
 
-/** The values of the `auth` keys that a listener needs. A member is undefined if the listener works with any value. */
+/** The values of the `auth` keys that a listener needs. */
 interface Access {
-  readonly anonymous: boolean | undefined;
-  readonly passwordFile: string | undefined;
-  readonly aclFile: string | undefined;
-  readonly certificateLogin: 'always' | 'never' | undefined;
+  readonly anonymous: boolean;
+  readonly passwordFile?: string | undefined;
+  readonly login?: readonly object[] | undefined;
+  readonly aclFile?: string | undefined;
+  readonly rights?: readonly object[] | undefined;
+  readonly widerSubscriptions?: 'filter' | undefined;
 }
 
-interface Candidate {
-  readonly listener: Listener;
-  readonly access: Access;
-  readonly isOpen: boolean;
-}
+const DYNAMIC_SECURITY = 'mosquitto_dynamic_security';
 
 /** The plugins that come with mosquitto 2.1 and decide nothing about access, each with the consequence of its absence. */
 const HARMLESS_PLUGINS: ReadonlyMap<string, string> = new Map([
@@ -42,43 +46,61 @@ const HARMLESS_PLUGINS: ReadonlyMap<string, string> = new Map([
 
 /** Adds the listeners and `auth` to `result`. With `isClosed`, no listener is enabled. */
 export function translateListeners(
-  listeners: readonly Listener[],
+  all: readonly Listener[],
   isClosed: boolean,
-  fileFaults: FileFaults,
+  files: AccessFiles,
   result: Translation,
 ): void {
   const { settings, problems } = result;
-  const candidates = listeners.flatMap((listener): Candidate[] => {
+  const listeners = all.filter(listener => {
     const unusable = unusableReason(listener);
-    if (unusable !== undefined) {
-      problems.push(`${nameOf(listener)} is left out: ${unusable}`);
-      return [];
-    }
-    const obstacles = [...loginObstacles(listener, fileFaults), ...optionObstacles(listener)];
-    problems.push(...obstacles);
-    return [{ listener, access: accessOf(listener), isOpen: !isClosed && obstacles.length === 0 }];
+    if (unusable !== undefined) problems.push(`${nameOf(listener)} is left out: ${unusable}`);
+    return unusable === undefined;
   });
-  const { placed, shared } = place(candidates, problems);
-  settings.set('auth.anonymous', shared?.anonymous ?? false);
-  for (const key of ['passwordFile', 'aclFile', 'certificateLogin'] as const)
-    if (shared?.[key] !== undefined) settings.set(`auth.${key}`, shared[key]);
-  if (shared?.aclFile !== undefined) settings.set('auth.widerSubscriptions', 'filter');
-  for (const kind of STANDARD_LISTENERS) {
-    const candidate = placed.get(kind);
-    if (candidate !== undefined) {
-      writeListener(kind, candidate, result);
-      problems.push(...lossesOf(kind, candidate, shared!));
-    } else if (kind === 'tcp' || kind === 'ws') settings.set(`listeners.${kind}.enabled`, false);
+  const dynamic = dynamicSecurityOf(listeners, files);
+  if (typeof dynamic === 'object') {
+    result.dynamicSecurity = dynamic;
+    problems.push(...dynamic.problems);
   }
-  const kept = [...placed.values()].map(({ listener }) => listener);
-  writeSharedLimits(kept, result);
+  const accesses = listeners.map(listener => accessOf(listener, result.dynamicSecurity));
+  const isShared = accesses.every(access => isDeepStrictEqual(access, accesses[0]));
+  if (isShared) writeAccess('auth', accesses[0] ?? { anonymous: false }, settings);
+  for (const kind of ['tcp', 'ws']) settings.set(`listeners.${kind}.enabled`, false);
+  for (const [at, listener] of listeners.entries()) {
+    const obstacles = [
+      ...loginObstacles(listener, files),
+      ...dynamicObstacles(listener, dynamic),
+      ...optionObstacles(listener),
+    ];
+    const key = freeKey(listener, settings);
+    const isOpen = !isClosed && obstacles.length === 0;
+    writeListener(key, listener, isOpen, result);
+    if (!isShared) writeAccess(`${key}.auth`, accesses[at]!, settings);
+    problems.push(...obstacles, ...lossesOf(key, listener, isOpen));
+  }
+  writeSharedLimits(listeners, result);
+}
+
+function freeKey(listener: Listener, settings: Translation['settings']): string {
+  const kind = kindOf(listener);
+  const names = kind === 'unix' ? ['unix'] : [kind, `${kind}-${listener.port}`];
+  for (let at = 0; ; at++) {
+    const key = `listeners.${names[at] ?? `${names.at(-1)}-${at - names.length + 2}`}`;
+    if (!settings.has(`${key}.port`) && !settings.has(`${key}.socketFile`)) return key;
+  }
+}
+
+function writeAccess(section: string, access: Access, settings: Translation['settings']): void {
+  for (const [key, value] of Object.entries(access))
+    if (value !== undefined) settings.set(`${section}.${key}`, value);
 }
 
 function nameOf({ source, port, address }: Listener): string {
   return `${source}: ${port === 0 ? `the socket ${address}` : `port ${port}`}`;
 }
 
-function kindOf({ options }: Listener): ListenerKind {
+function kindOf({ port, options }: Listener): ListenerKind {
+  if (port === 0) return 'unix';
   const isSecure = lastOf(options, 'certfile') !== undefined;
   if (wordOf(options, 'protocol') === 'websockets') return isSecure ? 'wss' : 'ws';
   return isSecure ? 'tls' : 'tcp';
@@ -90,11 +112,12 @@ function wordOf(options: Listener['options'], name: string): string | undefined 
 }
 
 /** Returns why no listener of ours can stand for this one, even with fewer restrictions. */
-function unusableReason({ port, options, security }: Listener): string | undefined {
+function unusableReason({ port, address, options, security }: Listener): string | undefined {
   const protocol = wordOf(options, 'protocol') ?? 'mqtt';
   const asksForCertificate = isOn(options, 'require_certificate');
   const isSecure = lastOf(options, 'certfile') !== undefined;
-  if (port === 0) return 'Unix sockets are not supported';
+  if (port === 0 && (isSecure || protocol !== 'mqtt' || address === undefined))
+    return 'a Unix socket needs a path, and speaks neither TLS nor WebSocket';
   if (protocol !== 'mqtt' && protocol !== 'websockets') return `protocol ${protocol} has no match`;
   if (lastOf(options, 'psk_hint') !== undefined) return 'pre-shared keys are not supported; use certificates';
   if (asksForCertificate && !isSecure) return 'it has require_certificate, but no certfile';
@@ -103,44 +126,83 @@ function unusableReason({ port, options, security }: Listener): string | undefin
   return undefined;
 }
 
-function accessOf({ options, security }: Listener): Access {
-  const { allowsAnonymous, passwordFiles, aclFiles, userFrom } = security;
-  const hasCertificate = isOn(options, 'require_certificate');
-  if (hasCertificate && userFrom !== 'connect')
-    return {
-      anonymous: undefined,
-      passwordFile: undefined,
-      aclFile: aclFiles[0],
-      certificateLogin: 'always',
-    };
+/** Returns whether the client's certificate names the user, so that no password is checked. */
+function logsInByCertificate({ options, security }: Listener): boolean {
+  return isOn(options, 'require_certificate') && security.userFrom !== 'connect';
+}
+
+function dynamicPluginsOf({ security }: Listener): Plugin[] {
+  return security.plugins.filter(({ library }) => library === DYNAMIC_SECURITY);
+}
+
+function accessOf(listener: Listener, dynamic: DynamicSecurity | undefined): Access {
+  const { allowsAnonymous, passwordFiles, aclFiles } = listener.security;
+  const [aclFile] = aclFiles;
+  const isByCertificate = logsInByCertificate(listener);
+  const anonymous = allowsAnonymous && !isByCertificate;
+  if (dynamicPluginsOf(listener).length > 0) {
+    const widerSubscriptions = dynamic?.filtersDeliveries ? 'filter' : undefined;
+    return { anonymous, login: [{ kind: 'users' }], rights: [{ kind: 'rules' }], widerSubscriptions };
+  }
+  const passwordFile = isByCertificate ? undefined : passwordFiles[0];
   return {
-    anonymous: allowsAnonymous,
-    passwordFile: passwordFiles[0],
-    aclFile: aclFiles[0],
-    certificateLogin: hasCertificate ? 'never' : undefined,
+    anonymous,
+    passwordFile,
+    aclFile,
+    widerSubscriptions: aclFile === undefined ? undefined : 'filter',
   };
 }
 
+/** Translates the file of the dynamic security plugin, if a listener has it. Returns a string if that is impossible. */
+function dynamicSecurityOf(
+  listeners: readonly Listener[],
+  files: AccessFiles,
+): DynamicSecurity | string | undefined {
+  const plugins = listeners.flatMap(dynamicPluginsOf);
+  if (plugins.length === 0) return undefined;
+  const { source } = plugins[0]!;
+  const [path, ...others] = new Set(plugins.map(({ options }) => options.get('config_file')));
+  if (others.length > 0)
+    return `${source}: the listeners have different dynamic security files, and there is one store of users`;
+  const text = path && files.read(path);
+  if (text === undefined)
+    return `${source}: the dynamic security file ${path ?? 'is not named, and'} cannot be read`;
+  return translateDynamicSecurity(text, path!);
+}
+
+function dynamicObstacles(listener: Listener, dynamic: DynamicSecurity | string | undefined): string[] {
+  if (dynamicPluginsOf(listener).length === 0) return [];
+  if (typeof dynamic === 'string') return [dynamic];
+  const { passwordFiles, aclFiles } = listener.security;
+  const isMixed = passwordFiles.length + aclFiles.length > 0 || logsInByCertificate(listener);
+  return isMixed
+    ? [
+        `${nameOf(listener)} has other users or rights beside dynamic security: add them to its auth.login and auth.rights`,
+      ]
+    : [];
+}
+
 /** Returns the restrictions on users and rights that the `auth` keys cannot express. */
-function loginObstacles(listener: Listener, fileFaults: FileFaults): string[] {
+function loginObstacles(listener: Listener, files: AccessFiles): string[] {
   const { passwordFiles, aclFiles, plugins, userFrom, allowsEmptyClientId } = listener.security;
-  const { anonymous, passwordFile, aclFile, certificateLogin } = accessOf(listener);
+  const { anonymous, passwordFile, login, aclFile } = accessOf(listener, undefined);
+  const isByCertificate = logsInByCertificate(listener);
   const name = nameOf(listener);
   const found = plugins
-    .filter(({ library }) => !HARMLESS_PLUGINS.has(library))
+    .filter(({ library }) => !HARMLESS_PLUGINS.has(library) && library !== DYNAMIC_SECURITY)
     .map(
       ({ source, library }) => `${source}: the plugin ${library} has no match: auth.plugin takes JavaScript`,
     );
-  if (found.length === 0 && anonymous === false && passwordFile === undefined)
+  if (found.length === 0 && !anonymous && !isByCertificate && (passwordFile ?? login) === undefined)
     found.push(`${name} admitted nobody in mosquitto: it has neither password_file nor allow_anonymous true`);
   if (passwordFiles.length > 1) found.push(`${name} has several password files: merge them into one`);
   if (aclFiles.length > 1) found.push(`${name} has several ACL files: merge them into one`);
-  if (certificateLogin === 'always' && userFrom === 'subject' && aclFile !== undefined)
+  if (isByCertificate && userFrom === 'subject' && aclFile !== undefined)
     found.push(`${name} has use_subject_as_username: name the users in ${aclFile} by their common names`);
   if (!allowsEmptyClientId)
     found.push(`${name} has allow_zero_length_clientid false: here a client without an id is given one`);
-  if (passwordFile !== undefined) found.push(...fileFaults('password', passwordFile));
-  if (aclFile !== undefined) found.push(...fileFaults('acl', aclFile));
+  if (passwordFile !== undefined) found.push(...files.faults('password', passwordFile));
+  if (aclFile !== undefined) found.push(...files.faults('acl', aclFile));
   return found;
 }
 
@@ -155,7 +217,7 @@ function optionObstacles(listener: Listener): string[] {
   const isSecure = lastOf(options, 'certfile') !== undefined;
   const hasCertificate = isOn(options, 'require_certificate');
   refuse('bind_interface', "set the listener's host to the address of that interface");
-  refuse('mount_point', 'give its users a tenant of their own, as TENANT/NAME in the password file');
+  refuse('mount_point', 'give the listener a tenant instead');
   refuse('crlfile', 'revoked certificates would be accepted', hasCertificate);
   refuse(
     'tls_version',
@@ -177,67 +239,12 @@ function optionObstacles(listener: Listener): string[] {
   return found;
 }
 
-/** Assigns candidates to our listeners, and computes the strictest access among those that are assigned. */
-function place(candidates: readonly Candidate[], problems: string[]) {
-  const rank = ({ isOpen, listener: { address } }: Candidate) =>
-    (isOpen ? 0 : 2) + (address !== undefined && isLoopback(address) ? 1 : 0);
-  const placed = new Map<ListenerKind, Candidate>();
-  let shared: Access | undefined;
-  let hasOpen = false;
-  for (const candidate of candidates.toSorted((left, right) => rank(left) - rank(right))) {
-    const { listener, access, isOpen } = candidate;
-    const kind = kindOf(listener);
-    const taken = placed.get(kind)?.listener;
-    const merged: Access | undefined = shared === undefined ? access : stricterOf(shared, access);
-    // A disabled listener must be safe to enable, and must not cost an open listener its clients.
-    const fits = merged !== undefined && (isOpen || !hasOpen || isSame(merged, shared!));
-    if (taken !== undefined || !fits) {
-      const reason =
-        taken === undefined
-          ? 'it needs other users or rights than the listeners that are kept, and auth applies to all'
-          : `there is one listener of each kind, and listeners.${kind} has port ${taken.port}`;
-      problems.push(`${nameOf(listener)} is left out: ${reason}`);
-      continue;
-    }
-    placed.set(kind, candidate);
-    shared = merged;
-    hasOpen ||= isOpen;
-  }
-  return { placed, shared };
-}
-
-const ACCESS_KEYS = ['anonymous', 'passwordFile', 'aclFile', 'certificateLogin'] as const;
-
-function isSame(left: Access, right: Access): boolean {
-  return ACCESS_KEYS.every(key => left[key] === right[key]);
-}
-
-/** Returns an access that allows no more than either of the two, or undefined if there is none. */
-function stricterOf(left: Access, right: Access): Access | undefined {
-  const differs = (key: keyof Access) =>
-    left[key] !== undefined && right[key] !== undefined && left[key] !== right[key];
-  if (differs('passwordFile') || differs('aclFile') || differs('certificateLogin')) return undefined;
-  return {
-    anonymous: differs('anonymous') ? false : (left.anonymous ?? right.anonymous),
-    passwordFile: left.passwordFile ?? right.passwordFile,
-    aclFile: left.aclFile ?? right.aclFile,
-    certificateLogin: left.certificateLogin ?? right.certificateLogin,
-  };
-}
-
-/** Returns the ways in which a placed listener serves less than it did in mosquitto. */
-function lossesOf(kind: ListenerKind, { listener, access, isOpen }: Candidate, shared: Access): string[] {
-  const name = nameOf(listener);
-  const found: string[] = [];
-  if (!isOpen) found.push(`${name} is closed: listeners.${kind}.enabled is false until you change it`);
-  const tighten = (text: string) => found.push(`${name} ${text}, because auth applies to all listeners`);
-  if (access.anonymous === true && shared.anonymous === false) tighten('no longer admits anonymous clients');
-  if (access.anonymous === true && access.passwordFile !== shared.passwordFile)
-    tighten(`now checks user names against ${shared.passwordFile}`);
-  if (access.aclFile !== shared.aclFile) tighten(`now has only the rights of ${shared.aclFile}`);
+/** Returns the ways in which a listener serves less than it did in mosquitto. */
+function lossesOf(key: string, listener: Listener, isOpen: boolean): string[] {
+  const found = isOpen ? [] : [`${nameOf(listener)} is closed: ${key}.enabled is false until you change it`];
   const capath = lastOf(listener.options, 'capath');
-  if (capath !== undefined && access.certificateLogin !== undefined)
-    found.push(`${capath.source}: capath has no match: add its authorities to listeners.${kind}.caFile`);
+  if (capath !== undefined && isOn(listener.options, 'require_certificate'))
+    found.push(`${capath.source}: capath has no match: add its authorities to ${key}.caFile`);
   for (const { source, library } of listener.security.plugins)
     if (HARMLESS_PLUGINS.has(library))
       found.push(`${source}: the plugin ${library} has no match: ${HARMLESS_PLUGINS.get(library)}`);
@@ -252,14 +259,27 @@ const NOTES: ReadonlyMap<string, string> = new Map([
   ['tls_engine', 'the private key must be a PEM file'],
 ]);
 
-function writeListener(kind: ListenerKind, candidate: Candidate, { settings, notes }: Translation): void {
-  const { port, address, options } = candidate.listener;
+function writeListener(
+  key: string,
+  listener: Listener,
+  isOpen: boolean,
+  { settings, notes }: Translation,
+): void {
+  const { port, address, options } = listener;
+  const kind = kindOf(listener);
   const set = (name: string, value: unknown) => {
-    if (value !== undefined) settings.set(`listeners.${kind}.${name}`, value);
+    if (value !== undefined) settings.set(`${key}.${name}`, value);
   };
-  set('enabled', candidate.isOpen);
-  set('port', port);
-  set('host', address ?? '0.0.0.0');
+  if (kind === 'unix' || key !== `listeners.${kind}`) set('kind', kind);
+  set('enabled', isOpen);
+  if (kind === 'unix') set('socketFile', address);
+  else {
+    set('port', port);
+    set('host', address ?? '0.0.0.0');
+  }
+  const limit = lastOf(options, 'max_connections');
+  if (limit !== undefined && integerOf(limit) > 0)
+    set('connectionsMax', Math.min(integerOf(limit), 100_000_000));
   if (kind === 'tls' || kind === 'wss') {
     set('certFile', lastOf(options, 'certfile')?.value);
     set('keyFile', lastOf(options, 'keyfile')?.value);
@@ -267,6 +287,7 @@ function writeListener(kind: ListenerKind, candidate: Candidate, { settings, not
   if (isOn(options, 'require_certificate')) {
     set('caFile', lastOf(options, 'cafile')?.value);
     set('clientCertificate', 'required');
+    set('auth.certificateLogin', logsInByCertificate(listener) ? 'always' : 'never');
   }
   if (lastOf(options, 'enable_proxy_protocol') !== undefined) set('proxyProtocol', true);
   const origins = options.filter(({ name }) => name === 'websockets_origin').map(firstWord);
@@ -303,10 +324,6 @@ function writeSharedLimits(listeners: readonly Listener[], { settings, problems 
     if (versions.given.some(({ value }) => !value.split(/[,\s]+/).includes(version)))
       settings.set(key, false);
   if (!versions.isUniform) versions.given.forEach(report);
-  const connections = linesOf('max_connections').given.filter(line => integerOf(line) > 0);
-  const connectionsMax = connections.reduce((sum, line) => sum + integerOf(line), 0);
-  if (connectionsMax > 0) settings.set('limits.connectionsMax', connectionsMax);
-  if (listeners.length > 1) connections.forEach(report);
 }
 
 function isUniform(values: readonly unknown[]): boolean {

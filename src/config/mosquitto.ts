@@ -8,7 +8,8 @@ import {
   type MosquittoConf,
   secondsOf,
 } from './mosquitto-conf.js';
-import { type FileFaults, translateListeners } from './mosquitto-listeners.js';
+import type { DynamicSecurity } from './mosquitto-dynsec.js';
+import { type AccessFiles, translateListeners } from './mosquitto-listeners.js';
 
 /**
  * Maps a parsed mosquitto.conf (mosquitto-conf.ts) to configuration keys. A default of mosquitto that differs noticeably
@@ -24,6 +25,8 @@ export interface Translation {
   readonly problems: string[];
   /** The other differences in behaviour. */
   readonly notes: string[];
+  /** The users and rules to store, if a listener has the dynamic security plugin. */
+  dynamicSecurity?: DynamicSecurity;
 }
 
 const PACKET_BYTES_MIN = 128;
@@ -79,13 +82,13 @@ const NOTES: ReadonlyMap<string, string> = new Map([
   ['user', 'has no match: start the broker as that user'],
 ]);
 
-/** Translates a mosquitto.conf. `fileFaults` examines the password and ACL files that it names. */
-export function translate(conf: MosquittoConf, fileFaults: FileFaults): Translation {
+/** Translates a mosquitto.conf. */
+export function translate(conf: MosquittoConf, files: AccessFiles): Translation {
   const result: Translation = { settings: new Map(), problems: [], notes: [] };
   const { settings, problems, notes } = result;
   const obstacles = [...conf.doubts, ...conf.general.flatMap(obstaclesOf)];
   problems.push(...obstacles);
-  translateListeners(conf.listeners, obstacles.length > 0, fileFaults, result);
+  translateListeners(conf.listeners, obstacles.length > 0, files, result);
   settings.set('limits.sessionExpirySecondsMax', FOREVER_SECONDS);
   for (const [name, [key, convert]] of KEYS) {
     const line = lastOf(conf.general, name);

@@ -1,4 +1,6 @@
 import { describe, expect, it } from 'vitest';
+import { loadConfig } from '../../src/config/config.js';
+import { authOf, listenersOf } from '../../src/config/listeners.js';
 import { translate } from '../../src/config/mosquitto.js';
 import { isSessionOf, parseMosquittoConf } from '../../src/config/mosquitto-conf.js';
 
@@ -8,14 +10,17 @@ function parse(text: string, included?: Record<string, string>) {
   return parseMosquittoConf(fileOf(['m.conf', text]), () => included && Object.entries(included).map(fileOf));
 }
 
-function read(text: string, included?: Record<string, string>) {
-  const { settings, problems, notes } = translate(parse(text, included), () => []);
-  const open = ['tcp', 'tls', 'ws', 'wss']
-    .filter(kind => settings.get(`listeners.${kind}.enabled`))
-    .map(
-      kind => `${kind} ${settings.get(`listeners.${kind}.host`)}:${settings.get(`listeners.${kind}.port`)}`,
-    );
-  return { settings: Object.fromEntries(settings), open, problems, notes };
+function read(text: string, included?: Record<string, string>, dynamic?: object) {
+  const files = { faults: () => [], read: () => dynamic && JSON.stringify(dynamic) };
+  const { settings, problems, notes, dynamicSecurity } = translate(parse(text, included), files);
+  const open = [...settings]
+    .filter(([key, value]) => /^listeners\..*\.enabled$/.test(key) && value)
+    .map(([key]) => key.split('.')[1])
+    .map(name => {
+      const get = (key: string) => settings.get(`listeners.${name}.${key}`);
+      return `${name} ${get('socketFile') ?? `${get('host')}:${get('port')}`}`;
+    });
+  return { settings: Object.fromEntries(settings), open, problems, notes, dynamicSecurity };
 }
 
 const TLS = 'certfile c.pem; keyfile k.pem';
@@ -37,7 +42,7 @@ describe('a mosquitto.conf', () => {
     expect(settings).toEqual({
       'auth.aclFile': '/etc/mosquitto/acl',
       'auth.anonymous': false,
-      'auth.certificateLogin': 'never',
+      'listeners.tls.auth.certificateLogin': 'never',
       'auth.passwordFile': '/etc/mosquitto/my passwords',
       'auth.widerSubscriptions': 'filter',
       'limits.inflightOutboundMax': 40,
@@ -75,14 +80,14 @@ describe('a mosquitto.conf', () => {
     [
       'max_connections -1; listener 1; max_connections 5; allow_anonymous 1',
       ['tcp 0.0.0.0:1'],
-      { 'limits.connectionsMax': 5 },
+      { 'listeners.tcp.connectionsMax': 5 },
     ],
     [
       `listener 1; protocol websockets; ${CERTIFICATE}; use_identity_as_username true`,
       ['wss 0.0.0.0:1'],
       {
         'listeners.wss.clientCertificate': 'required',
-        'auth.certificateLogin': 'always',
+        'listeners.wss.auth.certificateLogin': 'always',
         'auth.anonymous': false,
       },
     ],
@@ -128,39 +133,73 @@ describe('a mosquitto.conf', () => {
     expect(problems).not.toEqual([]);
   });
 
-  it('gives all listeners the stricter access, and says so', () => {
+  it('gives each listener its own users and rights', () => {
     const { settings, open, problems } = read(`per_listener_settings true
       listener 1; password_file p; acl_file a
-      listener 2 127.0.0.1; protocol websockets; allow_anonymous true
-      listener 3; ${TLS}; password_file other`);
-    expect(settings).toMatchObject({
-      'auth.anonymous': false,
-      'auth.passwordFile': 'p',
-      'auth.aclFile': 'a',
-    });
-    expect(open).toEqual(['tcp 0.0.0.0:1', 'ws 127.0.0.1:2']);
-    expect(problems).toEqual([
-      expect.stringContaining('port 3 is left out: it needs other users'),
-      expect.stringContaining('port 2 no longer admits anonymous clients'),
-      expect.stringContaining('port 2 now checks user names against p'),
-      expect.stringContaining('port 2 now has only the rights of a'),
+      listener 2 127.0.0.1; allow_anonymous true
+      listener 2 ::1; password_file other
+      listener 0 /m.sock; allow_anonymous true; listener 0 /n.sock; allow_anonymous true`);
+    expect([open, problems]).toEqual([
+      ['tcp 0.0.0.0:1', 'tcp-2 127.0.0.1:2', 'tcp-2-2 ::1:2', 'unix /m.sock', 'unix-2 /n.sock'],
+      [],
+    ]);
+    const config = loadConfig({ set: [], env: {}, values: settings });
+    expect(
+      listenersOf(config)
+        .map(listener => authOf(config, listener))
+        .slice(0, 3),
+    ).toMatchObject([
+      { anonymous: false, passwordFile: 'p', aclFile: 'a', widerSubscriptions: 'filter' },
+      { anonymous: true, passwordFile: undefined, aclFile: undefined },
+      { anonymous: false, passwordFile: 'other', aclFile: undefined },
     ]);
   });
 
-  it('keeps the listener that serves other machines', () => {
-    const { open, problems } = read(
-      'allow_anonymous true; listener 1 127.0.0.1; listener 2; listener 0 /m.sock',
-    );
-    expect(open).toEqual(['tcp 0.0.0.0:2']);
-    expect(problems.join()).toMatch(/the socket \/m.sock is left out.*port 1 is left out/);
+  it('writes a closed listener with its own logins, so that enabling it keeps them', () => {
+    const { settings } = read(`per_listener_settings true; listener 1 127.0.0.1; allow_anonymous true
+      listener 2; ${TLS}; mount_point a/; password_file p`);
+    expect(settings).toMatchObject({
+      'listeners.tls.enabled': false,
+      'listeners.tls.auth.passwordFile': 'p',
+    });
   });
 
-  it('writes a closed listener only if enabling it keeps its logins', () => {
-    const local = 'per_listener_settings true; listener 1 127.0.0.1; allow_anonymous true';
-    const closed = `listener 2; ${TLS}; mount_point a/`;
-    expect(read(`${local}; ${closed}; allow_anonymous true`).settings['listeners.tls.enabled']).toBe(false);
-    const { settings } = read(`${local}; ${closed}; password_file p`);
-    expect([settings['listeners.tls.port'], settings['auth.anonymous']]).toEqual([undefined, true]);
+  describe('with dynamic security', () => {
+    const PLUGIN = 'listener 1; plugin /lib/mosquitto_dynamic_security.so; plugin_opt_config_file d.json';
+    const secret = { password: `${'A'.repeat(86)}==`, salt: 'c2FsdA==', iterations: 101 };
+    const role = { rolename: 'own', acls: [{ acltype: 'publishClientSend', topic: '%u/%c/#', allow: true }] };
+    const file = { roles: [role], clients: [{ username: 'ann', ...secret, roles: [role] }] };
+
+    it('fills in patterns only for mosquitto 2.1', () => {
+      const topicsOf = (more: object) =>
+        read(PLUGIN, {}, { ...file, ...more }).dynamicSecurity!.users[0]!.rules.map(({ topic }) => topic);
+      expect([topicsOf({}), topicsOf({ changeIndex: 1 })]).toEqual([['%u/%c/#'], [`ann/\${clientid}/#`]]);
+    });
+
+    it('leaves out users that it cannot restrict as mosquitto did', () => {
+      const clients = [
+        { username: 'a', clientid: 'c' },
+        { username: 'b/c' },
+        { username: 'd', disabled: true },
+      ];
+      const { dynamicSecurity, problems } = read(
+        PLUGIN,
+        {},
+        { clients: clients.map(one => ({ ...one, ...secret })) },
+      );
+      expect(dynamicSecurity).toMatchObject({ users: [], leftOut: ['a', 'b/c', 'd'] });
+      expect(problems).toEqual([
+        expect.stringContaining('bound to a client id'),
+        expect.stringContaining('another tenant'),
+      ]);
+    });
+
+    it.each(['password_file p', 'acl_file a', `${CERTIFICATE}; use_identity_as_username true`])(
+      'is closed beside %s',
+      line => {
+        expect(read(`${PLUGIN}; ${line}`, {}, file).open).toEqual([]);
+      },
+    );
   });
 
   it('reads included files in the order of mosquitto, each from the default listener on', () => {

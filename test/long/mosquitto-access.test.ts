@@ -4,7 +4,8 @@
  * `SHOALMQ_MOSQUITTO` names another mosquitto than the installed one.
  */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { pbkdf2Sync } from 'node:crypto';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
@@ -31,6 +32,12 @@ const FIXED: Readonly<Record<string, Case>> = {
     'per_listener_settings true',
     ['tcp', '127.0.0.1', 'allow_anonymous false; password_file first.passwords'],
     ['ws', '127.0.0.1', 'allow_anonymous true'],
+  ],
+  'three listeners of one kind and a Unix socket': [
+    'per_listener_settings true',
+    ['tcp', '127.0.0.1', 'password_file first.passwords; acl_file first.acl'],
+    ['tcp', '127.0.0.2', 'password_file second.passwords; acl_file second.acl; allow_anonymous true'],
+    ['tcp', 'local.sock', 'allow_anonymous true; acl_file second.acl'],
   ],
   'a certificate and a password': [
     'password_file first.passwords; acl_file first.acl',
@@ -104,6 +111,52 @@ function generate(index: number): Case {
   return [isPerListener ? 'per_listener_settings true' : security(), ...listeners];
 }
 
+const DYNAMIC_PLUGIN = ['', ...(existsSync('/usr/lib') ? readdirSync('/usr/lib') : [])]
+  .map(folder => join('/usr/lib', folder, 'mosquitto_dynamic_security.so'))
+  .find(existsSync);
+
+/** Returns a file of the dynamic security plugin. Its first role lets every client use the marker. */
+function generateDynamic(index: number): object {
+  const random = randomFor(`dynamic security ${index}`);
+  const pick = <T>(...values: T[]) => values[random.u32() % values.length]!;
+  const some = <T>(make: (name: string) => T, ...names: string[]) =>
+    names.filter(() => pick(true, true, false)).map(make);
+  const types = ['publishClientSend', 'publishClientReceive', 'subscribePattern', 'subscribeLiteral'];
+  const acl = () => ({
+    acltype: pick(...types),
+    topic: pick('#', '+', '+/+', 'open', 'secret', 'own/#', 'own/ann', '+/probe'),
+    allow: pick(true, true, false),
+    priority: pick(0, 0, 1),
+  });
+  const roles = () => [
+    { rolename: 'marker', priority: 9 },
+    ...some(rolename => ({ rolename, priority: pick(-1, -1, 2) }), 'c', 'a', 'b'),
+  ];
+  const client = (username: string) => {
+    const salt = Buffer.from('twelve bytes');
+    const password = pbkdf2Sync(username[0]!, salt, 101, 64, 'sha512').toString('base64');
+    return { username, password, salt: salt.toString('base64'), iterations: 101, roles: roles() };
+  };
+  const flag = () => pick(true, false);
+  return {
+    defaultACLAccess: { publishClientSend: flag(), publishClientReceive: flag(), subscribe: flag() },
+    clients: [client('ann'), { ...client('bob'), disabled: pick(false, false, true) }],
+    groups: ['y', 'x'].map(groupname => ({
+      groupname,
+      roles: roles(),
+      clients: some(username => ({ username, priority: pick(-1, 1) }), 'ann', 'bob'),
+    })),
+    anonymousGroup: 'x',
+    roles: [
+      { rolename: 'marker', acls: types.map(acltype => ({ acltype, topic: MARKER, allow: true })) },
+      ...['a', 'b', 'c'].map(rolename => {
+        const acls = new Map(Array.from({ length: 5 }, acl).map(one => [one.acltype + one.topic, one]));
+        return { rolename, acls: [...acls.values()] };
+      }),
+    ],
+  };
+}
+
 describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
   'access after an import from mosquitto',
   () => {
@@ -136,8 +189,9 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
       const ports: Port[] = [];
       const sections: string[] = [];
       for (const [transport, address, lines] of listeners) {
-        const port = await freePort();
-        ports.push({ address, port, transport });
+        const isSocket = address.endsWith('.sock');
+        const port = isSocket ? 0 : await freePort();
+        ports.push({ address: isSocket ? join(certificates.directory, address) : address, port, transport });
         const protocol = transport.startsWith('w') ? 'protocol websockets' : '';
         const tls =
           transport.endsWith('s') && transport !== 'ws' ? 'certfile server.pem; keyfile server.key' : '';
@@ -180,7 +234,7 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
       { port, transport }: Port,
       options: ConnectOptions,
     ): Promise<string[]> {
-      const target = { host, ports: { [transport]: port }, ca: certificates.ca };
+      const target = { host, ports: { [transport]: port || 1 }, ca: certificates.ca };
       const client = await attempt(target, { ...options, transport, version: 5, clientId: 'probe' }).catch(
         () => undefined,
       );
@@ -196,9 +250,20 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
       }
       // A session's retained messages are sent in the order of its subscriptions, so the marker comes last.
       await client.publish(MARKER, 'x', { qos: 1, retain: true });
-      await client.subscribe(['+', '+/+']);
-      await client.subscribe(MARKER);
-      for (let next = await client.receive(); next.topic !== MARKER; next = await client.receive())
+      await client.subscribe([
+        '#',
+        '+',
+        '+/+',
+        'own/#',
+        '+/probe',
+        ...TOPICS.filter(topic => topic[0] !== '$'),
+      ]);
+      await client.subscribe(MARKER, { id: 1 });
+      for (
+        let next = await client.receive();
+        !next.properties?.subscriptionIdentifier;
+        next = await client.receive()
+      )
         rights.push(`read ${next.topic}`);
       client.drop();
       return rights;
@@ -207,7 +272,7 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
     async function survey(ports: readonly Port[]): Promise<Set<string>> {
       const found = new Set<string>();
       for (const port of ports)
-        for (const host of HOSTS)
+        for (const host of port.port === 0 ? [port.address] : HOSTS)
           for (const [name, options] of clientsOf(port.transport))
             for (const right of await rightsOf(host, port, options))
               found.add(`${port.transport} ${host}:${port.port}, ${name}: ${right}`);
@@ -223,6 +288,7 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
       const before = await survey(ports);
       await mosquitto.kill();
 
+      rmSync(join(certificates.directory, 'data'), { recursive: true, force: true });
       const { code } = await run(process.execPath, COMMAND, 'import', 'mosquitto.conf', '--force').outcome();
       const yaml = readFileSync(join(certificates.directory, 'shoalmq.yaml'), 'utf8');
       const context = `${JSON.stringify(given)}\n${yaml}`;
@@ -230,7 +296,7 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
         expect(code, context).toBe(1);
         return code;
       }
-      const set = ['storage.kind=memory', 'metrics.enabled=false', 'threads.mqtt=1'].flatMap(entry => [
+      const set = ['admin.enabled=false', 'metrics.enabled=false', 'threads.mqtt=1'].flatMap(entry => [
         '--set',
         entry,
       ]);
@@ -249,9 +315,18 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
       return code;
     }
 
-    it.each(Object.entries(FIXED))('is not wider with %s', async (name, given) => {
-      expect(await compare(given)).toBe(name.startsWith('anonymous') ? 1 : 0);
+    it.each(Object.entries(FIXED))('is not wider with %s', async (_, given) => {
+      expect(await compare(given)).toBe(0);
     });
+
+    it.skipIf(DYNAMIC_PLUGIN === undefined).each(Array.from({ length: cases(0.6) }, (_, index) => index))(
+      'is not wider with generated dynamic security %i',
+      async index => {
+        write('dynamic.json', JSON.stringify(generateDynamic(index)));
+        const lines = `allow_anonymous ${index % 3 > 0}; plugin ${DYNAMIC_PLUGIN}; plugin_opt_config_file dynamic.json`;
+        await compare([lines, ['tcp', '127.0.0.1', '']]);
+      },
+    );
 
     it.each(Array.from({ length: cases(0.4) }, (_, index) => index))(
       'is not wider in generated case %i',

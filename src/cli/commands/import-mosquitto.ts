@@ -4,9 +4,10 @@ import { ShoalError } from '../../base/errors.js';
 import { withHome } from '../../base/io/written-file.js';
 import { UNREAD_REMEDY, writtenText } from '../../base/written-text.js';
 import { type Config, loadConfig, nest } from '../../config/config.js';
-import { listenersOf } from '../../config/listeners.js';
+import { authOf, listenersOf } from '../../config/listeners.js';
 import { type Translation, translate } from '../../config/mosquitto.js';
 import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mosquitto-conf.js';
+import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
 import { assertSecure } from '../../config/security.js';
 import { yaml } from '../../config/sources.js';
 import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/migrate/mosquitto-db.js';
@@ -68,13 +69,18 @@ async function importConf(main: ConfFile, { output, force, dataDir }: MosquittoO
     throw new ShoalError('SHOAL_CONFIG_INVALID', `${output} exists already`, {
       remedy: 'Name another file with --output, or overwrite this one with --force.',
     });
-  const result = translate(conf, fileFaults);
+  const result = translate(conf, { faults: fileFaults, read: readIfPossible });
   const { problems } = result;
   const settings = new Map([['node.dataDir', dataDir], ...result.settings]);
   // A service manager starts the broker in another directory.
   for (const [key, path] of settings)
     if (/(File|\.dataDir)$/.test(key)) settings.set(key, resolve(withHome(String(path))));
   await attempt(problems, `${output} cannot start as it is`, () => checkStart(settings, result));
+  const { dynamicSecurity } = result;
+  if (dynamicSecurity !== undefined)
+    await attempt(problems, 'the users of dynamic security are not imported', () =>
+      importUsers(dynamicSecurity, String(settings.get('node.dataDir')), result),
+    );
   const { database, bridges } = conf;
   if (database !== undefined && !existsSync(database))
     problems.push(
@@ -118,6 +124,14 @@ function readText(file: string): string {
   return writtenText(readBytes(file));
 }
 
+function readIfPossible(file: string): string | undefined {
+  try {
+    return readText(file);
+  } catch {
+    return undefined;
+  }
+}
+
 function readFolder(folder: string): ConfFile[] | undefined {
   let names: string[];
   try {
@@ -152,15 +166,15 @@ async function checkStart(
   const config = loadConfig({ set: [], env: {}, values: Object.fromEntries(settings) });
   if (listenersOf(config).length === 0) problems.push('no listener is open, so no client can connect');
   assertSecure(config);
-  const { passwordFile, aclFile } = config.auth;
-  const logins =
-    passwordFile === undefined ? [] : parsePasswords(readText(passwordFile), passwordFile).keys();
-  for (const login of logins)
-    if (login.indexOf('/') > 0)
-      problems.push(
-        `${passwordFile}: ${login} is a user of the tenant ${login.split('/', 1)[0]} here, and shares no topics with other tenants`,
-      );
-  if (aclFile !== undefined) notes.push(...parseAcl(readText(aclFile), aclFile).notes);
+  const auths = [config.auth, ...listenersOf(config).map(listener => authOf(config, listener))];
+  const filesOf = (key: 'passwordFile' | 'aclFile') => new Set(auths.flatMap(auth => auth[key] ?? []));
+  for (const file of filesOf('passwordFile'))
+    for (const login of parsePasswords(readText(file), file).keys())
+      if (login.indexOf('/') > 0)
+        problems.push(
+          `${file}: ${login} is a user of the tenant ${login.split('/', 1)[0]} here, and shares no topics with other tenants`,
+        );
+  for (const file of filesOf('aclFile')) notes.push(...parseAcl(readText(file), file).notes);
   const { checkListenerFiles } = await import('../../node/threads/listeners.js');
   await checkListenerFiles(config);
 }
@@ -181,6 +195,24 @@ function writeOutput(file: string, text: string): void {
       remedy: 'Name a file in a writable folder with --output.',
     });
   }
+}
+
+async function importUsers(
+  found: DynamicSecurity,
+  dataDir: string,
+  { problems, notes }: Findings,
+): Promise<void> {
+  const { importDynamicSecurity } = await import('../../node/migrate/dynsec-import.js');
+  const others = await importDynamicSecurity(
+    found,
+    dataDir,
+    createLog({ level: 'warn', format: 'auto' }, 'import'),
+  );
+  for (const other of others) problems.push(`${dataDir} also has ${other}, unknown to mosquitto`);
+  notes.push(
+    '"shoalmq users" and "shoalmq acl" replace mosquitto_ctrl; each user has the ACLs of its roles as its own rules',
+  );
+  print(`${found.users.length} users with their rules are in ${dataDir}`);
 }
 
 async function importDatabase(

@@ -7,7 +7,7 @@ import { assertSecure, isLoopback } from './security.js';
 /** Decides which differences between two configurations a running node takes, and which wait for a restart. */
 
 /** These limits size memory or shape stored data when a thread starts. */
-const FIXED_LIMITS = /^limits\.(topic(Bytes|Level|Cache)|queue|retained|sharedGroup|auth)/;
+const FIXED_LIMITS = /^limits\.(topic(Bytes|Level|Cache)|retained|sharedGroup|auth)/;
 /** The keys outside `listeners` that a running node can change, apart from the fixed limits. */
 const LIVE_KEYS = /^((auth|limits|features|bridges)\.|log\.level$)/;
 /** The keys of an open listener that do not concern its socket. */

@@ -1,11 +1,13 @@
 import type { Env, Log } from '../base/env.js';
 import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
+import type { Access } from '../plugin/access.js';
 import type { Observer } from '../plugin/plugin.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import type { TopicLimits } from '../topic/topic.js';
 import { BanCheck } from './auth/ban-check.js';
 import { ListenerAccess } from './auth/listener-access.js';
+import { recheck } from './auth/recheck.js';
 import { REASON } from './codec/packet.js';
 import { ClientLog } from './connection/client-log.js';
 import type { Connection } from './connection/connection.js';
@@ -150,16 +152,22 @@ export class Shard {
     };
   }
 
+  /** Gives a listener the hooks of a reload. Its clients are checked at once, so that none acts without a valid login. */
+  replaceHooks(access: ListenerAccess, hooks: Access): void {
+    if (access.versions.hooks === hooks) return;
+    access.use(hooks);
+    this.beginTurn();
+    for (const { session } of this.connections.of(access))
+      if (session !== null && !session.ended) recheck(session, access.versions);
+    this.endTurn();
+  }
+
   /** Disconnects the clients of a listener that a reload has removed. */
   removeListener(access: ListenerAccess, willPolicy: WillPolicy): void {
     this.listeners.delete(access);
     this.beginTurn();
-    this.connections.disconnectListener(
-      access,
-      REASON.serverShuttingDown,
-      'the listener is closed',
-      willPolicy,
-    );
+    for (const connection of this.connections.of(access))
+      connection.disconnect(REASON.serverShuttingDown, 'the listener is closed', willPolicy);
     this.endTurn();
   }
 

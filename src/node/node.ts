@@ -242,6 +242,7 @@ class Node {
       env: this.env,
       listeners: this.listeners,
       mqtt: () => this.threadsOf('mqtt'),
+      stores: () => this.threadsOf('apply').filter(({ hasWork }) => hasWork),
       isSteady: () => this.ready && this.stopping === undefined && this.down.size === 0,
       sendRecords: thread => this.control.sendRecords(thread),
       admission: () => this.limitConnections(),

@@ -25,6 +25,7 @@ export interface ReloadedNode {
   readonly env: Env;
   readonly listeners: NodeListeners;
   readonly mqtt: () => readonly Thread[];
+  readonly stores: () => readonly Thread[];
   /** Returns false while the node starts or stops, or a thread is down. */
   readonly isSteady: () => boolean;
   readonly sendRecords: (thread: Thread) => void;
@@ -115,6 +116,7 @@ export class Reloads {
     this.running = config;
     for (const key of applied) copyKey(key, config, node.config);
     setLogLevel(node.env.log, config.log.level);
+    for (const store of node.stores()) store.send({ kind: 'limits', limits: config.limits });
     await this.end(true);
     for (const subscriber of subscribers) subscriber.apply(node.config);
     const narrow = node.listeners.tooNarrowFor(config.limits);

@@ -5,6 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { SignJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { BREAKING_TOPIC, breakingPlugin } from '../e2e/breakage.js';
 import { freePort } from '../e2e/broker.js';
 import { attempt, type ConnectOptions, connackCode, connect } from '../e2e/client/client.js';
 import { at, FileBroker, passwordsOf } from '../e2e/config-file.js';
@@ -13,6 +14,7 @@ import { blocks } from '../markdown.js';
 import { $, serve } from '../plugin/chain/rig.js';
 
 const host = '127.0.0.1';
+const PLUGIN = breakingPlugin();
 const NO_WS = { ws: { enabled: false } };
 const as = (username: string, more: ConnectOptions = {}) => ({
   version: 5 as const,
@@ -189,6 +191,31 @@ describe('a reload', () => {
     ann.drop();
     await connect(at(port), as('ann', { clientId: 'ann' }));
     await bob.expectNoMore();
+  });
+
+  it('changes the limits of stored queues, and holds for a thread that is restarted afterwards', async () => {
+    const broker = new FileBroker();
+    const [port, added] = [await freePort(), await freePort()];
+    const auth = { plugin: PLUGIN, anonymous: true };
+    const listeners = { ...NO_WS, tcp: { host, port } };
+    await broker.write({ listeners, auth }).start();
+    const kept = { version: 5, clientId: 'kept', clean: false, expiry: 60 } as const;
+    const away = await connect(at(port), kept);
+    await away.subscribe('t', { qos: 1 });
+    await away.disconnect();
+    const limits = { queueMessagesMax: 2, queueDropPolicy: 'oldest', qosMax: 1 };
+    await broker.reload({
+      auth,
+      limits,
+      listeners: { ...listeners, added: { kind: 'tcp', host, port: added } },
+    });
+    const publisher = await connect(at(added), { version: 5 });
+    for (const text of ['1', '2', '3']) await publisher.publish('t', text, { qos: 1 });
+    publisher.post(BREAKING_TOPIC, '');
+    await publisher.ended();
+    const back = await connect(at(added), kept);
+    expect([back.connack.properties?.maximumQoS, await back.receiveTexts(2)]).toEqual([1, ['2', '3']]);
+    expect(await broker.metric('shoalmq_listener_connections', /listener="added"/)).toBe(1);
   });
 
   it('is a command that names what it has not applied, and changes nothing after a mistake', async () => {

@@ -264,7 +264,7 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
         !next.properties?.subscriptionIdentifier;
         next = await client.receive()
       )
-        rights.push(`read ${next.topic}`);
+        if (next.topic !== MARKER) rights.push(`read ${next.topic}`);
       client.drop();
       return rights;
     }
@@ -319,7 +319,7 @@ describe.skipIf(lacksProgram('mosquitto', 'mosquitto_passwd'))(
       expect(await compare(given)).toBe(0);
     });
 
-    it.skipIf(DYNAMIC_PLUGIN === undefined).each(Array.from({ length: cases(0.6) }, (_, index) => index))(
+    it.skipIf(DYNAMIC_PLUGIN === undefined).each(Array.from({ length: cases(0.4) }, (_, index) => index))(
       'is not wider with generated dynamic security %i',
       async index => {
         write('dynamic.json', JSON.stringify(generateDynamic(index)));

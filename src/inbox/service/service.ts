@@ -174,13 +174,12 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       refuseLater: (peer, callId) => this.refuseLater(peer, callId),
       reply: (peer, callId, body) => this.replyWith(peer, callId, body),
     });
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = limits;
-    this.prelude = new ByteWriter(32)
-      .u8(INBOX_COMMAND.LIMITS)
-      .u53(queueMessagesMax)
-      .u53(queueBytesMax)
-      .u8(queueDropPolicy === 'newest' ? 0 : 1)
-      .copy();
+    this.prelude = limitsCommand(limits);
+  }
+
+  /** Changes the limits for later proposals. The command has a fixed size, and the proposal queues share its buffer. */
+  setLimits(limits: InboxLimits): void {
+    this.prelude.set(limitsCommand(limits));
   }
 
   open({ store, proposer, readBarrier, reads, wire }: OpenStore): void {
@@ -514,4 +513,13 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   publishFor(peer: number, callId: number, body: ByteReader): void {
     this.sweeper.publishFor({ peer, callId }, body, this.out);
   }
+}
+
+function limitsCommand({ queueMessagesMax, queueBytesMax, queueDropPolicy }: InboxLimits): Buffer {
+  return new ByteWriter(32)
+    .u8(INBOX_COMMAND.LIMITS)
+    .u53(queueMessagesMax)
+    .u53(queueBytesMax)
+    .u8(queueDropPolicy === 'newest' ? 0 : 1)
+    .copy();
 }

@@ -29,7 +29,7 @@ export class ListenerAccess {
     this.use(hooks);
   }
 
-  /** Puts other hooks in force. Connected clients are checked against them within a second. */
+  /** Puts other hooks in force. `Shard.replaceHooks` also checks the connected clients against them. */
   use(hooks: Access): void {
     const { authenticator, authorizer } = hooks;
     this.authenticator = authenticator;

@@ -104,10 +104,9 @@ export class ConnectionTable {
     }
   }
 
-  /** Disconnects the clients of one listener. */
-  disconnectListener(access: ListenerAccess, reasonCode: number, why: string, willPolicy: WillPolicy): void {
-    for (const connection of this.list.filter(one => one.access === access))
-      connection.disconnect(reasonCode, why, willPolicy);
+  /** Returns the connections of one listener. */
+  of(access: ListenerAccess): Connection[] {
+    return this.list.filter(connection => connection.access === access);
   }
 
   closeAll(): void {

@@ -9,6 +9,7 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
 import type { AuthVersions } from '../auth/listener-access.js';
+import { recheck } from '../auth/recheck.js';
 import { encodeConnack, encodeUnsupportedVersion } from '../codec/encoder.js';
 import {
   CONNACK,
@@ -150,6 +151,9 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     if (connack === null) return connection.close('drop-will');
     connection.sendPacket(CONNACK, connack);
     session.inboxConsumer?.start(owed);
+    // A reload during the handshake must apply before the packets that wait behind CONNECT.
+    if (this.authVersions.hooks !== connection.access.versions.hooks)
+      recheck(session, connection.access.versions);
     connection.resumeAfterConnect();
     // The tenant may have moved to another store thread during the handshake.
     if (session.inboxConsumer !== null && session.inboxConsumer.store !== session.tenant.store)

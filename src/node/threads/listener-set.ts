@@ -72,7 +72,7 @@ export class ListenerSet {
       const settings = configured.get(name);
       if (settings === undefined) closing.push(this.retire(entry, willPolicy));
       else {
-        entry.access.use(auth.byListener.get(name)!);
+        this.shard.replaceHooks(entry.access, auth.byListener.get(name)!);
         setLimit(entry, settings);
       }
     }

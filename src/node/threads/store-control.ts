@@ -51,6 +51,12 @@ export type StoreControl =
   /** Commit the pending requests, close the database and end the task. */
   | { readonly kind: 'stop' };
 
+/** Gives a store thread the limits of a reload. */
+export interface LimitsControl {
+  readonly kind: 'limits';
+  readonly limits: Config['limits'];
+}
+
 export type StoreReport =
   | LinksReport
   | AnswerReport

@@ -44,7 +44,15 @@ import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
 import { type QuestionControl, QuestionServer } from './questions.js';
 import { sessionEndReporter } from './session-events.js';
-import { envOf, idle, pinToCpu, post, type StoreControl, type StoreWorkerInput } from './store-control.js';
+import {
+  envOf,
+  idle,
+  type LimitsControl,
+  pinToCpu,
+  post,
+  type StoreControl,
+  type StoreWorkerInput,
+} from './store-control.js';
 import { measureStore } from './store-figures.js';
 import { StoreMesh } from './store-mesh.js';
 
@@ -440,8 +448,9 @@ class StoreWorker {
     await this.questions.answer(reader, control);
   }
 
-  private readonly onControl = (control: StoreControl | QuestionControl): void => {
+  private readonly onControl = (control: StoreControl | QuestionControl | LimitsControl): void => {
     if (control.kind === 'question') return void this.answer(control).catch(this.fail);
+    if (control.kind === 'limits') return this.ranges.inbox.setLimits(control.limits);
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.links?.onControl(control);
       if (control.kind === 'hosts') {

@@ -5,11 +5,11 @@ import { ShoalError } from '../../base/errors.js';
 import { CounterBlock } from '../../base/metrics.js';
 import { SOLE_THREAD } from '../../contract/hosts.js';
 import type { MqttControl, MqttReport } from './mqtt-worker.js';
-import type { StoreControl, StoreReport } from './store-control.js';
+import type { LimitsControl, StoreControl, StoreReport } from './store-control.js';
 import type { TaskEnd } from './task.js';
 
 export type Role = 'mqtt' | 'match' | 'apply';
-type Control = MqttControl | StoreControl;
+type Control = MqttControl | StoreControl | LimitsControl;
 export type Report = MqttReport | StoreReport;
 
 /**

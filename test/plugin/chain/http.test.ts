@@ -1,4 +1,6 @@
-import { describe, expect, it } from 'vitest';
+import { generate } from 'mqtt-packet';
+import { describe, expect, it, vi } from 'vitest';
+import { PublishAcl } from '../../../src/mqtt/auth/publish-acl.js';
 import { AnswerCache } from '../../../src/plugin/chain/answer-cache.js';
 import { $, fileWith, NOW_SECONDS, SOON_MS, serve, startRig } from './rig.js';
 
@@ -193,6 +195,32 @@ describe('a server for rights', () => {
     const rig = await startRig({ rights: [{ kind: 'http', url, body: ACTION }] });
     const client = await rig.login('ann');
     expect([await rig.subscribe(client, 'a/#'), await rig.subscribe(client, 'a/b')]).toEqual([true, false]);
+  });
+
+  it('lets a publisher send bursts while an answer is cached, and no longer', async () => {
+    let answer: object = ALLOW;
+    const { url } = await serve(({ text }) =>
+      JSON.parse(text).retain === 'true' ? { result: 'deny' } : answer,
+    );
+    const rig = await startRig({ rights: [{ kind: 'http', url, body: { ...ACTION, retain: $('retain') } }] });
+    const [reader, writer] = [await rig.login('ann'), await rig.login('bob')];
+    await rig.subscribe(reader, 'a/t');
+    await rig.publish(writer, 'a/t');
+    const packet = { cmd: 'publish', topic: 'a/t', payload: 'x', qos: 0, retain: false, dup: false } as const;
+    const burst = Buffer.concat(Array(50).fill(generate(packet, { protocolVersion: 5 })));
+    const checks = vi.spyOn(PublishAcl.prototype, 'mayPublish');
+    writer.peer.send(burst);
+    rig.broker.pump();
+    expect([reader.payloads().length, checks.mock.calls.length]).toEqual([51, 1]);
+    expect(await rig.publish(writer, 'a/t', { retain: true })).toBe(false);
+
+    answer = { result: 'deny' };
+    expect(await rig.publish(writer, 'a/t')).toBe(true);
+    reader.payloads();
+    rig.broker.monotonicMs += 60_000;
+    writer.peer.send(burst);
+    expect(await rig.publish(writer, 'a/t')).toBe(false);
+    expect(reader.payloads()).toEqual([]);
   });
 
   it('costs no session its subscriptions, and no publisher its message, while it fails', async () => {
